@@ -1,17 +1,34 @@
 //! Connects by TCP to a host and port, with errors in the words of Go's dialer.
 //! The caller limits the time.
 
-use tokio::net::TcpStream;
-use tribune_client::{io_text, race};
+use std::io;
+use std::net::SocketAddr;
 
-use super::resolve::Resolver;
+use tokio::net::TcpStream;
+use tribune_client::{Cause, io_text, race};
+
+use super::resolve::{ResolveError, Resolver};
+
+/// Why a check has no connection.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum ConnectError {
+    #[error("dial tcp: {0}")]
+    Resolve(#[from] ResolveError),
+    #[error("dial tcp: lookup {host}: no such host")]
+    NoAddress { host: String },
+    /// With the last address that was tried.
+    #[error("dial tcp {address}: connect: {}", io_text(.error))]
+    Unreachable { address: SocketAddr, error: io::Error },
+    #[error("{0}")]
+    Tls(Cause),
+}
 
 /// Connects to `host:port`. It tries all addresses of a name, each a little later.
-pub(super) async fn dial(address: &str, resolver: &Resolver) -> Result<TcpStream, String> {
-    let found = resolver.find(address).await.map_err(|why| format!("dial tcp: {why}"))?;
+pub(super) async fn dial(address: &str, resolver: &Resolver) -> Result<TcpStream, ConnectError> {
+    let found = resolver.find(address).await?;
     race::connect(found).await.map_err(|last| match last {
-        Some((address, error)) => format!("dial tcp {address}: connect: {}", io_text(&error)),
-        None => format!("dial tcp: lookup {}: no such host", host(address)),
+        Some((address, error)) => ConnectError::Unreachable { address, error },
+        None => ConnectError::NoAddress { host: host(address).to_owned() },
     })
 }
 

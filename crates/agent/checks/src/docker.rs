@@ -5,12 +5,13 @@
 //! Exec and the stream format of ContainerAttach.
 
 use std::hash::{BuildHasher as _, RandomState};
+use std::io;
 use std::time::Duration;
 
 use http_body_util::{BodyExt, Full};
 use hyper::body::Incoming;
 use hyper::header::{CONTENT_TYPE, HOST};
-use hyper::{Method, Request, Response};
+use hyper::{Method, Request, Response, StatusCode};
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use rustix::process::{Pid, Signal, kill_process, kill_process_group};
 use serde_json::{Value as Json, json};
@@ -20,6 +21,7 @@ use tokio::time::timeout;
 use tribune_agent_core::{DockerProbe, ProbeOutcome};
 use tribune_client::io_text;
 
+use super::dial::ConnectError;
 use super::output::Tail;
 use super::script::of_exit_code;
 use super::{SocketProber, Stream, http};
@@ -60,12 +62,47 @@ impl Default for Engine {
     }
 }
 
+/// Why the engine did not run or end a program.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum EngineError {
+    #[error("cannot reach the engine at {address}: {why}")]
+    Unreachable { address: String, why: TransportError },
+    #[error(transparent)]
+    InvalidRequest(hyper::http::Error),
+    #[error("the engine hung up: {0}")]
+    HungUp(#[from] hyper::Error),
+    #[error("the engine does not answer")]
+    Silent,
+    /// With the engine's own message.
+    #[error("{0}")]
+    Refused(String),
+    #[error("the engine answered {0}")]
+    Status(StatusCode),
+    #[error("the engine's answer: {0}")]
+    NotJson(serde_json::Error),
+    #[error("the engine returned no exec id")]
+    NoExecId,
+    #[error("the container has no shell, or its user may not kill the program")]
+    CannotKill,
+}
+
+/// Why there is no connection to the engine.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum TransportError {
+    #[error("{ENGINE_VARIABLE} must begin with unix:// or tcp://")]
+    UnknownScheme,
+    #[error("{}", io_text(.0))]
+    Socket(io::Error),
+    #[error(transparent)]
+    Tcp(ConnectError),
+}
+
 /// Runs the program.
 pub(super) async fn probe(
     probe: &DockerProbe,
     prober: &SocketProber,
     bytes_max: usize,
-) -> Result<ProbeOutcome, String> {
+) -> Result<ProbeOutcome, EngineError> {
     let mark = format!("{MARK}={:016x}", RandomState::new().hash_one(()));
     let exec = Exec::create(prober, &probe.container, &probe.args, &[&mark]).await?;
     let mut run = Run { prober: prober.clone(), probe: probe.clone(), exec, mark: Some(mark) };
@@ -95,24 +132,27 @@ impl Exec {
         container: &str,
         args: &[String],
         variables: &[&str],
-    ) -> Result<Exec, String> {
+    ) -> Result<Exec, EngineError> {
         let container = utf8_percent_encode(container, NON_ALPHANUMERIC);
         let program =
             json!({ "AttachStdout": true, "AttachStderr": true, "Cmd": args, "Env": variables });
         let path = format!("/containers/{container}/exec");
         let created = ask(prober, Method::POST, &path, program.to_string()).await?;
-        let id =
-            created.get("Id").and_then(Json::as_str).ok_or("the engine returned no exec id")?;
+        let id = created.get("Id").and_then(Json::as_str).ok_or(EngineError::NoExecId)?;
         Ok(Exec(utf8_percent_encode(id, NON_ALPHANUMERIC).to_string()))
     }
 
     /// Runs it to its end, and takes its output.
-    async fn start(&self, prober: &SocketProber, take: impl FnMut(&[u8])) -> Result<(), String> {
+    async fn start(
+        &self,
+        prober: &SocketProber,
+        take: impl FnMut(&[u8]),
+    ) -> Result<(), EngineError> {
         let start = json!({ "Detach": false, "Tty": false }).to_string();
         send(prober, Method::POST, &format!("/exec/{}/start", self.0), start, take).await
     }
 
-    async fn state(&self, prober: &SocketProber) -> Result<State, String> {
+    async fn state(&self, prober: &SocketProber) -> Result<State, EngineError> {
         let path = format!("/exec/{}/json", self.0);
         let state = ask(prober, Method::GET, &path, String::new()).await?;
         let number = |name| {
@@ -142,11 +182,11 @@ impl Drop for Run {
         let (prober, probe, exec) = (self.prober.clone(), self.probe.clone(), self.exec.clone());
         tasks.spawn(async move {
             let killed = timeout(KILL_TIME_MAX, kill(&prober, &probe, &exec, &mark)).await;
-            if let Err(why) = killed.unwrap_or_else(|_| Err("the engine does not answer".into())) {
+            if let Err(why) = killed.unwrap_or(Err(EngineError::Silent)) {
                 let container = probe.container;
                 tracing::warn!(
                     container,
-                    why,
+                    why = why.to_string(),
                     "cannot kill the program of a Docker check that timed out: it may still be \
                      running"
                 );
@@ -162,7 +202,7 @@ async fn kill(
     probe: &DockerProbe,
     exec: &Exec,
     mark: &str,
-) -> Result<(), String> {
+) -> Result<(), EngineError> {
     let state = exec.state(prober).await?;
     if !state.is_running || state.process.is_some_and(|id| kill_here(id, &probe.args)) {
         return Ok(());
@@ -172,7 +212,7 @@ async fn kill(
     killer.start(prober, |_| {}).await?;
     match killer.state(prober).await?.code {
         Some(0) => Ok(()),
-        _ => Err("the container has no shell, or its user may not kill the program".to_owned()),
+        _ => Err(EngineError::CannotKill),
     }
 }
 
@@ -192,10 +232,10 @@ async fn ask(
     method: Method,
     path: &str,
     body: String,
-) -> Result<Json, String> {
+) -> Result<Json, EngineError> {
     let mut answer = Vec::new();
     send(prober, method, path, body, |bytes| keep(&mut answer, bytes)).await?;
-    serde_json::from_slice(&answer).map_err(|error| format!("the engine's answer: {error}"))
+    serde_json::from_slice(&answer).map_err(EngineError::NotJson)
 }
 
 fn keep(answer: &mut Vec<u8>, bytes: &[u8]) {
@@ -209,35 +249,38 @@ async fn send(
     path: &str,
     body: String,
     take: impl FnMut(&[u8]),
-) -> Result<(), String> {
+) -> Result<(), EngineError> {
     let request = Request::builder().method(method).uri(path).header(HOST, "docker");
     let request = request.header(CONTENT_TYPE, "application/json").body(Full::from(body));
-    let request = request.map_err(|error| error.to_string())?;
+    let request = request.map_err(EngineError::InvalidRequest)?;
     let stream = connect(prober).await;
     let stream = stream
-        .map_err(|why| format!("cannot reach the engine at {}: {why}", prober.engine.address))?;
+        .map_err(|why| EngineError::Unreachable { address: prober.engine.address.clone(), why })?;
     let sent = http::send(stream, request, async |response| read(response, take).await).await;
-    sent.unwrap_or_else(|error| Err(hung_up(&error)))
+    sent?
 }
 
-async fn connect(prober: &SocketProber) -> Result<Box<dyn Stream>, String> {
+async fn connect(prober: &SocketProber) -> Result<Box<dyn Stream>, TransportError> {
     let address = &prober.engine.address;
     if let Some(path) = address.strip_prefix("unix://") {
-        let stream = UnixStream::connect(path).await.map_err(|error| io_text(&error))?;
+        let stream = UnixStream::connect(path).await.map_err(TransportError::Socket)?;
         return Ok(Box::new(stream));
     }
     let Some(address) = address.strip_prefix("tcp://") else {
-        return Err(format!("{ENGINE_VARIABLE} must begin with unix:// or tcp://"));
+        return Err(TransportError::UnknownScheme);
     };
-    prober.connect(address.trim_end_matches('/'), None, false).await
+    prober.connect(address.trim_end_matches('/'), None, false).await.map_err(TransportError::Tcp)
 }
 
-async fn read(response: Response<Incoming>, mut take: impl FnMut(&[u8])) -> Result<(), String> {
+async fn read(
+    response: Response<Incoming>,
+    mut take: impl FnMut(&[u8]),
+) -> Result<(), EngineError> {
     let status = response.status();
     let mut body = response.into_body();
     let mut complaint = Vec::new();
     while let Some(frame) = body.frame().await {
-        let Ok(data) = frame.map_err(|error| hung_up(&error))?.into_data() else { continue };
+        let Ok(data) = frame?.into_data() else { continue };
         if status.is_success() { take(&data) } else { keep(&mut complaint, &data) }
     }
     if status.is_success() {
@@ -245,11 +288,7 @@ async fn read(response: Response<Incoming>, mut take: impl FnMut(&[u8])) -> Resu
     }
     let said: Option<Json> = serde_json::from_slice(&complaint).ok();
     let message = said.as_ref().and_then(|said| said.get("message")).and_then(Json::as_str);
-    Err(message.map_or(format!("the engine answered {status}"), str::to_owned))
-}
-
-fn hung_up(error: &hyper::Error) -> String {
-    format!("the engine hung up: {error}")
+    Err(message.map_or(EngineError::Status(status), |text| EngineError::Refused(text.to_owned())))
 }
 
 /// Joins the program's output, which the engine sends in parts.

@@ -35,7 +35,7 @@ pub(super) fn question(service: &str) -> Vec<u8> {
 ///
 /// # Errors
 /// If it is compressed, incomplete, or another message.
-pub(super) fn answer(framed: &[u8]) -> Result<&'static str, String> {
+pub(super) fn answer(framed: &[u8]) -> Result<&'static str, GrpcError> {
     let malformed = || error(13, "malformed answer to the health check");
     let (prefix, message) = framed.split_first_chunk::<PREFIX_BYTES>().ok_or_else(malformed)?;
     let [flag, length @ ..] = *prefix;
@@ -85,9 +85,20 @@ fn varint(bytes: &mut &[u8]) -> Option<u64> {
     None
 }
 
-/// An error as Go's gRPC prints it.
-pub(super) fn error(code: u32, message: &str) -> String {
-    let name = match code {
+/// A status other than zero. It prints as in Go's gRPC.
+#[derive(Debug, thiserror::Error)]
+#[error("rpc error: code = {} desc = {message}", code_name(*.code))]
+pub(super) struct GrpcError {
+    code: u32,
+    message: String,
+}
+
+pub(super) fn error(code: u32, message: &str) -> GrpcError {
+    GrpcError { code, message: message.to_owned() }
+}
+
+fn code_name(code: u32) -> &'static str {
+    match code {
         1 => "Canceled",
         3 => "InvalidArgument",
         4 => "DeadlineExceeded",
@@ -104,8 +115,7 @@ pub(super) fn error(code: u32, message: &str) -> String {
         15 => "DataLoss",
         16 => "Unauthenticated",
         _ => "Unknown",
-    };
-    format!("rpc error: code = {name} desc = {message}")
+    }
 }
 
 #[cfg(test)]

@@ -10,15 +10,16 @@ use hyper::header::{CONTENT_TYPE, HeaderMap, HeaderValue, TE, USER_AGENT};
 use hyper::{Method, Request, Response, StatusCode, Version};
 use tribune_agent_core::{GrpcProbe, ProbeOutcome, TcpProbe};
 
+use super::dial::ConnectError;
 use super::{SocketProber, drive, http, passing};
 use crate::grpc_health;
-use crate::grpc_health::SERVING;
+use crate::grpc_health::{GrpcError, SERVING};
 
 /// An answer to a health check has a few bytes.
 const ANSWER_BYTES_MAX: usize = 4096;
 const GRPC_PATH: &str = "/grpc.health.v1.Health/Check";
 
-/// Pings once.
+/// Pings once. The error is the check's output.
 pub(super) async fn ping(probe: &TcpProbe, prober: &SocketProber) -> Result<ProbeOutcome, String> {
     let address = probe.address.as_str();
     let failed = |error: h2::Error| format!("HTTP/2 ping failed: {error}");
@@ -31,20 +32,20 @@ pub(super) async fn ping(probe: &TcpProbe, prober: &SocketProber) -> Result<Prob
     Ok(passing(format!("HTTP/2 ping {address}: Success")))
 }
 
-/// Asks for the health of a service.
+/// Asks for the health of a service. The error is the check's output.
 pub(super) async fn grpc(probe: &GrpcProbe, prober: &SocketProber) -> Result<ProbeOutcome, String> {
     let name = match probe.service.as_str() {
         "" => probe.address.clone(),
         service => format!("{}/{service}", probe.address),
     };
-    match ask(probe, prober).await? {
+    match ask(probe, prober).await.map_err(|why| why.to_string())? {
         SERVING => Ok(passing(format!("gRPC check {name}: success"))),
         other => Err(format!("gRPC check {name}: service is {other}")),
     }
 }
 
-async fn ask(probe: &GrpcProbe, prober: &SocketProber) -> Result<&'static str, String> {
-    let unavailable = |why: String| {
+async fn ask(probe: &GrpcProbe, prober: &SocketProber) -> Result<&'static str, GrpcError> {
+    let unavailable = |why: ConnectError| {
         let why = format!("transport: Error while dialing: {why}");
         grpc_health::error(14, &format!("connection error: desc = {why:?}"))
     };
@@ -54,7 +55,10 @@ async fn ask(probe: &GrpcProbe, prober: &SocketProber) -> Result<&'static str, S
     drive(connection, exchange(sender, probe)).await
 }
 
-async fn exchange(sender: SendRequest<Bytes>, probe: &GrpcProbe) -> Result<&'static str, String> {
+async fn exchange(
+    sender: SendRequest<Bytes>,
+    probe: &GrpcProbe,
+) -> Result<&'static str, GrpcError> {
     let mut sender = sender.ready().await.map_err(broken)?;
     let (response, mut body) = sender.send_request(request(probe)?, false).map_err(broken)?;
     let question = Bytes::from(grpc_health::question(&probe.service));
@@ -63,7 +67,7 @@ async fn exchange(sender: SendRequest<Bytes>, probe: &GrpcProbe) -> Result<&'sta
     judge(response).await
 }
 
-fn request(probe: &GrpcProbe) -> Result<Request<()>, String> {
+fn request(probe: &GrpcProbe) -> Result<Request<()>, GrpcError> {
     let scheme = if probe.tls.is_some() { "https" } else { "http" };
     let uri = format!("{scheme}://{}{GRPC_PATH}", probe.address);
     let invalid = |error: hyper::http::Error| grpc_health::error(13, &error.to_string());
@@ -78,7 +82,7 @@ fn request(probe: &GrpcProbe) -> Result<Request<()>, String> {
         .map_err(invalid)
 }
 
-async fn judge(response: Response<RecvStream>) -> Result<&'static str, String> {
+async fn judge(response: Response<RecvStream>) -> Result<&'static str, GrpcError> {
     if response.status() != StatusCode::OK {
         let text =
             format!("unexpected HTTP status code received from server: {}", response.status());
@@ -103,7 +107,7 @@ async fn judge(response: Response<RecvStream>) -> Result<&'static str, String> {
 }
 
 /// The error of a status other than zero.
-fn refused(headers: &HeaderMap) -> Result<(), String> {
+fn refused(headers: &HeaderMap) -> Result<(), GrpcError> {
     let text = |name: &str| headers.get(name).and_then(|value| value.to_str().ok());
     match text("grpc-status").map(str::parse::<u32>) {
         None | Some(Ok(0)) => Ok(()),
@@ -115,6 +119,6 @@ fn refused(headers: &HeaderMap) -> Result<(), String> {
     }
 }
 
-fn broken(error: h2::Error) -> String {
+fn broken(error: h2::Error) -> GrpcError {
     grpc_health::error(14, &format!("connection error: {error}"))
 }

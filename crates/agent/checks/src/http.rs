@@ -8,7 +8,8 @@ use bytes::Bytes;
 use http_body_util::{BodyExt, Full};
 use hyper::body::Incoming;
 use hyper::client::conn::http1;
-use hyper::header::{self, HeaderName, HeaderValue};
+use hyper::header::{self, HeaderName, HeaderValue, InvalidHeaderValue};
+use hyper::http::uri::InvalidUri;
 use hyper::{Method, Request, Response, StatusCode};
 use hyper_util::rt::TokioIo;
 use percent_encoding::percent_decode_str;
@@ -17,7 +18,8 @@ use tribune_agent_core::{HttpProbe, ProbeOutcome};
 use tribune_client::outside;
 use tribune_state::catalog::CheckStatus;
 
-use super::url::{self, Url};
+use super::dial::ConnectError;
+use super::url::{self, Url, UrlError};
 use super::{SocketProber, Stream, drive};
 
 /// The user agent of HTTP and gRPC checks.
@@ -32,12 +34,44 @@ const HEAD_BYTES_MAX: usize = 64 * 1024;
 /// program can send its answer: otherwise the program reports an error at every check.
 const BODY_BYTES_MAX: usize = 16 * 1024 * 1024;
 
-/// Why a check is critical whose time ends before the answer.
-pub(super) const OVERDUE: &str =
-    "context deadline exceeded (Client.Timeout exceeded while awaiting headers)";
+/// Why a check has no response, in the words of Go's client.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum RequestError {
+    #[error(transparent)]
+    Url(#[from] UrlError),
+    #[error(transparent)]
+    Uri(#[from] InvalidUri),
+    #[error("invalid path in URL")]
+    InvalidPath,
+    #[error("invalid host in URL")]
+    InvalidHost,
+    #[error("net/http: invalid method {0:?}")]
+    InvalidMethod(String),
+    #[error("net/http: invalid header field name {0:?}")]
+    InvalidHeaderName(String),
+    #[error(transparent)]
+    InvalidHeaderValue(#[from] InvalidHeaderValue),
+    #[error(transparent)]
+    Connect(#[from] ConnectError),
+    /// The client for outside servers has failed.
+    #[error("{0}")]
+    Webhook(Box<dyn std::error::Error + Send + Sync>),
+    #[error("net/http: malformed HTTP response")]
+    MalformedResponse,
+    #[error("EOF")]
+    Incomplete,
+    #[error(transparent)]
+    Broken(hyper::Error),
+    #[error("context deadline exceeded (Client.Timeout exceeded while awaiting headers)")]
+    Overdue,
+    #[error("a hardened agent does not follow a redirect to the host {0}")]
+    RedirectToOtherHost(String),
+    #[error("stopped after {REDIRECTS_MAX} redirects")]
+    TooManyRedirects,
+}
 
 /// An error in the format of Go's client: the method with a capital letter, and the URL.
-pub(super) fn failure(probe: &HttpProbe, why: &str) -> String {
+pub(super) fn failure(probe: &HttpProbe, why: &RequestError) -> String {
     let mut letters = probe.method.chars();
     let mut method: String = letters.by_ref().take(1).flat_map(char::to_uppercase).collect();
     method.extend(letters.flat_map(char::to_lowercase));
@@ -58,10 +92,10 @@ pub(super) async fn probe(
     probe: &HttpProbe,
     prober: &SocketProber,
     limits: BodyLimits,
-) -> Result<ProbeOutcome, String> {
+) -> Result<ProbeOutcome, RequestError> {
     let mut to = url::parse(&probe.url)?;
     let mut method = Method::from_bytes(probe.method.as_bytes())
-        .map_err(|_| format!("net/http: invalid method {:?}", probe.method))?;
+        .map_err(|_| RequestError::InvalidMethod(probe.method.clone()))?;
     let mut body = Bytes::from(probe.body.clone());
     let first = to.clone();
     let mut carries = Carries::All;
@@ -73,10 +107,7 @@ pub(super) async fn probe(
             None => return Ok(judge(probe, &answer)),
         }
         if prober.stays_at_host && !to.host().eq_ignore_ascii_case(first.host()) {
-            return Err(format!(
-                "a hardened agent does not follow a redirect to the host {}",
-                to.host()
-            ));
+            return Err(RequestError::RedirectToOtherHost(to.host().to_owned()));
         }
         // Once withheld, secrets stay so: another host may have chosen the way back.
         if carries != Carries::NoSecrets {
@@ -89,7 +120,7 @@ pub(super) async fn probe(
             body = Bytes::new();
         }
     }
-    Err(format!("stopped after {REDIRECTS_MAX} redirects"))
+    Err(RequestError::TooManyRedirects)
 }
 
 /// Which headers of its check a request carries.
@@ -142,17 +173,16 @@ async fn exchange(
     prober: &SocketProber,
     mut request: Request<Full<Bytes>>,
     limits: BodyLimits,
-) -> Result<Answer, String> {
+) -> Result<Answer, RequestError> {
     if prober.is_for_webhooks {
-        *request.uri_mut() =
-            format!("{}://{}{}", to.scheme(), to.authority, to.path).parse().map_err(text)?;
+        *request.uri_mut() = format!("{}://{}{}", to.scheme(), to.authority, to.path).parse()?;
         let tls = || prober.trust.config(probe.tls.skip_verify, false);
-        let exchange = outside::open(request, tls).await.map_err(text)?;
+        let exchange = outside::open(request, tls).await.map_err(RequestError::Webhook)?;
         return Ok(read(probe, exchange.response, limits).await);
     }
     let stream = prober.connect(&to.address(), to.is_tls.then_some(&probe.tls), false).await?;
     let read = async |response| read(probe, response, limits).await;
-    send(stream, request, read).await.map_err(|error| broken(&error))
+    send(stream, request, read).await.map_err(broken)
 }
 
 /// Sends a request on a connection of its own. The answer must be read before this returns.
@@ -167,13 +197,13 @@ pub(super) async fn send<T>(
     drive(connection, async move { Ok(read(sender.send_request(request).await?).await) }).await
 }
 
-fn broken(error: &hyper::Error) -> String {
+fn broken(error: hyper::Error) -> RequestError {
     if error.is_parse() {
-        "net/http: malformed HTTP response".to_owned()
+        RequestError::MalformedResponse
     } else if error.is_incomplete_message() {
-        "EOF".to_owned()
+        RequestError::Incomplete
     } else {
-        error.to_string()
+        RequestError::Broken(error)
     }
 }
 
@@ -183,37 +213,34 @@ fn request(
     method: &Method,
     body: Bytes,
     carries: Carries,
-) -> Result<Request<Full<Bytes>>, String> {
+) -> Result<Request<Full<Bytes>>, RequestError> {
     let mut request = Request::new(Full::new(body.clone()));
     *request.method_mut() = method.clone();
-    *request.uri_mut() = to.path.parse().map_err(|_| "invalid path in URL".to_owned())?;
+    *request.uri_mut() = to.path.parse().map_err(|_| RequestError::InvalidPath)?;
     let headers = request.headers_mut();
     headers.insert(header::USER_AGENT, HeaderValue::from_static(USER_AGENT));
     headers.insert(header::ACCEPT, HeaderValue::from_static(ACCEPT));
-    let host = HeaderValue::from_str(to.authority.as_str()).map_err(|_| "invalid host in URL")?;
+    let host =
+        HeaderValue::from_str(to.authority.as_str()).map_err(|_| RequestError::InvalidHost)?;
     headers.insert(header::HOST, host);
     if let Some(user) = &to.user {
         let basic = format!("Basic {}", STANDARD.encode(Vec::from_iter(percent_decode_str(user))));
-        headers.insert(header::AUTHORIZATION, HeaderValue::from_str(&basic).map_err(text)?);
+        headers.insert(header::AUTHORIZATION, HeaderValue::from_str(&basic)?);
     }
     for (name, values) in &probe.headers {
-        let invalid = || format!("net/http: invalid header field name {name:?}");
+        let invalid = || RequestError::InvalidHeaderName(name.to_string());
         let name = HeaderName::from_bytes(name.as_bytes()).map_err(|_| invalid())?;
         if !carries.takes(&name) {
             continue;
         }
         headers.remove(&name);
         for value in values {
-            let value = HeaderValue::from_str(value).map_err(text)?;
+            let value = HeaderValue::from_str(value)?;
             headers.append(name.clone(), value);
         }
     }
     headers.insert(header::CONNECTION, HeaderValue::from_static("close"));
     Ok(request)
-}
-
-fn text(error: impl std::fmt::Display) -> String {
-    error.to_string()
 }
 
 /// Reads the head and the beginning of the body. An incomplete body does not change the status.

@@ -28,6 +28,7 @@ use tribune_agent_core::{ProbeOutcome, ProbeRequest, ProbeSpec, TcpProbe, TlsPro
 use tribune_api::duration::GoDuration;
 use tribune_state::catalog::CheckStatus;
 
+use self::dial::ConnectError;
 pub use self::tls::{TlsError, TlsFiles};
 pub use self::url::without_password;
 
@@ -80,20 +81,21 @@ impl SocketProber {
         let (target, overdue, probing): (&str, _, BoxFuture<Result<_, _>>) = match &*request.spec {
             ProbeSpec::Http(probe) => {
                 let body = http::BodyLimits { bytes_max, end };
-                let overdue = critical(http::failure(probe, http::OVERDUE));
-                let failed = |why: String| http::failure(probe, &why);
+                let overdue = critical(http::failure(probe, &http::RequestError::Overdue));
+                let failed = |why| http::failure(probe, &why);
                 (&probe.url, overdue, Box::pin(http::probe(probe, self, body).map_err(failed)))
             }
             ProbeSpec::Tcp(probe) => {
                 let overdue = critical(format!("dial tcp {}: i/o timeout", probe.address));
-                (&probe.address, overdue, Box::pin(self.tcp(probe)))
+                (&probe.address, overdue, Box::pin(self.tcp(probe).map_err(|why| why.to_string())))
             }
             ProbeSpec::Udp(address) => {
                 let probing = udp::probe(address, &self.resolver, request.timeout / 2);
-                (address, udp::success(address), Box::pin(probing))
+                (address, udp::success(address), Box::pin(probing.map_err(|why| why.to_string())))
             }
             ProbeSpec::Grpc(probe) => {
-                let overdue = critical(grpc_health::error(4, "context deadline exceeded"));
+                let overdue =
+                    critical(grpc_health::error(4, "context deadline exceeded").to_string());
                 (&probe.address, overdue, Box::pin(h2::grpc(probe, self)))
             }
             ProbeSpec::H2ping(probe) => {
@@ -114,7 +116,7 @@ impl SocketProber {
         ProbeOutcome { status, output: url::hide_password(target, output) }
     }
 
-    async fn tcp(&self, probe: &TcpProbe) -> Result<ProbeOutcome, String> {
+    async fn tcp(&self, probe: &TcpProbe) -> Result<ProbeOutcome, ConnectError> {
         let mut stream = self.connect(&probe.address, probe.tls.as_ref(), false).await?;
         // Without the end of TLS the checked program reports an error at every check.
         let _ = stream.shutdown().await;
@@ -127,10 +129,11 @@ impl SocketProber {
         address: &str,
         tls: Option<&TlsProbe>,
         is_h2: bool,
-    ) -> Result<Box<dyn Stream>, String> {
+    ) -> Result<Box<dyn Stream>, ConnectError> {
         let stream = dial::dial(address, &self.resolver).await?;
         let Some(settings) = tls else { return Ok(Box::new(stream)) };
-        Ok(Box::new(self.trust.wrap(stream, dial::host(address), settings, is_h2).await?))
+        let wrapped = self.trust.wrap(stream, dial::host(address), settings, is_h2).await;
+        Ok(Box::new(wrapped.map_err(ConnectError::Tls)?))
     }
 }
 

@@ -41,8 +41,34 @@ struct Question {
     found: watch::Receiver<Option<Found>>,
 }
 
-/// Addresses, perhaps none, or the error in Go's words.
-type Found = Result<Vec<IpAddr>, String>;
+/// Addresses, perhaps none.
+type Found = Result<Vec<IpAddr>, LookupError>;
+
+/// Why `host:port` has no address. The messages have Go's words, without `dial`.
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+pub(super) enum ResolveError {
+    #[error("address {0}: missing port in address")]
+    MissingPort(String),
+    #[error("address {0}: too many colons in address")]
+    TooManyColons(String),
+    #[error("address {0}: invalid port")]
+    InvalidPort(String),
+    #[error("address {0}: a hardened agent does not check link-local addresses")]
+    LinkLocal(String),
+    #[error("lookup {host}: {why}")]
+    Lookup { host: String, why: LookupError },
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub(super) enum LookupError {
+    #[error("no such host")]
+    UnknownHost,
+    #[error("too many other names are being looked up")]
+    Overloaded,
+    /// With the words of the system's resolver.
+    #[error("{0}")]
+    Temporary(String),
+}
 
 /// The system's resolver blocks a thread: a dead name server must not block all of them.
 const LOOKUPS_MAX: usize = 64;
@@ -72,25 +98,24 @@ impl Default for Resolver {
 }
 
 impl Resolver {
-    /// The addresses of `host:port`, at least one. The error has Go's words, without `dial`.
-    pub async fn find(&self, address: &str) -> Result<Vec<SocketAddr>, String> {
+    /// The addresses of `host:port`, at least one.
+    pub async fn find(&self, address: &str) -> Result<Vec<SocketAddr>, ResolveError> {
         let mut found = self.find_any(address).await?;
         found.retain(|found| !self.refuses_link_local || !is_link_local(found.ip()));
-        let refusal =
-            || format!("address {address}: a hardened agent does not check link-local addresses");
+        let refusal = || ResolveError::LinkLocal(address.to_owned());
         (!found.is_empty()).then_some(found).ok_or_else(refusal)
     }
 
-    async fn find_any(&self, address: &str) -> Result<Vec<SocketAddr>, String> {
+    async fn find_any(&self, address: &str) -> Result<Vec<SocketAddr>, ResolveError> {
         if let Ok(literal) = address.parse() {
             return Ok(vec![literal]);
         }
-        let missing = || format!("address {address}: missing port in address");
+        let missing = || ResolveError::MissingPort(address.to_owned());
         let (host, port) = address.rsplit_once(':').ok_or_else(missing)?;
         if host.contains(':') && !host.starts_with('[') {
-            return Err(format!("address {address}: too many colons in address"));
+            return Err(ResolveError::TooManyColons(address.to_owned()));
         }
-        let port: u16 = port.parse().map_err(|_| format!("address {address}: invalid port"))?;
+        let port: u16 = port.parse().map_err(|_| ResolveError::InvalidPort(address.to_owned()))?;
         let host = host.trim_start_matches('[').trim_end_matches(']');
         let found = self.lookup(host).await?;
         Ok(found.into_iter().map(|ip| SocketAddr::new(ip, port)).collect())
@@ -105,16 +130,17 @@ impl Resolver {
         }
     }
 
-    async fn lookup(&self, host: &str) -> Found {
+    async fn lookup(&self, host: &str) -> Result<Vec<IpAddr>, ResolveError> {
         let host = if host.is_empty() { "localhost" } else { host };
-        let failed = |why: &str| format!("lookup {host}: {why}");
-        let mut found = self.question(host).ok_or_else(|| failed(TOO_MANY))?;
+        let failed = |why| ResolveError::Lookup { host: host.to_owned(), why };
+        let mut found = self.question(host).ok_or_else(|| failed(LookupError::Overloaded))?;
         // The sender is gone if the resolver was dropped or its thread panicked.
-        let found = found.wait_for(Option::is_some).await.map_err(|_| failed(UNKNOWN))?;
+        let found =
+            found.wait_for(Option::is_some).await.map_err(|_| failed(LookupError::UnknownHost))?;
         match found.as_ref() {
             Some(Ok(found)) if !found.is_empty() => Ok(found.clone()),
-            Some(Err(why)) => Err(failed(why)),
-            Some(Ok(_)) | None => Err(failed(UNKNOWN)),
+            Some(Err(why)) => Err(failed(why.clone())),
+            Some(Ok(_)) | None => Err(failed(LookupError::UnknownHost)),
         }
     }
 
@@ -170,15 +196,13 @@ async fn ask(
     answer.send_replace(Some(found.map_err(|error| why(&error))));
 }
 
-const TOO_MANY: &str = "too many other names are being looked up";
-/// Go's text for a name that does not exist.
-const UNKNOWN: &str = "no such host";
-
 /// The name does not exist, or the lookup failed for now.
-fn why(error: &io::Error) -> String {
+fn why(error: &io::Error) -> LookupError {
     let text = error.to_string();
     let temporary = text.split_once(": ").map(|(_, rest)| rest.to_lowercase());
-    temporary.filter(|text| text.contains("temporary")).unwrap_or(UNKNOWN.to_owned())
+    temporary
+        .filter(|text| text.contains("temporary"))
+        .map_or(LookupError::UnknownHost, LookupError::Temporary)
 }
 
 /// A resolver without answers until the second value is dropped.
@@ -265,7 +289,7 @@ mod tests {
         });
         let (one, other) = tokio::join!(resolver.find("a:1"), resolver.find("a:1"));
         let expected = "lookup a: no such host";
-        assert_eq!((one.unwrap_err(), other.unwrap_err()), (expected.into(), expected.into()));
+        assert_eq!([one, other].map(|found| found.unwrap_err().to_string()), [expected; 2]);
         resolver.find("a:1").await.unwrap();
     }
 
@@ -280,7 +304,7 @@ mod tests {
             ("localhost:99999", Err("address localhost:99999: invalid port")),
         ] {
             let found = resolver.find(address).await;
-            let first = found.map(|all| all[0].to_string());
+            let first = found.map(|all| all[0].to_string()).map_err(|why| why.to_string());
             let expected = expected.map(str::to_owned).map_err(str::to_owned);
             assert_eq!(first, expected, "{address}");
         }
@@ -297,7 +321,8 @@ mod tests {
         resolver.refuses_link_local = true;
         assert_eq!(resolver.find("both:80").await, Ok(vec![(far, 80).into()]));
         for address in ["name:80", "169.254.7.7:80", "[::ffff:169.254.7.7]:80", "[fe80::7%1]:80"] {
-            assert!(resolver.find(address).await.unwrap_err().contains("link-local"), "{address}");
+            let error = resolver.find(address).await.unwrap_err();
+            assert!(error.to_string().contains("link-local"), "{address}");
         }
     }
 }

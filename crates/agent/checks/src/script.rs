@@ -14,7 +14,7 @@ use tribune_state::catalog::CheckStatus;
 
 use super::output::Tail;
 
-/// Runs the program. Dropping the future kills it.
+/// Runs the program. Dropping the future kills it. The error is the check's output.
 pub(super) async fn probe(args: &[String], bytes_max: usize) -> Result<ProbeOutcome, String> {
     let (name, rest) = args.split_first().ok_or("no program to run")?;
     let mut command = Command::new(name);

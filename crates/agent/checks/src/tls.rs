@@ -7,6 +7,7 @@ use rustls::ClientConfig;
 use tokio::net::TcpStream;
 use tokio_rustls::client::TlsStream;
 use tribune_agent_core::TlsProbe;
+use tribune_client::Cause;
 use tribune_client::tls::{Credentials, shake};
 pub use tribune_client::tls::{TlsError, TlsFiles};
 
@@ -36,9 +37,9 @@ impl Trust {
         host: &str,
         settings: &TlsProbe,
         is_h2: bool,
-    ) -> Result<TlsStream<TcpStream>, String> {
+    ) -> Result<TlsStream<TcpStream>, Cause> {
         let names = [settings.server_name.as_str(), &self.server_name, host];
-        shake(self.config(settings.skip_verify, is_h2), &names, stream).await.map_err(String::from)
+        shake(self.config(settings.skip_verify, is_h2), &names, stream).await
     }
 
     pub fn config(&self, skip_verify: bool, is_h2: bool) -> Arc<ClientConfig> {

@@ -1,6 +1,7 @@
 //! One UDP check: an empty datagram. Silence and any answer pass; a refusal is critical.
 //! Source: Consul 2.1 documentation, "Define health checks"; transcripts/agent/runs.txt.
 
+use std::io;
 use std::net::{IpAddr, Ipv6Addr, SocketAddr};
 use std::time::Duration;
 
@@ -11,7 +12,23 @@ use tribune_client::io_text;
 
 use super::dial::host;
 use super::passing;
-use super::resolve::Resolver;
+use super::resolve::{ResolveError, Resolver};
+
+/// Why a UDP check fails, in Go's words.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum UdpError {
+    #[error("dial udp: {0}")]
+    Resolve(#[from] ResolveError),
+    #[error("dial udp: lookup {host}: i/o timeout")]
+    LookupTimedOut { host: String },
+    #[error("dial udp: address {0}: no such host")]
+    NoAddress(String),
+    #[error("dial udp {to}: {}", io_text(.error))]
+    Dial { to: SocketAddr, error: io::Error },
+    /// The verb is `read` or `write`.
+    #[error("{verb} udp {from}->{to}: {verb}: {}", io_text(.error))]
+    Exchange { verb: &'static str, from: SocketAddr, to: SocketAddr, error: io::Error },
+}
 
 /// Sends a datagram and waits for the answer or a refusal. Silence of the target passes, but not
 /// that of a name server: the lookup fails after `lookup_time_max`.
@@ -19,11 +36,10 @@ pub(super) async fn probe(
     address: &str,
     resolver: &Resolver,
     lookup_time_max: Duration,
-) -> Result<ProbeOutcome, String> {
-    let overdue = |_| format!("dial udp: lookup {}: i/o timeout", host(address));
-    let found = timeout(lookup_time_max, resolver.find(address)).await.map_err(overdue)?;
-    let found = found.map_err(|why| format!("dial udp: {why}"))?;
-    let unknown = || format!("dial udp: address {address}: no such host");
+) -> Result<ProbeOutcome, UdpError> {
+    let overdue = |_| UdpError::LookupTimedOut { host: host(address).to_owned() };
+    let found = timeout(lookup_time_max, resolver.find(address)).await.map_err(overdue)??;
+    let unknown = || UdpError::NoAddress(address.to_owned());
     exchange(*found.first().ok_or_else(unknown)?).await?;
     Ok(success(address))
 }
@@ -32,14 +48,13 @@ pub(super) fn success(address: &str) -> ProbeOutcome {
     passing(format!("UDP connect {address}: Success"))
 }
 
-async fn exchange(to: SocketAddr) -> Result<(), String> {
+async fn exchange(to: SocketAddr) -> Result<(), UdpError> {
     let any = if to.is_ipv4() { IpAddr::from([0; 4]) } else { Ipv6Addr::UNSPECIFIED.into() };
-    let dialled = |error| format!("dial udp {to}: {}", io_text(&error));
+    let dialled = |error| UdpError::Dial { to, error };
     let socket = UdpSocket::bind((any, 0)).await.map_err(dialled)?;
     socket.connect(to).await.map_err(dialled)?;
     let from = socket.local_addr().map_err(dialled)?;
-    let failed =
-        |verb: &str, error| format!("{verb} udp {from}->{to}: {verb}: {}", io_text(&error));
+    let failed = |verb, error| UdpError::Exchange { verb, from, to, error };
     socket.send(&[]).await.map_err(|error| failed("write", error))?;
     socket.recv(&mut [0; 1]).await.map_err(|error| failed("read", error))?;
     Ok(())
@@ -57,6 +72,6 @@ mod tests {
         let (resolver, _held) = hanging();
         let probe = probe("dead.example:53", &resolver, LIMIT);
         let (found, ()) = tokio::join!(probe, tokio::time::advance(LIMIT));
-        assert_eq!(found.unwrap_err(), "dial udp: lookup dead.example: i/o timeout");
+        assert_eq!(found.unwrap_err().to_string(), "dial udp: lookup dead.example: i/o timeout");
     }
 }

@@ -20,6 +20,21 @@ pub(super) struct Url {
     pub path: String,
 }
 
+/// Why a URL is invalid. It never contains a password.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum UrlError {
+    #[error("unsupported protocol scheme \"{0}\"")]
+    UnsupportedScheme(String),
+    #[error("http: no Host in request URL")]
+    NoHost,
+    #[error("net/url: invalid userinfo")]
+    InvalidUser,
+    #[error("invalid character in host name {0:?}")]
+    InvalidHost(String),
+    #[error("invalid port {0:?} after host")]
+    InvalidPort(String),
+}
+
 /// The characters that a path or query must escape.
 const UNSAFE: &AsciiSet = &CONTROLS
     .add(b' ')
@@ -68,35 +83,35 @@ fn password(url: &str) -> Option<&str> {
 }
 
 /// Parses an absolute URL. The error does not contain the URL.
-pub(super) fn parse(text: &str) -> Result<Url, String> {
+pub(super) fn parse(text: &str) -> Result<Url, UrlError> {
     let (scheme, rest) = split_scheme(text);
     let is_tls = match scheme.to_ascii_lowercase().as_str() {
         "http" => false,
         "https" => true,
-        _ => return Err(format!("unsupported protocol scheme \"{scheme}\"")),
+        _ => return Err(UrlError::UnsupportedScheme(scheme.to_owned())),
     };
-    let rest = rest.strip_prefix("//").ok_or("http: no Host in request URL")?;
+    let rest = rest.strip_prefix("//").ok_or(UrlError::NoHost)?;
     let end = rest.find(['/', '?', '#']).unwrap_or(rest.len());
     let (authority, path) = rest.split_at(end);
     let (user, authority) = match authority.rsplit_once('@') {
         Some((user, authority)) => (Some(user.to_owned()), authority),
-        None if password(text).is_some() => return Err("net/url: invalid userinfo".to_owned()),
+        None if password(text).is_some() => return Err(UrlError::InvalidUser),
         None => (None, authority),
     };
     if authority.is_empty() || authority.starts_with(':') {
-        return Err("http: no Host in request URL".to_owned());
+        return Err(UrlError::NoHost);
     }
-    let authority = Authority::from_str(authority)
-        .map_err(|_| format!("invalid character in host name {authority:?}"))?;
+    let authority =
+        Authority::from_str(authority).map_err(|_| UrlError::InvalidHost(authority.to_owned()))?;
     let port = authority.as_str().strip_prefix(authority.host()).unwrap_or_default();
     if port.len() > 1 && authority.port_u16().is_none() {
-        return Err(format!("invalid port {port:?} after host"));
+        return Err(UrlError::InvalidPort(port.to_owned()));
     }
     Ok(Url { is_tls, user, authority, path: request_path(path) })
 }
 
 /// The target of a redirection from `base` to `location`.
-pub(super) fn join(base: &Url, location: &str) -> Result<Url, String> {
+pub(super) fn join(base: &Url, location: &str) -> Result<Url, UrlError> {
     let (scheme, _) = split_scheme(location);
     if !scheme.is_empty() {
         return parse(location);
@@ -181,6 +196,7 @@ mod tests {
 
     fn parts(text: &str) -> Result<String, String> {
         parse(text)
+            .map_err(|why| why.to_string())
             .map(|url| format!("{} {} {} {}", url.scheme(), url.address(), url.authority, url.path))
     }
 
@@ -227,7 +243,10 @@ mod tests {
         let (url, printed) = ("http://joe:a b@h/", "Get \"http://joe:a%20b@h/\": refused");
         let expected = "Get \"http://joe:***@h/\": refused";
         assert_eq!(hide_password(url, printed.to_owned()), expected);
-        assert_eq!(parse("http://joe:a/b@h/").unwrap_err(), "net/url: invalid userinfo");
+        assert_eq!(
+            parse("http://joe:a/b@h/").unwrap_err().to_string(),
+            "net/url: invalid userinfo"
+        );
     }
 
     #[test]
