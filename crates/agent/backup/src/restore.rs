@@ -194,6 +194,7 @@ fn add_acl_row(tables: &mut AclTables, mut row: Arc<AclRow>) -> io::Result<bool>
     if row.kind() == AclKind::Method
         && let Err(why) = tribune_auth::login::Method::of(&row)
     {
+        let why = why.to_string();
         tracing::warn!(method = row.name, why, "nobody can log in with this auth method");
         return Ok(false);
     }

@@ -10,6 +10,7 @@ use tribune_state::acl::templates::Template;
 use tribune_state::acl::{AclKind, BindingDetails, Grant, is_identity_name, is_name};
 use tribune_state::filter::{Budget, Filter, Model};
 
+use super::error::{BindError, InvalidSelector, LoginError, RuleError, TemplateError};
 use super::method::MethodConfig;
 use super::{Method, jwt};
 
@@ -39,7 +40,7 @@ pub(super) struct ServiceAccount {
 impl Claims {
     /// The claims of a JWT that the method names. A null claim is absent. It is unknown if the
     /// JWT may be incomplete, or says that it is elsewhere, as Entra ID does for many groups.
-    pub fn mapped(method: &Method, all: &Value, is_complete: bool) -> Result<Claims, String> {
+    pub fn mapped(method: &Method, all: &Value, is_complete: bool) -> Result<Claims, LoginError> {
         let find = |name: &str| {
             let found = if name.starts_with('/') { all.pointer(name) } else { all.get(name) };
             found.filter(|it| !it.is_null())
@@ -48,7 +49,7 @@ impl Claims {
             Value::Null => Ok(String::new()),
             Value::String(text) => Ok(text.clone()),
             Value::Bool(_) | Value::Number(_) => Ok(value.to_string()),
-            _ => Err(format!("the claim {name:?} is not a string, a number or a boolean")),
+            _ => Err(LoginError::ClaimNotScalar(name.to_owned())),
         };
         let mut claims = Claims::default();
         let MethodConfig { claim_mappings, list_claim_mappings, .. } = &method.config;
@@ -124,18 +125,12 @@ impl Claims {
         method: &Method,
         template: &str,
         form: fn(&str) -> String,
-    ) -> Result<String, String> {
+    ) -> Result<String, TemplateError> {
         let values = self.completed(method).value;
         let (mut text, mut rest) = (String::new(), template);
         while let Some((before, after)) = rest.split_once("${") {
-            let failed = |why: &str| {
-                format!(
-                    "error interpreting template: 1:{}: {why}",
-                    template.len() - after.len() + 1
-                )
-            };
-            let (name, after) =
-                after.split_once('}').ok_or_else(|| failed("the closing brace is missing"))?;
+            let column = template.len() - after.len() + 1;
+            let (name, after) = after.split_once('}').ok_or(TemplateError::Unclosed { column })?;
             let account =
                 Some(&self.serviceaccount).filter(|_| method.details.kind == "kubernetes");
             let value = match name.trim() {
@@ -146,8 +141,8 @@ impl Claims {
                 "serviceaccount.uid" => account.map(|account| &account.uid),
                 name => name.strip_prefix("value.").and_then(|name| values.get(name)),
             };
-            let value =
-                value.ok_or_else(|| failed(&format!("unknown variable accessed: {name}")))?;
+            let value = value
+                .ok_or_else(|| TemplateError::UnknownVariable { column, name: name.to_owned() })?;
             (text, rest) = (text + before + &form(value), after);
         }
         Ok(text + rest)
@@ -156,7 +151,7 @@ impl Claims {
 
 /// # Errors
 /// What is wrong with the rule. Source: recording acl/login.
-pub fn check_rule(method: &Method, rule: &BindingDetails) -> Result<(), String> {
+pub fn check_rule(method: &Method, rule: &BindingDetails) -> Result<(), RuleError> {
     if let Some(claim) = selector(rule)?.and_then(|filter| unmapped(method, &filter)) {
         tracing::warn!(
             method = method.name,
@@ -166,13 +161,11 @@ pub fn check_rule(method: &Method, rule: &BindingDetails) -> Result<(), String> 
     }
     for (field, value) in [("BindType", &rule.bind_type), ("BindName", &rule.bind_name)] {
         if value.is_empty() {
-            return Err(format!("Invalid Binding Rule: no {field} is set"));
+            return Err(RuleError::MissingField(field));
         }
     }
     let example = grant(method, rule, &Claims::example(method), "");
-    example
-        .map(drop)
-        .map_err(|why| format!("Invalid Binding Rule: invalid BindName or BindVars: {why}"))
+    example.map(drop).map_err(RuleError::Binding)
 }
 
 /// What a rule gives to a login; none if it does not concern it.
@@ -181,7 +174,7 @@ pub(super) fn bind(
     rule: &BindingDetails,
     claims: &Claims,
     datacenter: &str,
-) -> Result<Option<Grant>, String> {
+) -> Result<Option<Grant>, BindError> {
     let applies = rule.method.eq_ignore_ascii_case(&method.name)
         && !claims.lacks_variable_of(&rule.bind_name)
         && !rule.variable.as_ref().is_some_and(|name| claims.lacks_variable_of(name))
@@ -191,9 +184,9 @@ pub(super) fn bind(
     applies.then(|| grant(method, rule, claims, datacenter)).transpose()
 }
 
-fn selector(rule: &BindingDetails) -> Result<Option<Filter>, String> {
+fn selector(rule: &BindingDetails) -> Result<Option<Filter>, InvalidSelector> {
     let filter = (!rule.selector.is_empty()).then(|| Filter::new(&rule.selector, &CLAIMS));
-    filter.transpose().map_err(|why| format!("invalid Binding Rule: Selector is invalid: {why}"))
+    filter.transpose().map_err(InvalidSelector::from)
 }
 
 /// A field that the method never fills. With `!=` or `not in`, everybody would match.
@@ -214,16 +207,16 @@ fn grant(
     rule: &BindingDetails,
     claims: &Claims,
     datacenter: &str,
-) -> Result<Grant, String> {
+) -> Result<Grant, BindError> {
     let kind = rule.bind_type.as_str();
     let name = |template: &str, is_valid: &dyn Fn(&str) -> bool| {
         let name = claims.fill_in(method, template, str::to_ascii_lowercase);
-        let name = name.and_then(|name| {
-            Some(name)
-                .filter(|name| is_valid(name))
-                .ok_or(format!("{template:?} does not produce a valid name: is a claim missing?"))
-        });
-        name.map_err(|why| format!("failed to validate bindType {kind:?}: {why}"))
+        let bind_type = kind.to_owned();
+        match name {
+            Ok(name) if is_valid(&name) => Ok(name),
+            Ok(_) => Err(BindError::InvalidName { bind_type, template: template.to_owned() }),
+            Err(why) => Err(BindError::Template { bind_type, why }),
+        }
     };
     let link = |kind| {
         name(&rule.bind_name, &|name| is_name(kind, name)).map(|name| Grant::Link {
@@ -242,13 +235,13 @@ fn grant(
                 .transpose()?;
             Grant::Template { template, name, datacenters }
         }
-        _ if rule.variable.is_some() => return Err("only a templated policy has BindVars".into()),
+        _ if rule.variable.is_some() => return Err(BindError::UnexpectedVariables),
         "service" => {
             Grant::Service { name: name(&rule.bind_name, &is_identity_name)?, datacenters }
         }
         "node" => Grant::Node { name: name(&rule.bind_name, &is_identity_name)?, datacenter },
         "role" => link(AclKind::Role)?,
         "policy" => link(AclKind::Policy)?,
-        _ => return Err(format!("invalid Binding Rule: unknown BindType {kind:?}")),
+        _ => return Err(BindError::UnknownType(kind.to_owned())),
     })
 }

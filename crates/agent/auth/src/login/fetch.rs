@@ -1,5 +1,6 @@
 //! One request to a provider, with a limit of time and size. It follows no redirect.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use hyper::header::{ACCEPT, AUTHORIZATION, CONTENT_TYPE};
@@ -8,6 +9,8 @@ use serde_json::Value;
 use tribune_client::outside::{self, Limits};
 use tribune_client::tls::Credentials;
 use tribune_os::Failure;
+
+use super::error::{EndpointError, ProviderError};
 
 const FETCH_TIME_MAX: Duration = Duration::from_secs(5);
 /// Hundreds of keys fit.
@@ -40,23 +43,20 @@ pub(super) struct Endpoint {
 
 impl Endpoint {
     /// `ca` has certificates in PEM form; without any, those of the system count.
-    pub fn new(url: &str, ca: &str) -> Result<Endpoint, String> {
+    pub fn new(url: &str, ca: &str) -> Result<Endpoint, EndpointError> {
         let url =
             if url.contains("://") { url.parse::<Uri>() } else { format!("https://{url}").parse() };
         let is_plain = |url: &Uri| {
             matches!(url.scheme_str(), Some("http" | "https"))
                 && url.authority().is_some_and(|host| !host.as_str().contains('@'))
         };
-        let url = url
-            .ok()
-            .filter(is_plain)
-            .ok_or("the address of the provider must be an HTTP or HTTPS URL without a password")?;
+        let url = url.ok().filter(is_plain).ok_or(EndpointError::Url)?;
         if url.port().is_none()
             && url.authority().is_some_and(|it| it.as_str().trim_end_matches(':') != it.host())
         {
-            return Err("the address of the provider has an invalid port".to_owned());
+            return Err(EndpointError::Port);
         }
-        let trusted = Credentials::trusting(ca).ok_or("the CA certificate is not in PEM form")?;
+        let trusted = Credentials::trusting(ca).ok_or(EndpointError::CaCertificate)?;
         Ok(Endpoint { url, trusted })
     }
 
@@ -65,15 +65,15 @@ impl Endpoint {
         &self,
         authorization: Option<&str>,
         body: Option<(&str, String)>,
-    ) -> Result<Value, String> {
-        self.send(authorization, body).await.map_err(|error| self.report(&error))
+    ) -> Result<Value, ProviderError> {
+        self.send(authorization, body).await.map_err(|error| self.report(error))
     }
 
-    /// Logs an error, and returns its text for the caller.
-    pub fn report(&self, error: &FetchError) -> String {
+    /// Logs an error, and returns it with its place for the caller.
+    pub fn report(&self, error: FetchError) -> ProviderError {
         let place = format!("{}{}", self.authority(), self.url.path());
         tracing::warn!(place, %error, "the provider of an auth method failed");
-        format!("the provider at {place} failed: {error}")
+        ProviderError::Failed { place, error: Arc::new(error) }
     }
 
     fn authority(&self) -> &str {

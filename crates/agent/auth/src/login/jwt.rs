@@ -8,8 +8,9 @@ use tribune_os::unix_time;
 use tribune_state::acl::Credential;
 
 use super::Method;
+use super::error::{ClaimError, LoginError};
 use super::fetch::text;
-use super::keys::{ALGORITHMS, KEY_KINDS, decode};
+use super::keys::{ALGORITHMS, decode};
 use super::method::MethodConfig;
 use super::provider::{FETCH_PAUSE, Providers, RENEW_AFTER};
 
@@ -23,49 +24,43 @@ pub(super) async fn verify(
     providers: &Providers,
     method: &Method,
     token: &Credential,
-) -> Result<Value, String> {
+) -> Result<Value, LoginError> {
     let (header, payload, signature) =
         match *token.expose().trim().splitn(4, '.').collect::<Vec<_>>() {
-            [""] => return Err("missing jwt".to_owned()),
+            [""] => return Err(LoginError::MissingJwt),
             [header, payload, signature] => (header, payload, signature),
-            _ => return Err(
-                "error parsing token: go-jose/go-jose: compact JWS format must have three parts"
-                    .into(),
-            ),
+            _ => return Err(LoginError::NotThreeParts),
         };
     let json = |part| {
         let value = decode(part).and_then(|bytes| serde_json::from_slice(&bytes).ok());
-        value.filter(Value::is_object).ok_or("error parsing token: a part is not JSON in base64")
+        value.filter(Value::is_object).ok_or(LoginError::MalformedPart)
     };
     let (fields, allowed) = (json(header)?, &method.config.algorithms);
     let algorithm = text(&fields, "/alg");
     let is_allowed = ALGORITHMS.contains(&algorithm)
         && (allowed.is_empty() || allowed.iter().any(|name| name == algorithm));
     if !is_allowed || fields.get("crit").is_some() {
-        return Err("error parsing token: its algorithm or extension is not allowed".to_owned());
+        return Err(LoginError::AlgorithmNotAllowed);
     }
     let (message, signature) =
         (format!("{header}.{payload}"), decode(signature).unwrap_or_default());
     for age_max in [RENEW_AFTER, FETCH_PAUSE] {
         let provider = providers.of(method, age_max).await?;
         if provider.keys.is_empty() && age_max == FETCH_PAUSE {
-            return Err(format!("the provider publishes no usable key: {KEY_KINDS}"));
+            return Err(LoginError::NoUsableKey);
         }
         if provider.keys.iter().any(|key| key.has_signed(algorithm, &message, &signature)) {
             let claims = json(payload)?;
-            let checked = check(&method.config, text(&provider.discovery, "/issuer"), &claims);
-            return checked
-                .map(|()| claims)
-                .map_err(|why| format!("error validating claims: {why}"));
+            check(&method.config, text(&provider.discovery, "/issuer"), &claims)?;
+            return Ok(claims);
         }
     }
-    Err("no known key successfully validated the token signature".to_owned())
+    Err(LoginError::InvalidSignature)
 }
 
-fn check(config: &MethodConfig, issuer: &str, claims: &Value) -> Result<(), String> {
-    let failed = |why| Err(format!("go-jose/go-jose/jwt: validation failed, {why}"));
-    let time = |name| {
-        claims.get(name).map(|at| at.as_f64().ok_or(format!("{name} is not a number"))).transpose()
+fn check(config: &MethodConfig, issuer: &str, claims: &Value) -> Result<(), ClaimError> {
+    let time = |name: &'static str| {
+        claims.get(name).map(|at| at.as_f64().ok_or(ClaimError::NotANumber(name))).transpose()
     };
     let seconds = |span: GoDuration| (span.0 != 0).then(|| span.to_std().as_secs_f64());
     let skew = seconds(config.clock_skew_leeway).unwrap_or(SKEW_S);
@@ -74,24 +69,20 @@ fn check(config: &MethodConfig, issuer: &str, claims: &Value) -> Result<(), Stri
     let begins = time("nbf")?.into_iter().chain(time("iat")?).reduce(f64::max);
     let ends = time("exp")?
         .or(begins.map(|at| at + seconds(config.expiration_leeway).unwrap_or(LIFE_S)))
-        .ok_or("the token has none of exp, nbf and iat")?;
+        .ok_or(ClaimError::NoTime)?;
     let begins = begins.or(seconds(config.not_before_leeway).map(|leeway| ends - leeway));
     if [issuer, &config.bound_issuer]
         .iter()
         .any(|wanted| !wanted.is_empty() && *wanted != text(claims, "/iss"))
     {
-        return failed("invalid issuer claim (iss)");
+        return Err(ClaimError::OtherIssuer);
     }
     if begins.is_some_and(|at| now + skew < at) {
         let is_iat = time("iat")? == begins && time("nbf")?.is_none_or(|at| at <= now + skew);
-        return failed(if is_iat {
-            "token issued in the future (iat)"
-        } else {
-            "token not valid yet (nbf)"
-        });
+        return Err(if is_iat { ClaimError::IssuedInFuture } else { ClaimError::NotValidYet });
     }
     if now - skew > ends {
-        return failed("token is expired (exp)");
+        return Err(ClaimError::Expired);
     }
     let audiences = list(claims.get("aud"));
     let has = |name: &String| audiences.iter().any(|audience| audience == name);
@@ -102,7 +93,7 @@ fn check(config: &MethodConfig, issuer: &str, claims: &Value) -> Result<(), Stri
                 && (has_no_client || has(&config.client_id))
         }
     };
-    if fits { Ok(()) } else { Err("aud claim does not match any bound audience".to_owned()) }
+    if fits { Ok(()) } else { Err(ClaimError::OtherAudience) }
 }
 
 /// A claim may have one value in place of a list.

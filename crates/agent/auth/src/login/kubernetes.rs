@@ -8,12 +8,13 @@ use tribune_state::acl::Credential;
 
 use super::Method;
 use super::binding::{Claims, ServiceAccount};
+use super::error::LoginError;
 use super::fetch::{Endpoint, text};
 
 /// An annotation of the account that replaces its name.
 const SERVICE_NAME: &str = "/metadata/annotations/consul.hashicorp.com~1service-name";
 
-pub(super) async fn verify(method: &Method, token: &Credential) -> Result<Claims, String> {
+pub(super) async fn verify(method: &Method, token: &Credential) -> Result<Claims, LoginError> {
     let config = &method.config;
     let at = |path: &str| {
         Endpoint::new(&format!("{}{path}", config.host.trim_end_matches('/')), &config.host_ca)
@@ -26,7 +27,7 @@ pub(super) async fn verify(method: &Method, token: &Credential) -> Result<Claims
     let review =
         at("/apis/authentication.k8s.io/v1/tokenreviews")?.json(Some(&reviewer), question).await?;
     if review.pointer("/status/authenticated") != Some(&Value::Bool(true)) {
-        return Err("lookup failed: Kubernetes does not accept the token".to_owned());
+        return Err(LoginError::RefusedByKubernetes);
     }
     let is_name =
         |name: &str| name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-.".contains(&byte));
@@ -34,8 +35,7 @@ pub(super) async fn verify(method: &Method, token: &Credential) -> Result<Claims
     let user = user
         .and_then(|user| user.split_once(':'))
         .filter(|(namespace, name)| is_name(namespace) && is_name(name));
-    let (namespace, name) =
-        user.ok_or("lookup failed: the token is not that of a service account")?;
+    let (namespace, name) = user.ok_or(LoginError::NotAServiceAccount)?;
     let account = at(&format!("/api/v1/namespaces/{namespace}/serviceaccounts/{name}"))?
         .json(Some(&reviewer), None)
         .await?;

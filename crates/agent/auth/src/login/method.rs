@@ -10,8 +10,9 @@ use tribune_api::duration::GoDuration;
 use tribune_state::acl::{AclRow, Credential, Details, MethodDetails};
 
 use super::binding::Claims;
+use super::error::{InvalidMethod, InvalidPublicKey, MethodError};
 use super::fetch::Endpoint;
-use super::keys::{ALGORITHMS, KEY_KINDS, PublicKey};
+use super::keys::{ALGORITHMS, PublicKey};
 
 pub struct Method {
     pub(super) name: String,
@@ -70,15 +71,15 @@ pub(super) struct MethodConfig {
 impl Method {
     /// # Errors
     /// What is wrong with the row.
-    pub fn of(row: &AclRow) -> Result<Method, String> {
-        let invalid = |why: String| format!("Invalid Auth Method: {why}");
+    pub fn of(row: &AclRow) -> Result<Method, InvalidMethod> {
         let Details::Method(details) = row.details.clone() else {
-            return Err(invalid("it is not an auth method".to_owned()));
+            return Err(MethodError::NotAMethod.into());
         };
         let config = decode(details.config.expose().as_bytes(), Unknown::Refuse);
-        let config = config.map_err(|why| invalid(format!("Config: {why}")))?;
+        let config = config.map_err(MethodError::Config)?;
         let method = Method { name: row.name.clone(), details, config };
-        method.check().map(|()| method).map_err(invalid)
+        method.check()?;
+        Ok(method)
     }
 
     /// A limit on logins that is set, but that this type of method does not apply. A method that
@@ -91,7 +92,7 @@ impl Method {
         found.filter(|_| self.details.kind == "kubernetes").map(|(name, _)| name)
     }
 
-    fn check(&self) -> Result<(), String> {
+    fn check(&self) -> Result<(), MethodError> {
         let config = &self.config;
         let sources = [config.public_keys.len(), config.keys_url.len(), config.discovery_url.len()];
         let required: &[_] = match self.details.kind.as_str() {
@@ -101,9 +102,7 @@ impl Method {
                 ("ServiceAccountJWT", config.reviewer.is_empty()),
             ],
             "jwt" | "oidc" if sources.iter().filter(|length| **length > 0).count() != 1 => {
-                return Err(
-                    "set exactly one of JWTValidationPubKeys, JWKSURL and OIDCDiscoveryURL".into(),
-                );
+                return Err(MethodError::NotOneKeySource);
             }
             "jwt" => &[],
             "oidc" => &[
@@ -112,10 +111,10 @@ impl Method {
                 ("OIDCClientSecret", config.client_secret.is_empty()),
                 ("AllowedRedirectURIs", config.redirect_uris.is_empty()),
             ],
-            _ => return Err("Type should be one of: [jwt kubernetes oidc]".to_owned()),
+            _ => return Err(MethodError::UnknownType),
         };
         if let Some((name, _)) = required.iter().find(|(_, is_missing)| *is_missing) {
-            return Err(format!("Config.{name} is required"));
+            return Err(MethodError::MissingField(name));
         }
         let places = [
             (&config.keys_url, &config.keys_ca),
@@ -126,21 +125,21 @@ impl Method {
             Endpoint::new(url, ca)?;
         }
         if !config.logout_url.is_empty() && !config.logout_url.starts_with("https://") {
-            return Err("OIDCLogoutURL must begin with https://".to_owned());
+            return Err(MethodError::InsecureLogoutUrl);
         }
         if let Some(name) =
             config.algorithms.iter().find(|name| !ALGORITHMS.contains(&name.as_str()))
         {
-            return Err(format!("the algorithm {name:?} is not one of {}", ALGORITHMS.join(", ")));
+            return Err(MethodError::UnknownAlgorithm(name.clone()));
         }
         Claims::example(self).fill_in(self, &self.details.token_name_format, str::to_owned)?;
-        self.static_keys().map(drop)
+        self.static_keys()?;
+        Ok(())
     }
 
-    pub(super) fn static_keys(&self) -> Result<Vec<PublicKey>, String> {
+    pub(super) fn static_keys(&self) -> Result<Vec<PublicKey>, InvalidPublicKey> {
         let keys = self.config.public_keys.iter().map(|pem| PublicKey::from_pem(pem));
-        let why = "each of JWTValidationPubKeys must be one public key in PEM form";
-        keys.collect::<Option<_>>().ok_or(format!("{why}: {KEY_KINDS}, after BEGIN PUBLIC KEY"))
+        keys.collect::<Option<_>>().ok_or(InvalidPublicKey)
     }
 }
 

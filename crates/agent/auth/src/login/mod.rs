@@ -5,6 +5,7 @@
 //! Source: Consul 2.1 documentation, "ACL auth methods"; recording acl/login.
 
 mod binding;
+mod error;
 mod fetch;
 mod jwt;
 mod keys;
@@ -23,6 +24,8 @@ use tribune_state::{Caller, Command, Outcome, query};
 
 use self::binding::Claims;
 pub use self::binding::check_rule;
+use self::error::LoginError;
+pub use self::error::{InvalidMethod, RuleError};
 pub use self::method::Method;
 use self::provider::Providers;
 use crate::agent_tokens::new_id;
@@ -68,7 +71,7 @@ impl Authenticator for Logins {
             };
             let method = match Method::of(&row) {
                 Ok(method) => method,
-                Err(why) => return Ok(LoginOutcome::Failed(why)),
+                Err(why) => return Ok(failed(why)),
             };
             let with_meta = |claims| Identity { claims, meta: meta.clone(), ..Identity::default() };
             let identity = match (method.details.kind.as_str(), step) {
@@ -83,21 +86,23 @@ impl Authenticator for Logins {
                     let page =
                         oidc::begin(&self.providers, &method, redirect_uri, meta, &client_nonce)
                             .await;
-                    return Ok(page.map_or_else(LoginOutcome::Failed, LoginOutcome::Page));
+                    return Ok(page.map_or_else(failed, LoginOutcome::Page));
                 }
                 ("oidc", LoginStep::Finish { state, code, client_nonce }) => {
                     oidc::finish(&self.providers, &method, (&state, &client_nonce), &code).await
                 }
-                (kind, _) => Err(format!(
-                    "auth method {name:?} has the type {kind}: log in with -type={kind}"
-                )),
+                (kind, _) => Err(LoginError::OtherType { method: name, kind: kind.to_owned() }),
             };
             match identity {
                 Ok(identity) => make_token(server, &method, identity, &self.datacenter).await,
-                Err(why) => Ok(LoginOutcome::Failed(why)),
+                Err(why) => Ok(failed(why)),
             }
         })
     }
+}
+
+fn failed(why: impl std::error::Error) -> LoginOutcome {
+    LoginOutcome::Failed(why.to_string())
 }
 
 async fn read(server: &dyn Cluster, which: AclQuery) -> Result<Vec<AclRow>, ClusterError> {
@@ -161,7 +166,7 @@ async fn make_token(
         .await?
     {
         Outcome::Acl(row) => Ok(LoginOutcome::Token { row, logout_url }),
-        Outcome::Refused(why) => Ok(LoginOutcome::Failed(why.to_string())),
+        Outcome::Refused(why) => Ok(failed(why)),
         _ => Err(ClusterError::UnknownRequest),
     }
 }

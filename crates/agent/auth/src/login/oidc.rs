@@ -15,6 +15,7 @@ use tribune_os::unix_time;
 use tribune_state::acl::Credential;
 
 use super::binding::Claims;
+use super::error::{LoginError, ProviderError};
 use super::fetch::{Endpoint, FetchError, text};
 use super::keys::{decode, encode};
 use super::provider::{Providers, RENEW_AFTER};
@@ -39,10 +40,10 @@ pub(super) async fn begin(
     redirect_uri: String,
     meta: BTreeMap<String, String>,
     client_nonce: &Credential,
-) -> Result<String, String> {
+) -> Result<String, LoginError> {
     let config = &method.config;
     if !config.redirect_uris.contains(&redirect_uri) {
-        return Err(format!("{redirect_uri:?} is not in AllowedRedirectURIs of the auth method"));
+        return Err(LoginError::RedirectNotAllowed(redirect_uri));
     }
     let provider = providers.of(method, RENEW_AFTER).await?;
     let state = State {
@@ -66,7 +67,7 @@ pub(super) async fn begin(
         ("code_challenge_method", if challenge.is_some() { "S256" } else { "" }),
     ];
     url(text(&provider.discovery, "/authorization_endpoint"), &fields)
-        .ok_or("the provider does not advertise a login page".to_owned())
+        .ok_or(LoginError::NoLoginPage)
 }
 
 /// Trades the code for the claims of the person.
@@ -75,10 +76,9 @@ pub(super) async fn finish(
     method: &Method,
     (state, client_nonce): (&str, &Credential),
     code: &Credential,
-) -> Result<Identity, String> {
+) -> Result<Identity, LoginError> {
     let (config, key) = (&method.config, key(method, client_nonce));
-    let state = open(&key, state)
-        .ok_or("this login has expired, or another client began it: log in again")?;
+    let state = open(&key, state).ok_or(LoginError::InvalidState)?;
     let provider = providers.of(method, RENEW_AFTER).await?;
     let at = |name| Endpoint::new(text(&provider.discovery, name), &config.discovery_ca);
     let verifier = verifier(method, &key, &state).unwrap_or_default();
@@ -90,11 +90,11 @@ pub(super) async fn finish(
     ];
     let tokens = redeem(&at("/token_endpoint")?, method, &provider.discovery, &fields).await?;
     if text(&tokens, "/id_token").is_empty() {
-        return Err("the provider did not send an ID token".to_owned());
+        return Err(LoginError::NoIdToken);
     }
     let mut claims = jwt::verify(providers, method, &text(&tokens, "/id_token").into()).await?;
     if text(&claims, "/nonce") != state.nonce {
-        return Err("the ID token belongs to another login".to_owned());
+        return Err(LoginError::OtherNonce);
     }
     let mut refusal = None;
     if let Ok(endpoint) = at("/userinfo_endpoint") {
@@ -107,7 +107,7 @@ pub(super) async fn finish(
     let claims = Claims::mapped(method, &claims, refusal.is_none())?;
     // AD FS and Entra ID refuse an access token that is for the application itself.
     if let Some((endpoint, why)) = refusal.filter(|_| !claims.unknown.is_empty()) {
-        endpoint.report(&why);
+        endpoint.report(why);
     }
     let logout = Some(&*config.logout_url)
         .filter(|url| !url.is_empty())
@@ -146,7 +146,7 @@ async fn redeem(
     Method { config, .. }: &Method,
     discovery: &Value,
     fields: &[(&str, &str)],
-) -> Result<Value, String> {
+) -> Result<Value, ProviderError> {
     let client = [
         ("client_id", config.client_id.as_str()),
         ("client_secret", config.client_secret.expose()),
@@ -170,7 +170,7 @@ async fn redeem(
         }
         tokens => tokens,
     };
-    tokens.map_err(|why| endpoint.report(&why))
+    tokens.map_err(|why| endpoint.report(why))
 }
 
 fn key(method: &Method, client_nonce: &Credential) -> hmac::Key {

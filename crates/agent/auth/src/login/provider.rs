@@ -12,6 +12,7 @@ use tribune_state::acl::Credential;
 use tribune_state::cache::Cache;
 
 use super::Method;
+use super::error::ProviderError;
 use super::fetch::{Endpoint, text};
 use super::keys::PublicKey;
 
@@ -33,7 +34,7 @@ pub(super) struct Provider {
 }
 
 /// The time of the last attempt, and what counts since then.
-type LastFetch = Option<(Instant, Result<Arc<Provider>, String>)>;
+type LastFetch = Option<(Instant, Result<Arc<Provider>, ProviderError>)>;
 
 /// By the settings of their methods.
 #[derive(Debug, Default)]
@@ -43,7 +44,11 @@ pub(super) struct Providers(
 
 impl Providers {
     /// The provider of a method. It is asked if the last attempt is older than `age_max`.
-    pub async fn of(&self, method: &Method, age_max: Duration) -> Result<Arc<Provider>, String> {
+    pub async fn of(
+        &self,
+        method: &Method,
+        age_max: Duration,
+    ) -> Result<Arc<Provider>, ProviderError> {
         let place = {
             let mut all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
             let place =
@@ -65,7 +70,7 @@ impl Providers {
     }
 }
 
-async fn fetch(method: &Method) -> Result<Provider, String> {
+async fn fetch(method: &Method) -> Result<Provider, ProviderError> {
     let config = &method.config;
     let mut provider = Provider {
         keys: method.static_keys()?,
@@ -80,14 +85,13 @@ async fn fetch(method: &Method) -> Result<Provider, String> {
             provider.discovery =
                 Endpoint::new(&url, &config.discovery_ca)?.json(None, None).await?;
             if text(&provider.discovery, "/issuer").trim_end_matches('/') != issuer {
-                return Err("the provider's issuer does not match OIDCDiscoveryURL".to_owned());
+                return Err(ProviderError::OtherIssuer);
             }
             Endpoint::new(text(&provider.discovery, "/jwks_uri"), &config.discovery_ca)?
         }
     };
     let set = of_keys.json(None, None).await?;
-    let keys =
-        set.get("keys").and_then(Value::as_array).ok_or("the provider did not return a key set")?;
+    let keys = set.get("keys").and_then(Value::as_array).ok_or(ProviderError::NoKeySet)?;
     Ok(Provider {
         keys: keys.iter().filter_map(PublicKey::from_jwk).take(KEYS_MAX).collect(),
         ..provider

@@ -138,7 +138,7 @@ async fn parsed(api: &Api, caller: &Caller, mut row: AclRow) -> Result<Box<AclRo
             {
                 keep(&mut method.kind, &old.kind, "Type field of an Auth Method")?;
             }
-            if let Some(limit) = Method::of(&row).map_err(HttpError::internal)?.ignored_limit() {
+            if let Some(limit) = Method::of(&row).map_err(invalid)?.ignored_limit() {
                 let why =
                     format!("Invalid Auth Method: Config.{limit} has no effect with this type");
                 return Err(HttpError::internal(why));
@@ -151,13 +151,17 @@ async fn parsed(api: &Api, caller: &Caller, mut row: AclRow) -> Result<Box<AclRo
             let method = find(api, caller, AclKind::Method, &rule.method).await?;
             let method = method
                 .ok_or_else(|| format!("cannot find auth method with name {:?}", rule.method));
-            method
-                .and_then(|row| check_rule(&Method::of(&row)?, rule))
-                .map_err(HttpError::internal)?;
+            let method = Method::of(&method.map_err(HttpError::internal)?).map_err(invalid)?;
+            check_rule(&method, rule).map_err(invalid)?;
         }
         Details::Policy(_) | Details::Role(_) | Details::Token(_) => {}
     }
     Ok(Box::new(row))
+}
+
+/// Consul answers an invalid auth method or binding rule with the status 500.
+fn invalid(why: impl std::error::Error) -> HttpError {
+    HttpError::internal(why.to_string())
 }
 
 fn keep(new: &mut String, old: &str, field: &str) -> Result<(), HttpError> {
