@@ -198,8 +198,17 @@ fn check(flag: &Flag, value: &str) -> Result<(), FlagError> {
     }
 }
 
+/// Why a text is not an unsigned number, in the words of Go's flags.
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+enum UintError {
+    #[error("parse error")]
+    Malformed,
+    #[error("value out of range")]
+    OutOfRange,
+}
+
 /// Go's `uint64` with a base prefix: `42`, `0x2a`, `0b1`, `0o7`, `07`, `1_000`.
-fn go_uint(text: &str) -> Result<u64, &'static str> {
+fn go_uint(text: &str) -> Result<u64, UintError> {
     let lower = text.to_ascii_lowercase();
     let (digits, radix) = match lower.as_bytes() {
         [b'0', b'x', ..] => (&lower[2..], 16),
@@ -211,13 +220,13 @@ fn go_uint(text: &str) -> Result<u64, &'static str> {
     let grouped = digits.contains('_');
     // Underscores are valid only between digits.
     if grouped && (digits.ends_with('_') || digits.contains("__")) {
-        return Err("parse error");
+        return Err(UintError::Malformed);
     }
     let plain: String = digits.chars().filter(|symbol| *symbol != '_').collect();
     if plain.is_empty() || !plain.chars().all(|symbol| symbol.is_digit(radix)) {
-        return Err("parse error");
+        return Err(UintError::Malformed);
     }
-    u64::from_str_radix(&plain, radix).map_err(|_| "value out of range")
+    u64::from_str_radix(&plain, radix).map_err(|_| UintError::OutOfRange)
 }
 
 #[cfg(test)]

@@ -129,7 +129,7 @@ pub(crate) fn on_reply(state: &mut State, id: ExchangeId, reply: Result<&[u8], S
             StreamMessage::PushPull(reply) => {
                 partner = partner_of(state, &reply);
                 if matches!(purpose, Purpose::Join(..)) {
-                    check_tags(state, &reply)?;
+                    check_tags(state, &reply).map_err(|error| error.to_string())?;
                 }
                 pass_own_name(state, &reply);
                 merge(state, &reply, Topic::OldLiveness).map_err(|error| error.to_string())?;
@@ -201,7 +201,7 @@ fn answer(state: &mut State, request: &[u8]) -> Result<Option<Vec<u8>>, WireErro
             if request.is_join
                 && let Err(reason) = check_tags(state, &request)
             {
-                return Ok(Some(StreamMessage::Error(&reason).encode()));
+                return Ok(Some(StreamMessage::Error(&reason.to_string()).encode()));
             }
             let reply = describe(state, request.is_join);
             merge(state, &request, Topic::Liveness)?;
@@ -254,9 +254,26 @@ fn is_present(state: Liveness) -> bool {
     matches!(state, Liveness::Alive | Liveness::Suspect)
 }
 
+/// Why a node of another pool may not join this one.
+#[derive(Debug, thiserror::Error)]
+enum JoinConflict {
+    #[error("{name} has {tag}={value}, and {own_name} has {own_value}")]
+    OtherValue {
+        name: String,
+        tag: &'static str,
+        value: String,
+        own_name: String,
+        own_value: String,
+    },
+    #[error("{name} has the same name as {known}, apart from case")]
+    SameName { name: String, known: String },
+    #[error("{name} has the same {tag} as {holder}")]
+    SameValue { name: String, tag: &'static str, holder: String },
+}
+
 /// Checks the rules for names and tags between the new nodes of another pool and those of this one.
 /// A pool whose nodes already break them stays as it is.
-fn check_tags(state: &State, other: &PushPull<'_>) -> Result<(), String> {
+fn check_tags(state: &State, other: &PushPull<'_>) -> Result<(), JoinConflict> {
     let is_known = |name: &str| name == &*state.local.name || state.nodes.get(name).is_some();
     let new = other.nodes.iter().filter(|node| is_present(node.state) && !is_known(node.node.node));
     let new: Vec<(&str, Tags)> =
@@ -271,10 +288,13 @@ fn check_tags(state: &State, other: &PushPull<'_>) -> Result<(), String> {
             |tags: &Tags| tags.get(tag).filter(|value| *value != own_value).map(str::to_owned);
         if let Some((name, value)) = new.iter().find_map(|(name, tags)| Some((name, value(tags)?)))
         {
-            return Err(format!(
-                "{name} has {tag}={value}, and {} has {own_value}",
-                state.local.name
-            ));
+            return Err(JoinConflict::OtherValue {
+                name: (*name).to_owned(),
+                tag,
+                value,
+                own_name: state.local.name.to_string(),
+                own_value: own_value.to_owned(),
+            });
         }
     }
     let others = state.nodes.in_order().filter(|(_, node)| !node.is_gone());
@@ -287,7 +307,7 @@ fn check_tags(state: &State, other: &PushPull<'_>) -> Result<(), String> {
     if let Some((name, known)) =
         new.iter().find_map(|(name, _)| Some((name, names.get(&name.to_lowercase())?)))
     {
-        return Err(format!("{name} has the same name as {known}, apart from case"));
+        return Err(JoinConflict::SameName { name: (*name).to_owned(), known: known.to_string() });
     }
     if let Some(tag) = state.tag_rules.unique {
         let known: BTreeMap<&str, &NodeName> =
@@ -296,7 +316,11 @@ fn check_tags(state: &State, other: &PushPull<'_>) -> Result<(), String> {
         if let Some((name, holder)) =
             new.iter().find_map(|(name, tags)| Some((name, holder(tags)?)))
         {
-            return Err(format!("{name} has the same {tag} as {holder}"));
+            return Err(JoinConflict::SameValue {
+                name: (*name).to_owned(),
+                tag,
+                holder: holder.to_string(),
+            });
         }
     }
     Ok(())

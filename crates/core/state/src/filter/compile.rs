@@ -76,7 +76,7 @@ impl Compiler {
         let check = match (test.operator, found) {
             (Operator::Equal, Type::Text) => Check::EqualText(test.value.clone()),
             (Operator::Equal, Type::Bool) => {
-                let read = |text: &str| parse_bool(text).ok_or(("ParseBool", SYNTAX));
+                let read = |text: &str| parse_bool(text).ok_or(("ParseBool", ParseError::Syntax));
                 Check::EqualBool(coerced(test, read)?)
             }
             (Operator::Equal, Type::Whole(0, max)) => {
@@ -155,11 +155,16 @@ fn misfit(test: &Test) -> FilterError {
     FilterError::Invalid(format!("Invalid match operator {operator:?} for selector {selector:?}"))
 }
 
-/// Why a string is not a number or boolean: the name of Go's function, and its text.
-type CoercionError = (&'static str, &'static str);
+/// Why a string is not a number or boolean: the name of Go's function, and its error.
+type CoercionError = (&'static str, ParseError);
 
-const SYNTAX: &str = "invalid syntax";
-const RANGE: &str = "value out of range";
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+enum ParseError {
+    #[error("invalid syntax")]
+    Syntax,
+    #[error("value out of range")]
+    Range,
+}
 
 fn coerced<T>(
     test: &Test,
@@ -179,16 +184,16 @@ fn go_int(text: &str) -> Result<i128, CoercionError> {
     let digits = text.strip_prefix(['-', '+']).unwrap_or(text);
     let size = i128::from(magnitude(digits).map_err(|why| ("ParseInt", why))?);
     let signed = if text.starts_with('-') { -size } else { size };
-    i64::try_from(signed).map(i128::from).map_err(|_| ("ParseInt", RANGE))
+    i64::try_from(signed).map(i128::from).map_err(|_| ("ParseInt", ParseError::Range))
 }
 
 fn go_uint(text: &str, max: i128) -> Result<i128, CoercionError> {
     let size = magnitude(text).map_err(|why| ("ParseUint", why))?.into();
-    if size > max { Err(("ParseUint", RANGE)) } else { Ok(size) }
+    if size > max { Err(("ParseUint", ParseError::Range)) } else { Ok(size) }
 }
 
 /// Digits with an optional base, `_` allowed between digits if a base is given.
-fn magnitude(text: &str) -> Result<u64, &'static str> {
+fn magnitude(text: &str) -> Result<u64, ParseError> {
     let lower = text.to_ascii_lowercase();
     let bases = [("0x", 16), ("0b", 2), ("0o", 8), ("0", 8)];
     let based = bases.iter().find(|(prefix, _)| lower.len() > 1 && lower.starts_with(prefix));
@@ -198,13 +203,13 @@ fn magnitude(text: &str) -> Result<u64, &'static str> {
     };
     let misplaced = digits.ends_with('_') || digits.contains("__");
     if digits.contains('_') && (based.is_none() || misplaced) {
-        return Err(SYNTAX);
+        return Err(ParseError::Syntax);
     }
     let digits = digits.replace('_', "");
     if digits.is_empty() || !digits.chars().all(|digit| digit.is_digit(base)) {
-        return Err(SYNTAX);
+        return Err(ParseError::Syntax);
     }
-    u64::from_str_radix(&digits, base).map_err(|_| RANGE)
+    u64::from_str_radix(&digits, base).map_err(|_| ParseError::Range)
 }
 
 #[cfg(test)]
@@ -225,23 +230,23 @@ mod tests {
             ("0", Ok(0)),
             ("0_7", Ok(7)),
             ("-9223372036854775808", Ok(i64::MIN.into())),
-            ("9223372036854775808", Err(RANGE)),
-            ("-9223372036854775809", Err(RANGE)),
-            ("99999999999999999999", Err(RANGE)),
-            ("", Err(SYNTAX)),
-            ("-", Err(SYNTAX)),
-            ("1_000", Err(SYNTAX)),
-            ("0x", Err(SYNTAX)),
-            ("08", Err(SYNTAX)),
-            ("0x_", Err(SYNTAX)),
-            (" 80", Err(SYNTAX)),
-            ("eighty", Err(SYNTAX)),
+            ("9223372036854775808", Err(ParseError::Range)),
+            ("-9223372036854775809", Err(ParseError::Range)),
+            ("99999999999999999999", Err(ParseError::Range)),
+            ("", Err(ParseError::Syntax)),
+            ("-", Err(ParseError::Syntax)),
+            ("1_000", Err(ParseError::Syntax)),
+            ("0x", Err(ParseError::Syntax)),
+            ("08", Err(ParseError::Syntax)),
+            ("0x_", Err(ParseError::Syntax)),
+            (" 80", Err(ParseError::Syntax)),
+            ("eighty", Err(ParseError::Syntax)),
         ] {
             assert_eq!(go_int(text).map_err(|(_, why)| why), expected, "{text}");
         }
         assert_eq!(go_uint("65535", u16::MAX.into()), Ok(65_535));
-        assert_eq!(go_uint("65536", u16::MAX.into()), Err(("ParseUint", RANGE)));
-        assert_eq!(go_uint("-1", u16::MAX.into()), Err(("ParseUint", SYNTAX)));
+        assert_eq!(go_uint("65536", u16::MAX.into()), Err(("ParseUint", ParseError::Range)));
+        assert_eq!(go_uint("-1", u16::MAX.into()), Err(("ParseUint", ParseError::Syntax)));
         assert_eq!(go_uint("18446744073709551615", u64::MAX.into()), Ok(u64::MAX.into()));
     }
 }
