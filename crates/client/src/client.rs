@@ -15,8 +15,8 @@ use crate::{agent, catalog, coordinate, event, health, kv, session, snapshot, st
 /// An agent, over HTTP or a unix socket.
 ///
 /// ```no_run
-/// # async fn run() -> Result<(), crate::Error> {
-/// let client = crate::Client::from_env()?;
+/// # async fn run() -> Result<(), tribune_client::Error> {
+/// let client = tribune_client::Client::from_env()?;
 /// client.kv().put("web/port", "8080").await?;
 /// let pair = client.kv().get("web/port").await?;
 /// # Ok(()) }
@@ -227,8 +227,8 @@ impl Client {
     /// All operations take effect, or none does.
     ///
     /// ```no_run
-    /// # async fn run(client: crate::Client) -> Result<(), crate::Error> {
-    /// use crate::txn;
+    /// # async fn run(client: tribune_client::Client) -> Result<(), tribune_client::Error> {
+    /// use tribune_client::txn;
     /// let moved = [txn::get("old"), txn::set("new", "8080"), txn::delete("old")];
     /// if let txn::TxnOutcome::Refused(errors) = client.txn(&moved).await? {
     ///     eprintln!("nothing was changed: {errors:?}");
@@ -312,7 +312,7 @@ impl Client {
     /// The rule behind the last refusal by access control, if the agent named it.
     ///
     /// ```no_run
-    /// # fn run(client: crate::Client) {
+    /// # fn run(client: tribune_client::Client) {
     /// let why = client.last_denial().unwrap_or_default();
     /// # }
     /// ```

@@ -153,7 +153,7 @@ impl Config {
 /// use std::time::Duration;
 /// use tribune_client::{Client, Config, Timeouts};
 ///
-/// # fn main() -> Result<(), crate::Error> {
+/// # fn main() -> Result<(), tribune_client::Error> {
 /// let patience = Timeouts { answer: Duration::from_secs(5), ..Timeouts::default() };
 /// let client = Client::new(Config::default())?.with_timeouts(patience);
 /// # Ok(()) }

@@ -21,7 +21,7 @@ const PAUSE_UNCHANGED: Duration = Duration::from_millis(100);
 /// The changes of a [`Read`]; see [`Read::watch`].
 ///
 /// ```no_run
-/// # async fn run(client: crate::Client) {
+/// # async fn run(client: tribune_client::Client) {
 /// let mut greeting = client.kv().get("greeting").watch();
 /// loop {
 ///     match greeting.next().await {

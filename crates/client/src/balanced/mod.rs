@@ -39,8 +39,8 @@ use crate::watch::{Watch, random};
 /// nothing yet, so set the options first.
 ///
 /// ```no_run
-/// # async fn run(client: crate::Client) -> Result<(), crate::Error> {
-/// use crate::Failure;
+/// # async fn run(client: tribune_client::Client) -> Result<(), tribune_client::Error> {
+/// use tribune_client::Failure;
 ///
 /// let web = client.balanced("web");
 /// let get = |address| async move { http_get(address).await.map_err(Failure::repeatable) };
@@ -240,8 +240,8 @@ impl BalancedService {
     /// call waits up to five seconds for the agent.
     ///
     /// ```no_run
-    /// # async fn run(web: crate::BalancedService) -> Result<(), crate::Error> {
-    /// use crate::balanced::RequestResult;
+    /// # async fn run(web: tribune_client::BalancedService) -> Result<(), tribune_client::Error> {
+    /// use tribune_client::balanced::RequestResult;
     ///
     /// let instance = web.pick().await?;
     /// match tokio::net::TcpStream::connect(instance.address()).await {

@@ -53,7 +53,7 @@ pub struct Feed {
 /// One event of a [`Feed`].
 ///
 /// ```
-/// # use crate::feed::FeedEvent;
+/// # use tribune_client::feed::FeedEvent;
 /// fn is_whole(event: &FeedEvent) -> bool {
 ///     matches!(event, FeedEvent::Ready(_))
 /// }

@@ -35,7 +35,7 @@ const FOREVER: Duration = Duration::from_secs(30 * 365 * 24 * 60 * 60);
 /// A lock that is not held yet; see [`crate::Client::lock`].
 ///
 /// ```no_run
-/// # async fn run(client: crate::Client) -> Result<(), crate::Error> {
+/// # async fn run(client: tribune_client::Client) -> Result<(), tribune_client::Error> {
 /// loop {
 ///     let held = client.lock("service/web/leader").value("node1").acquire().await?;
 ///     tokio::select! {

@@ -24,7 +24,7 @@ use crate::{WAIT_MAX, uninterrupted, wait_until};
 /// Several agents at a time:
 /// ```no_run
 /// # fn main() -> anyhow::Result<()> {
-/// use crate::AgentCommand;
+/// use tribune_testkit::AgentCommand;
 /// let server = |name: &str| {
 ///     let data = format!("/tmp/example/{name}");
 ///     AgentCommand::server("target/debug/tribune", data.as_ref()).arg(format!("-node={name}"))
