@@ -3,6 +3,7 @@
 
 #![deny(clippy::indexing_slicing, clippy::string_slice)]
 
+mod bootstrap_entries;
 mod cluster_role;
 mod coordinate;
 mod copies;

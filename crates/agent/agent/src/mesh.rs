@@ -1,29 +1,24 @@
-//! The agent's own work for the mesh: it runs sidecars, and writes the entries of its files.
+//! The agent's own work for the mesh: the settings of its server, and the sidecars that it runs.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use serde_json::{Value, json};
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 use tokio::time::sleep;
 use tokio_util::task::AbortOnDropHandle;
 use tribune_base::task::{Task, boxed};
-use tribune_cluster::server_call::MeshCall;
 use tribune_config::RuntimeConfig;
 use tribune_config::runtime::ListenAddress;
-use tribune_http_api::mesh::follow;
-use tribune_http_api::mesh::follow::Proxy;
-use tribune_http_api::{Api, ApiHandle};
+use tribune_http_api::Api;
 use tribune_http_endpoints::mesh::proxy::accept;
 use tribune_local_services::Local;
-use tribune_mesh::entry;
-use tribune_mesh::plan::{Report, Update};
-use tribune_mesh::write::EntryWrite;
+use tribune_mesh_control::feed::{self, RegisteredProxy};
+use tribune_mesh_control::roster;
+use tribune_mesh_model::stream::{Report, Update};
 use tribune_pki::built_in::Lifetimes;
 use tribune_server::mesh::{MeshSettings, MeshState};
-use tribune_server::{Server, copies};
 use tribune_sidecar::Options;
 use tribune_state::Caller;
 
@@ -32,8 +27,6 @@ const RETRY_PAUSE: Duration = Duration::from_secs(1);
 const SCAN_PAUSE: Duration = Duration::from_millis(100);
 /// An agent that stops gives the requests of its sidecars this long.
 const DRAIN_TIME_MAX: Duration = Duration::from_secs(2);
-/// An entry that cannot be written is tried again after this time.
-const BOOTSTRAP_PAUSE: Duration = Duration::from_secs(30);
 
 pub fn server_state(config: &RuntimeConfig) -> MeshState {
     let RuntimeConfig { node, security, ca, .. } = config;
@@ -48,10 +41,18 @@ pub fn server_state(config: &RuntimeConfig) -> MeshState {
     })
 }
 
+/// Reads the list of proxies of the last run, and returns the task that keeps it current.
+pub async fn restore_roster(api: Arc<Api>, local: Local) -> Task {
+    let data_dir = api.config.role.data_dir.as_deref();
+    boxed(roster::restore(api.caches.mesh.clone(), local, data_dir).await)
+}
+
 /// Runs a proxy for each sidecar of the agent, with the token of its registration.
 pub async fn run_sidecars(api: Arc<Api>, local: Local) {
-    let (mut changes, mut tokens) = (local.changed(), api.security.access.tokens.subscribe());
-    let (mut running, mut proxies) = (BTreeMap::<String, Sidecar>::new(), JoinSet::new());
+    let mut changes = local.changed();
+    let mut tokens = api.security.access.tokens.subscribe();
+    let mut running = BTreeMap::<String, Sidecar>::new();
+    let mut proxies = JoinSet::new();
     while !api.lifecycle.ending.is_cancelled() {
         let mut earlier = std::mem::take(&mut running);
         for registration in local.registrations().await {
@@ -92,12 +93,15 @@ struct Sidecar {
 
 impl Sidecar {
     fn start(api: &Arc<Api>, id: String, caller: &Caller, proxies: &mut JoinSet<()>) -> Sidecar {
-        let ((token, mut tokens), (sender, updates)) =
-            (tokio::sync::watch::channel(caller.clone()), mpsc::channel(1));
-        let (api, of_reports) = (api.clone(), (api.clone(), tokens.clone()));
-        let report = move |report: Report| -> Task {
-            let sent = accept(of_reports.0.clone(), of_reports.1.borrow().clone(), report);
-            boxed(async { drop(sent.await) })
+        let (token, mut tokens) = tokio::sync::watch::channel(caller.clone());
+        let (sender, updates) = mpsc::channel(1);
+        let api = api.clone();
+        let report = {
+            let (api, tokens) = (api.clone(), tokens.clone());
+            move |report: Report| -> Task {
+                let sent = accept(api.clone(), tokens.borrow().clone(), report);
+                boxed(async { drop(sent.await) })
+            }
         };
         proxies.spawn(tribune_sidecar::run(
             Options { id: id.clone(), threads: 1, is_in_agent: true },
@@ -120,7 +124,8 @@ impl Sidecar {
 async fn pass_updates(api: &Arc<Api>, caller: Caller, id: &str, sender: &mpsc::Sender<Update>) {
     let mut last_error = None;
     loop {
-        match follow::start(api.clone(), caller.clone(), Proxy::Registered(id.to_owned())).await {
+        let proxy = RegisteredProxy { id: id.to_owned(), is_running: false, confirms_plans: true };
+        match feed::of_registered(api.mesh(), caller.clone(), proxy).await {
             Ok(mut updates) => {
                 while let Some(mut update) = updates.recv().await {
                     if let Update::Plan(plan) = &mut update {
@@ -139,7 +144,7 @@ async fn pass_updates(api: &Arc<Api>, caller: Caller, id: &str, sender: &mpsc::S
 }
 
 fn api_ports(config: &RuntimeConfig) -> Vec<u16> {
-    let port = |it: &ListenAddress| match it {
+    let port = |address: &ListenAddress| match address {
         ListenAddress::Tcp(address) => Some(address.port()),
         ListenAddress::Unix(_) => None,
     };
@@ -149,81 +154,4 @@ fn api_ports(config: &RuntimeConfig) -> Vec<u16> {
         .flatten()
         .filter_map(port)
         .collect()
-}
-
-/// A leader writes the missing entries of `config_entries.bootstrap`: once, and after a reload.
-pub async fn bootstrap_entries(server: Server, handle: Arc<ApiHandle>) {
-    let mut config = handle.config();
-    loop {
-        let mut rows = Vec::new();
-        for (number, sent) in
-            config.borrow_and_update().bootstrap_entries.expose().iter().enumerate()
-        {
-            match entry::decode(sent) {
-                Ok(row) => rows.push(row),
-                Err(why) => {
-                    tracing::error!(number, why, "an entry of config_entries.bootstrap is invalid");
-                    rows.extend(denial_for(sent));
-                }
-            }
-        }
-        for row in &rows {
-            for why in entry::support::warnings(row) {
-                tracing::warn!(kind = row.kind, name = row.name, "config_entries.bootstrap: {why}");
-            }
-        }
-        let (api, is_needed) = (handle.api(), !rows.is_empty());
-        let is_primary = api.config.node.primary_datacenter == api.config.node.datacenter;
-        if is_needed && !is_primary {
-            tracing::warn!("config_entries.bootstrap has an effect only in the primary datacenter");
-        }
-        let write = async {
-            write_missing(&server, &api, rows).await;
-            std::future::pending().await
-        };
-        tokio::select! {
-            () = write, if is_needed && is_primary => {}
-            changed = config.changed() => if changed.is_err() { return },
-        }
-    }
-}
-
-/// What stands in for invalid intentions, which may have been meant to deny.
-fn denial_for(sent: &Value) -> Option<tribune_mesh::EntryRow> {
-    let field = |name| sent.as_object()?.iter().find(|it| it.0.eq_ignore_ascii_case(name));
-    let (kind, name) = (field("Kind")?.1, field("Name")?.1);
-    let why = "Its entry in config_entries.bootstrap is invalid";
-    let all = json!({ "Name": "*", "Action": "deny", "Description": why });
-    let row = entry::decode(&json!({ "Kind": kind, "Name": name, "Sources": [all] })).ok()?;
-    tracing::error!(
-        service = row.name,
-        "unless the service already has intentions, all its callers are denied: fix its entry in \
-         config_entries.bootstrap, and apply it with `config write`"
-    );
-    Some(row)
-}
-
-/// An entry may depend on a later one, so the rounds go on while any succeeds.
-async fn write_missing(server: &Server, api: &Api, mut rows: Vec<tribune_mesh::EntryRow>) {
-    while !rows.is_empty() {
-        // After a promotion, the files may still name this datacenter as the primary.
-        while !api.cluster.status().is_leader || !copies::is_primary(server) {
-            sleep(SCAN_PAUSE).await;
-        }
-        let (count, mut errors) = (rows.len(), Vec::new());
-        for row in std::mem::take(&mut rows) {
-            let write = MeshCall::Write(EntryWrite::Put { json: row.json.clone(), cas: Some(0) });
-            if let Err(error) = tribune_http_api::mesh::call(api, &Caller::Server, write).await {
-                errors.push(format!("{}/{}: {error}", row.kind, row.name));
-                rows.push(row);
-            }
-        }
-        if rows.len() == count {
-            tracing::error!(
-                why = errors.join("; "),
-                "cannot write config_entries.bootstrap: the leader will retry"
-            );
-            sleep(BOOTSTRAP_PAUSE).await;
-        }
-    }
 }

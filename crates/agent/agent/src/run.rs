@@ -12,7 +12,7 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
 use tribune_auth::agent_tokens::AgentAccess;
 use tribune_base::task::{Task, boxed};
-use tribune_certificates::AgentTls;
+use tribune_certificates::{AgentTls, expiry};
 use tribune_config::runtime::ListenAddress;
 use tribune_config::{
     AgentArgs, ConfigError, ConfigErrors, Environment as _, Loaded, Machine, RuntimeConfig,
@@ -20,7 +20,7 @@ use tribune_config::{
 use tribune_http_api::api::lifecycle::{Lifecycle, LongWork, RELOADS_MAX};
 use tribune_http_api::api::parts::{AgentParts, Membership, Monitoring, Security};
 use tribune_http_api::{Api, ApiHandle};
-use tribune_http_endpoints::event;
+use tribune_http_endpoints::{ROUTES, event};
 use tribune_local_services::{CatalogAccess, Local};
 use tribune_log::Log;
 use tribune_log::audit::AuditLog;
@@ -48,7 +48,8 @@ use crate::sync::Syncs;
 use crate::threads::Threads;
 use crate::watches::Watches;
 use crate::{
-    coordinate, data_dir, gauges, local_services, mesh, rlimit, sampling, sd_notify, sync, watches,
+    bootstrap_entries, coordinate, data_dir, gauges, local_services, mesh, rlimit, sampling,
+    sd_notify, sync, watches,
 };
 
 /// Runs `agent` with the arguments after that word, until a signal or a request ends it.
@@ -255,13 +256,7 @@ impl Agent {
         let checks = prober.clone();
         let local = local_services::start(&config, identity, of_catalog, checks, shutdown, tasks)?;
         let own_tls = parts.security.tls.clone();
-        let api = Api::new(
-            tribune_http_endpoints::ROUTES,
-            config.clone(),
-            cluster.clone(),
-            Some(local.clone()),
-            parts,
-        );
+        let api = Api::new(ROUTES, config.clone(), cluster.clone(), Some(local.clone()), parts);
         tasks.spawn(boxed(event::receive(api.clone(), shutdown.clone())));
         let handle = Arc::new(ApiHandle::new(api));
         spawn_until(shutdown, tasks, handle.clone().serve_relayed());
@@ -273,12 +268,9 @@ impl Agent {
         let (reports, node) = (handle.api().reports.clone(), config.node.name.clone());
         let reporting = sync::send::run(reports, node, access.clone(), cluster.clone());
         spawn_until(shutdown, tasks, reporting);
+        spawn_until(shutdown, tasks, mesh::restore_roster(handle.api(), local.clone()).await);
         let mut listeners = Listeners::open(&config, &handle, shutdown, tasks).await?;
-        spawn_until(
-            shutdown,
-            tasks,
-            tribune_certificates::expiry::warn(own_tls.clone(), pool.clone()),
-        );
+        spawn_until(shutdown, tasks, expiry::warn(own_tls.clone(), pool.clone()));
         gauges::register(&registry, config.clone(), cluster.clone(), pool, own_tls);
         if config.security.runs_sidecars {
             tasks.spawn(boxed(mesh::run_sidecars(handle.api(), local.clone())));
@@ -385,7 +377,7 @@ fn run_on_server(
     if api.config.security.connect_enabled {
         spawn_until(shutdown, tasks, roots::run(server.clone()));
     }
-    spawn_until(shutdown, tasks, mesh::bootstrap_entries(server.clone(), handle.clone()));
+    spawn_until(shutdown, tasks, bootstrap_entries::run(server.clone(), handle.clone()));
     spawn_until(shutdown, tasks, tribune_auth::vault_warning::warn_of_history(server.clone()));
     let data_dir = api.config.role.data_dir.clone().filter(|_| !api.config.dev);
     spawn_until(shutdown, tasks, sampling::run(server.clone(), registry.clone(), data_dir.clone()));

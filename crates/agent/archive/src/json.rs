@@ -53,7 +53,7 @@ pub fn to_json(row: &Row) -> Value {
         Row::AclBootstrap(index) => json!({ "ACLBootstrap": index }),
         Row::CaRoot(root) => json!({ "ID": root.id, "RootCert": root.root_cert }),
         Row::Entry(row) => {
-            let mut shown = tribune_mesh::entry::shown(row);
+            let mut shown = json!(tribune_mesh_model::entry::shown(row));
             shown.get_mut("PrivateKey").into_iter().for_each(|key| *key = HIDDEN.into());
             shown
         }

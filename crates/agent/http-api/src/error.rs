@@ -16,6 +16,7 @@ use tribune_cluster::ClusterError;
 use tribune_config::policy::PolicyError;
 use tribune_http_server::body::BodyError;
 use tribune_http_server::reply::Reply;
+use tribune_mesh_control::ControlError;
 use tribune_state::acl::Denial;
 use tribune_state::filter::FilterError;
 
@@ -165,6 +166,21 @@ impl From<ClusterError> for HttpError {
             ClusterError::NoPathToDatacenter
             | ClusterError::AnswerTooLong
             | ClusterError::UnknownRequest => StatusCode::INTERNAL_SERVER_ERROR,
+        };
+        HttpError::new(status, error.to_string())
+    }
+}
+
+impl From<ControlError> for HttpError {
+    fn from(error: ControlError) -> Self {
+        let status = match error {
+            ControlError::Cluster(error) => return error.into(),
+            ControlError::UnknownProxy(_) => StatusCode::NOT_FOUND,
+            ControlError::NotAProxy(_) => StatusCode::BAD_REQUEST,
+            ControlError::SigningLimit => StatusCode::TOO_MANY_REQUESTS,
+            ControlError::Disabled | ControlError::OldServers | ControlError::Failed(_) => {
+                StatusCode::INTERNAL_SERVER_ERROR
+            }
         };
         HttpError::new(status, error.to_string())
     }

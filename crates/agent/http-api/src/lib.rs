@@ -14,7 +14,6 @@ pub mod dispatch;
 pub mod error;
 pub mod filter;
 pub mod lookup;
-pub mod mesh;
 pub mod meta;
 pub mod options;
 pub mod relay;

@@ -18,6 +18,7 @@ use tribune_api::messages::{self, SERVICE_DRAIN_CHECK};
 use tribune_cluster::relay::{NodeWork, RELAYED_BYTES_MAX, Relay, RelayedAnswer, RelayedRequest};
 use tribune_cluster::{ClusterError, Signal, SignalOutcome};
 use tribune_local_services::Local;
+use tribune_mesh_model::stream::XdsClient;
 use tribune_state::Caller;
 
 use crate::api::relays::Relays;
@@ -151,8 +152,15 @@ async fn run(api: &Api, request: &RelayedRequest) -> Result<String, HttpError> {
     let change = match &request.work {
         NodeWork::Runs => return json(&local.runs(id).await?),
         NodeWork::LoadBalancers if !id.is_empty() => {
-            let all = api.monitoring.xds.status().into_iter();
-            return json(&Vec::from_iter(all.filter(|it| it.is_proxy && it.id == id)));
+            let streams =
+                api.monitoring.xds.status().into_iter().filter(|own| own.is_proxy && own.id == id);
+            let row = |state| XdsClient {
+                id: id.to_owned(),
+                is_proxy: true,
+                state: Some(state),
+                ..XdsClient::default()
+            };
+            return json(&Vec::from_iter(streams.chain(api.caches.mesh.roster.fault(id).map(row))));
         }
         NodeWork::LoadBalancers => return json(&api.monitoring.load_balancers.status()),
         NodeWork::Maintain { enable, reason } => {

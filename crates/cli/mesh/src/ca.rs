@@ -35,7 +35,7 @@ new PrivateKey rotates the root, without interrupting traffic.
 };
 
 fn get(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
-    let found = Agent::new(console, flags)?
+    let found: serde_json::Value = Agent::new(console, flags)?
         .get(ROUTE, "", &[])
         .map_err(failed("Error querying CA configuration"))?;
     console.print(&(indented(&found, "\t")? + "\n"));
@@ -49,9 +49,9 @@ fn set(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     let text = read_text(console, path)
         .map_err(|why| why.replace("Failed to read file: ", ""))
         .map_err(failed("Error reading config file"))?;
-    let config = text.parse().map_err(failed("Error parsing config file"))?;
+    let config: serde_json::Value = text.parse().map_err(failed("Error parsing config file"))?;
     Agent::new(console, flags)?
-        .send("PUT", (ROUTE, ""), &[], &config)
+        .write("PUT", (ROUTE, ""), &[], &config)
         .map_err(failed("Error setting CA configuration"))?;
     console.line("Configuration updated!");
     Ok(())

@@ -1,10 +1,12 @@
 //! `config`: writes, reads, lists and deletes configuration entries. Source: recording cli/config.
 
-use serde_json::Value;
+use serde::Deserialize;
 use tribune_cli_base::output::indented;
 use tribune_cli_base::{Command, Console, Failure, Flag, Parsed, Run};
 use tribune_config::{hcl, json};
-use tribune_mesh::{EntryRow, Fields, entry};
+use tribune_mesh_model::codec;
+use tribune_mesh_model::entry::Entry;
+use tribune_mesh_rules::warnings;
 
 use super::{Agent, failed, read_text};
 
@@ -71,24 +73,24 @@ fn write(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
             "Must provide exactly one positional argument to specify the config entry to write",
         ));
     };
-    let (row, index) = (load(console, path)?, cas(flags)?);
-    let (name, params) =
-        (format!("{}/{}", row.kind, row.name), index.as_deref().map(|index| ("cas", index)));
-    let done = Agent::new(console, flags)?.send(
-        "PUT",
-        ("/v1/config", ""),
-        params.as_slice(),
-        &row.fields(),
-    );
-    if done.map_err(failed(&format!("Error writing config entry {name}")))? == false {
+    let entry = load(console, path)?;
+    let index = cas(flags)?;
+    let name = format!("{}/{}", entry.kind(), entry.name());
+    let params = index.as_deref().map(|index| ("cas", index));
+    let json = codec::encode(entry.as_field());
+    let done =
+        Agent::new(console, flags)?.write("PUT", ("/v1/config", ""), params.as_slice(), &json);
+    if !done.map_err(failed(&format!("Error writing config entry {name}")))? {
         return Err(Failure::text(format!("Config entry not updated: {name}")));
     }
     console.line(&format!("Config entry written: {name}"));
-    entry::support::warnings(&row).iter().for_each(|why| console.error(&format!("Warning: {why}")));
+    for why in warnings::of_entry(&entry) {
+        console.error(&format!("Warning: {why}"));
+    }
     Ok(())
 }
 
-fn load(console: &mut Console, path: &str) -> Result<EntryRow, Failure> {
+fn load(console: &mut Console, path: &str) -> Result<Entry, Failure> {
     const UNDECODABLE: &str = "Failed to decode config entry input";
     let text = read_text(console, path).map_err(failed("Failed to load data"))?;
     let parsed =
@@ -96,7 +98,8 @@ fn load(console: &mut Console, path: &str) -> Result<EntryRow, Failure> {
     let parsed = parsed.map_err(|why| {
         format!("{UNDECODABLE}: At {}:{}: {}", why.position.line, why.position.column, why.message)
     });
-    parsed.and_then(|it| entry::decode(&it.to_json_with_blocks())).map_err(failed(UNDECODABLE))
+    Entry::decode(&parsed.map_err(failed(UNDECODABLE))?.to_json_with_blocks())
+        .map_err(failed(UNDECODABLE))
 }
 
 fn cas(flags: &Parsed) -> Result<Option<String>, Failure> {
@@ -115,24 +118,30 @@ fn read(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     let kind = required(flags, "kind")?;
     let name = format!("{kind}/{}", required(flags, "name")?);
     let what = format!("Error reading config entry {name}");
-    entry::decode_as(kind, &Value::Null).map_err(failed(&what))?;
-    let mut found = Agent::new(console, flags)?.get(ROUTE, &name, &[]).map_err(failed(&what))?;
-    found
-        .as_object_mut()
-        .into_iter()
-        .for_each(|it| it.retain(|name, value| name != "Hash" && value != ""));
+    Entry::empty(kind).map_err(failed(&what))?;
+    // It is shown as it is stored, also with the fields of a later version.
+    let mut found: serde_json::Map<String, serde_json::Value> =
+        Agent::new(console, flags)?.get(ROUTE, &name, &[]).map_err(failed(&what))?;
+    found.retain(|key, value| key != "Hash" && value != "");
     console.print(&(indented(&found, "    ")? + "\n"));
     Ok(())
 }
 
+#[derive(Deserialize)]
+#[serde(rename_all = "PascalCase")]
+struct Listed {
+    /// The entry `mesh` has none.
+    name: Option<String>,
+}
+
 fn list(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     let kind = required(flags, "kind")?;
-    let found =
-        Agent::new(console, flags)?.get(ROUTE, kind, &[("filter", flags.text_or("filter", ""))]);
+    let params = [("filter", flags.text_or("filter", ""))];
+    let found = Agent::new(console, flags)?.get::<Vec<Listed>>(ROUTE, kind, &params);
     for entry in
-        found.map_err(failed(&format!("Error listing config entries for kind {kind:?}")))?.list("")
+        found.map_err(failed(&format!("Error listing config entries for kind {kind:?}")))?
     {
-        console.line(entry.at("Name").as_str().unwrap_or(kind));
+        console.line(entry.name.as_deref().unwrap_or(kind));
     }
     Ok(())
 }
@@ -142,7 +151,9 @@ fn delete(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
         Some(_) if flags.given("kind").or(flags.given("name")).is_some() => {
             return Err(Failure::text("Give either -filename, or -kind and -name"));
         }
-        Some(path) => load(console, path).map(|row| format!("{}/{}", row.kind, row.name))?,
+        Some(path) => {
+            load(console, path).map(|entry| format!("{}/{}", entry.kind(), entry.name()))?
+        }
         None => format!("{}/{}", required(flags, "kind")?, required(flags, "name")?),
     };
     flags.no_words()?;
@@ -151,9 +162,8 @@ fn delete(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
         return Err(Failure::text("Must specify a -modify-index greater than 0 with -cas"));
     }
     let params = index.as_deref().map(|index| ("cas", index));
-    let done =
-        Agent::new(console, flags)?.send("DELETE", (ROUTE, &name), params.as_slice(), &Value::Null);
-    if done.map_err(failed(&format!("Error deleting config entry {name}")))? == false {
+    let done = Agent::new(console, flags)?.write("DELETE", (ROUTE, &name), params.as_slice(), &());
+    if !done.map_err(failed(&format!("Error deleting config entry {name}")))? {
         return Err(Failure::text(format!("Config entry not deleted: {name}")));
     }
     console.line(&format!("Config entry deleted: {name}"));

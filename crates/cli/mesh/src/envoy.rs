@@ -6,12 +6,15 @@ use std::io::{self, Seek as _, Write as _};
 use std::os::fd::AsRawFd as _;
 use std::os::unix::process::CommandExt as _;
 
-use serde_json::{Value, json};
+use tribune_api::agent::AgentService;
+use tribune_api::json::recode;
+use tribune_api::service::NodeService;
 use tribune_cli_base::{Command, Console, Failure, Flag, Parsed, Run};
-use tribune_mesh::Fields;
+use tribune_mesh_model::Registration;
+use tribune_mesh_model::settings::Findings;
 use tribune_xds::bootstrap::{self, ProxyOptions};
 
-use super::proxy::{address, find_proxy, gateway_kind};
+use super::registration::{self, Wanted, find_proxy, gateway_kind};
 use super::{Agent, failed, link};
 
 const IGNORED: &str = "Accepted for compatibility; it has no effect.";
@@ -70,24 +73,22 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     let agent = Agent::new(console, flags)?;
     let link = link::find(console, &agent, flags)?;
     let id = identify(console, &agent, flags)?;
-    let mut service = agent
+    let service: AgentService = agent
         .get("/v1/agent/service/", &id, &[])
         .map_err(failed("Error reading the proxy's registration"))?;
-    match service.text("Kind") {
-        "connect-proxy" => {}
-        "" => {
-            return Err(Failure::text(format!(
-                "{id:?} is not a proxy: use -sidecar-for for its sidecar"
-            )));
+    let mut proxy = Registration::try_from(recode::<NodeService>(&service)).map_err(|_| {
+        match &*service.kind {
+            "" => Failure::text(format!("{id:?} is not a proxy: use -sidecar-for for its sidecar")),
+            kind => registration::unknown_gateway(kind.trim_end_matches("-gateway")),
         }
-        kind => drop(gateway_kind(kind.trim_end_matches("-gateway"))?),
-    }
+    })?;
     if flags.bool("no-central-config") {
-        service["Proxy"]["Config"].take();
+        proxy.proxy.config = None;
     }
     let ready = flags.uint("envoy-ready-bind-port").filter(|port| *port > 0);
     let ready = ready.map(|port| link::joined(flags.text_or("envoy-ready-bind-address", ""), port));
     let options = ProxyOptions {
+        datacenter: &service.datacenter,
         admin: flags.text_or("admin-bind", "localhost:19000"),
         admin_log: flags.text_or("admin-access-log-path", ""),
         ready_address: &ready.unwrap_or_default(),
@@ -96,10 +97,13 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
         has_deprecated_tags: !flags.bool("omit-deprecated-tags"),
         variable: &|name| console.variable(name),
     };
-    let text = format!(
-        "{:#}\n",
-        bootstrap::for_proxy(&link, &service, &options).map_err(failed("Error"))?
-    );
+    let mut findings = Findings::default();
+    let file =
+        bootstrap::for_proxy(&link, &proxy, &options, &mut findings).map_err(failed("Error"))?;
+    for why in findings.invalid {
+        console.error(&format!("Warning: a setting is ignored: {why}"));
+    }
+    let text = format!("{:#}\n", serde_json::json!(file));
     if flags.bool("bootstrap") {
         console.data(text.as_bytes());
         return Ok(());
@@ -117,60 +121,26 @@ fn identify(console: &Console, agent: &Agent, flags: &Parsed) -> Result<String, 
     let mut ids = ["proxy-id", "sidecar-for"].map(|name| flags.given(name).map(str::to_owned));
     if ids == [None, None] {
         ids = ["CONNECT_PROXY_ID", "CONNECT_SIDECAR_FOR"]
-            .map(|name| console.variable(name).filter(|it| !it.is_empty()));
+            .map(|name| console.variable(name).filter(|value| !value.is_empty()));
     }
     match (ids, flags.given("gateway").map(gateway_kind).transpose()?) {
         (_, None) if flags.bool("register") => Err(Failure::text("-register needs -gateway")),
         ([id, None], Some(kind)) if flags.bool("register") => {
-            let service = gateway(&kind, id.as_deref(), flags)?;
+            let service = registration::of_envoy_gateway(kind, id.as_deref(), flags)?;
             agent
-                .send("PUT", ("/v1/agent/service/register", ""), &[], &service)
+                .write("PUT", ("/v1/agent/service/register", ""), &[], &service)
                 .map_err(failed("Error registering the gateway"))?;
-            Ok(service.text("ID").to_owned())
+            Ok(service.id)
         }
         ([Some(id), None], _) => Ok(id),
-        ([None, Some(id)], None) => {
-            find_proxy(agent, "sidecar proxy", ("Proxy.DestinationServiceID", &id))
-        }
+        ([None, Some(id)], None) => find_proxy(agent, Wanted::SidecarOf(&id)),
         ([None, None], Some(kind)) => {
-            let wanted = flags.given("service").map_or(("Kind", &*kind), |name| ("Service", name));
-            find_proxy(agent, "gateway", wanted)
+            let wanted =
+                flags.given("service").map_or(Wanted::GatewayOfKind(kind), Wanted::GatewayNamed);
+            find_proxy(agent, wanted)
         }
         _ => Err(Failure::with_usage("Give one of -sidecar-for, -proxy-id and -gateway")),
     }
-}
-
-/// The flags as a registration.
-fn gateway(kind: &str, id: Option<&str>, flags: &Parsed) -> Result<Value, Failure> {
-    let place = |flag: &str, text: &str| {
-        let text = tribune_config::expand_address(text).map_err(failed(&format!("-{flag}")))?;
-        address(flag, &text).map(|(host, port)| json!({ "Address": host, "Port": port }))
-    };
-    let name = flags.given("service").unwrap_or(kind);
-    let (mut service, mut binds) =
-        (place("address", flags.given("address").unwrap_or(":8443"))?, json!({}));
-    for text in flags.list("bind-address") {
-        let (name, text) = text.split_once('=').unwrap_or(("default", text));
-        binds[name] = place("bind-address", text)?;
-    }
-    let checked = binds.pairs("").first().map_or(&service, |(_, it)| it);
-    let host = Some(checked.text("Address")).filter(|it| *it != "0.0.0.0").unwrap_or("");
-    let target = link::joined(host, checked.number("Port"));
-    service["Check"] =
-        json!({ "Name": format!("{kind} listening"), "TCP": target, "Interval": "10s" });
-    if let Some(time) = flags.given("deregister-after-critical") {
-        service["Check"]["DeregisterCriticalServiceAfter"] = time.into();
-    }
-    if let Some(text) = flags.given("wan-address") {
-        service["TaggedAddresses"]["wan"] = place("wan-address", text)?;
-    }
-    if binds.has("") {
-        service["Proxy"]["Config"]["envoy_gateway_no_default_bind"] = true.into();
-        service["Proxy"]["Config"]["envoy_gateway_bind_addresses"] = binds;
-    }
-    (service["Kind"], service["Name"], service["ID"]) =
-        (kind.into(), name.into(), id.unwrap_or(name).into());
-    Ok(service)
 }
 
 /// The bootstrap contains the token, so Envoy inherits it as a file without a name.

@@ -1,10 +1,16 @@
 //! Commands that add a service to an entry: `connect expose` and `services export`.
 //! Source: recording cli/services.
 
-use serde_json::{Value, json};
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
 use tribune_cli_base::output::{FORMAT_FLAG, indented, table, wants_json};
 use tribune_cli_base::{Command, Console, Failure, Flag, Parsed, Run};
-use tribune_mesh::{Fields, kind};
+use tribune_mesh_model::codec::{Keyword, Lenient, Opaque};
+use tribune_mesh_model::entry::{
+    Action, ApiExport, Consumer, EntryKind, ExportedService, ExportedServices, IngressGateway,
+    IngressListener, IngressService,
+};
+use tribune_mesh_model::intention::ApiIntention;
 
 use super::intention::EXACT;
 use super::{Agent, failed};
@@ -48,24 +54,27 @@ fn required<'a>(flags: &'a Parsed, name: &str) -> Result<&'a str, Failure> {
 
 fn expose(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     let (gateway, service) = (required(flags, "ingress-gateway")?, required(flags, "service")?);
-    let (port, agent) =
-        (required(flags, "port").map(|_| flags.uint("port"))?, Agent::new(console, flags)?);
-    change(&agent, kind::INGRESS, gateway, &|entry| {
-        change_item(entry, "Listeners", ("Port", port.into()), &|listener| {
-            listener.set("Protocol", flags.text_or("protocol", "tcp").into());
-            change_item(listener, "Services", ("Name", service.into()), &|it| {
-                it.set("Hosts", flags.list("host").into())
-            });
-        });
+    required(flags, "port")?;
+    let port = flags.uint("port").unwrap_or_default().cast_signed();
+    let agent = Agent::new(console, flags)?;
+    change(&agent, gateway, |entry: &mut IngressGateway| {
+        entry.name = gateway.to_owned();
+        let new = IngressListener { port, ..IngressListener::default() };
+        let listener = item(entry.listeners.to_mut(), new, |own| own.port == port);
+        listener.protocol = Keyword::parse(flags.text_or("protocol", "tcp"));
+        let new = IngressService { name: service.to_owned(), ..IngressService::default() };
+        item(listener.services.to_mut(), new, |own| own.name == service).hosts =
+            flags.list("host").to_vec().into();
     })?;
     console.line(&format!("Added {service:?} to the ingress gateway {gateway:?}"));
-    let (pair, what) =
-        ([("source", gateway), ("destination", service)], "Error creating the intention");
-    if !agent.find(EXACT, "", &pair).map_err(failed(what))?.is_null() {
+    let pair = [("source", gateway), ("destination", service)];
+    let what = "Error creating the intention";
+    if agent.find::<Lenient<ApiIntention>>(EXACT, "", &pair).map_err(failed(what))?.is_some() {
         console.line(&format!("Kept the existing intention {gateway} => {service}"));
         return Ok(());
     }
-    agent.send("PUT", (EXACT, ""), &pair, &json!({ "Action": "allow" })).map_err(failed(what))?;
+    let intention = ApiIntention { action: Action::Allow.into(), ..ApiIntention::default() };
+    agent.write("PUT", (EXACT, ""), &pair, &intention).map_err(failed(what))?;
     console.line(&format!("Created: {gateway} => {service} (allow)"));
     Ok(())
 }
@@ -75,12 +84,14 @@ fn export(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     let peers = flags.given("consumer-peers").ok_or_else(|| {
         Failure::text("Missing the required -consumer-peers or -consumer-partitions flag")
     })?;
-    change(&Agent::new(console, flags)?, kind::EXPORTS, "default", &|entry| {
-        change_item(entry, "Services", ("Name", name.into()), &|service| {
-            peers
-                .split(',')
-                .for_each(|peer| change_item(service, "Consumers", ("Peer", peer.into()), &|_| ()));
-        });
+    change(&Agent::new(console, flags)?, "default", |entry: &mut ExportedServices| {
+        entry.name = "default".to_owned();
+        let new = ExportedService { name: name.to_owned(), ..ExportedService::default() };
+        let service = item(&mut entry.services, new, |own| own.name == name);
+        for peer in peers.split(',') {
+            let new = Consumer { peer: peer.to_owned(), ..Consumer::default() };
+            item(&mut service.consumers, new, |own| own.peer == peer);
+        }
     })?;
     console.line(&format!("Successfully exported service {name:?} to cluster peers {peers:?}"));
     if !console.is_consul() {
@@ -90,56 +101,54 @@ fn export(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
 }
 
 fn list(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
-    let found = Agent::new(console, flags)?
+    let found: Vec<Lenient<ApiExport>> = Agent::new(console, flags)?
         .get("/v1/exported-services", "", &[])
         .map_err(failed("Error reading exported services"))?;
+    let exports = Vec::from_iter(found.into_iter().map(|Lenient(export)| export));
     let mut rows = vec![vec!["Service".to_owned(), "Consumer Peers".to_owned()]];
     rows.extend(
-        found
-            .list("")
-            .iter()
-            .map(|it| vec![it.text("Service").to_owned(), it.texts("Consumers.Peers").join(", ")]),
+        exports.iter().map(|own| vec![own.service.clone(), own.consumers.peers.join(", ")]),
     );
     console.print(&if wants_json(flags)? {
-        indented(&found, "    ")? + "\n"
+        indented(&exports, "    ")? + "\n"
     } else {
         table(&rows)
     });
     Ok(())
 }
 
-/// Reads an entry or begins a new one, and writes it back unless somebody else has changed it.
-fn change(agent: &Agent, kind: &str, name: &str, edit: &dyn Fn(&mut Value)) -> Result<(), Failure> {
-    let what = format!("Error changing config entry {kind}/{name}");
-    let mut entry =
-        agent.find("/v1/config/", &format!("{kind}/{name}"), &[]).map_err(failed(&what))?;
-    entry.set("Kind", kind.into());
-    entry.set("Name", name.into());
+#[derive(Default, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+struct Stored {
+    modify_index: u64,
+    #[serde(flatten)]
+    fields: Opaque,
+}
+
+/// Reads an entry or begins a new one, and writes it back unless somebody else has changed it. An
+/// entry with a field of a later version is refused, so that the field is not lost.
+fn change<T>(agent: &Agent, name: &str, edit: impl FnOnce(&mut T)) -> Result<(), Failure>
+where
+    T: EntryKind + Serialize + DeserializeOwned,
+{
+    let path = format!("{}/{name}", T::KIND);
+    let what = &format!("Error changing config entry {path}");
+    let stored: Stored =
+        agent.find("/v1/config/", &path, &[]).map_err(failed(what))?.unwrap_or_default();
+    let mut entry = T::deserialize(stored.fields.0).map_err(failed(what))?;
     edit(&mut entry);
-    let done = agent.send(
-        "PUT",
-        ("/v1/config", ""),
-        &[("cas", &entry.number("ModifyIndex").to_string())],
-        &entry,
-    );
-    if done.map_err(failed(&what))? == true {
+    let params = [("cas", &*stored.modify_index.to_string())];
+    if agent.write("PUT", ("/v1/config", ""), &params, &entry).map_err(failed(what))? {
         Ok(())
     } else {
-        Err(failed(&what)("it was changed at the same time: try again"))
+        Err(failed(what)("it was changed at the same time: try again"))
     }
 }
 
-/// Edits the item of a list that has a key, or a new one.
-fn change_item(
-    owner: &mut Value,
-    list: &str,
-    (field, key): (&str, Value),
-    edit: &dyn Fn(&mut Value),
-) {
-    let mut items = owner.list(list).to_vec();
-    if items.iter().all(|item| *item.at(field) != key) {
-        items.push(json!({ field: key }));
+/// The item of a list that is wanted. If there is none, `new` is added.
+fn item<T>(list: &mut Vec<T>, new: T, is_wanted: impl Fn(&T) -> bool) -> &mut T {
+    match list.iter().position(is_wanted) {
+        Some(position) => &mut list[position],
+        None => list.push_mut(new),
     }
-    items.iter_mut().filter(|item| *item.at(field) == key).for_each(edit);
-    owner.set(list, items.into());
 }

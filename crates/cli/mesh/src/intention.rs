@@ -1,9 +1,13 @@
 //! `intention`: which service may call which. Source: recording cli/config.
 
-use serde_json::{Value, json};
+use std::collections::BTreeMap;
+
+use serde::Deserialize;
 use tribune_cli_base::output::table;
 use tribune_cli_base::{Command, Console, Failure, Flag, Parsed, Run};
-use tribune_mesh::Fields;
+use tribune_mesh_model::codec::{self, Lenient};
+use tribune_mesh_model::entry::Action;
+use tribune_mesh_model::intention::ApiIntention;
 
 use super::{Agent, failed, read_text};
 
@@ -83,75 +87,73 @@ pub const MATCH: Command = Command {
     ..Command::FOR_SERVERS
 };
 
-pub(super) fn label(intention: &Value) -> String {
-    let action = match intention.list("Permissions").len() {
-        0 => intention.text("Action").to_owned(),
-        1 => "1 permission".to_owned(),
-        count => format!("{count} permissions"),
-    };
-    format!("{} => {} ({action})", intention.text("SourceName"), intention.text("DestinationName"))
+/// The response of `intentions/check`.
+#[derive(Default, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub(crate) struct Checked {
+    pub allowed: bool,
 }
 
 fn create(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     if flags.bool("allow") && flags.bool("deny") {
         return Err(Failure::text("Only one of -allow or -deny may be specified."));
     }
-    let mut all = Vec::<Value>::new();
-    match &*flags.words {
-        paths @ [_, ..] if flags.bool("file") => {
-            for path in paths {
-                all.push(
-                    read_text(console, path)
-                        .map_err(failed("Error"))?
-                        .parse()
-                        .map_err(failed(path))?,
-                );
-            }
-        }
-        [source, destination] if !destination.starts_with('-') => all.push(json!({
-            "SourceName": source.strip_prefix("default/").unwrap_or(source),
-            "DestinationName": destination.strip_prefix("default/").unwrap_or(destination),
-            "Action": if flags.bool("deny") { "deny" } else { "allow" },
-            "Meta": flags.map("meta").collect::<Value>(),
-        })),
-        _ => {
-            return Err(Failure::text("Error: Must specify two arguments: source and destination"));
-        }
-    }
+    let all = described(console, flags)?;
     let agent = Agent::new(console, flags)?;
     for new in &all {
-        let (pair, what) = (
-            [("source", new.text("SourceName")), ("destination", new.text("DestinationName"))],
-            format!("Error creating intention {:?}", label(new)),
-        );
-        let old = if flags.bool("replace") {
-            agent.find(EXACT, "", &pair).map_err(failed(&what))?
-        } else {
-            Value::Null
-        };
-        let done = match old.text("ID") {
-            _ if old.is_null() => agent.send("POST", (ALL, ""), &[], new),
-            "" => agent.send("PUT", (EXACT, ""), &pair, new),
-            id => agent.send("PUT", (BY_ID, id), &[], new),
+        let pair = [("source", &*new.source_name), ("destination", &new.destination_name)];
+        let what = format!("Error creating intention {:?}", new.label());
+        let old =
+            flags.bool("replace").then(|| agent.find::<Lenient<ApiIntention>>(EXACT, "", &pair));
+        let old = old.transpose().map_err(failed(&what))?.flatten();
+        let done = match &old {
+            None => agent.write("POST", (ALL, ""), &[], new),
+            Some(Lenient(old)) if old.id.is_empty() => agent.write("PUT", (EXACT, ""), &pair, new),
+            Some(Lenient(old)) => agent.write("PUT", (BY_ID, &old.id), &[], new),
         };
         done.map_err(failed(&what))?;
-        if old.is_null() {
-            console.line(&format!("Created: {}", label(new)));
+        if old.is_none() {
+            console.line(&format!("Created: {}", new.label()));
         }
     }
     Ok(())
+}
+
+/// The intentions in the files of the arguments, or the one that they name.
+fn described(console: &mut Console, flags: &Parsed) -> Result<Vec<ApiIntention>, Failure> {
+    let name = |given: &String| given.strip_prefix("default/").unwrap_or(given).to_owned();
+    match &*flags.words {
+        paths @ [_, ..] if flags.bool("file") => {
+            let read = |path: &String| {
+                let text = read_text(console, path).map_err(failed("Error"))?;
+                serde_json::from_str(&text).map_err(failed(path))
+            };
+            paths.iter().map(read).collect()
+        }
+        [source, destination] if !destination.starts_with('-') => Ok(vec![ApiIntention {
+            source_name: name(source),
+            destination_name: name(destination),
+            action: Action::of(!flags.bool("deny")).into(),
+            meta: flags
+                .map("meta")
+                .map(|(key, value)| (key.to_owned(), value.to_owned()))
+                .collect(),
+            ..ApiIntention::default()
+        }]),
+        _ => Err(Failure::text("Error: Must specify two arguments: source and destination")),
+    }
 }
 
 fn check(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     let [source, destination] = &*flags.words else {
         return Err(Failure::text("Error: command requires exactly two arguments: src and dst"));
     };
-    let found = Agent::new(console, flags)?.get(
+    let found = Agent::new(console, flags)?.get::<Checked>(
         BY_ID,
         "check",
         &[("source", source), ("destination", destination)],
     );
-    let is_allowed = found.map_err(failed("Error checking the connection"))?.has("Allowed");
+    let is_allowed = found.map_err(failed("Error checking the connection"))?.allowed;
     console.line(if is_allowed { "Allowed" } else { "Denied" });
     if is_allowed { Ok(()) } else { Err(Failure::code(1)) }
 }
@@ -172,37 +174,31 @@ fn address(flags: &Parsed) -> Result<Address<'_>, Failure> {
 fn get(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     let (name, params) = address(flags)?;
     let found = Agent::new(console, flags)?
-        .find(BY_ID, name, &params)
+        .find::<Lenient<ApiIntention>>(BY_ID, name, &params)
         .map_err(failed("Error reading the intention"))?;
-    if found.is_null() {
+    let Some(Lenient(found)) = found else {
         return Err(Failure::text(match &*flags.words {
             [source, destination] => format!(
                 "Intention not found with source {source:?} and destination {destination:?}"
             ),
             _ => format!("Intention not found with ID {name:?}"),
         }));
-    }
-    let fields = [
-        ("Source", "SourceName"),
-        ("Destination", "DestinationName"),
-        ("Action", "Action"),
-        ("ID", "ID"),
-        ("Description", "Description"),
+    };
+    let mut rows = vec![
+        ["Source:".to_owned(), found.source_name],
+        ["Destination:".to_owned(), found.destination_name],
+        ["Action:".to_owned(), found.action.to_string()],
+        ["ID:".to_owned(), found.id],
+        ["Description:".to_owned(), found.description],
     ];
-    let mut rows = Vec::from_iter(
-        fields.map(|(title, field)| vec![format!("{title}:"), found.text(field).to_owned()]),
-    );
-    rows.extend(found.list("Permissions").iter().map(|it| {
-        vec!["Permission:".to_owned(), format!("{} {}", it.text("Action"), it.at("HTTP"))]
-    }));
-    rows.extend(
-        found
-            .pairs("Meta")
-            .into_iter()
-            .map(|(key, it)| vec![format!("Meta[{key}]:"), it.text("").to_owned()]),
-    );
-    rows.push(vec!["Created At:".to_owned(), found.text("CreatedAt").to_owned()]);
-    rows.retain(|row| !row[1].is_empty());
+    for permission in &found.permissions {
+        let condition = codec::encode(&permission.http);
+        rows.push(["Permission:".to_owned(), format!("{} {condition}", permission.action)]);
+    }
+    rows.extend(found.meta.into_iter().map(|(key, value)| [format!("Meta[{key}]:"), value]));
+    rows.push(["Created At:".to_owned(), found.created_at]);
+    let rows =
+        Vec::from_iter(rows.into_iter().filter(|[_, value]| !value.is_empty()).map(Vec::from));
     console.print(&table(&rows));
     Ok(())
 }
@@ -210,25 +206,30 @@ fn get(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
 fn delete(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     let (name, params) = address(flags)?;
     Agent::new(console, flags)?
-        .send("DELETE", (BY_ID, name), &params, &Value::Null)
+        .write("DELETE", (BY_ID, name), &params, &())
         .map_err(failed("Error deleting the intention"))?;
     console.line("Intention deleted.");
     Ok(())
 }
 
 fn list(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
-    let found = Agent::new(console, flags)?
+    let found: Vec<Lenient<ApiIntention>> = Agent::new(console, flags)?
         .get(ALL, "", &[])
         .map_err(failed("Failed to retrieve the intentions list"))?;
-    if !found.has("") {
+    if found.is_empty() {
         return Err(Failure { code: 2, ..Failure::text("There are no intentions.") });
     }
     let mut rows =
         vec![["ID", "Source", "Action", "Destination", "Precedence"].map(str::to_owned).to_vec()];
-    for it in found.list("") {
-        let cells =
-            ["ID", "SourceName", "Action", "DestinationName"].map(|name| it.text(name).to_owned());
-        rows.push([&cells[..], &[it.number("Precedence").to_string()]].concat());
+    for Lenient(own) in found {
+        let action = own.action.to_string();
+        rows.push(vec![
+            own.id,
+            own.source_name,
+            action,
+            own.destination_name,
+            own.precedence.to_string(),
+        ]);
     }
     console.print(&table(&rows));
     Ok(())
@@ -242,10 +243,11 @@ fn matches(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
         return Err(Failure::text("Error: only one of -source or -destination may be specified"));
     }
     let by = if flags.bool("source") { "source" } else { "destination" };
-    let found = Agent::new(console, flags)?.get(BY_ID, "match", &[("by", by), ("name", name)]);
-    found.map_err(failed("Error matching the connection"))?[name]
-        .list("")
-        .iter()
-        .for_each(|it| console.line(&label(it)));
+    let found: BTreeMap<String, Vec<Lenient<ApiIntention>>> = Agent::new(console, flags)?
+        .get(BY_ID, "match", &[("by", by), ("name", name)])
+        .map_err(failed("Error matching the connection"))?;
+    for Lenient(intention) in found.values().flatten() {
+        console.line(&intention.label());
+    }
     Ok(())
 }

@@ -2,11 +2,10 @@
 
 use std::path::{Path, PathBuf};
 
-use serde_json::Value;
+use serde::Deserialize;
 use tribune_api::address::host_and_port;
 use tribune_cli_base::{Console, Failure, Flag, Parsed};
 use tribune_client::tls::{self, Credentials};
-use tribune_mesh::Fields;
 use tribune_xds::bootstrap::{AgentLink, LinkTls};
 
 use super::{Agent, failed};
@@ -35,11 +34,11 @@ pub(super) fn find(
             .given(flag.name)
             .map(str::to_owned)
             .or(console.variable(variable))
-            .filter(|it| !it.is_empty())
+            .filter(|value| !value.is_empty())
     };
     let mut cas =
         [setting(&CA_FILE, "CONSUL_GRPC_CACERT"), setting(&CA_PATH, "CONSUL_GRPC_CAPATH")]
-            .map(|it| it.map(PathBuf::from));
+            .map(|path| path.map(PathBuf::from));
     let has_own_ca = cas.iter().any(Option::is_some);
     if !has_own_ca {
         cas = [config.tls_files.ca_file.clone(), config.tls_files.ca_path.clone()];
@@ -52,7 +51,8 @@ pub(super) fn find(
         ("unix", "") => return Err(Failure::text("-grpc-addr: a path must follow unix://")),
         ("unix", _) => (given.clone(), has_own_ca),
         (scheme @ ("" | "http" | "https"), rest) => {
-            let (host, port) = super::proxy::address(ADDRESS.name, rest.trim_end_matches('/'))?;
+            let (host, port) =
+                super::registration::address(ADDRESS.name, rest.trim_end_matches('/'))?;
             (joined(host, port.into()), scheme == "https" || scheme.is_empty() && has_own_ca)
         }
         (scheme, _) => return Err(Failure::text(format!("-grpc-addr: unknown scheme {scheme:?}"))),
@@ -63,15 +63,48 @@ pub(super) fn find(
     let server_name = config.tls_files.server_name.clone().unwrap_or_default();
     Ok(AgentLink {
         address,
-        token: config.token.as_ref().map(|it| it.secret().to_owned()).unwrap_or_default(),
+        token: config.token.as_ref().map(|token| token.secret().to_owned()).unwrap_or_default(),
         tls: has_tls.then(|| read_tls(cas, flags, server_name)).transpose()?,
     })
+}
+
+/// What `agent/self` says of the gRPC ports.
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct AgentSelf {
+    #[serde(rename = "xDS")]
+    xds: Option<XdsInfo>,
+    #[serde(rename = "DebugConfig")]
+    config: GrpcAddresses,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+struct XdsInfo {
+    ports: GrpcPorts,
+}
+
+/// A closed port is -1.
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct GrpcPorts {
+    #[serde(rename = "Plaintext")]
+    plain: Option<i64>,
+    #[serde(rename = "TLS")]
+    tls: Option<i64>,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct GrpcAddresses {
+    #[serde(rename = "GRPCAddrs")]
+    addresses: Option<Vec<String>>,
 }
 
 /// The gRPC port is on the host of the API.
 fn ask_agent(console: &mut Console, agent: &Agent, prefers_tls: bool) -> Result<String, Failure> {
     let host = tribune_client::raw::host(&agent.client);
-    let about = match agent.get("/v1/agent/self", "", &[]) {
+    let about = match agent.get::<AgentSelf>("/v1/agent/self", "", &[]) {
         Err(error) if error.status() == Some(403) => {
             let address = joined(&host, if prefers_tls { 8503 } else { 8502 });
             console.error(&format!(
@@ -82,19 +115,14 @@ fn ask_agent(console: &mut Console, agent: &Agent, prefers_tls: bool) -> Result<
         }
         about => about.map_err(failed("Error asking the agent for its gRPC port"))?,
     };
-    let port = |name: &str| about["xDS"]["Ports"][name].as_u64();
-    let socket = || {
-        about
-            .list("DebugConfig.GRPCAddrs")
-            .iter()
-            .filter_map(Value::as_str)
-            .find(|it| it.starts_with("unix://"))
-    };
-    match (port("Plaintext"), port("TLS")) {
+    let ports = about.xds.unwrap_or_default().ports;
+    let open = |port: Option<i64>| u64::try_from(port?).ok();
+    let socket =
+        about.config.addresses.into_iter().flatten().find(|own| own.starts_with("unix://"));
+    match (open(ports.plain), open(ports.tls)) {
         (Some(_), Some(port)) if prefers_tls => Ok(format!("https://{}", joined(&host, port))),
         (Some(port), _) => Ok(format!("http://{}", joined(&host, port))),
-        (None, port) => socket()
-            .map(str::to_owned)
+        (None, port) => socket
             .or(port.map(|port| format!("https://{}", joined(&host, port))))
             .ok_or_else(|| {
                 Failure::text(
@@ -111,18 +139,19 @@ fn read_tls(
     server_name: String,
 ) -> Result<LinkTls, Failure> {
     const WHAT: &str = "Error reading the CA of the gRPC port";
-    let (mut files, mut ca_pem) = (Vec::from_iter(ca_file.clone()), String::new());
+    let mut files = Vec::from_iter(ca_file.clone());
+    let mut ca_pem = String::new();
     if let Some(folder) = ca_path {
         let entries = folder.read_dir().map_err(failed(&format!("{WHAT} in {folder:?}")))?;
-        files.extend(entries.flatten().map(|it| it.path()).filter(|it| it.is_file()));
+        files.extend(entries.flatten().map(|entry| entry.path()).filter(|path| path.is_file()));
     }
     for path in &files {
         // A file may also contain a key, which must not reach the bootstrap.
         let text = tls::read(path).map_err(failed(WHAT))?;
         const END: &str = "-----END CERTIFICATE-----\n";
         let text = String::from_utf8_lossy(&text);
-        let blocks = text.split_inclusive(END).filter(|it| it.ends_with(END));
-        ca_pem.extend(blocks.filter_map(|it| it.get(it.rfind("-----BEGIN")?..)));
+        let blocks = text.split_inclusive(END).filter(|block| block.ends_with(END));
+        ca_pem.extend(blocks.filter_map(|block| block.get(block.rfind("-----BEGIN")?..)));
     }
     if files.is_empty() {
         return Err(Failure::text(
@@ -135,7 +164,7 @@ fn read_tls(
         )));
     }
     let [cert_file, key_file] =
-        [CLIENT_CERT, CLIENT_KEY].map(|it| absolute(flags.given(it.name).map(Path::new)));
+        [CLIENT_CERT, CLIENT_KEY].map(|flag| absolute(flags.given(flag.name).map(Path::new)));
     if cert_file.is_empty() != key_file.is_empty() {
         return Err(Failure::text("Give both -grpc-client-cert and -grpc-client-key"));
     }
@@ -144,7 +173,7 @@ fn read_tls(
 
 /// The program that reads the bootstrap may run in another directory.
 fn absolute(path: Option<&Path>) -> String {
-    path.and_then(|it| std::path::absolute(it).ok()).unwrap_or_default().display().to_string()
+    path.and_then(|path| std::path::absolute(path).ok()).unwrap_or_default().display().to_string()
 }
 
 pub(super) fn joined(host: &str, port: u64) -> String {

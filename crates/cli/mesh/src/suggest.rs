@@ -2,10 +2,12 @@
 //!
 //! Invariant: it allows only what is allowed now. Consul has no such command.
 
-use serde_json::{Value, json};
+use std::collections::BTreeMap;
+
 use tribune_cli_base::output::shell_word;
 use tribune_cli_base::{Command, Console, Failure, Flag, Parsed, Run};
-use tribune_mesh::Fields;
+use tribune_mesh_model::entry::Action;
+use tribune_mesh_model::intention::{ApiIntention, Traffic, TrafficPair, Verdict};
 
 use super::intention::EXACT;
 use super::{Agent, failed};
@@ -31,25 +33,23 @@ also names the upstreams that nobody has called yet.
 };
 
 /// Intentions hold in all datacenters, and each sees only the calls that arrive there.
-fn pairs(agent: &Agent, flags: &Parsed) -> Result<Vec<Value>, Failure> {
-    let datacenters = match flags.text_or("datacenter", "") {
+fn pairs(agent: &Agent, flags: &Parsed) -> Result<Vec<TrafficPair>, Failure> {
+    let datacenters: Vec<String> = match flags.text_or("datacenter", "") {
         "" => agent
             .get("/v1/catalog/datacenters", "", &[])
             .map_err(failed("Error listing the datacenters"))?,
-        name => json!([name]),
+        name => vec![name.to_owned()],
     };
-    let mut all = std::collections::BTreeMap::<_, Value>::new();
-    for name in datacenters.texts("") {
+    let mut all = BTreeMap::new();
+    for name in &datacenters {
         let what = format!("Error reading the traffic of {name} (-datacenter asks only one)");
-        let traffic =
+        let traffic: Traffic =
             agent.get("/v1/connect/traffic", "", &[("datacenter", name)]).map_err(failed(&what))?;
-        for pair in traffic.list("Pairs") {
-            let known = all
-                .entry(["Destination", "Source"].map(|it| pair.text(it).to_owned()))
-                .or_insert_with(|| pair.clone());
-            for mark in ["Observed", "Declared"].into_iter().filter(|it| pair.has(it)) {
-                known.set(mark, true.into());
-            }
+        for pair in traffic.pairs {
+            let key = (pair.destination.clone(), pair.source.clone());
+            let known = all.entry(key).or_insert_with(|| pair.clone());
+            known.is_observed |= pair.is_observed;
+            known.is_declared |= pair.is_declared;
         }
     }
     Ok(all.into_values().collect())
@@ -57,61 +57,75 @@ fn pairs(agent: &Agent, flags: &Parsed) -> Result<Vec<Value>, Failure> {
 
 fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     flags.no_words()?;
-    let (agent, mut count) = (Agent::new(console, flags)?, 0);
+    let agent = Agent::new(console, flags)?;
     let pairs = pairs(&agent, flags)?;
+    let mut has_said_something = false;
     for pair in &pairs {
-        let (source, destination) = (pair.text("Source"), pair.text("Destination"));
-        let is_plain = |name: &str| {
-            !name.contains(['*', '/']) && !name.starts_with('-') && !name.contains(char::is_control)
-        };
-        if pair.text("Action") == "http"
-            && pair.has("Observed")
-            && is_plain(source)
-            && is_plain(destination)
-        {
-            count += 1;
+        let TrafficPair { source, destination, .. } = pair;
+        if pair.action == Verdict::ByRequest && pair.is_observed && has_plain_names(pair) {
             console.line(&format!(
                 "# {source} => {destination}: check that its permissions allow all that it needs"
             ));
-        }
-        if pair.text("Action") != "allow"
-            || !["", "* => *"].contains(&pair.text("Intention"))
-            || !pair.has("Observed") && !pair.has("Declared")
-        {
+        } else if needs_intention(pair) {
+            suggest(console, &agent, flags, pair)?;
+        } else {
             continue;
         }
-        count += 1;
-        if !is_plain(source) || !is_plain(destination) {
-            console
-                .error(&format!("Skipped {source:?} => {destination:?}: write this one yourself"));
-        } else if !pair.has("Observed") && !flags.bool("declared") {
-            console.line(&format!(
-                "# {source} => {destination} is declared, but was not observed: see -declared"
-            ));
-        } else if flags.bool("write") {
-            let body = json!({ "Action": "allow", "Description": "Written by intention suggest" });
-            agent
-                .send(
-                    "PUT",
-                    (EXACT, ""),
-                    &[("source", source), ("destination", destination)],
-                    &body,
-                )
-                .map_err(failed("Error creating the intention"))?;
-            console.line(&format!("Created: {source} => {destination} (allow)"));
-        } else {
-            console.line(&format!(
-                "{} intention create {} {}",
-                console.program(),
-                shell_word(source),
-                shell_word(destination)
-            ));
-        }
+        has_said_something = true;
     }
     if pairs.is_empty() {
         console.error("No traffic was observed between the services that your token may read.");
-    } else if count == 0 {
+    } else if !has_said_something {
         console.line("# All observed and declared calls have their intentions, or are denied.");
+    }
+    Ok(())
+}
+
+/// True if only the default policy or the intention for all pairs allows its calls.
+fn needs_intention(pair: &TrafficPair) -> bool {
+    pair.action == Verdict::Allow
+        && ["", "* => *"].contains(&&*pair.intention)
+        && (pair.is_observed || pair.is_declared)
+}
+
+/// False if a command would read one of them as something else.
+fn has_plain_names(pair: &TrafficPair) -> bool {
+    [&pair.source, &pair.destination].iter().all(|name| {
+        !name.contains(['*', '/']) && !name.starts_with('-') && !name.contains(char::is_control)
+    })
+}
+
+fn suggest(
+    console: &mut Console,
+    agent: &Agent,
+    flags: &Parsed,
+    pair: &TrafficPair,
+) -> Result<(), Failure> {
+    let TrafficPair { source, destination, .. } = pair;
+    if !has_plain_names(pair) {
+        console.error(&format!("Skipped {source:?} => {destination:?}: write this one yourself"));
+    } else if !pair.is_observed && !flags.bool("declared") {
+        console.line(&format!(
+            "# {source} => {destination} is declared, but was not observed: see -declared"
+        ));
+    } else if flags.bool("write") {
+        let intention = ApiIntention {
+            action: Action::Allow.into(),
+            description: "Written by intention suggest".to_owned(),
+            ..ApiIntention::default()
+        };
+        let params = [("source", source.as_str()), ("destination", destination)];
+        agent
+            .write("PUT", (EXACT, ""), &params, &intention)
+            .map_err(failed("Error creating the intention"))?;
+        console.line(&format!("Created: {source} => {destination} (allow)"));
+    } else {
+        let program = console.program();
+        console.line(&format!(
+            "{program} intention create {} {}",
+            shell_word(source),
+            shell_word(destination)
+        ));
     }
     Ok(())
 }

@@ -3,11 +3,11 @@
 use std::io::Write as _;
 use std::path::Path;
 
-use serde_json::Value;
+use serde_json::json;
 use tribune_cli_base::output::{FORMAT_FLAG, show, table, wants_json};
 use tribune_cli_base::{Command, Console, Failure, Flag, Parsed, Run};
-use tribune_mesh::Fields;
-use tribune_xds::bootstrap;
+use tribune_mesh_model::stream::XdsClient;
+use tribune_xds::bootstrap::{self, DirectNode};
 
 use super::{Agent, failed, link};
 
@@ -67,19 +67,22 @@ fn write_bootstrap(console: &mut Console, flags: &Parsed) -> Result<(), Failure>
         other => return Err(Failure::text(format!("-format={other}: use grpc or envoy"))),
     };
     let agent = Agent::new(console, flags)?;
-    let (link, zone) = (link::find(console, &agent, flags)?, flags.text_or("zone", ""));
+    let link = link::find(console, &agent, flags)?;
     let id = flags.given("id").unwrap_or(if is_grpc { "grpc-client" } else { "edge-envoy" });
+    let node = DirectNode { id, zone: flags.text_or("zone", "") };
     let file = if !is_grpc {
         let admin = flags.text_or("admin-bind", "localhost:19000");
-        bootstrap::for_edge(&link, [id, zone, admin], flags.list("service"))
-            .map_err(failed("Error"))?
+        json!(
+            bootstrap::for_edge(&link, node, admin, flags.list("service"))
+                .map_err(failed("Error"))?
+        )
     } else if link.tls.as_ref().is_some_and(|tls| tls.ca_file.is_empty()) {
         return Err(Failure::text("gRPC cannot read a directory of CAs: set -grpc-ca-file"));
     } else {
-        bootstrap::for_grpc(&link, id, zone)
+        json!(bootstrap::for_grpc(&link, node))
     };
     let text = format!("{file:#}\n");
-    let Some(path) = flags.given("out").filter(|it| *it != "-") else {
+    let Some(path) = flags.given("out").filter(|path| *path != "-") else {
         console.data(text.as_bytes());
         return Ok(());
     };
@@ -96,35 +99,23 @@ fn write_bootstrap(console: &mut Console, flags: &Parsed) -> Result<(), Failure>
 fn why(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     flags.no_words()?;
     let as_json = wants_json(flags)?;
-    let clients = Agent::new(console, flags)?
+    let clients: Vec<XdsClient> = Agent::new(console, flags)?
         .get("/v1/agent/xds", "", &[])
         .map_err(failed("Error reading the xDS clients"))?;
     let mut rows =
         vec![["Client", "Program", "Address", "Updates", "Status"].map(str::to_owned).to_vec()];
-    for client in clients.list("") {
-        let mut row =
-            ["ID", "Program", "Address"].map(|name| client.text(name).to_owned()).to_vec();
-        let status = fault(client).unwrap_or("ok".to_owned());
-        row.extend([
-            client.number("Updates").to_string(),
-            [vec![&*status], client.texts("Warnings")].concat().join("; "),
-        ]);
-        rows.push(row);
+    for client in &clients {
+        let status =
+            [vec![client.fault().unwrap_or("ok".to_owned())], client.warnings.clone()].concat();
+        let XdsClient { id, program, address, updates, .. } = client.clone();
+        rows.push(vec![id, program, address, updates.to_string(), status.join("; ")]);
     }
     let none = "No xDS client is connected. The agent logs the ones that it refuses.";
-    let text = if clients.has("") { &table(&rows) } else { none };
-    show(console, as_json, &clients, |_| format!("{}\n", text.trim_end()));
-    clients.list("").iter().find_map(fault).map_or(Ok(()), |_| Err(Failure::code(2)))
-}
-
-/// What is wrong with a client of `agent/xds`.
-pub(super) fn fault(client: &Value) -> Option<String> {
-    let rejected = |(kind, why): (&str, &Value)| format!("rejected its {kind}: {}", why.text(""));
-    let mut faults = Vec::from_iter(client.pairs("Rejections").into_iter().map(rejected));
-    faults.extend(
-        client
-            .has("WaitsFor")
-            .then(|| format!("waits for its configuration: {}", client.text("WaitsFor"))),
-    );
-    (!faults.is_empty()).then(|| faults.join("; "))
+    let text = if clients.is_empty() { none } else { &table(&rows) };
+    show(console, as_json, &json!(clients), |_| format!("{}\n", text.trim_end()));
+    if clients.iter().any(|client| client.fault().is_some()) {
+        Err(Failure::code(2))
+    } else {
+        Ok(())
+    }
 }

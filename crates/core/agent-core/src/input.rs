@@ -1,6 +1,6 @@
 //! The inputs of the agent's core. They are plain data, so that a run can be replayed.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -134,6 +134,17 @@ pub enum Request {
     Reload(ReloadedSettings),
     /// This service has begun to listen: its failing checks need not wait for their next run.
     ProbeNow(ServiceId),
+    /// Replace what is known of the proxies that run on this machine.
+    Proxies(ProxyFacts),
+}
+
+/// What the mesh knows of running proxies, by the ids that they have or had.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ProxyFacts {
+    /// No other sidecar gets one of these ports.
+    pub ports: BTreeMap<ServiceId, u16>,
+    /// The output of a proxy's checks ends with its note.
+    pub notes: BTreeMap<ServiceId, String>,
 }
 
 /// The settings that may change while the agent runs.

@@ -55,7 +55,7 @@ pub use self::effect::{Change, Effect, Follow, Note};
 pub use self::error::RequestError;
 pub use self::input::{
     CatalogSnapshot, Declarations, DeclaredService, FollowResult, FollowedNode, Input, ProbeResult,
-    ReloadedSettings, Request, RequestId, SeenIndexes, TtlUpdate, WriteResult,
+    ProxyFacts, ReloadedSettings, Request, RequestId, SeenIndexes, TtlUpdate, WriteResult,
 };
 pub use self::journal::RestoreError;
 pub use self::schedule::probe_limiter::ProbesMax;
@@ -237,6 +237,10 @@ impl AgentCore {
             }
             Request::ProbeNow(service) => {
                 check::run::hurry(state, &service);
+                Ok(())
+            }
+            Request::Proxies(facts) => {
+                state.proxies = facts;
                 Ok(())
             }
             Request::SyncNow => {

@@ -12,6 +12,7 @@ use crate::anti_entropy::{AntiEntropy, ITEMS_PER_ENTRY_MAX, Item};
 use crate::catalog_tokens::SyncTokens;
 use crate::check::table::CheckTable;
 use crate::effect::{Change, Effects};
+use crate::input::ProxyFacts;
 use crate::journal::Journal;
 use crate::schedule::Schedule;
 use crate::schedule::timer_queue::Timer;
@@ -29,6 +30,7 @@ pub(crate) struct State {
     pub sync: AntiEntropy,
     pub tokens: SyncTokens,
     pub journal: Journal,
+    pub proxies: ProxyFacts,
     pub effects: Effects,
 }
 
@@ -42,6 +44,7 @@ impl State {
             sync: AntiEntropy::default(),
             tokens: SyncTokens::default(),
             journal: Journal::default(),
+            proxies: ProxyFacts::default(),
             effects: Effects::default(),
             settings,
         };

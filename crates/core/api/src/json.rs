@@ -156,7 +156,7 @@ fn next_escape(text: &str) -> Option<(usize, &'static [u8], usize)> {
 }
 
 /// `#[serde(skip_serializing_if)]`: the field is left out at its default, as `omitempty` does.
-pub(crate) fn is_default<T: Default + PartialEq>(value: &T) -> bool {
+pub fn is_default<T: Default + PartialEq>(value: &T) -> bool {
     *value == T::default()
 }
 
@@ -177,7 +177,7 @@ impl Serialize for Base64 {
         if self.0.is_empty() {
             return serializer.serialize_none();
         }
-        serializer.serialize_str(&STANDARD.encode(&self.0))
+        serializer.serialize_str(&encode_base64(&self.0))
     }
 }
 
@@ -201,6 +201,11 @@ impl<'de> Deserialize<'de> for Base64 {
         }
         deserializer.deserialize_any(Base64Visitor)
     }
+}
+
+/// Standard base64 with padding.
+pub fn encode_base64(bytes: &[u8]) -> String {
+    STANDARD.encode(bytes)
 }
 
 /// Standard base64 with padding; line ends inside it are ignored, as Go ignores them.

@@ -3,8 +3,8 @@
 use std::fmt::Display;
 
 use tribune_api::operator::copies::{Difference, Differences};
-use tribune_mesh::intention::merge;
-use tribune_mesh::kind;
+use tribune_mesh_model::kind;
+use tribune_mesh_rules::intention::merge;
 use tribune_state::acl::{
     ANONYMOUS_ID, Access, AclKind, AclRow, AclTables, Details, Grant, Need, Resource,
 };

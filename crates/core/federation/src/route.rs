@@ -1,6 +1,6 @@
 //! Decides where a write goes. One that concerns copied rows goes to their owner, or fails.
 
-use tribune_mesh::write::{self, EntryWrite};
+use tribune_mesh_rules::write::{self, EntryWrite};
 use tribune_state::acl::{AclCommand, Details};
 use tribune_state::config_entry::{EntryCommand, EntryKey};
 use tribune_state::copies::{ConflictKind, CopyCommand, RowId, refuse_copied_keys};

@@ -4,8 +4,8 @@
 use std::collections::BTreeSet;
 
 use tribune_api::operator::copies::{Settlement, Side};
-use tribune_mesh::EntryRow;
-use tribune_mesh::write::check_graph;
+use tribune_mesh_model::EntryRow;
+use tribune_mesh_rules::write::check_graph;
 use tribune_state::acl::{Access, AclKind, Denial, Grant, Resource};
 use tribune_state::copies::{
     Conflict, ConflictKind, CopiedRow, CopyCommand, CopyScope, PartEnd, RowChange, RowId,
@@ -262,7 +262,7 @@ pub fn check_entries(site: Site<'_>, chosen: &BTreeSet<RowId>) -> Result<(), Set
     }
     adopted.into_iter().try_for_each(|(id, key)| {
         let checked = check_graph(&entries, site.primary(), &key.kind, &key.name);
-        checked.map_err(|why| SettleError::Invalid(id.clone(), why))
+        checked.map_err(|why| SettleError::Invalid(id.clone(), why.to_string()))
     })
 }
 

@@ -7,8 +7,8 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use tribune_mesh::intention::merge::{self, Versions};
-use tribune_mesh::{EntryRow, kind};
+use tribune_mesh_model::{EntryRow, kind};
+use tribune_mesh_rules::intention::merge::{self, Versions};
 use tribune_state::acl::{AclKind, AclRow};
 use tribune_state::copies::{
     Conflict, ConflictKind, CopiedRow, CopyTables, EpochIndex, IntentionId, Lineage, RowId,

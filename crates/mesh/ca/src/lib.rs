@@ -4,8 +4,10 @@
 
 #![deny(clippy::indexing_slicing, clippy::string_slice)]
 
+mod error;
 pub mod rotation;
 mod settings;
 pub mod signing;
 
+pub use self::error::CaError;
 pub use self::settings::CaSettings;

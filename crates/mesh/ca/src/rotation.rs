@@ -61,7 +61,7 @@ fn is_of_promotion(root: &PublicCaRoot) -> bool {
 /// True for a certificate of the root's key in the first half of its life.
 pub fn can_sign(own: &CaRoot, pem: &str) -> bool {
     let is_young =
-        |it: CertificateInfo| now_s() < built_in::renew_at_s(it.not_before_s, it.not_after_s);
+        |own: CertificateInfo| now_s() < built_in::renew_at_s(own.not_before_s, own.not_after_s);
     signing::authority(own, pem).is_ok() && info(pem).is_some_and(is_young)
 }
 
@@ -71,8 +71,9 @@ pub fn successor(
     own: &CaRoot,
     held: &Trust,
     life: Duration,
-) -> Result<Option<(CaRoot, String)>, String> {
-    let Some(active) = held.active().filter(|_| held.roots.iter().all(|it| it.id != own.id)) else {
+) -> Result<Option<(CaRoot, String)>, crate::CaError> {
+    let Some(active) = held.active().filter(|_| held.roots.iter().all(|root| root.id != own.id))
+    else {
         return Ok(None);
     };
     let signer = held.chain.first().filter(|pem| signing::authority(own, pem).is_ok());

@@ -1,14 +1,16 @@
 //! The settings of the built-in CA, their limits, and the root that they ask for.
 
+use std::fmt::Display;
 use std::time::Duration;
 
-use serde_json::Value;
 use tribune_api::duration::GoDuration;
 use tribune_api::schema::is_same_field;
-use tribune_mesh::Fields;
+use tribune_mesh_model::settings::RawConfig;
 use tribune_pki::built_in::{self, Lifetimes};
 use tribune_pki::{Authority, PemPair, keys};
 use tribune_state::connect::CaRoot;
+
+use crate::CaError;
 
 const YEAR: Duration = Duration::from_hours(8760);
 const LEAF_TTL_MIN: Duration = Duration::from_hours(1);
@@ -27,51 +29,64 @@ pub struct CaSettings {
     pub idle: Vec<String>,
 }
 
+enum Setting {
+    LeafTtl,
+    RootTtl,
+    IntermediateTtl,
+    Rate,
+    PrivateKey,
+    RootCert,
+    KeyKind,
+}
+
+const KEYS: [(&str, Setting); 8] = [
+    ("LeafCertTTL", Setting::LeafTtl),
+    ("RootCertTTL", Setting::RootTtl),
+    ("IntermediateCertTTL", Setting::IntermediateTtl),
+    ("CSRMaxPerSecond", Setting::Rate),
+    ("PrivateKey", Setting::PrivateKey),
+    ("RootCert", Setting::RootCert),
+    ("PrivateKeyType", Setting::KeyKind),
+    ("PrivateKeyBits", Setting::KeyKind),
+];
+
 impl CaSettings {
     /// `lifetimes` are the defaults from the configuration files.
-    pub fn parse(config: &Value, lifetimes: Lifetimes) -> Result<CaSettings, String> {
+    ///
+    /// # Errors
+    /// If a value cannot be used.
+    pub fn parse(config: &RawConfig, lifetimes: Lifetimes) -> Result<CaSettings, CaError> {
         let mut settings = CaSettings {
             lifetimes,
             intermediate_ttl: YEAR,
             leaves_per_s: LEAVES_PER_S,
             ..CaSettings::default()
         };
-        for (name, value) in
-            config.pairs("").into_iter().filter(|(_, it)| !it.is_null() && *it != "")
-        {
+        for (key, value) in config.iter().filter(|(_, value)| !value.is_null() && *value != "") {
             let text = value.as_str().map_or_else(|| value.to_string(), str::to_owned);
-            let invalid = |why: &dyn std::fmt::Display| {
-                format!(
-                    "error decoding config: decoding failed due to the following error(s):\n\n\
-                 '{name}' {why}"
-                )
+            let invalid = |why: &dyn Display| CaError::InvalidSetting {
+                key: key.clone(),
+                why: why.to_string(),
             };
-            let time = || {
-                value
-                    .as_i64()
-                    .map_or_else(|| text.parse(), |it| Ok(GoDuration(it)))
-                    .map(GoDuration::to_std)
-                    .map_err(|why| invalid(&why))
+            let time = || match value.as_i64() {
+                Some(nanos) => Ok(GoDuration(nanos).to_std()),
+                None => text.parse().map(GoDuration::to_std).map_err(|why| invalid(&why)),
             };
-            let is = |known| is_same_field(known, name);
-            if is("LeafCertTTL") {
-                settings.lifetimes.leaf = time()?;
-            } else if is("RootCertTTL") {
-                settings.lifetimes.root = time()?;
-            } else if is("IntermediateCertTTL") {
-                settings.intermediate_ttl = time()?;
-            } else if is("CSRMaxPerSecond") {
-                settings.leaves_per_s = text.parse().map_err(|why| invalid(&why))?;
-            } else if is("PrivateKey") {
-                settings.private_key = text;
-            } else if is("RootCert") {
-                settings.root_cert = text;
-            } else if !is("PrivateKeyType") && !is("PrivateKeyBits") {
-                settings.idle.push(name.to_owned());
-            } else if !["ec", "256", "0"].contains(&&*text) {
-                return Err(format!(
-                    "{name} is {text:?}, but the built-in CA has only EC keys of 256 bits"
-                ));
+            match KEYS.iter().find(|(name, _)| is_same_field(name, key)).map(|(_, setting)| setting)
+            {
+                Some(Setting::LeafTtl) => settings.lifetimes.leaf = time()?,
+                Some(Setting::RootTtl) => settings.lifetimes.root = time()?,
+                Some(Setting::IntermediateTtl) => settings.intermediate_ttl = time()?,
+                Some(Setting::Rate) => {
+                    settings.leaves_per_s = text.parse().map_err(|why| invalid(&why))?
+                }
+                Some(Setting::PrivateKey) => settings.private_key = text,
+                Some(Setting::RootCert) => settings.root_cert = text,
+                Some(Setting::KeyKind) if ["ec", "256", "0"].contains(&&*text) => {}
+                Some(Setting::KeyKind) => {
+                    return Err(CaError::OtherKeyKind { key: key.clone(), value: text });
+                }
+                None => settings.idle.push(key.clone()),
             }
         }
         Ok(settings)
@@ -98,11 +113,11 @@ impl CaSettings {
     }
 
     /// The root that follows `active`, with the key and the certificate of these settings, if any.
-    pub fn new_root(&self, active: &CaRoot) -> Result<CaRoot, String> {
+    pub fn new_root(&self, active: &CaRoot) -> Result<CaRoot, CaError> {
         let cluster = built_in::cluster_of(&active.root_cert).unwrap_or_default();
         let key = match &*self.private_key {
             "" => None,
-            pem => Some(keys::to_pem("PRIVATE KEY", &keys::pkcs8(pem).ok_or(NOT_P256)?)),
+            pem => Some(keys::to_pem("PRIVATE KEY", &keys::pkcs8(pem).ok_or(CaError::NotP256)?)),
         };
         let made = match (key, self.root_cert.trim()) {
             (key, "") => built_in::root_spec(cluster, self.lifetimes.root).create(key.as_deref()),
@@ -113,15 +128,8 @@ impl CaSettings {
                 Authority::load(pem.as_bytes(), key.as_bytes())
                     .map(|_| PemPair { certificate: format!("{pem}\n"), key })
             }
-            _ => {
-                return Err(format!(
-                    "RootCert must be one certificate with the URI spiffe://{cluster}.consul"
-                ));
-            }
+            _ => return Err(CaError::ForeignRoot(cluster.to_string())),
         };
-        made.and_then(built_in::root_row).map_err(|why| why.to_string())
+        Ok(made.and_then(built_in::root_row)?)
     }
 }
-
-const NOT_P256: &str = "PrivateKey is not a P-256 key in PEM form: create one with `openssl \
-                        ecparam -name prime256v1 -genkey -noout`";

@@ -8,18 +8,20 @@ use rcgen::{CertificateParams, CertificateSigningRequestParams, KeyPair};
 use tribune_pki::{Authority, LeafSpec, built_in, keys};
 use tribune_state::connect::CaRoot;
 
+use crate::CaError;
+
 /// A root for the trust domain of `earlier`. With a name, it has that name and the key of `own`.
 pub(crate) fn promoted_root(
     own: &CaRoot,
     name: Option<String>,
     earlier: &str,
     life: Duration,
-) -> Result<CaRoot, String> {
+) -> Result<CaRoot, CaError> {
     let mut spec = built_in::root_spec(built_in::cluster_of(earlier).unwrap_or_default(), life);
     let key = keys::pkcs8(own.signing_key.expose()).filter(|_| name.is_some());
     spec.common_name = name.unwrap_or(spec.common_name);
     let made = spec.create(key.map(|key| keys::to_pem("PRIVATE KEY", &key)).as_deref());
-    made.and_then(built_in::root_row).map_err(|why| why.to_string())
+    made.and_then(built_in::root_row).map_err(CaError::from)
 }
 
 pub fn trust_domain(root: &str) -> String {
@@ -27,15 +29,15 @@ pub fn trust_domain(root: &str) -> String {
 }
 
 /// The CA with a root's key, and with a certificate for that key.
-pub fn authority(root: &CaRoot, certificate: &str) -> Result<Authority, String> {
+pub fn authority(root: &CaRoot, certificate: &str) -> Result<Authority, CaError> {
     Authority::load(certificate.as_bytes(), root.signing_key.expose().as_bytes())
-        .map_err(|why| why.to_string())
+        .map_err(CaError::from)
 }
 
-pub fn sign(authority: &Authority, spec: &LeafSpec, request: &[u8]) -> Result<String, String> {
+pub fn sign(authority: &Authority, spec: &LeafSpec, request: &[u8]) -> Result<String, CaError> {
     let request = CertificateSigningRequestParams::from_der(&request.into());
-    let key = request.map_err(|why| format!("the signing request is invalid: {why}"))?.public_key;
-    authority.sign(spec, &key).map_err(|why| why.to_string())
+    let key = request.map_err(CaError::InvalidRequest)?.public_key;
+    authority.sign(spec, &key).map_err(CaError::from)
 }
 
 /// The request to sign the key of a root.

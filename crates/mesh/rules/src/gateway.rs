@@ -1,64 +1,71 @@
 //! The services behind an ingress or terminating gateway.
 
-use serde_json::Value;
+use serde::{Deserialize, Serialize};
+use tribune_api::json::is_default;
+use tribune_mesh_model::entry::{
+    IngressGateway, IngressService, LinkedService, TerminatingGateway, read_row,
+};
+use tribune_mesh_model::{EntryRow, EntryTables, ProxyKind, WILDCARD, kind};
+use tribune_state::catalog::{Instance, SERVER_SERVICE};
 
-use crate::fields::object;
-use crate::{EntryRow, Fields, WILDCARD, entry, kind};
+use crate::chain::protocol_of;
 
-/// One service at one gateway.
-#[derive(Debug)]
-pub struct Link<'a> {
-    pub service: &'a str,
-    /// The service's settings in the entry, or the wildcard's settings.
-    pub fields: &'a Value,
-    /// The entry itself for a terminating gateway.
-    pub listener: &'a Value,
+/// An item of a gateway's list of services.
+pub(crate) trait Listed {
+    fn name(&self) -> &str;
 }
 
-/// A wildcard stands for the services in `wildcard`.
-pub fn links<'a>(entry: &'a Value, wildcard: &'a [String]) -> Vec<Link<'a>> {
-    let mut links = Vec::new();
-    for listener in entry.list("Listeners").iter().chain([entry]) {
-        let all = listener.list("Services");
-        for fields in all {
-            let others =
-                wildcard.iter().filter(|name| all.iter().all(|it| it.text("Name") != *name));
-            match fields.text("Name") {
-                WILDCARD => links.extend(others.map(|service| Link { service, fields, listener })),
-                service => links.push(Link { service, fields, listener }),
-            }
+impl Listed for IngressService {
+    fn name(&self) -> &str {
+        &self.name
+    }
+}
+
+impl Listed for LinkedService {
+    fn name(&self) -> &str {
+        &self.name
+    }
+}
+
+/// Each service with its item. A wildcard stands for the ones in `wildcard` that have no item.
+pub(crate) fn expand<'a, T: Listed>(
+    items: &'a [T],
+    wildcard: &'a [String],
+) -> Vec<(&'a str, &'a T)> {
+    let mut services = Vec::new();
+    for item in items {
+        if item.name() == WILDCARD {
+            let others = wildcard.iter().filter(|name| items.iter().all(|own| own.name() != *name));
+            services.extend(others.map(|name| (name.as_str(), item)));
+        } else {
+            services.push((item.name(), item));
         }
     }
-    links
+    services
 }
 
-impl Link<'_> {
-    /// As `catalog/gateway-services` returns it.
-    pub fn shown(&self, gateway: &EntryRow) -> Value {
-        let named = |name: &str| object(vec![("Name", name.into())]);
-        let mut fields = vec![
-            ("Gateway", named(&gateway.name)),
-            ("Service", named(self.service)),
-            ("GatewayKind", gateway.kind.as_str().into()),
-        ];
-        fields.extend(["Port", "Protocol"].map(|name| (name, self.listener.at(name).clone())));
-        fields.extend(
-            ["Hosts", "CAFile", "CertFile", "KeyFile", "SNI"]
-                .map(|name| (name, self.fields.at(name).clone())),
-        );
-        fields.push(("FromWildcard", (self.fields.text("Name") == WILDCARD).into()));
-        let rewrites =
-            gateway.kind == kind::TERMINATING && !self.fields.has("DisableAutoHostRewrite");
-        fields.push(("AutoHostRewrite", rewrites.into()));
-        entry::with_indexes(object(fields), gateway)
-    }
+/// The services that a wildcard stands for: at an ingress gateway the ones in the mesh, and at a
+/// terminating one all others.
+pub fn wildcard_services(gateway: ProxyKind, catalog: &[Instance]) -> Vec<String> {
+    let rows = || catalog.iter().map(|instance| &instance.service);
+    let mut in_mesh =
+        Vec::from_iter(rows().filter_map(|row| Some(row.connect_destination()?.to_string())));
+    in_mesh.sort();
+    let plain = rows().filter(|row| row.kind.is_empty() && row.service.as_str() != SERVER_SERVICE);
+    let mut names = Vec::from_iter(plain.map(|row| row.service.to_string()));
+    names.sort();
+    names.dedup();
+    let wants_mesh = gateway == ProxyKind::IngressGateway;
+    names.retain(|name| in_mesh.binary_search(&name.to_lowercase()).is_ok() == wants_mesh);
+    names
 }
 
-/// The names from an entry that the certificate of its ingress gateway has.
-pub fn host_names(entry: &Value) -> Vec<String> {
-    let hosts = links(entry, &[]).into_iter().flat_map(|link| link.fields.texts("Hosts"));
+/// The names from an entry that the certificate of its gateway has.
+pub fn host_names(entry: &IngressGateway) -> Vec<String> {
+    let services = entry.services().filter(|service| service.name != WILDCARD);
     let mut names = Vec::from_iter(
-        hosts
+        services
+            .flat_map(|service| service.hosts.iter())
             .filter_map(|host| host.split(':').next())
             .filter(|host| *host != WILDCARD)
             .map(str::to_lowercase)
@@ -68,4 +75,80 @@ pub fn host_names(entry: &Value) -> Vec<String> {
     names.sort();
     names.dedup();
     names
+}
+
+/// One service at one gateway, as `catalog/gateway-services` returns it.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub struct GatewayService {
+    pub gateway: ServiceRef,
+    pub service: ServiceRef,
+    pub gateway_kind: String,
+    #[serde(skip_serializing_if = "is_default")]
+    pub port: i64,
+    #[serde(skip_serializing_if = "is_default")]
+    pub protocol: String,
+    #[serde(skip_serializing_if = "is_default")]
+    pub hosts: Vec<String>,
+    #[serde(rename = "CAFile", skip_serializing_if = "is_default")]
+    pub ca_file: String,
+    #[serde(skip_serializing_if = "is_default")]
+    pub cert_file: String,
+    #[serde(skip_serializing_if = "is_default")]
+    pub key_file: String,
+    #[serde(rename = "SNI", skip_serializing_if = "is_default")]
+    pub sni: String,
+    #[serde(skip_serializing_if = "is_default")]
+    pub from_wildcard: bool,
+    #[serde(skip_serializing_if = "is_default")]
+    pub auto_host_rewrite: bool,
+    pub create_index: u64,
+    pub modify_index: u64,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub struct ServiceRef {
+    pub name: String,
+}
+
+/// The services of the gateway with this entry, by their names.
+pub fn services(entries: &EntryTables, row: &EntryRow, wildcard: &[String]) -> Vec<GatewayService> {
+    let link = |service: &str, item: &dyn Listed| GatewayService {
+        gateway: ServiceRef { name: row.name.clone() },
+        service: ServiceRef { name: service.to_owned() },
+        gateway_kind: row.kind.clone(),
+        from_wildcard: item.name() == WILDCARD,
+        create_index: row.create_index.0,
+        modify_index: row.modify_index.0,
+        ..GatewayService::default()
+    };
+    let mut all = Vec::new();
+    if row.kind == kind::INGRESS {
+        for listener in read_row::<IngressGateway>(row).listeners.iter() {
+            for (service, item) in expand(&listener.services, wildcard) {
+                if row.links_to(service) || listener.protocol == protocol_of(entries, service) {
+                    all.push(GatewayService {
+                        port: listener.port,
+                        protocol: listener.protocol.to_string(),
+                        hosts: item.hosts.to_vec(),
+                        ..link(service, item)
+                    });
+                }
+            }
+        }
+    } else {
+        for (service, item) in expand(&read_row::<TerminatingGateway>(row).services, wildcard) {
+            all.push(GatewayService {
+                ca_file: item.ca_file.clone(),
+                cert_file: item.cert_file.clone(),
+                key_file: item.key_file.clone(),
+                sni: item.sni.clone(),
+                auto_host_rewrite: !item.disable_auto_host_rewrite,
+                ..link(service, item)
+            });
+        }
+    }
+    all.sort_by(|one, other| one.service.name.cmp(&other.service.name));
+    all
 }

@@ -7,27 +7,17 @@
 #![deny(clippy::indexing_slicing, clippy::string_slice)]
 
 pub mod chain;
-pub mod entry;
-mod fields;
 pub mod gateway;
-pub mod identity;
 pub mod intention;
 pub mod plan;
 pub mod request;
 #[cfg(test)]
-mod tests;
+mod test_entries;
+pub mod validation;
+pub mod warnings;
 pub mod write;
 
-pub use tribune_state::config_entry::{EntryRow, EntryTables, WILDCARD, kind};
-
-pub use self::fields::Fields;
-
-/// Returns an error with this message, unless the condition holds.
-macro_rules! require {
-    ($condition:expr, $($message:tt)+) => {
-        if !$condition {
-            return Err(format!($($message)+).into());
-        }
-    };
+/// The text, or the default if it is empty.
+fn or<'a>(text: &'a str, default: &'a str) -> &'a str {
+    if text.is_empty() { default } else { text }
 }
-pub(crate) use require;

@@ -4,14 +4,20 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
-use serde_json::{Value, json};
+use tribune_mesh_model::entry::{
+    DecodeError, Entry, IngressGateway, ManualAddresses, ServiceIntentions, StoredEntries as _,
+    read_row,
+};
+use tribune_mesh_model::intention::ApiIntention;
+use tribune_mesh_model::{EntryRow, EntryTables, WILDCARD, kind};
 use tribune_state::acl::{Access, Denial};
 use tribune_state::config_entry::{EntryCommand, EntryKey};
 use tribune_state::copies::IntentionId;
 use tribune_state::{Rights, Secret};
 
-use crate::chain::{self, ChainRequest};
-use crate::{EntryRow, EntryTables, Fields, WILDCARD, entry, intention, kind, require};
+use crate::chain::{self, ChainError, ChainRequest};
+use crate::intention;
+use crate::validation::{InvalidEntry, require, validate};
 
 /// Five for each of ten thousand services.
 const ENTRIES_MAX: usize = 50_000;
@@ -39,7 +45,8 @@ impl EntryWrite {
     pub fn condition(&mut self) -> Option<(EntryKey, &mut u64)> {
         match self {
             EntryWrite::Put { json, cas: Some(cas) } => {
-                Some((entry::decode(&serde_json::from_str(json.expose()).ok()?).ok()?.key(), cas))
+                let entry = Entry::parse(json.expose()).ok()?;
+                Some((EntryKey::new(entry.kind(), entry.name()), cas))
             }
             EntryWrite::Delete { kind, name, cas: Some(cas) } => {
                 Some((EntryKey::new(kind, name), cas))
@@ -51,10 +58,9 @@ impl EntryWrite {
     /// The intention that it deletes by its names.
     pub fn deleted_intention(&self) -> Option<IntentionId> {
         let EntryWrite::Intention(IntentionWrite::Delete, json) = self else { return None };
-        let sent = serde_json::from_str::<Value>(json).ok().filter(|sent| !sent.has("ID"))?;
-        let [caller, peer] = ["SourceName", "SourcePeer"].map(|name| sent.text(name).to_owned());
-        let entry = EntryKey::new(kind::INTENTIONS, sent.text("DestinationName"));
-        Some(IntentionId { entry, caller, peer })
+        let sent = ApiIntention::parse(json).ok().filter(|sent| sent.id.is_empty())?;
+        let entry = EntryKey::new(kind::INTENTIONS, &sent.destination_name);
+        Some(IntentionId { entry, caller: sent.source_name, peer: sent.source_peer })
     }
 
     pub fn only_deletes(&self) -> bool {
@@ -74,8 +80,18 @@ pub enum IntentionWrite {
 pub enum WriteError {
     #[error("{0}")]
     Denied(Denial),
-    #[error("{0}")]
-    Invalid(String),
+    #[error(transparent)]
+    Undecodable(DecodeError),
+    #[error(transparent)]
+    Invalid(InvalidEntry),
+    #[error(transparent)]
+    BreaksChain(ChainError),
+    #[error("Cannot {verb} non-existent intention: '{id}'")]
+    #[from(skip)]
+    UnknownIntention { verb: &'static str, id: String },
+    #[error("there are {ENTRIES_MAX} configuration entries: delete some")]
+    #[from(skip)]
+    TooManyEntries,
 }
 
 /// The changes that a write makes; none if its `cas` does not hold.
@@ -94,29 +110,29 @@ pub fn plan(
             [name, old].into_iter().filter_map(|name| kind::need(kind, name, Access::Write));
         needs.try_for_each(|need| rights.require(need)).map(|()| EntryKey::new(kind, name))
     };
-    let parse = |json: &str| serde_json::from_str::<Value>(json).map_err(|why| why.to_string());
     let (key, new, cas) = match write {
         EntryWrite::Put { json, cas } => {
-            let row = entry::decode(&parse(json.expose())?)?;
-            (authorize(&row.kind, &row.name)?, Some(row), *cas)
+            let entry = Entry::parse(json.expose())?;
+            (authorize(entry.kind(), entry.name())?, Some(entry), *cas)
         }
         EntryWrite::Delete { kind, name, cas } => (authorize(kind, name)?, None, *cas),
         EntryWrite::Intention(write, json) => {
-            let sent = parse(json)?;
+            let sent = ApiIntention::parse(json)?;
             let destination = destination(entries, *write, &sent)?;
-            (
-                authorize(kind::INTENTIONS, &destination)?,
-                intention::write::changed(entries, *write, &destination, &sent)?,
-                None,
-            )
+            let key = authorize(kind::INTENTIONS, &destination)?;
+            (key, intention::write::changed(entries, *write, &destination, sent)?, None)
         }
         EntryWrite::Addresses(service, addresses) => {
             authorize(kind::MANUAL_ADDRESSES, service)?;
             return Ok(Some(assign(entries, service, addresses)));
         }
     };
-    new.iter().try_for_each(entry::validate)?;
-    let (old, mut after) = (entries.get(&key.kind, &key.name), entries.clone());
+    let checked_row = |entry: Entry| {
+        let row = entry.to_row();
+        validate(&entry, &row).map(|()| row)
+    };
+    let new = new.map(checked_row).transpose()?;
+    let old = entries.get(&key.kind, &key.name);
     let mut command = EntryCommand { checked_at: entries.indexes.all, ..EntryCommand::default() };
     let holds = cas.is_none_or(|cas| cas == old.map_or(0, |old| old.modify_index.0));
     match (old, new) {
@@ -126,12 +142,12 @@ pub fn plan(
         (_, Some(new)) => command.put.push(new),
         (_, None) => command.delete.push(key.clone()),
     }
+    let mut after = entries.clone();
     after.remove(&key);
     command.put.iter().for_each(|row| after.put(row.clone()));
-    require!(
-        old.is_some() || after.count() <= ENTRIES_MAX,
-        "there are {ENTRIES_MAX} configuration entries: delete some"
-    );
+    if old.is_none() && after.count() > ENTRIES_MAX {
+        return Err(WriteError::TooManyEntries);
+    }
     let name = command.put.first().or(old.map(|old| &**old)).map_or("", |row| &row.name);
     check_graph(&after, datacenter, &key.kind, name)?;
     Ok(Some(command))
@@ -140,35 +156,34 @@ pub fn plan(
 fn destination(
     entries: &EntryTables,
     write: IntentionWrite,
-    sent: &Value,
-) -> Result<String, String> {
-    let id = sent.text("ID");
-    if id.is_empty() || write == IntentionWrite::Put {
-        return Ok(sent.text("DestinationName").to_owned());
+    sent: &ApiIntention,
+) -> Result<String, WriteError> {
+    if sent.id.is_empty() || write == IntentionWrite::Put {
+        return Ok(sent.destination_name.clone());
     }
     let verb = if write == IntentionWrite::Delete { "delete" } else { "modify" };
-    intention::write::destination_of(entries, id)
-        .ok_or_else(|| format!("Cannot {verb} non-existent intention: '{id}'"))
+    intention::write::destination_of(entries, &sent.id)
+        .ok_or_else(|| WriteError::UnknownIntention { verb, id: sent.id.clone() })
 }
 
 fn assign(entries: &EntryTables, service: &str, addresses: &[String]) -> EntryCommand {
     let mut command = EntryCommand { checked_at: entries.indexes.all, ..EntryCommand::default() };
-    let mut set = |name: &str, all: Vec<&str>| match all.is_empty() {
-        true => command.delete.push(EntryKey::new(kind::MANUAL_ADDRESSES, name)),
-        false => command.put.push(entry::row(
-            &json!({ "Kind": kind::MANUAL_ADDRESSES, "Name": name, "Addresses": all }),
-        )),
+    let mut store = |name: &str, addresses: Vec<String>| {
+        if addresses.is_empty() {
+            command.delete.push(EntryKey::new(kind::MANUAL_ADDRESSES, name));
+        } else {
+            let entry = ManualAddresses { name: name.to_owned(), addresses, ..Default::default() };
+            command.put.push(entry.to_row());
+        }
     };
     for other in entries.list(kind::MANUAL_ADDRESSES) {
-        let fields = other.fields();
-        let mut kept = fields.texts("Addresses");
-        kept.retain(|address| !addresses.iter().any(|it| it == address));
-        if kept.len() < fields.list("Addresses").len() && !other.name.eq_ignore_ascii_case(service)
-        {
-            set(&other.name, kept);
+        let held = read_row::<ManualAddresses>(other).addresses;
+        let (lost, kept): (Vec<_>, _) = held.into_iter().partition(|own| addresses.contains(own));
+        if !lost.is_empty() && !other.name.eq_ignore_ascii_case(service) {
+            store(&other.name, kept);
         }
     }
-    set(service, addresses.iter().map(String::as_str).collect());
+    store(service, addresses.to_vec());
     command
 }
 
@@ -181,7 +196,7 @@ pub fn check_graph(
     datacenter: &str,
     changed: &str,
     name: &str,
-) -> Result<(), String> {
+) -> Result<(), WriteError> {
     if let Some(other) = kind::GATEWAYS.into_iter().find(|other| *other != changed) {
         require!(
             kind::GATEWAYS.iter().any(|kind| entries.get(kind, name).is_none())
@@ -190,24 +205,26 @@ pub fn check_graph(
              with that name already exists"
         );
     }
-    let gateways = Vec::from_iter(entries.list(kind::INGRESS).into_iter().map(|row| row.fields()));
+    let rows = entries.list(kind::INGRESS).into_iter();
+    let gateways: Vec<IngressGateway> = rows.map(|row| read_row(row)).collect();
     for service in &affected(entries, changed, name) {
         let request = ChainRequest { service, datacenter, ..ChainRequest::default() };
-        let protocol = chain::compile(entries, &request).map_err(|why| why.to_string())?.protocol;
-        for listener in gateways.iter().flat_map(|gateway| gateway.list("Listeners")) {
-            let wanted = listener.text("Protocol");
+        let protocol = chain::compile(entries, &request)?.protocol;
+        for listener in gateways.iter().flat_map(|gateway| gateway.listeners.iter()) {
+            let wanted = &listener.protocol;
             require!(
-                wanted == protocol
-                    || listener.list("Services").iter().all(|it| it.text("Name") != service),
-                "service {service:?} has protocol {protocol:?}, which does not match defined \
-                 listener protocol {wanted:?}"
+                *wanted == protocol || listener.services.iter().all(|own| own.name != *service),
+                "service {service:?} has protocol \"{protocol}\", which does not match defined \
+                 listener protocol \"{wanted}\""
             );
         }
-        let intentions = entries.fields(kind::INTENTIONS, service);
+        let has_permissions = || {
+            let intentions = entries.find_or_empty::<ServiceIntentions>(service);
+            intentions.sources.iter().any(|source| !source.permissions.is_empty())
+        };
         require!(
-            chain::is_http(&protocol)
-                || !intentions.list("Sources").iter().any(|it| it.has("Permissions")),
-            "service {service:?} has protocol {protocol:?}, which is incompatible with L7 \
+            protocol.is_http() || !has_permissions(),
+            "service {service:?} has protocol \"{protocol}\", which is incompatible with L7 \
              intentions permissions"
         );
     }
@@ -240,16 +257,19 @@ fn affected(entries: &EntryTables, changed: &str, name: &str) -> Vec<String> {
 }
 
 fn with_dependants(routing: &[&Arc<EntryRow>], name: &str) -> Vec<String> {
-    let (mut found, mut seen, mut count) = (vec![name.to_owned()], BTreeSet::new(), 0);
-    seen.insert(name.to_ascii_lowercase());
-    while std::mem::replace(&mut count, found.len()) < found.len() {
+    let mut found = vec![name.to_owned()];
+    let mut seen = BTreeSet::from([name.to_ascii_lowercase()]);
+    loop {
+        let count = found.len();
         for row in routing {
-            if row.links.iter().any(|it| seen.contains(&it.to_ascii_lowercase()))
-                && seen.insert(row.key().name)
-            {
+            let leads_there =
+                row.links.iter().any(|link| seen.contains(&link.to_ascii_lowercase()));
+            if leads_there && seen.insert(row.key().name) {
                 found.push(row.name.clone());
             }
         }
+        if found.len() == count {
+            return found;
+        }
     }
-    found
 }

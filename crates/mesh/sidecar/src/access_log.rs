@@ -3,15 +3,16 @@
 
 use std::fs::File;
 use std::io::{self, Write as _};
+use std::net::SocketAddr;
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, mpsc};
 
-use serde_json::Value;
+use serde::Serialize;
 use tribune_api::time::GoTime;
 use tribune_api::visible;
 use tribune_base::clock::wall_ms;
-use tribune_mesh::Fields;
+use tribune_mesh_model::plan::LogSink;
 
 /// The lines that wait for the writer.
 const LINES_MAX: usize = 4096;
@@ -21,51 +22,79 @@ pub(crate) struct AccessLog {
     dropped: AtomicU64,
 }
 
+/// What a line says of one request or connection.
+#[derive(Serialize)]
+pub(crate) struct Access<'a> {
+    pub proxy: &'a str,
+    pub listener: &'a str,
+    pub client: SocketAddr,
+    pub source: &'a str,
+    pub destination: &'a str,
+    pub intention: &'a str,
+    pub method: Option<&'a str>,
+    pub path: Option<&'a str>,
+    pub status: Option<u16>,
+    pub duration_ms: u64,
+}
+
+#[derive(Serialize)]
+struct Line<'a> {
+    #[serde(flatten)]
+    access: Access<'a>,
+    time: String,
+    #[serde(skip_serializing_if = "tribune_api::json::is_default")]
+    dropped_before: u64,
+}
+
 impl AccessLog {
-    /// None if `sink` is empty.
-    pub fn open(sink: &str, is_in_agent: bool) -> Option<Arc<AccessLog>> {
-        let mut sink = (!sink.is_empty()).then(|| sink.to_owned())?;
-        if is_in_agent && !["stdout", "stderr"].contains(&&*sink) {
-            tracing::warn!(
-                path = sink,
-                "a sidecar within the agent writes its access log to stdout"
-            );
-            sink = "stdout".to_owned();
-        }
-        let (lines, waiting) = mpsc::sync_channel::<String>(LINES_MAX);
-        let writer = move || {
-            let mut has_failed = false;
-            while let Ok(mut text) = waiting.recv() {
-                text.extend(waiting.try_iter().take(LINES_MAX));
-                let written = append(&sink, text.as_bytes());
-                if let (false, Err(error)) =
-                    (std::mem::replace(&mut has_failed, written.is_err()), written)
-                {
-                    tracing::warn!(path = sink, %error, "cannot write the access log");
-                }
+    pub fn open(sink: &LogSink, is_in_agent: bool) -> Option<Arc<AccessLog>> {
+        let sink = match sink {
+            LogSink::Off => return None,
+            LogSink::File(path) if is_in_agent => {
+                tracing::warn!(path, "a sidecar within the agent writes its access log to stdout");
+                LogSink::Stdout
             }
+            sink => sink.clone(),
         };
-        std::thread::Builder::new().name("access log".to_owned()).spawn(writer).ok()?;
+        let (lines, waiting) = mpsc::sync_channel(LINES_MAX);
+        let writer = std::thread::Builder::new().name("access log".to_owned());
+        writer.spawn(move || write_lines(&sink, &waiting)).ok()?;
         Some(Arc::new(AccessLog { lines, dropped: AtomicU64::new(0) }))
     }
 
-    pub fn write(&self, mut line: Value) {
-        let dropped = self.dropped.swap(0, Relaxed);
-        line.set("time", GoTime::from_unix_ms(wall_ms()).to_string().into());
-        if dropped > 0 {
-            line.set("dropped_before", dropped.into());
-        }
-        if self.lines.try_send(visible::json(&format!("{line}\n")).into_owned()).is_err() {
-            self.dropped.fetch_add(dropped + 1, Relaxed);
+    pub fn write(&self, access: Access<'_>) {
+        let dropped_before = self.dropped.swap(0, Relaxed);
+        let time = GoTime::from_unix_ms(wall_ms()).to_string();
+        let line =
+            serde_json::to_string(&Line { access, time, dropped_before }).unwrap_or_default();
+        if self.lines.try_send(visible::json(&(line + "\n")).into_owned()).is_err() {
+            self.dropped.fetch_add(dropped_before + 1, Relaxed);
         }
     }
 }
 
+fn write_lines(sink: &LogSink, waiting: &mpsc::Receiver<String>) {
+    let mut is_failing = false;
+    while let Ok(mut text) = waiting.recv() {
+        text.extend(waiting.try_iter().take(LINES_MAX));
+        let written = append(sink, text.as_bytes());
+        if let Err(error) = &written
+            && !is_failing
+        {
+            tracing::warn!(path = String::from(sink.clone()), %error, "cannot write the access log");
+        }
+        is_failing = written.is_err();
+    }
+}
+
 /// A file is opened each time, so that it can be rotated without a signal.
-fn append(sink: &str, text: &[u8]) -> io::Result<()> {
+fn append(sink: &LogSink, text: &[u8]) -> io::Result<()> {
     match sink {
-        "stdout" => io::stdout().write_all(text),
-        "stderr" => io::stderr().write_all(text),
-        path => File::options().create(true).append(true).open(path)?.write_all(text),
+        LogSink::Off => Ok(()),
+        LogSink::Stdout => io::stdout().write_all(text),
+        LogSink::Stderr => io::stderr().write_all(text),
+        LogSink::File(path) => {
+            File::options().create(true).append(true).open(path)?.write_all(text)
+        }
     }
 }

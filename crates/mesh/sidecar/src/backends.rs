@@ -2,9 +2,11 @@
 
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::time::SystemTime;
 
 use rustls::ClientConfig;
-use rustls::pki_types::ServerName;
+use rustls::pki_types::pem::PemObject as _;
+use rustls::pki_types::{CertificateDer, ServerName};
 use tokio::sync::watch;
 use tribune_api::duration::GoDuration;
 use tribune_balancer::limits::Limits;
@@ -12,8 +14,9 @@ use tribune_balancer::proxy::router::Backend;
 use tribune_balancer::settings::Protocol;
 use tribune_balancer::{Instance, LoadBalancer, Policy};
 use tribune_client::tls::{Credentials, TlsError, TlsFiles};
-use tribune_mesh::Fields;
-use tribune_mesh::plan::{Instances, Plan, Source, SourceKind, Target};
+use tribune_mesh_model::entry::BalancingPolicy;
+use tribune_mesh_model::plan::{Plan, Source, SourceKind, Target};
+use tribune_mesh_model::stream::Instances;
 
 use crate::monitor::Monitor;
 use crate::tls::{Expected, Identity};
@@ -36,6 +39,14 @@ pub(crate) struct Planned {
     limits: Limits,
     identity: Option<Arc<Identity>>,
     expected: Arc<Expected>,
+    /// The state of its files just before they were read.
+    file_stamps: Vec<Option<FileStamp>>,
+}
+
+#[derive(PartialEq, Eq)]
+struct FileStamp {
+    modified: SystemTime,
+    bytes: u64,
 }
 
 /// Why the proxy cannot call a target.
@@ -43,6 +54,8 @@ pub(crate) struct Planned {
 enum BackendError {
     #[error("it has no certificate yet")]
     NoCertificate,
+    #[error("{0:?} contains no certificate")]
+    NoRoots(PathBuf),
     #[error(transparent)]
     Files(#[from] TlsError),
     #[error(transparent)]
@@ -59,29 +72,44 @@ impl Backends {
         own: Option<&Arc<Identity>>,
         monitor: &Monitor,
     ) -> Vec<Option<Arc<Planned>>> {
-        self.instances.retain(|known| targets.iter().any(|it| it.source == known.source));
+        self.instances.retain(|known| targets.iter().any(|target| target.source == known.source));
         let backend = |target: &Target| {
-            let is_same = |it: &&Arc<Planned>| {
-                (&it.target, &it.limits) == (target, limits)
-                    && it.identity.as_ref().map(Arc::as_ptr) == own.map(Arc::as_ptr)
+            let is_same = |known: &&Arc<Planned>| {
+                (&known.target, &known.limits) == (target, limits)
+                    && known.identity.as_ref().map(Arc::as_ptr) == own.map(Arc::as_ptr)
             };
-            if let Some(known) = self.all.iter().find(is_same) {
-                return Some(known.clone());
+            let known = self.all.iter().find(is_same).cloned();
+            if known.as_ref().is_some_and(|known| known.has_current_files()) {
+                return known;
             }
-            let failed = |why: &BackendError| {
-                monitor.warn(
-                    "the proxy cannot call a service",
-                    &target.source.name,
-                    &why.to_string(),
-                )
-            };
-            let new = Planned::new(target, *limits, own).inspect_err(failed).ok()?;
-            self.instances.iter().for_each(|known| new.follow(known));
-            Some(Arc::new(new))
+            match Planned::new(target, *limits, own) {
+                Ok(new) => {
+                    self.instances.iter().for_each(|instances| new.follow(instances));
+                    Some(Arc::new(new))
+                }
+                Err(why) => {
+                    let what = match known {
+                        Some(_) => {
+                            "cannot load the new TLS files of a service: the old ones stay in use"
+                        }
+                        None => "the proxy cannot call a service",
+                    };
+                    monitor.warn(what, &target.source.name, &why.to_string());
+                    known
+                }
+            }
         };
         let all = Vec::from_iter(targets.iter().map(backend));
         self.all = all.iter().flatten().cloned().collect();
         all
+    }
+
+    /// True if a file has changed, or could not be loaded.
+    pub fn need_reload(&self, plan: &Plan) -> bool {
+        let is_current = |target: &Target| {
+            self.all.iter().any(|known| known.target == *target && known.has_current_files())
+        };
+        plan.targets.iter().any(|target| target.files.ca.is_some() && !is_current(target))
     }
 
     pub fn follow(&mut self, instances: Instances) {
@@ -109,6 +137,7 @@ impl Planned {
         limits: Limits,
         own: Option<&Arc<Identity>>,
     ) -> Result<Planned, BackendError> {
+        let file_stamps = file_stamps(target);
         let Source { kind, name, datacenter, .. } = &target.source;
         // A prepared query may fail over to any datacenter.
         let datacenter =
@@ -125,14 +154,15 @@ impl Planned {
                 let name = Some(format!("{}{}", target.server_name, own.trust_domain));
                 (
                     Some(config),
-                    name.filter(|it| ServerName::try_from(&**it).is_ok()).unwrap_or_default(),
+                    name.filter(|name| ServerName::try_from(&**name).is_ok()).unwrap_or_default(),
                 )
             }
         };
         let settings =
             LoadBalancer { instance_server_name: server_name, limits, ..settings(target) };
         let mut backend = Backend::new(settings, tls.map(Arc::new))?;
-        (backend.is_http2, backend.rewrites_host) = (target.is_http2, target.rewrites_host);
+        backend.is_http2 = target.is_http2;
+        backend.rewrites_host = target.rewrites_host;
         if *kind == SourceKind::Address {
             backend.instances.set(vec![Instance {
                 id: name.clone(),
@@ -147,7 +177,12 @@ impl Planned {
             limits,
             identity: own.cloned(),
             expected,
+            file_stamps,
         })
+    }
+
+    fn has_current_files(&self) -> bool {
+        self.file_stamps == file_stamps(&self.target)
     }
 
     fn follow(&self, Instances { source, service, rows, left }: &Instances) {
@@ -169,9 +204,11 @@ fn settings(target: &Target) -> LoadBalancer {
         filter: target.source.filter.clone(),
         // This only decides whether the handshake names a protocol.
         protocol: if target.is_http2 { Protocol::Http } else { Protocol::Tcp },
-        policy: match target.balancing.text("Policy") {
-            "ring_hash" | "maglev" if target.balancing.has("HashPolicies") => Policy::Hash,
-            "least_request" => Policy::LeastRequests,
+        policy: match target.balancing.policy.known() {
+            Some(BalancingPolicy::LeastRequest) => Policy::LeastRequests,
+            _ if target.balancing.uses_hash() && !target.balancing.hash_policies.is_empty() => {
+                Policy::Hash
+            }
             _ => Policy::RoundRobin,
         },
         connect_timeout: or(target.connect_timeout, CONNECT_TIMEOUT),
@@ -186,13 +223,54 @@ fn settings(target: &Target) -> LoadBalancer {
 }
 
 /// TLS with an instance outside the mesh, if it has a CA.
-fn outside(target: &Target) -> Result<Option<ClientConfig>, TlsError> {
-    let [ca_file, cert_file, key_file] =
-        target.files.each_ref().map(|it| (!it.is_empty()).then(|| PathBuf::from(it)));
-    if ca_file.is_none() {
-        return Ok(None);
+fn outside(target: &Target) -> Result<Option<ClientConfig>, BackendError> {
+    let path = |given: &Option<String>| given.as_ref().map(PathBuf::from);
+    let files = TlsFiles {
+        ca_file: path(&target.files.ca),
+        cert_file: path(&target.files.cert),
+        key_file: path(&target.files.key),
+        ..TlsFiles::default()
+    };
+    let Some(ca_file) = &files.ca_file else { return Ok(None) };
+    let credentials = Credentials::load(&files)?;
+    // The file may be half written.
+    if !CertificateDer::pem_file_iter(ca_file).is_ok_and(|mut all| all.any(|root| root.is_ok())) {
+        return Err(BackendError::NoRoots(ca_file.clone()));
     }
-    let credentials =
-        Credentials::load(&TlsFiles { ca_file, cert_file, key_file, ..TlsFiles::default() });
-    Ok(Some(credentials?.client_config(true).0))
+    Ok(Some(credentials.client_config(true).0))
+}
+
+fn file_stamps(Target { files, .. }: &Target) -> Vec<Option<FileStamp>> {
+    let stamp = |path: &String| {
+        let metadata = std::fs::metadata(path).ok()?;
+        Some(FileStamp { modified: metadata.modified().ok()?, bytes: metadata.len() })
+    };
+    [&files.ca, &files.cert, &files.key].into_iter().flatten().map(stamp).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_missing_file_is_tried_again_and_a_broken_one_changes_nothing() {
+        let folder = tempfile::tempdir().unwrap();
+        let ca = folder.path().join("ca.pem");
+        let source = Source { kind: SourceKind::Catalog, name: "db".into(), ..Source::default() };
+        let mut target = Target { source, ..Target::default() };
+        target.files.ca = Some(ca.display().to_string());
+        let plan = Plan { targets: vec![target], ..Plan::default() };
+        let (mut backends, monitor) = (Backends::default(), Monitor::new("edge"));
+        let mut load = |content: Option<String>| {
+            content.into_iter().for_each(|content| std::fs::write(&ca, content).unwrap());
+            assert!(backends.need_reload(&plan));
+            (backends.replace(&plan, None, &monitor).remove(0), backends.need_reload(&plan))
+        };
+        let root = || rcgen::generate_simple_self_signed([]).unwrap().cert.pem();
+        assert!(matches!(load(None), (None, true)));
+        let (Some(first), false) = load(Some(root())) else { panic!() };
+        let (Some(kept), true) = load(Some("half".into())) else { panic!() };
+        let (Some(new), false) = load(Some(root() + &root())) else { panic!() };
+        assert!(Arc::ptr_eq(&first, &kept) && !Arc::ptr_eq(&first, &new));
+    }
 }

@@ -5,12 +5,11 @@ use std::net::{IpAddr, SocketAddr};
 use hyper::HeaderMap;
 use hyper::header::{HOST, HeaderName, HeaderValue};
 use hyper::http::request::Parts;
-use serde_json::Value;
 use tribune_api::time::GoTime;
 use tribune_balancer::proxy::router::Addresses;
 use tribune_base::clock::wall_ms;
-use tribune_mesh::Fields;
-use tribune_mesh::request::template::{self, AddressPart, Endpoint, Part, Variable};
+use tribune_mesh_model::entry::HeaderEdits;
+use tribune_mesh_rules::request::template::{self, AddressPart, Endpoint, Part, Variable};
 
 /// In the order in which they apply.
 #[derive(Clone)]
@@ -32,17 +31,16 @@ pub(crate) struct Sender {
 }
 
 impl HeaderChanges {
-    /// The changes in a field of these objects.
-    pub fn new(owners: &[Value], field: &str) -> HeaderChanges {
+    pub fn new<'a>(layers: impl Iterator<Item = &'a HeaderEdits>) -> HeaderChanges {
         let mut all = Vec::new();
-        for changes in owners.iter().map(|owner| owner.at(field)) {
-            let replaced = changes.pairs("Set").into_iter().map(|(name, _)| name);
-            let removed = changes.texts("Remove").into_iter().chain(replaced);
+        for edits in layers {
+            let removed = edits.remove.iter().chain(edits.set.keys());
             all.extend(removed.filter_map(|name| Some((name.parse().ok()?, Change::Remove))));
-            let added = changes.pairs("Set").into_iter().chain(changes.pairs("Add"));
-            all.extend(added.filter_map(|(name, value)| {
-                Some((name.parse().ok()?, Change::adding(value.text(""))?))
-            }));
+            let added = edits.set.iter().chain(&edits.add);
+            all.extend(
+                added
+                    .filter_map(|(name, value)| Some((name.parse().ok()?, Change::adding(value)?))),
+            );
         }
         HeaderChanges(all)
     }
@@ -140,8 +138,6 @@ fn time_text(format: &str, wall_ms: u64) -> String {
 
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
-
     use super::*;
 
     #[test]
@@ -163,7 +159,11 @@ mod tests {
         ] {
             let (mut head, ()) =
                 hyper::Request::get("/p?q").header("x-a", "sent").body(()).unwrap().into_parts();
-            let changes = HeaderChanges::new(&[json!({ "H": { "Set": { "x-a": value } } })], "H");
+            let edits = HeaderEdits {
+                set: [("x-a".into(), value.into())].into(),
+                ..HeaderEdits::default()
+            };
+            let changes = HeaderChanges::new([&edits].into_iter());
             changes.filled(&head, sender).unwrap_or(changes).apply(&mut head.headers);
             assert_eq!(head.headers["x-a"], expected);
         }

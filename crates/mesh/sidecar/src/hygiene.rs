@@ -8,10 +8,9 @@ use std::borrow::Cow;
 use hyper::header::{HeaderName, HeaderValue};
 use hyper::http::request::Parts;
 use hyper::{HeaderMap, StatusCode};
-use serde_json::Value;
 use tribune_balancer::matcher::path;
 use tribune_balancer::proxy::{Refusal, is_spelling_of, set_path};
-use tribune_mesh::Fields;
+use tribune_mesh_model::entry::{EscapedSlashesAction, MeshHttp, UnderscoresAction};
 
 const CLIENT_CERTIFICATE: &str = "x-forwarded-client-cert";
 
@@ -30,18 +29,24 @@ enum Treatment {
 }
 
 impl Hygiene {
-    pub fn new(http: &Value) -> Hygiene {
-        let settings = http.at("Incoming.RequestNormalization");
-        let treatment = |name| match settings.text(name) {
-            "REJECT_REQUEST" => Treatment::Reject,
-            "DROP_HEADER" | "UNESCAPE_AND_FORWARD" | "UNESCAPE_AND_REDIRECT" => Treatment::Clean,
-            _ => Treatment::Keep,
-        };
+    pub fn new(http: &MeshHttp) -> Hygiene {
+        use EscapedSlashesAction::{UnescapeAndForward, UnescapeAndRedirect};
+        let settings = http.normalization();
         Hygiene {
-            names_caller: !http.has("SanitizeXForwardedClientCert"),
-            merges_slashes: settings.has("MergeSlashes"),
-            escaped_slashes: treatment("PathWithEscapedSlashesAction"),
-            underscores: treatment("HeadersWithUnderscoresAction"),
+            names_caller: !http.sanitizes_client_cert,
+            merges_slashes: settings.merge_slashes,
+            escaped_slashes: match settings.escaped_slashes.known() {
+                Some(EscapedSlashesAction::Reject) => Treatment::Reject,
+                Some(UnescapeAndForward | UnescapeAndRedirect) => Treatment::Clean,
+                Some(EscapedSlashesAction::Keep | EscapedSlashesAction::Default) | None => {
+                    Treatment::Keep
+                }
+            },
+            underscores: match settings.underscores.known() {
+                Some(UnderscoresAction::Reject) => Treatment::Reject,
+                Some(UnderscoresAction::DropHeader) => Treatment::Clean,
+                Some(UnderscoresAction::Allow) | None => Treatment::Keep,
+            },
         }
     }
 
@@ -92,4 +97,41 @@ fn remove_all(headers: &mut HeaderMap, is_unwanted: impl Fn(&str) -> bool) -> bo
         headers.remove(name);
     }
     !names.is_empty()
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    /// The path and the names of the headers that the application gets.
+    fn cleaned(settings: serde_json::Value, path: &str) -> Option<String> {
+        let http = json!({ "Incoming": { "RequestNormalization": settings } });
+        let hygiene = Hygiene::new(&serde_json::from_value(http).unwrap());
+        let request =
+            hyper::Request::get(path).header("a_b", "1").header("X_Forwarded_Client_Cert", "x");
+        let (mut head, ()) = request.body(()).unwrap().into_parts();
+        hygiene.apply(&mut head, &HeaderValue::from_static("web")).ok()?;
+        assert_eq!(head.headers[CLIENT_CERTIFICATE], "web");
+        Some(format!("{} {}", head.uri.path(), head.headers.len()))
+    }
+
+    #[test]
+    fn a_request_is_changed_only_as_the_mesh_entry_asks() {
+        for (settings, expected) in [
+            (json!({}), Some("//a%2Fb 2")),
+            (json!({ "MergeSlashes": true }), Some("/a%2Fb 2")),
+            (json!({ "PathWithEscapedSlashesAction": "UNESCAPE_AND_FORWARD" }), Some("//a/b 2")),
+            (json!({ "PathWithEscapedSlashesAction": "REJECT_REQUEST" }), None),
+            (json!({ "HeadersWithUnderscoresAction": "DROP_HEADER" }), Some("//a%2Fb 1")),
+            (json!({ "HeadersWithUnderscoresAction": "REJECT_REQUEST" }), None),
+        ] {
+            assert_eq!(
+                cleaned(settings.clone(), "http://db//a%2Fb").as_deref(),
+                expected,
+                "{settings}"
+            );
+        }
+    }
 }

@@ -25,7 +25,8 @@ use tokio::sync::mpsc;
 use tokio::time::{MissedTickBehavior, interval};
 use tribune_balancer::proxy::{Proxy, Rules};
 use tribune_base::task::{Task, boxed, spawn_blocking};
-use tribune_mesh::plan::{Plan, Report, Update};
+use tribune_mesh_model::plan::{self, Plan};
+use tribune_mesh_model::stream::{Certificate, REVOKED_WARNING, Report, Update};
 
 use self::access_log::AccessLog;
 use self::backends::Backends;
@@ -35,6 +36,9 @@ use self::tls::Identity;
 
 /// How often the proxy retries a port, and looks for something to report.
 const TICK: Duration = Duration::from_secs(1);
+/// The files of a gateway are checked, and the version of the plan is reported again, after so many.
+const FILE_CHECK_TICKS: u64 = 3;
+const REMINDER_TICKS: u64 = 60;
 /// Reports that wait for the agent: one for each service of a large gateway. Others are dropped.
 const REPORTS_MAX: usize = 1024;
 
@@ -60,12 +64,20 @@ pub fn run(
             sent.await;
         }
     });
-    let monitor = Arc::new(Monitor::new(&options.id));
-    let (plan, identities, backends, running, access_log) = Default::default();
-    let mut sidecar =
-        Sidecar { options, reports, monitor, plan, identities, backends, running, access_log };
+    let mut sidecar = Sidecar {
+        monitor: Arc::new(Monitor::new(&options.id)),
+        options,
+        reports,
+        plan: Plan::default(),
+        identities: BTreeMap::new(),
+        backends: Backends::default(),
+        ports: Vec::new(),
+        access_log: None,
+        ticks: 0,
+    };
     boxed(async move {
-        let (mut ticks, mut reporting) = (interval(TICK), reporting);
+        let mut reporting = reporting;
+        let mut ticks = interval(TICK);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
             tokio::select! {
@@ -77,7 +89,7 @@ pub fn run(
                 () = &mut reporting => break,
             }
         }
-        for ending in Vec::from_iter(sidecar.running.into_iter().map(end)) {
+        for ending in Vec::from_iter(sidecar.ports.into_iter().map(end)) {
             ending.await;
         }
     })
@@ -91,103 +103,113 @@ struct Sidecar {
     /// By service.
     identities: BTreeMap<String, Arc<Identity>>,
     backends: Backends,
-    running: Vec<Running>,
+    ports: Vec<Port>,
     access_log: Option<Arc<AccessLog>>,
+    ticks: u64,
 }
 
-struct Running {
+struct Port {
     address: String,
     listener: Arc<Listener>,
     /// None while the port cannot be opened.
     proxy: Option<Proxy>,
+    /// True once it is closed. Its connections go on.
+    is_draining: bool,
 }
 
 impl Sidecar {
     fn take(&mut self, update: Update) {
         let proxy = &self.options.id;
         match update {
-            Update::Plan(plan) => {
-                for why in plan.warnings.iter().filter(|it| !self.plan.warnings.contains(it)) {
-                    tracing::warn!(proxy, why, "a part of the proxy's configuration is not in use");
-                }
-                if plan.access_log != self.plan.access_log {
-                    self.access_log = AccessLog::open(&plan.access_log, self.options.is_in_agent);
-                }
-                self.identities.retain(|service, _| plan.identities.contains(service));
-                self.plan = *plan;
-                self.apply();
-            }
-            Update::Certificate(new) => {
-                match Identity::renew(self.identities.get(&new.service), &new) {
-                    Ok(Some(identity)) => {
-                        self.identities.insert(new.service, identity);
-                        self.apply();
-                    }
-                    Ok(None) => {}
-                    Err(why) => {
-                        tracing::error!(
-                            proxy,
-                            why,
-                            "cannot load the new certificate, so the old one stays in use: restart \
-                             the agent to get another"
-                        )
-                    }
-                }
-            }
+            Update::Plan(plan) => self.take_plan(*plan),
+            Update::Certificate(new) => self.take_certificate(new),
             Update::Instances(instances) => self.backends.follow(instances),
             Update::Unavailable(source) => self.backends.give_up(source),
-            Update::Problem(why) => {
+            Update::Problem(why) => tracing::warn!(
+                proxy,
+                why,
+                "the agent cannot update the proxy, which keeps its last configuration"
+            ),
+            Update::Revoked { .. } => {
                 tracing::warn!(
                     proxy,
-                    why,
-                    "the agent cannot update the proxy, which keeps its last configuration"
-                )
+                    why = REVOKED_WARNING,
+                    "restart the proxy with a valid token"
+                );
             }
+            Update::Unregistered => {
+                self.plan.drain();
+                self.apply();
+            }
+        }
+    }
+
+    fn take_plan(&mut self, plan: Plan) {
+        let proxy = &self.options.id;
+        for why in plan.warnings.iter().filter(|why| !self.plan.warnings.contains(why)) {
+            tracing::warn!(proxy, why, "a part of the proxy's configuration is not in use");
+        }
+        if plan.access_log != self.plan.access_log {
+            self.access_log = AccessLog::open(&plan.access_log, self.options.is_in_agent);
+        }
+        self.identities.retain(|service, _| plan.identities.contains(service));
+        self.plan = plan;
+        self.apply();
+        self.report_version();
+    }
+
+    fn take_certificate(&mut self, new: Certificate) {
+        match Identity::renew(self.identities.get(&new.service), &new) {
+            Ok(Some(identity)) => {
+                self.identities.insert(new.service, identity);
+                self.apply();
+            }
+            Ok(None) => {}
+            Err(why) => tracing::error!(
+                proxy = self.options.id,
+                %why,
+                "cannot load the new certificate, so the old one stays in use: restart the agent \
+                 to get another"
+            ),
         }
     }
 
     /// No port opens before the first certificate. Connections stay, unless they are now denied.
     fn apply(&mut self) {
         let own = self.identities.values().next();
-        if own.is_none() && self.running.is_empty() {
+        if own.is_none() && self.ports.is_empty() {
             return;
         }
         let backends = self.backends.replace(&self.plan, own, &self.monitor);
         self.monitor.show(self.backends.all.clone(), self.identities.values().cloned().collect());
-        let mut earlier = std::mem::take(&mut self.running);
+        let mut earlier = std::mem::take(&mut self.ports);
+        earlier.retain(|port| !port.has_drained());
         for planned in &self.plan.listeners {
-            let sites = Sites::new(
-                planned,
-                &self.plan.http,
-                &self.identities,
-                &backends,
-                self.access_log.clone(),
-            );
-            self.running.push(match earlier.iter().position(|it| it.address == planned.address) {
-                Some(at) => {
-                    let running = earlier.remove(at);
-                    running.listener.sites.send_replace(sites.into());
-                    running
-                        .proxy
-                        .iter()
-                        .for_each(|proxy| proxy.change(rules(&self.plan, &running.listener)));
-                    running
-                }
-                None => Running {
-                    address: planned.address.clone(),
-                    listener: Listener::new(sites, self.monitor.clone()),
-                    proxy: None,
-                },
-            });
+            let Plan { http, .. } = &self.plan;
+            let sites =
+                Sites::new(planned, http, &self.identities, &backends, self.access_log.clone());
+            let sites = Arc::new(sites);
+            let mut needs_port = !planned.is_draining;
+            for mut port in earlier.extract_if(.., |port| port.address == planned.address) {
+                port.follow(&self.plan, planned, sites.clone());
+                needs_port &= port.is_draining;
+                self.ports.push(port);
+            }
+            if needs_port {
+                let listener = Listener::new(sites, self.monitor.clone());
+                let address = planned.address.clone();
+                self.ports.push(Port { address, listener, proxy: None, is_draining: false });
+            }
         }
-        earlier.into_iter().for_each(|running| drop(tokio::spawn(end(running))));
+        for port in earlier {
+            tokio::spawn(end(port));
+        }
         self.open_ports();
     }
 
     fn open_ports(&mut self) {
-        for Running { address, listener, proxy } in
-            self.running.iter_mut().filter(|it| it.proxy.is_none())
-        {
+        let closed = self.ports.iter_mut().filter(|port| port.proxy.is_none() && !port.is_draining);
+        for Port { address, listener, proxy, .. } in closed {
             let start =
                 |socket| Proxy::start(rules(&self.plan, listener), &socket, self.options.threads);
             match TcpListener::bind(&**address).and_then(start) {
@@ -201,20 +223,55 @@ impl Sidecar {
                     );
                     let _ = self.reports.try_send(Report::Listening(self.options.id.clone()));
                 }
-                Err(error) => self.monitor.warn(
-                    "cannot listen: the proxy will retry",
-                    address,
-                    &error.to_string(),
-                ),
+                Err(error) => {
+                    let why = &error.to_string();
+                    self.monitor.warn("cannot listen: the proxy will retry", address, why);
+                }
             }
         }
     }
 
+    fn report_version(&self) {
+        if self.plan.version != 0 {
+            let _ = self.reports.try_send(Report::Applied(self.plan.version));
+        }
+    }
+
     fn tick(&mut self) {
+        self.ticks += 1;
+        if self.ticks.is_multiple_of(FILE_CHECK_TICKS) && self.backends.need_reload(&self.plan) {
+            self.apply();
+        }
+        if self.ticks.is_multiple_of(REMINDER_TICKS) {
+            self.report_version();
+        }
         self.open_ports();
         for report in self.monitor.tick() {
             let _ = self.reports.try_send(report);
         }
+    }
+}
+
+impl Port {
+    fn follow(&mut self, plan: &Plan, planned: &plan::Listener, sites: Arc<Sites>) {
+        self.listener.sites.send_replace(sites);
+        let begins_to_drain = planned.is_draining && !self.is_draining;
+        self.is_draining |= planned.is_draining;
+        let Some(proxy) = &self.proxy else { return };
+        proxy.change(rules(plan, &self.listener));
+        if begins_to_drain {
+            proxy.stop_accepting();
+            tracing::info!(
+                proxy = self.listener.monitor.proxy,
+                address = self.address,
+                "the proxy's service is not registered: it has closed this port, and finishes the \
+                 open connections"
+            );
+        }
+    }
+
+    fn has_drained(&self) -> bool {
+        self.is_draining && self.proxy.as_ref().is_none_or(Proxy::has_ended)
     }
 }
 
@@ -223,7 +280,7 @@ fn rules(plan: &Plan, listener: &Arc<Listener>) -> Rules {
 }
 
 /// Closes the port at once. The task ends with the last request.
-fn end(running: Running) -> Task {
-    running.proxy.iter().for_each(Proxy::stop_accepting);
-    boxed(async { drop(spawn_blocking(move || drop(running)).await) })
+fn end(port: Port) -> Task {
+    port.proxy.iter().for_each(Proxy::stop_accepting);
+    boxed(async { drop(spawn_blocking(move || drop(port)).await) })
 }

@@ -1,32 +1,31 @@
 //! One port of the proxy: what it serves, and whom it lets in.
 
 use std::collections::BTreeMap;
-use std::io::{self, ErrorKind};
+use std::io;
 use std::net::UdpSocket;
 use std::rc::Rc;
 use std::sync::Arc;
 
 use rustls::{ServerConfig, ServerConnection};
-use serde_json::Value;
 use tokio::sync::watch;
 use tribune_balancer::proxy::router::{Addresses, Router, Session};
-use tribune_mesh::chain::is_http;
-use tribune_mesh::intention::{Policy, Rule};
-use tribune_mesh::plan::{self, Role};
+use tribune_mesh_model::entry::MeshHttp;
+use tribune_mesh_model::plan::{self, Role, Rule};
+use tribune_mesh_rules::intention::Policy;
 
 use crate::access_log::AccessLog;
 use crate::backends::Planned;
 use crate::hygiene::Hygiene;
 use crate::monitor::Monitor;
 use crate::routing::Route;
-use crate::session::Connection;
-use crate::tls::{Identity, identity_of};
+use crate::session::{Connection, Peer};
+use crate::tls::{Identity, identity_of, is_hang_up};
 
 pub(crate) struct Listener {
     pub sites: watch::Sender<Arc<Sites>>,
     pub monitor: Arc<Monitor>,
     /// Each connection holds a copy.
-    connections: Arc<()>,
+    pub connections: Arc<()>,
 }
 
 pub(crate) struct Sites {
@@ -50,28 +49,25 @@ pub(crate) struct Site {
 impl Sites {
     pub fn new(
         planned: &plan::Listener,
-        http: &Value,
+        http: &MeshHttp,
         identities: &BTreeMap<String, Arc<Identity>>,
         backends: &[Option<Arc<Planned>>],
         access_log: Option<Arc<AccessLog>>,
     ) -> Sites {
         let plan::Listener { role, connections_max, needs_tls13, .. } = *planned;
-        let (is_mutual, open) = (role == Role::Inbound, [Rule::for_all("", true)]);
+        let is_mutual = role == Role::Inbound;
+        let open = [Rule::for_all("", true)];
         let site = |site: &plan::Site| {
             let mut tls = identities
                 .get(&site.service)
                 .and_then(|own| own.server(is_mutual, needs_tls13).ok());
-            // Consul's own proxy offers HTTP/2, whatever its application speaks.
-            if let Some(tls) = tls
-                .as_mut()
-                .filter(|_| is_http(&site.protocol) && (!is_mutual || site.protocol != "http"))
-            {
+            if let Some(tls) = tls.as_mut().filter(|_| site.offers_http2(role)) {
                 tls.alpn_protocols = vec![b"h2".to_vec(), b"http/1.1".to_vec()];
             }
             Arc::new(Site {
                 service: site.service.clone(),
                 server_name: site.server_name.clone(),
-                is_http: is_http(&site.protocol),
+                is_http: site.protocol.is_http(),
                 policy: Policy::new(if is_mutual { &site.intentions } else { &open }),
                 routes: site
                     .routes
@@ -89,7 +85,7 @@ impl Sites {
     /// A caller that names nothing reaches the only service there is.
     pub fn find(&self, server_name: &str) -> Option<&Arc<Site>> {
         let is_only = |first: &&Arc<Site>| {
-            server_name.is_empty() && self.all.iter().all(|it| it.service == first.service)
+            server_name.is_empty() && self.all.iter().all(|site| site.service == first.service)
         };
         self.all
             .iter()
@@ -99,9 +95,9 @@ impl Sites {
 }
 
 impl Listener {
-    pub fn new(sites: Sites, monitor: Arc<Monitor>) -> Arc<Listener> {
+    pub fn new(sites: Arc<Sites>, monitor: Arc<Monitor>) -> Arc<Listener> {
         Arc::new(Listener {
-            sites: watch::Sender::new(sites.into()),
+            sites: watch::Sender::new(sites),
             monitor,
             connections: Arc::default(),
         })
@@ -141,7 +137,8 @@ impl Router for Listener {
         addresses: Addresses,
         tls: io::Result<Option<&ServerConnection>>,
     ) -> Option<Rc<dyn Session>> {
-        let (sites, ip) = (self.sites.borrow().clone(), addresses.client.ip().to_canonical());
+        let sites = self.sites.borrow().clone();
+        let ip = addresses.client.ip().to_canonical();
         let refuse = |why: &str| {
             self.monitor.warn("refused a connection", &ip.to_string(), why);
             None
@@ -149,12 +146,7 @@ impl Router for Listener {
         let tls = match tls {
             Ok(tls) => tls,
             // A health check connects, and hangs up.
-            Err(error)
-                if [ErrorKind::UnexpectedEof, ErrorKind::ConnectionReset]
-                    .contains(&error.kind()) =>
-            {
-                return None;
-            }
+            Err(error) if is_hang_up(&error) => return None,
             Err(error) if error.to_string().contains("no certificates") => {
                 return refuse("the caller has no certificate, as when `why connection` looks");
             }
@@ -172,11 +164,7 @@ impl Router for Listener {
             return refuse("the service has reached MaxInboundConnections");
         }
         let site = sites.find(tls.and_then(ServerConnection::server_name).unwrap_or_default())?;
-        Some(Rc::new(Connection::new(
-            &self,
-            (sites.role, site),
-            (addresses, caller),
-            self.connections.clone(),
-        )))
+        let peer = Peer { addresses, identity: caller };
+        Some(Rc::new(Connection::new(&self, sites.role, site, peer)))
     }
 }

@@ -6,7 +6,9 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use tribune_base::clock::wall_ms;
-use tribune_mesh::plan::{Report, Role};
+use tribune_mesh_model::plan::Role;
+use tribune_mesh_model::stream::Report;
+use tribune_mesh_rules::intention::Call;
 use tribune_state::connect::Calls;
 
 use crate::backends::Planned;
@@ -30,11 +32,31 @@ pub(crate) struct Monitor {
 #[derive(Default)]
 struct State {
     seconds: u64,
-    /// By the role of the listener, the destination and the source; with the reported counts.
-    pairs: BTreeMap<[String; 3], (Arc<Counters>, [u64; 3])>,
+    pairs: BTreeMap<PairKey, Pair>,
     warned: BTreeSet<String>,
     backends: Vec<Arc<Planned>>,
     identities: Vec<Arc<Identity>>,
+}
+
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct PairKey {
+    listener: &'static str,
+    destination: String,
+    /// Empty for callers without a certificate.
+    source: String,
+}
+
+#[derive(Default)]
+struct Pair {
+    counters: Arc<Counters>,
+    reported: Counts,
+}
+
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
+struct Counts {
+    requests: u64,
+    errors: u64,
+    denied: u64,
 }
 
 #[derive(Default)]
@@ -53,8 +75,36 @@ impl Counters {
         self.errors.fetch_add(1, Relaxed);
     }
 
-    fn read(&self) -> [u64; 3] {
-        [&self.requests, &self.errors, &self.denied].map(|count| count.load(Relaxed))
+    fn read(&self) -> Counts {
+        Counts {
+            requests: self.requests.load(Relaxed),
+            errors: self.errors.load(Relaxed),
+            denied: self.denied.load(Relaxed),
+        }
+    }
+}
+
+impl Pair {
+    /// The calls since the last report, if one is due in this second. The first call, the first
+    /// error and the first denial are due at once.
+    fn report(&mut self, second: u64) -> Option<Calls> {
+        let now = self.counters.read();
+        let before = self.reported;
+        let is_first = |count: fn(Counts) -> u64| count(before) == 0 && count(now) > 0;
+        let is_due = is_first(|counts| counts.requests)
+            || is_first(|counts| counts.errors)
+            || is_first(|counts| counts.denied)
+            || second.is_multiple_of(PERIOD_S) && now != before
+            || second.is_multiple_of(REMINDER_S) && now != Counts::default();
+        is_due.then(|| {
+            self.reported = now;
+            Calls {
+                requests: now.requests - before.requests,
+                errors: now.errors - before.errors,
+                denied: now.denied - before.denied,
+                was_allowed: now.requests > 0,
+            }
+        })
     }
 }
 
@@ -70,20 +120,25 @@ impl Monitor {
     /// Names what the metrics describe.
     pub fn show(&self, backends: Vec<Arc<Planned>>, identities: Vec<Arc<Identity>>) {
         let mut state = self.state();
-        (state.backends, state.identities) = (backends, identities);
+        state.backends = backends;
+        state.identities = identities;
     }
 
     pub fn counters(&self, role: Role, destination: &str, source: &str) -> Arc<Counters> {
-        let (pairs, key) =
-            (&mut self.state().pairs, [role_name(role), destination, source].map(str::to_owned));
+        let pairs = &mut self.state().pairs;
+        let key = PairKey {
+            listener: role_name(role),
+            destination: destination.to_owned(),
+            source: source.to_owned(),
+        };
         let has_room =
             role != Role::Metrics && (pairs.len() < PAIRS_MAX || pairs.contains_key(&key));
-        if has_room { pairs.entry(key).or_default().0.clone() } else { Arc::default() }
+        if has_room { pairs.entry(key).or_default().counters.clone() } else { Arc::default() }
     }
 
     fn is_news(&self, what: &str, details: &[&str]) -> bool {
         let warned = &mut self.state().warned;
-        warned.iter().filter(|it| it.starts_with(what)).count() < WARNINGS_MAX
+        warned.iter().filter(|known| known.starts_with(what)).count() < WARNINGS_MAX
             && warned.insert(format!("{what}{details:?}"))
     }
 
@@ -93,107 +148,135 @@ impl Monitor {
         }
     }
 
-    pub fn denied(&self, what: &str, [source, destination]: [&str; 2], intention: &str) {
+    pub fn denied(&self, what: &str, call: Call<'_>, intention: &str) {
+        let Call { source, destination } = call;
         if self.is_news(what, &[source, destination, intention]) {
             tracing::warn!(source, destination, intention, "{what}");
         }
     }
 
-    /// To be called each second. The first call and the first denial of a pair are due at once.
+    /// To be called each second.
     pub fn tick(&self) -> Vec<Report> {
-        let (state, mut reports) = (&mut *self.state(), Vec::new());
+        let state = &mut *self.state();
         state.seconds += 1;
-        let [ends_period, reminds] =
-            [PERIOD_S, REMINDER_S].map(|it| state.seconds.is_multiple_of(it));
-        for ([_, destination, source], (counters, reported)) in &mut state.pairs {
-            let now = counters.read();
-            let is_first = now.iter().zip(*reported).any(|(now, before)| *now > 0 && before == 0);
-            if source.is_empty()
-                || !(is_first || ends_period && now != *reported || reminds && now != [0; 3])
-            {
-                continue;
-            }
-            let before = std::mem::replace(reported, now);
-            let calls = Calls {
-                requests: now[0] - before[0],
-                errors: now[1] - before[1],
-                denied: now[2] - before[2],
-                was_allowed: now[0] > 0,
-            };
-            match reports.last_mut() {
-                Some(Report::Calls(last, sources)) if last == destination => {
-                    sources.push((source.clone(), calls))
-                }
-                _ => {
-                    reports.push(Report::Calls(destination.clone(), vec![(source.clone(), calls)]))
-                }
+        let mut by_destination = BTreeMap::<String, Vec<(String, Calls)>>::new();
+        for (key, pair) in state.pairs.iter_mut().filter(|(key, _)| !key.source.is_empty()) {
+            if let Some(calls) = pair.report(state.seconds) {
+                by_destination
+                    .entry(key.destination.clone())
+                    .or_default()
+                    .push((key.source.clone(), calls));
             }
         }
-        if ends_period {
+        if state.seconds.is_multiple_of(PERIOD_S) {
             state.warned.clear();
         }
-        for identity in state.identities.iter().filter(|_| reminds) {
-            let Some(info) = identity.info() else { continue };
-            let left_s = info.not_after_s - (wall_ms() / 1000).cast_signed();
-            if left_s < (info.not_after_s - info.not_before_s) / 20 {
-                tracing::error!(
-                    service = identity.service,
-                    left_s,
-                    "the proxy's certificate was not renewed, and new connections fail once it \
-                     expires: check its agent and its token"
-                );
-            }
+        if state.seconds.is_multiple_of(REMINDER_S) {
+            state.identities.iter().for_each(|identity| warn_of_expiry(identity));
         }
-        reports
+        by_destination
+            .into_iter()
+            .map(|(service, sources)| Report::Calls(service, sources))
+            .collect()
     }
 
     /// In the text format of Prometheus.
     pub fn metrics(&self) -> String {
-        let (state, mut series) = (self.state(), BTreeMap::<String, u64>::new());
-        let mut add = |name: &str, labels: &[(&str, &String)], value| {
-            let escaped =
-                |text: &str| text.replace('\\', r"\\").replace('"', "\\\"").replace('\n', r"\n");
-            let labels = Vec::from_iter(
-                labels.iter().map(|(name, value)| format!("{name}=\"{}\"", escaped(value))),
-            );
-            *series.entry(format!("tribune_proxy_{name}{{{}}}", labels.join(","))).or_default() +=
-                value;
-        };
-        for ([listener, destination, source], (counters, _)) in &state.pairs {
-            for (name, count) in
-                ["requests_total", "errors_total", "denied_total"].into_iter().zip(counters.read())
-            {
-                add(
-                    name,
-                    &[("listener", listener), ("source", source), ("destination", destination)],
-                    count,
-                );
-            }
+        let state = self.state();
+        let mut metrics = Metrics::default();
+        for (PairKey { listener, destination, source }, pair) in &state.pairs {
+            let labels =
+                [("listener", *listener), ("source", source), ("destination", destination)];
+            let counts = pair.counters.read();
+            metrics.add("requests_total", &labels, counts.requests);
+            metrics.add("errors_total", &labels, counts.errors);
+            metrics.add("denied_total", &labels, counts.denied);
         }
         for planned in &state.backends {
             for instance in planned.backend.status() {
                 let labels =
-                    [("service", &planned.target.source.name), ("address", &instance.address)];
-                add("instance_requests_total", &labels, instance.requests);
-                add("instance_errors_total", &labels, instance.errors);
-                add("instance_open_requests", &labels, instance.open.into());
+                    [("service", &*planned.target.source.name), ("address", &instance.address)];
+                metrics.add("instance_requests_total", &labels, instance.requests);
+                metrics.add("instance_errors_total", &labels, instance.errors);
+                metrics.add("instance_open_requests", &labels, instance.open.into());
             }
         }
         for identity in &state.identities {
             let end_s = identity.info().map_or(0, |info| info.not_after_s.unsigned_abs());
-            add("certificate_expiry_timestamp_seconds", &[("service", &identity.service)], end_s);
+            metrics.add(
+                "certificate_expiry_timestamp_seconds",
+                &[("service", &identity.service)],
+                end_s,
+            );
         }
-        let (mut lines, mut family) = (Vec::new(), "");
-        for (labelled, value) in &series {
-            let name = labelled.split('{').next().unwrap_or_default();
-            if std::mem::replace(&mut family, name) != name {
-                lines.push(format!(
-                    "# TYPE {name} {}",
-                    if name.ends_with("_total") { "counter" } else { "gauge" }
-                ));
+        metrics.to_text()
+    }
+}
+
+fn warn_of_expiry(identity: &Identity) {
+    let Some(info) = identity.info() else { return };
+    let left_s = info.not_after_s - (wall_ms() / 1000).cast_signed();
+    if left_s < (info.not_after_s - info.not_before_s) / 20 {
+        tracing::error!(
+            service = identity.service,
+            left_s,
+            "the proxy's certificate was not renewed, and new connections fail once it expires: \
+             check its agent and its token"
+        );
+    }
+}
+
+/// The value of each series, by its name and its labels.
+#[derive(Default)]
+struct Metrics(BTreeMap<&'static str, BTreeMap<String, u64>>);
+
+impl Metrics {
+    fn add(&mut self, name: &'static str, labels: &[(&str, &str)], value: u64) {
+        let escaped =
+            |text: &str| text.replace('\\', r"\\").replace('"', "\\\"").replace('\n', r"\n");
+        let labels = labels.iter().map(|(label, text)| format!("{label}=\"{}\"", escaped(text)));
+        *self.0.entry(name).or_default().entry(Vec::from_iter(labels).join(",")).or_default() +=
+            value;
+    }
+
+    fn to_text(&self) -> String {
+        let mut lines = Vec::new();
+        for (name, series) in &self.0 {
+            let kind = if name.ends_with("_total") { "counter" } else { "gauge" };
+            lines.push(format!("# TYPE tribune_proxy_{name} {kind}"));
+            for (labels, value) in series {
+                lines.push(format!("tribune_proxy_{name}{{{labels}}} {value}"));
             }
-            lines.push(format!("{labelled} {value}"));
         }
         lines.join("\n")
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_first_call_is_reported_at_once_and_later_ones_in_each_period() {
+        let monitor = Monitor::new("db-proxy");
+        let counters = monitor.counters(Role::Inbound, "db", "web");
+        let mut reported = Vec::new();
+        for second in 1..=PERIOD_S {
+            counters.add_request(true);
+            for report in monitor.tick() {
+                let Report::Calls(_, sources) = report else { panic!() };
+                reported.push((second, sources[0].1.requests));
+            }
+        }
+        assert_eq!(reported, [(1, 1), (PERIOD_S, PERIOD_S - 1)]);
+    }
+
+    #[test]
+    fn a_name_stays_within_its_label() {
+        let monitor = Monitor::new("db-proxy");
+        monitor.counters(Role::Inbound, "db", "a\"\n\\").add_request(false);
+        let line =
+            r#"tribune_proxy_denied_total{listener="inbound",source="a\"\n\\",destination="db"} 1"#;
+        assert!(monitor.metrics().lines().any(|own| own == line));
     }
 }

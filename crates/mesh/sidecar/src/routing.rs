@@ -6,13 +6,13 @@ use std::sync::Arc;
 use hyper::header::HOST;
 use hyper::http::request::Parts;
 use hyper::{HeaderMap, StatusCode};
-use serde_json::Value;
 use tribune_balancer::matcher::{host, path};
 use tribune_balancer::proxy::router::{Backend, RetryPolicy};
 use tribune_balancer::proxy::{Refusal, random, set_path};
 use tribune_balancer::selection::hash_of;
-use tribune_mesh::request::{Request, RequestMatch};
-use tribune_mesh::{Fields, plan};
+use tribune_mesh_model::entry::{HashField, HashPolicy};
+use tribune_mesh_model::plan;
+use tribune_mesh_rules::request::{Request, RequestMatch};
 
 use crate::backends::Planned;
 use crate::headers::{HeaderChanges, Sender};
@@ -47,8 +47,9 @@ impl Route {
         let split = |split: &plan::Split| Split {
             weight: split.weight,
             targets: split.targets.iter().filter_map(|at| backends.get(*at)?.clone()).collect(),
-            request_headers: HeaderChanges::new(&split.headers, "RequestHeaders"),
-            response_headers: HeaderChanges::new(&split.headers, "ResponseHeaders").into(),
+            request_headers: HeaderChanges::new(split.headers.iter().map(|rules| &rules.request)),
+            response_headers: HeaderChanges::new(split.headers.iter().map(|rules| &rules.response))
+                .into(),
         };
         let retries = RetryPolicy {
             count: route.retries.clamp(1, plan::RETRIES_MAX).try_into().ok()?,
@@ -57,7 +58,7 @@ impl Route {
         };
         Some(Route {
             host: route.host.clone(),
-            condition: RequestMatch::new(&route.condition).ok()?,
+            condition: RequestMatch::new(&route.condition.condition()).ok()?,
             prefix_rewrite: route.prefix_rewrite.clone(),
             retries: (route.retries > 0 || !retries.statuses.is_empty()).then(|| retries.into()),
             splits: route.splits.iter().map(split).collect(),
@@ -74,7 +75,7 @@ impl Route {
     }
 
     fn split(&self) -> Option<&Split> {
-        let mut point = random().checked_rem(self.splits.iter().map(|it| it.weight).sum())?;
+        let mut point = random().checked_rem(self.splits.iter().map(|split| split.weight).sum())?;
         self.splits
             .iter()
             .find(|split| point.checked_sub(split.weight).map(|rest| point = rest).is_none())
@@ -109,12 +110,13 @@ pub(crate) fn choose(
     let split = route.split().ok_or_else(unusable)?;
     let planned = match &*split.targets {
         [only] => only,
-        all => all.iter().min_by_key(|it| it.backend.rank()).ok_or_else(unusable)?,
+        all => all.iter().min_by_key(|target| target.backend.rank()).ok_or_else(unusable)?,
     };
-    let (mut key, mut response_headers) = (0, split.response_headers.clone());
+    let mut key = 0;
+    let mut response_headers = split.response_headers.clone();
     if let Some(head) = head {
-        if !planned.target.balancing.is_null() {
-            let policies = planned.target.balancing.list("HashPolicies");
+        let policies = &planned.target.balancing.hash_policies;
+        if !policies.is_empty() {
             key = with_request(head, |request| hash_key(policies, request, sender.origin));
         }
         if let Some(filled) = response_headers.filled(head, sender) {
@@ -136,25 +138,29 @@ pub(crate) fn choose(
 }
 
 /// A request without any of the fields goes to any instance.
-fn hash_key(policies: &[Value], request: &Request<'_>, client: IpAddr) -> u64 {
+fn hash_key(policies: &[HashPolicy], request: &Request<'_>, client: IpAddr) -> u64 {
     let mut key = None;
     for policy in policies {
-        let name = policy.text("FieldValue");
-        let value = match policy.text("Field") {
-            "header" => (request.header)(name).pop(),
-            "query_parameter" => request.parameter(name).map(str::to_owned),
-            "cookie" => (request.header)("cookie")
-                .concat()
-                .split(';')
-                .find_map(|it| Some(it.trim().strip_prefix(name)?.strip_prefix('=')?.to_owned())),
-            _ => Some(client.to_string()),
+        let name = policy.field_value.as_str();
+        let value = match policy.field.known() {
+            Some(HashField::Header) => (request.header)(name).pop(),
+            Some(HashField::QueryParameter) => request.parameter(name).map(str::to_owned),
+            Some(HashField::Cookie) => cookie(request, name),
+            None => Some(client.to_string()),
         };
-        key = value.map(|it| hash_of(it.as_bytes(), key.unwrap_or(0))).or(key);
-        if key.is_some() && policy.has("Terminal") {
+        key = value.map(|value| hash_of(value.as_bytes(), key.unwrap_or(0))).or(key);
+        if key.is_some() && policy.terminal {
             break;
         }
     }
     key.unwrap_or_else(random)
+}
+
+/// With HTTP/2, each cookie may have a header of its own.
+fn cookie(request: &Request<'_>, name: &str) -> Option<String> {
+    let headers = (request.header)("cookie");
+    let mut pairs = headers.iter().flat_map(|header| header.split(';'));
+    pairs.find_map(|pair| Some(pair.trim().strip_prefix(name)?.strip_prefix('=')?.to_owned()))
 }
 
 pub(crate) fn with_request<T>(head: &Parts, decide: impl FnOnce(&Request<'_>) -> T) -> T {
@@ -171,6 +177,34 @@ fn header_values(headers: &HeaderMap, name: &str) -> Vec<String> {
     headers
         .get_all(name)
         .iter()
-        .map(|it| String::from_utf8_lossy(it.as_bytes()).into_owned())
+        .map(|value| String::from_utf8_lossy(value.as_bytes()).into_owned())
         .collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn the_hash_has_the_fields_up_to_a_terminal_one() {
+        let policies = json!([
+            { "Field": "cookie", "FieldValue": "user", "Terminal": true },
+            { "Field": "header", "FieldValue": "X-Tenant" },
+        ]);
+        let policies: Vec<HashPolicy> = serde_json::from_value(policies).unwrap();
+        let key = |headers: &[(&str, &str)]| {
+            let add = |request: hyper::http::request::Builder, (name, value): &(&str, &str)| {
+                request.header(*name, *value)
+            };
+            let (head, ()) =
+                headers.iter().fold(hyper::Request::get("/"), add).body(()).unwrap().into_parts();
+            with_request(&head, |request| hash_key(&policies, request, [0; 4].into()))
+        };
+        let ann = key(&[("cookie", "a=1; user=ann")]);
+        assert_eq!(key(&[("cookie", "a=1"), ("cookie", "user=ann"), ("x-tenant", "t")]), ann);
+        assert_ne!(key(&[("cookie", "user=bob")]), ann);
+        assert_eq!(key(&[("x-tenant", "t")]), key(&[("x-tenant", "t"), ("cookie", "a=1")]));
+    }
 }

@@ -12,14 +12,14 @@ use std::time::Instant;
 use hyper::header::HeaderValue;
 use hyper::http::request::Parts;
 use hyper::{HeaderMap, StatusCode};
-use serde_json::json;
 use tokio::sync::watch;
 use tribune_balancer::proxy::Refusal;
 use tribune_balancer::proxy::router::{Addresses, Choice, Exchange, Session};
-use tribune_mesh::identity::ServiceIdentity;
-use tribune_mesh::intention::Decision;
-use tribune_mesh::plan::Role;
+use tribune_mesh_model::identity::ServiceIdentity;
+use tribune_mesh_model::plan::Role;
+use tribune_mesh_rules::intention::{Call, Decision};
 
+use crate::access_log::Access;
 use crate::headers::{HeaderChanges, Sender};
 use crate::hygiene::remove_identity;
 use crate::listener::{Listener, Site, Sites, role_name};
@@ -44,6 +44,13 @@ pub(crate) struct Connection {
     _counted: Arc<()>,
 }
 
+/// The other end of a connection.
+pub(crate) struct Peer {
+    pub addresses: Addresses,
+    /// None without a certificate.
+    pub identity: Option<ServiceIdentity>,
+}
+
 struct OpenExchange {
     connection: Rc<Connection>,
     response_headers: Arc<HeaderChanges>,
@@ -55,15 +62,11 @@ struct OpenExchange {
 }
 
 impl Connection {
-    pub fn new(
-        listener: &Listener,
-        (role, site): (Role, &Arc<Site>),
-        (addresses, identity): (Addresses, Option<ServiceIdentity>),
-        counted: Arc<()>,
-    ) -> Connection {
-        let caller_header = identity.as_ref().and_then(|it| format!("URI={it}").try_into().ok());
-        let (caller, mut changes) =
-            (identity.unwrap_or_default().service, listener.sites.subscribe());
+    pub fn new(listener: &Listener, role: Role, site: &Arc<Site>, peer: Peer) -> Connection {
+        let Peer { addresses, identity } = peer;
+        let caller_header = identity.as_ref().and_then(|id| format!("URI={id}").try_into().ok());
+        let caller = identity.unwrap_or_default().service;
+        let mut changes = listener.sites.subscribe();
         changes.mark_changed();
         Connection {
             monitor: listener.monitor.clone(),
@@ -77,7 +80,7 @@ impl Connection {
             caller_header,
             was_allowed: Cell::new(false),
             open: RefCell::default(),
-            _counted: counted,
+            _counted: listener.connections.clone(),
         }
     }
 
@@ -85,7 +88,8 @@ impl Connection {
     fn refresh(&self) {
         let mut changes = self.changes.borrow_mut();
         if changes.has_changed().unwrap_or(false) {
-            let (sites, mut current) = (changes.borrow_and_update(), self.current.borrow_mut());
+            let sites = changes.borrow_and_update();
+            let mut current = self.current.borrow_mut();
             match sites.find(&current.0.server_name).filter(|_| sites.role == self.role) {
                 Some(site) => *current = (site.clone(), site.policy.of(&self.caller)),
                 None => current.1 = Arc::default(),
@@ -97,7 +101,7 @@ impl Connection {
     fn has_unknown_requests(&self) -> bool {
         self.refresh();
         self.current.borrow().1.reads_requests()
-            && self.open.borrow().iter().filter_map(Weak::upgrade).any(|it| it.head.is_none())
+            && self.open.borrow().iter().filter_map(Weak::upgrade).any(|open| open.head.is_none())
     }
 
     fn is_revoked(&self) -> bool {
@@ -105,16 +109,12 @@ impl Connection {
         let (site, decision) = &*self.current.borrow();
         // A request whose head was not kept cannot be compared, so it counts as denied.
         let is_denied =
-            |it: Rc<OpenExchange>| !it.head.as_ref().is_some_and(|head| allows(decision, head));
+            |open: Rc<OpenExchange>| !open.head.as_ref().is_some_and(|head| allows(decision, head));
         let is_revoked = self.was_allowed.get() && !decision.allows_connection(self.is_http)
             || decision.reads_requests()
                 && self.open.borrow().iter().filter_map(Weak::upgrade).any(is_denied);
         if is_revoked {
-            self.monitor.denied(
-                "closed a connection",
-                [&self.caller, &site.service],
-                &decision.name,
-            );
+            self.monitor.denied("closed a connection", self.call(site), &decision.name);
         }
         is_revoked
     }
@@ -138,30 +138,34 @@ impl Connection {
             return Ok(());
         }
         let what = if self.is_http { "denied a request" } else { "denied a connection" };
-        self.monitor.denied(what, [&self.caller, &site.service], &decision.name);
+        self.monitor.denied(what, self.call(site), &decision.name);
         self.log(head.as_deref(), Some(StatusCode::FORBIDDEN), Instant::now());
-        let (source, destination) = (&self.caller, &site.service);
+        let Call { source, destination } = self.call(site);
         Err(Refusal::new(
             StatusCode::FORBIDDEN,
             format!("RBAC: access denied; see `tribune why connection {source} {destination}`"),
         ))
     }
 
+    fn call<'a>(&'a self, site: &'a Site) -> Call<'a> {
+        Call { source: &self.caller, destination: &site.service }
+    }
+
     fn log(&self, head: Option<&Parts>, status: Option<StatusCode>, began: Instant) {
         let (site, decision) = &*self.current.borrow();
         let Some(log) = &site.access_log else { return };
-        log.write(json!({
-            "proxy": self.monitor.proxy,
-            "listener": role_name(self.role),
-            "client": self.addresses.client.to_string(),
-            "source": self.caller,
-            "destination": site.service,
-            "intention": decision.name,
-            "method": head.map(|it| it.method.as_str()),
-            "path": head.map(|it| it.uri.path()),
-            "status": status.map(|it| it.as_u16()),
-            "duration_ms": tribune_base::clock::whole_ms(began.elapsed()),
-        }));
+        log.write(Access {
+            proxy: &self.monitor.proxy,
+            listener: role_name(self.role),
+            client: self.addresses.client,
+            source: &self.caller,
+            destination: &site.service,
+            intention: &decision.name,
+            method: head.map(|head| head.method.as_str()),
+            path: head.map(|head| head.uri.path()),
+            status: status.map(|status| status.as_u16()),
+            duration_ms: tribune_base::clock::whole_ms(began.elapsed()),
+        });
     }
 }
 
@@ -175,7 +179,7 @@ impl Session for Connection {
     }
 
     fn names_client(&self) -> bool {
-        matches!(self.role, Role::Ingress | Role::TlsIngress)
+        self.role.is_ingress()
     }
 
     fn route(
@@ -200,8 +204,8 @@ impl Session for Connection {
             }
         }
         let keeps_head = decision.reads_requests() || site.access_log.is_some();
-        let (head, began) =
-            (request.as_deref().filter(|_| keeps_head).cloned().map(Box::new), Instant::now());
+        let head = request.as_deref().filter(|_| keeps_head).cloned().map(Box::new);
+        let began = Instant::now();
         let chosen = choose(&site.routes, request, Sender { addresses: self.addresses, origin });
         let Chosen { backend, key, retries, response_headers } =
             chosen.inspect_err(|why| self.log(head.as_deref(), Some(why.status), began))?;

@@ -5,38 +5,55 @@ use std::time::Duration;
 
 use serde_json::json;
 use tokio::sync::mpsc;
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 use tribune_base::task::{Task, boxed};
 use tribune_client::{Client, Download, Error, raw};
-use tribune_mesh::plan::{FORMAT, HEARTBEAT_INTERVAL, Report, Update};
+use tribune_mesh_model::plan::FORMAT;
+use tribune_mesh_model::stream::{HEARTBEAT_INTERVAL, Report, Update};
 
 const RETRY_PAUSE: Duration = Duration::from_millis(500);
 /// Room for the instances of a service with tens of thousands of them.
 const LINE_BYTES_MAX: usize = 256 << 20;
+/// An agent that has lost its data gets this long to learn of its services again.
+const UNREGISTERED_TIME_MAX: Duration = Duration::from_secs(30);
 
-/// Passes the updates for a proxy on. `parameter` names it. Returns only if the agent refuses it
-/// before the first update.
-pub fn follow(
-    client: Client,
-    parameter: (&'static str, String),
-    updates: mpsc::Sender<Update>,
-) -> Task<String> {
+/// How a proxy names itself to its agent.
+pub enum ProxyName {
+    /// The id of its registration.
+    Registered(String),
+    /// It has none, so this is its service as JSON.
+    Described(String),
+}
+
+/// Passes the updates for a proxy on. Returns only if the agent refuses it before the first update.
+pub fn follow(client: Client, name: ProxyName, updates: mpsc::Sender<Update>) -> Task<Error> {
     boxed(async move {
-        let (mut has_started, mut last_error) = (false, String::new());
+        let mut has_started = false;
+        let mut last_error = String::new();
+        let mut unknown_since = None;
         loop {
-            let why = match open(&client, (parameter.0, &parameter.1)).await {
+            let why = match open(&client, &name, has_started).await {
                 Ok(download) => {
                     if !std::mem::take(&mut last_error).is_empty() {
                         tracing::info!("the proxy is connected to its agent again");
                     }
                     has_started = true;
+                    unknown_since = None;
                     read(download, &updates).await
                 }
                 Err(error) if !has_started && matches!(error.status(), Some(400 | 403 | 404)) => {
-                    return error.to_string();
+                    return error;
                 }
-                Err(error) => error.to_string(),
+                Err(error) => {
+                    let since = unknown_since.unwrap_or_else(Instant::now);
+                    unknown_since = (error.status() == Some(404)).then_some(since);
+                    error.to_string()
+                }
             };
+            if unknown_since.take_if(|since| since.elapsed() >= UNREGISTERED_TIME_MAX).is_some() {
+                // Without a receiver, the process is ending.
+                let _ = updates.send(Update::Unregistered).await;
+            }
             if why != last_error {
                 tracing::warn!(why, "the proxy gets no updates: it continues with what it has");
                 last_error = why;
@@ -46,10 +63,17 @@ pub fn follow(
     })
 }
 
-async fn open(client: &Client, proxy: (&'static str, &str)) -> Result<Download, Error> {
+async fn open(client: &Client, name: &ProxyName, is_running: bool) -> Result<Download, Error> {
     const ROUTE: &str = "/v1/agent/connect/updates";
-    match raw::stream(client, ROUTE, &[proxy, ("format", &FORMAT.to_string())]).await {
-        // The gRPC port of an agent that knows only the first format refuses the parameter.
+    let proxy = match name {
+        ProxyName::Registered(id) => ("id", id.as_str()),
+        ProxyName::Described(json) => ("service", json.as_str()),
+    };
+    let format = FORMAT.to_string();
+    let mut params = vec![proxy, ("format", &format)];
+    params.extend(is_running.then_some(("running", "true")));
+    match raw::stream(client, ROUTE, &params).await {
+        // The gRPC port of an agent that knows only the first format refuses the others.
         Err(error) if error.status() == Some(404) => raw::stream(client, ROUTE, &[proxy]).await,
         opened => opened,
     }
@@ -115,7 +139,11 @@ mod tests {
                 head[0].contains("format=")
             })
         });
-        assert!(open(&Client::new(config).unwrap(), ("id", "web")).await.is_ok());
+        assert!(
+            open(&Client::new(config).unwrap(), &ProxyName::Registered("web".into()), true)
+                .await
+                .is_ok()
+        );
         assert_eq!(agent.join().unwrap(), [true, false]);
     }
 }

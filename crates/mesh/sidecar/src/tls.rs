@@ -12,11 +12,10 @@ use rustls::server::{NoClientAuth, NoServerSessionStorage};
 use rustls::{ClientConfig, Error, RootCertStore, ServerConfig, SupportedProtocolVersion};
 use tokio::net::TcpStream;
 use tokio::sync::watch;
-use tribune_base::task::{Task, boxed};
 use tribune_client::tls::chain::{self, Role};
 use tribune_client::tls::{certified, provider};
-use tribune_mesh::identity::ServiceIdentity;
-use tribune_mesh::plan::Certificate;
+use tribune_mesh_model::identity::ServiceIdentity;
+use tribune_mesh_model::stream::Certificate;
 use tribune_pki::{CertificateInfo, CheckVerifier, OwnCertificate};
 
 /// The limit for a trial connection.
@@ -36,6 +35,34 @@ pub(crate) struct Expected {
     pub datacenter: String,
 }
 
+/// Why a valid certificate is refused.
+#[derive(thiserror::Error)]
+enum WrongPeer {
+    #[error("the certificate is not that of a service")]
+    NoService,
+    #[error("the certificate is of the trust domain {0}")]
+    TrustDomain(String),
+    #[error("the certificate is for {:?} in {}", .0.service, .0.datacenter)]
+    OtherService(ServiceIdentity),
+}
+
+/// rustls shows its own errors in this form.
+impl std::fmt::Debug for WrongPeer {
+    fn fmt(&self, out: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(out, "{self}")
+    }
+}
+
+/// What a trial connection has shown.
+pub enum Probe {
+    Valid,
+    /// The address cannot be reached from here.
+    Unreachable,
+    /// The proxy has closed the connection before it showed a certificate.
+    Closed,
+    Invalid(std::io::Error),
+}
+
 impl Identity {
     /// One that only verifies others.
     pub fn trusting(trust_domain: &str, roots: &str) -> Identity {
@@ -52,11 +79,11 @@ impl Identity {
     pub(crate) fn renew(
         old: Option<&Arc<Identity>>,
         new: &Certificate,
-    ) -> Result<Option<Arc<Identity>>, String> {
+    ) -> Result<Option<Arc<Identity>>, Error> {
         let chain = CertificateDer::pem_slice_iter(new.chain.as_bytes()).flatten().collect();
         let key = PrivateKeyDer::from_pem_slice(new.key.expose().as_bytes())
-            .map_err(|why| why.to_string())?;
-        let key = certified(&(chain, key)).map_err(|why| why.to_string())?;
+            .map_err(|why| Error::General(why.to_string()))?;
+        let key = certified(&(chain, key))?;
         let old = old.filter(|old| old.trust_domain == new.trust_domain);
         let identity = old.cloned().unwrap_or_else(|| {
             Identity { service: new.service.clone(), ..Identity::trusting(&new.trust_domain, "") }
@@ -78,31 +105,29 @@ impl Identity {
             move |leaf: &CertificateDer<'_>, others: &[CertificateDer<'_>], now: UnixTime| {
                 let role = if expected.is_some() { Role::Server } else { Role::Client };
                 chain::verify(leaf, others, &own.roots.borrow(), role, now)?;
-                let refused = |why: String| {
-                    Error::Other(rustls::OtherError(
-                        Box::<dyn std::error::Error + Send + Sync>::from(why).into(),
-                    ))
-                };
-                let peer = identity_of(leaf).ok_or_else(|| {
-                    refused("the certificate is not that of a service".to_owned())
-                })?;
-                let is_other = |it: &&Expected| {
-                    *it.service.borrow() != peer.service
-                        || !["", &peer.datacenter].contains(&&*it.datacenter)
-                };
-                match expected.as_deref().filter(is_other) {
-                    _ if peer.trust_domain != own.trust_domain => Err(refused(format!(
-                        "the certificate is of the trust domain {}",
-                        peer.trust_domain
-                    ))),
-                    Some(_) => Err(refused(format!(
-                        "the certificate is for {:?} in {}",
-                        peer.service, peer.datacenter
-                    ))),
-                    None => Ok(()),
-                }
+                let refusal = own.check_peer(leaf, expected.as_deref());
+                refusal.map_err(|why| Error::Other(rustls::OtherError(Arc::new(why))))
             },
         ))
+    }
+
+    fn check_peer(
+        &self,
+        leaf: &CertificateDer<'_>,
+        expected: Option<&Expected>,
+    ) -> Result<(), WrongPeer> {
+        let peer = identity_of(leaf).ok_or(WrongPeer::NoService)?;
+        let is_peer = |expected: &Expected| {
+            *expected.service.borrow() == peer.service
+                && ["", &peer.datacenter].contains(&&*expected.datacenter)
+        };
+        if peer.trust_domain != self.trust_domain {
+            Err(WrongPeer::TrustDomain(peer.trust_domain))
+        } else if !expected.is_none_or(is_peer) {
+            Err(WrongPeer::OtherService(peer))
+        } else {
+            Ok(())
+        }
     }
 
     pub(crate) fn server(
@@ -118,8 +143,8 @@ impl Identity {
                 Arc::new(NoClientAuth)
             })
             .with_cert_resolver(self.own.clone());
-        (config.send_tls13_tickets, config.session_storage) =
-            (0, Arc::new(NoServerSessionStorage {}));
+        config.send_tls13_tickets = 0;
+        config.session_storage = Arc::new(NoServerSessionStorage {});
         Ok(config)
     }
 
@@ -137,31 +162,28 @@ impl Identity {
         Ok(config)
     }
 
-    /// Verifies the certificate at an address as a caller of the service would. None if the address
-    /// cannot be reached from here.
-    pub fn probe(
-        self: Arc<Self>,
-        address: String,
-        service: String,
-        server_name: String,
-    ) -> Task<Option<Result<(), String>>> {
-        let trial = async move {
+    /// Verifies the certificate at an address as a caller of the service would.
+    pub async fn probe(self: &Arc<Self>, address: &str, service: &str, server_name: &str) -> Probe {
+        let expected =
+            Expected { service: watch::Sender::new(service.to_owned()), datacenter: String::new() };
+        let trial = async {
+            let config = Arc::new(self.client(expected.into(), false).ok()?);
+            let server_name = ServerName::try_from(server_name.to_owned()).ok()?;
             let stream = TcpStream::connect(address).await.ok()?;
-            let expected =
-                Expected { service: watch::Sender::new(service), datacenter: String::new() };
-            let connector = tokio_rustls::TlsConnector::from(Arc::new(
-                self.client(expected.into(), false).ok()?,
-            ));
-            Some(
-                connector
-                    .connect(ServerName::try_from(server_name).ok()?, stream)
-                    .await
-                    .map(drop)
-                    .map_err(|why| why.to_string()),
-            )
+            Some(tokio_rustls::TlsConnector::from(config).connect(server_name, stream).await)
         };
-        boxed(async { tokio::time::timeout(PROBE_TIME_MAX, trial).await.ok()? })
+        match tokio::time::timeout(PROBE_TIME_MAX, trial).await {
+            Ok(Some(Ok(_))) => Probe::Valid,
+            Ok(Some(Err(error))) if is_hang_up(&error) => Probe::Closed,
+            Ok(Some(Err(error))) => Probe::Invalid(error),
+            Ok(None) | Err(_) => Probe::Unreachable,
+        }
     }
+}
+
+pub(crate) fn is_hang_up(error: &std::io::Error) -> bool {
+    use std::io::ErrorKind::{BrokenPipe, ConnectionReset, UnexpectedEof};
+    matches!(error.kind(), UnexpectedEof | ConnectionReset | BrokenPipe)
 }
 
 /// A certificate with several ids has none.

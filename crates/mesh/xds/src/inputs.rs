@@ -6,8 +6,9 @@ use std::time::Duration;
 
 use tribune_api::health::CheckServiceNode;
 use tribune_balancer::{Instance, Selection};
-use tribune_mesh::entry::support::ONLY_ENVOY;
-use tribune_mesh::plan::{Certificate, Instances, Plan, Source, Update};
+use tribune_mesh_model::plan::{Plan, Source};
+use tribune_mesh_model::stream::{Certificate, Instances, REVOKED_WARNING, Update};
+use tribune_mesh_rules::warnings::ONLY_ENVOY;
 
 use crate::resources::unsupported;
 
@@ -19,6 +20,8 @@ const RESTART_TIME_MAX: Duration = Duration::from_secs(30);
 pub struct Inputs {
     pub(crate) plan: Option<Box<Plan>>,
     pub(crate) certificates: Vec<Certificate>,
+    /// None until the first certificate, or until it is known that there will be none.
+    trust_domain: Option<String>,
     pools: Vec<Pool>,
     is_grpc: bool,
 }
@@ -43,19 +46,27 @@ impl Inputs {
         match update {
             Update::Plan(mut plan) => {
                 plan.warnings.extend(unsupported::warning(&plan, self.is_grpc));
-                self.certificates.retain(|it| plan.identities.contains(&it.service));
-                self.pools.retain(|pool| plan.targets.iter().any(|it| it.source == pool.source));
+                self.certificates.retain(|known| plan.identities.contains(&known.service));
+                self.pools
+                    .retain(|pool| plan.targets.iter().any(|target| target.source == pool.source));
                 let known = self.plan.take().unwrap_or_default().warnings;
                 let warnings = self.plan.insert(plan).warnings.iter();
                 return warnings
-                    .filter(|it| !known.contains(it) && !it.starts_with(ONLY_ENVOY))
+                    .filter(|why| !known.contains(why) && !why.starts_with(ONLY_ENVOY))
                     .cloned()
                     .collect();
             }
             Update::Certificate(new) => {
-                self.certificates.retain(|it| it.service != new.service);
+                self.certificates.retain(|known| known.service != new.service);
+                self.trust_domain = Some(new.trust_domain.clone());
                 self.certificates.push(new);
             }
+            Update::Revoked { trust_domain } => {
+                self.trust_domain.get_or_insert(trust_domain);
+                return vec![REVOKED_WARNING.to_owned()];
+            }
+            // Envoy is sent nothing without a plan.
+            Update::Unregistered => {}
             Update::Instances(instances) => self.add_pool(&instances.source).follow(instances, now),
             Update::Unavailable(source) => _ = self.add_pool(&source),
             Update::Problem(why) => return vec![why],
@@ -65,9 +76,12 @@ impl Inputs {
 
     /// Why calls may fail although the client has its configuration.
     pub fn warnings(&self) -> impl Iterator<Item = String> {
-        let of_plan =
-            self.plan.iter().flat_map(|it| &it.warnings).filter(|it| !it.starts_with(ONLY_ENVOY));
-        let empty = self.pools.iter().filter(|it| it.selection.targets().next().is_none());
+        let of_plan = self
+            .plan
+            .iter()
+            .flat_map(|plan| &plan.warnings)
+            .filter(|why| !why.starts_with(ONLY_ENVOY));
+        let empty = self.pools.iter().filter(|pool| pool.selection.targets().next().is_none());
         of_plan.cloned().chain(empty.map(|Pool { source, selection, .. }| {
             let what = if selection.is_known {
                 "has no healthy instance that the token may read"
@@ -78,6 +92,11 @@ impl Inputs {
         }))
     }
 
+    /// 0 without a plan.
+    pub fn plan_version(&self) -> u64 {
+        self.plan.as_ref().map_or(0, |plan| plan.version)
+    }
+
     /// When to call [`Inputs::expire`].
     pub fn deadline(&self) -> Option<Duration> {
         self.pools.iter().filter_map(Pool::deadline).min()
@@ -86,10 +105,17 @@ impl Inputs {
     /// Gives up the instances whose agents have been away for too long. True if there are any.
     pub fn expire(&mut self, now: Duration) -> bool {
         let is_due = self.deadline().is_some_and(|at| at <= now);
-        for pool in self.pools.iter_mut().filter(|it| it.deadline().is_some_and(|at| at <= now)) {
+        for pool in self.pools.iter_mut().filter(|pool| pool.deadline().is_some_and(|at| at <= now))
+        {
             (pool.selection, pool.doubtful_until) = (pool.selection.update(Vec::new(), now), None);
         }
         is_due
+    }
+
+    /// None while a proxy waits for its first certificate.
+    pub(crate) fn trust_domain(&self) -> Option<&str> {
+        let needs_none = self.plan.as_ref().is_some_and(|plan| plan.identities.is_empty());
+        self.trust_domain.as_deref().or(needs_none.then_some(""))
     }
 
     pub(crate) fn pool(&self, source: &Source) -> Option<&Pool> {

@@ -122,19 +122,26 @@ pub struct Request {
     pub(crate) known: Vec<(String, String)>,
 }
 
+impl Request {
+    /// True if the client has resources from an earlier stream.
+    pub fn resumes(&self) -> bool {
+        !self.known.is_empty()
+    }
+}
+
 impl From<DeltaRequest> for Request {
     fn from(sent: DeltaRequest) -> Request {
         Request {
             node: sent.node.map(Node::from),
             kind: ResourceType::of_url(&sent.type_url),
             nonce: sent.response_nonce,
-            rejection: sent.error_detail.map(|it| abridged(&it.message)),
+            rejection: sent.error_detail.map(|detail| abridged(&detail.message)),
             subscribe: sent.resource_names_subscribe,
             unsubscribe: sent.resource_names_unsubscribe,
             known: sent
                 .initial_resource_versions
                 .into_iter()
-                .map(|it| (it.key, it.value))
+                .map(|pair| (pair.key, pair.value))
                 .collect(),
         }
     }
@@ -148,7 +155,7 @@ impl From<DiscoveryRequest> for Request {
             node: sent.node.map(Node::from),
             kind: ResourceType::of_url(&sent.type_url),
             nonce: sent.response_nonce,
-            rejection: sent.error_detail.map(|it| abridged(&it.message)),
+            rejection: sent.error_detail.map(|detail| abridged(&detail.message)),
             subscribe: sent.resource_names,
             unsubscribe: Vec::new(),
         }
@@ -186,7 +193,7 @@ impl Node {
 impl From<messages::Node> for Node {
     fn from(sent: messages::Node) -> Node {
         let fields = sent.metadata.unwrap_or_default().fields;
-        let field = |name| fields.iter().find(|it| it.key == name)?.value.as_ref();
+        let field = |name| fields.iter().find(|field| field.key == name)?.value.as_ref();
         let text = |value: &StructValue| shortened(&value.string_value);
         let services = field("services").map(|value| match &value.list_value {
             Some(list) => list.values.iter().map(text).collect(),

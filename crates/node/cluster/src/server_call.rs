@@ -11,7 +11,7 @@ use tribune_api::operator::datacenter::{DatacenterReport, LinkTest};
 use tribune_api::operator::trends::{ClusterTrend, ServiceTrend};
 use tribune_federation::Standing;
 use tribune_gossip::KeyAction;
-use tribune_mesh::write::EntryWrite;
+use tribune_mesh_rules::write::EntryWrite;
 use tribune_pki::signatures::{Note, ServerKeys};
 use tribune_replica::datacenters::Datacenter;
 use tribune_replica::name_conflicts::NameConflict;

@@ -43,7 +43,7 @@ macro_rules! verify_signatures {
 pub(super) fn refuse_service(certificate: &CertificateDer<'_>) -> Result<(), Error> {
     let uris = super::CertificateInfo::parse(certificate).map(|it| it.uris).unwrap_or_default();
     let mut services =
-        uris.iter().filter_map(|uri| tribune_mesh::identity::ServiceIdentity::parse(uri));
+        uris.iter().filter_map(|uri| tribune_mesh_model::identity::ServiceIdentity::parse(uri));
     if services.any(|it| it.trust_domain.ends_with(".consul")) {
         return Err(rustls::CertificateError::ApplicationVerificationFailure.into());
     }

@@ -12,7 +12,7 @@ use tokio::time::{Instant, sleep, sleep_until, timeout};
 use tribune_balancer::proxy::PacedFrames;
 use tribune_base::task::{Task, boxed};
 use tribune_http_api::ApiHandle;
-use tribune_http_api::mesh::port::ProxyPort;
+use tribune_http_api::dispatch::proxy_port::ProxyPort;
 use tribune_http_server::clients::Clients;
 use tribune_http_server::listen::Socket;
 use tribune_http_server::server::Stream as _;

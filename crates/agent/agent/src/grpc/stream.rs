@@ -12,9 +12,10 @@ use hyper::header::{CONTENT_TYPE, HeaderValue};
 use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio::time::{Instant, timeout};
 use tribune_base::task::{Task, boxed};
-use tribune_http_api::api::xds::{Presence, XdsClient};
+use tribune_http_api::api::xds::Presence;
 use tribune_http_api::{ApiHandle, access};
 use tribune_http_server::params::Params;
+use tribune_mesh_model::stream::XdsClient;
 use tribune_metrics::Counter;
 use tribune_state::Caller;
 use tribune_xds::wire::{Protocol, Request};
@@ -127,7 +128,8 @@ impl Streams {
         let mut first = timeout(WAIT_MAX, requests.next()).await.map_err(late)??;
         let (api, node) = (self.handle.api(), first.node.take().unwrap_or_default());
         id.clone_from(&node.id);
-        let given = [caller, Caller::from(&*node.token)].into_iter().find(|it| !it.is_anonymous());
+        let given =
+            [caller, Caller::from(&*node.token)].into_iter().find(|given| !given.is_anonymous());
         let uses_default = given.is_none();
         let caller = given.unwrap_or_else(|| api.security.access.default_token());
         let (access, used) = (api.security.access.clone(), caller.clone());
@@ -138,8 +140,14 @@ impl Streams {
             {}
         });
         let program = node.program.clone();
-        let started =
-            Subject::start(api.clone(), caller.clone(), node, self.services.clone()).await;
+        let started = Subject::start(
+            api.clone(),
+            caller.clone(),
+            node,
+            first.resumes(),
+            self.services.clone(),
+        )
+        .await;
         tribune_http_api::audit_xds(
             &api,
             (caller, address),
@@ -192,13 +200,18 @@ impl Stream<'_> {
         sender: &mut SendStream<Bytes>,
     ) -> Result<std::convert::Infallible, Status> {
         let mut oldest = (None, Instant::now());
+        let began = Instant::now();
         loop {
+            let now = began.elapsed();
             self.presence.lock().waits_for = self.subject.waits_for();
             self.presence.lock().warnings = self.subject.warnings();
-            for response in self.session.respond(self.subject.snapshot()) {
+            for response in self.session.respond(self.subject.snapshot(), now) {
                 send(sender, self.requests.protocol.encode(response)).await?;
                 self.shared.updates.incr();
                 self.presence.lock().updates += 1;
+            }
+            if self.session.is_settled() && !self.subject.snapshot().is_loading {
+                self.subject.confirm();
             }
             if oldest.0 != self.session.unanswered() {
                 oldest = (self.session.unanswered(), Instant::now() + WAIT_MAX);
@@ -212,6 +225,7 @@ impl Stream<'_> {
                 () = until(oldest.0.map(|_| oldest.1)) => {
                     return Err(Status::new(Code::DeadlineExceeded, "the client does not answer"));
                 }
+                () = until(self.session.deadline(now).map(|time| began + time)) => {}
                 () = until(self.retry_at) => {
                     self.retry_at = None;
                     self.session.retry_rejected();

@@ -8,12 +8,12 @@ use std::task::{Context, Poll};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 use tokio::time::{Instant, sleep_until};
 use tribune_base::task::Task;
-use tribune_http_api::mesh::direct::Readable;
-use tribune_http_api::mesh::follow::Proxy;
-use tribune_http_api::mesh::{direct, follow};
 use tribune_http_api::{Api, HttpError, access};
 use tribune_http_endpoints::mesh::proxy::accept;
-use tribune_mesh::plan::{Report, Update};
+use tribune_mesh_control::ControlError;
+use tribune_mesh_control::direct::{self, Readable};
+use tribune_mesh_control::feed::{self, RegisteredProxy};
+use tribune_mesh_model::stream::{Report, Update};
 use tribune_state::Caller;
 use tribune_xds::wire::Node;
 use tribune_xds::{DirectClient, Inputs, ResourceType, Session, Snapshot};
@@ -48,7 +48,7 @@ struct Direct {
     /// The clusters that it gets. Of other services, it may get only endpoints or routes.
     clusters: BTreeSet<String>,
     readable: Readable,
-    next_readable: Task<Result<Readable, HttpError>>,
+    next_readable: Task<Result<Readable, ControlError>>,
     slots: Arc<Semaphore>,
 }
 
@@ -64,20 +64,22 @@ impl Subject {
         api: Arc<Api>,
         caller: Caller,
         node: Node,
+        is_running: bool,
         slots: Arc<Semaphore>,
     ) -> Result<Subject, HttpError> {
         let registered = api.local.as_ref().and_then(|local| local.service(&node.id));
         let is_registered = registered.is_some_and(|row| !row.kind.is_empty());
-        let (is_grpc, mut feeds, mut direct) = (node.is_grpc(), BTreeMap::new(), None);
+        let is_grpc = node.is_grpc();
+        let mut feeds = BTreeMap::new();
+        let mut direct = None;
         if !is_grpc && (node.is_proxy || is_registered) {
             access::refuse_blocked(&api, "/v1/agent/connect/ca/leaf/")?;
-            let updates =
-                follow::start(api.clone(), caller.clone(), Proxy::Registered(node.id.clone()))
-                    .await?;
+            let proxy = RegisteredProxy { id: node.id.clone(), is_running, confirms_plans: true };
+            let updates = feed::of_registered(api.mesh(), caller.clone(), proxy).await?;
             feeds.insert(node.id.clone(), Feed::new(updates, false, None));
         } else {
             access::refuse_blocked(&api, "/v1/health/service/")?;
-            let mut readable = direct::readable(api.clone(), caller.clone(), false).await?;
+            let mut readable = direct::readable(api.mesh(), caller.clone(), false).await?;
             direct = Some(Direct {
                 client: DirectClient { is_grpc, zone: node.zone },
                 chosen: node.services,
@@ -88,7 +90,6 @@ impl Subject {
                 slots,
             });
         }
-        let (started, last_problem) = (Instant::now(), String::new());
         Ok(Subject {
             api,
             caller,
@@ -96,8 +97,8 @@ impl Subject {
             direct,
             feeds,
             snapshot: None,
-            started,
-            last_problem,
+            started: Instant::now(),
+            last_problem: String::new(),
         })
     }
 
@@ -111,7 +112,7 @@ impl Subject {
             all.is_loading = self
                 .direct
                 .as_ref()
-                .is_some_and(|it| it.lists_services && it.readable.services.is_none());
+                .is_some_and(|direct| direct.lists_services && direct.readable.services.is_none());
             self.feeds.values().for_each(|feed| all.extend(&feed.snapshot));
             if let Some(direct) = &self.direct {
                 all.keep_clusters(&direct.clusters);
@@ -137,22 +138,24 @@ impl Subject {
     pub fn follow(&mut self, session: &Session) -> Result<(), Status> {
         let Some(direct) = &mut self.direct else { return Ok(()) };
         for name in session.names(ResourceType::Listeners).chain(&direct.chosen) {
-            direct.readable.require(name)?;
+            direct.readable.require(name).map_err(HttpError::from)?;
         }
         let kinds = ResourceType::ALL.into_iter().filter(|kind| *kind != ResourceType::Secrets);
-        let (mut wanted, mut clusters) =
-            (BTreeSet::from_iter(kinds.flat_map(|it| session.names(it)).cloned()), BTreeSet::new());
+        let (mut wanted, mut clusters) = (
+            BTreeSet::from_iter(kinds.flat_map(|kind| session.names(kind)).cloned()),
+            BTreeSet::new(),
+        );
         if session.wants_all(ResourceType::Clusters) {
             if direct.chosen.is_empty() && !std::mem::replace(&mut direct.lists_services, true) {
-                direct.next_readable =
-                    direct::readable(self.api.clone(), self.caller.clone(), true);
+                direct.next_readable = direct::readable(self.api.mesh(), self.caller.clone(), true);
                 self.snapshot = None;
             }
             let routed =
                 session.names(ResourceType::Routes).filter_map(|name| self.feeds.get(name));
             let listed = direct.chosen.iter().chain(direct.readable.services.iter().flatten());
-            clusters
-                .extend(listed.chain(routed.flat_map(|it| it.snapshot.routed_clusters())).cloned());
+            clusters.extend(
+                listed.chain(routed.flat_map(|feed| feed.snapshot.routed_clusters())).cloned(),
+            );
         }
         clusters.extend(session.names(ResourceType::Clusters).cloned());
         wanted.extend(clusters.iter().cloned());
@@ -171,8 +174,7 @@ impl Subject {
                     )
                 };
                 let slot = direct.slots.clone().try_acquire_owned().map_err(full)?;
-                let updates =
-                    follow::start_direct(self.api.clone(), self.caller.clone(), name.clone());
+                let updates = feed::of_service(self.api.mesh(), self.caller.clone(), name.clone());
                 self.feeds.insert(name, Feed::new(updates, direct.client.is_grpc, Some(slot)));
             }
         }
@@ -181,7 +183,7 @@ impl Subject {
 
     /// Returns when the snapshot may differ. Nothing is lost if the future is dropped.
     pub async fn changed(&mut self) -> Result<(), Status> {
-        let deadline = self.feeds.values().filter_map(|it| it.inputs.deadline()).min();
+        let deadline = self.feeds.values().filter_map(|feed| feed.inputs.deadline()).min();
         let mut expiry = std::pin::pin!(until(deadline.map(|time| self.started + time)));
         poll_fn(|context| {
             let is_due = expiry.as_mut().poll(context).is_ready();
@@ -195,7 +197,7 @@ impl Subject {
         if let Some(direct) = &mut self.direct
             && let Poll::Ready(readable) = direct.next_readable.as_mut().poll(context)
         {
-            direct.readable = readable?;
+            direct.readable = readable.map_err(HttpError::from)?;
             (direct.next_readable, self.snapshot) = (direct.readable.take_next(), None);
         }
         let now = self.started.elapsed();
@@ -224,6 +226,13 @@ impl Subject {
             }
         }
         Ok(())
+    }
+
+    /// To be called when the client has accepted all that it was sent.
+    pub fn confirm(&self) {
+        if let Some(feed) = self.feeds.get(&self.id).filter(|_| self.is_proxy()) {
+            self.api.caches.mesh.roster.confirm(feed.inputs.plan_version());
+        }
     }
 
     /// Runs the proxy's health check now, so that it gets traffic without a wait.

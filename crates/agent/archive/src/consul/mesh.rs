@@ -6,10 +6,17 @@ use std::collections::BTreeMap;
 use std::io;
 use std::sync::Arc;
 
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
+use tribune_api::decode::{Unknown, from_value};
 use tribune_api::json::decode_base64;
 use tribune_api::time::GoTime;
-use tribune_mesh::{EntryRow, Fields, entry, intention, kind};
+use tribune_mesh_model::entry::{self, Entry, ProxyDefaults, ServiceIntentions, read_row};
+use tribune_mesh_model::intention::ApiIntention;
+use tribune_mesh_model::settings::RawConfig;
+use tribune_mesh_model::{EntryRow, kind};
+use tribune_mesh_rules::intention::Intention;
 use tribune_state::backup::Row;
 use tribune_state::connect::{CaRoot, MeshCa};
 use tribune_state::{Index, Secret};
@@ -22,8 +29,6 @@ use crate::error::invalid;
 /// The fields of these records that hold a time.
 const TIMES: &[&str] =
     &["CreatedAt", "UpdatedAt", "LegacyCreateTime", "LegacyUpdateTime", "NotBefore", "NotAfter"];
-/// The settings that are there only for Consul, which skips this field. The API must not show them.
-const ADDED: &str = "AddedByTribune";
 const OTHER_CA: &str = "the cluster keeps its own CA: only a primary's built-in one with a P-256 \
                         key is taken over";
 
@@ -31,10 +36,64 @@ const OTHER_CA: &str = "the cluster keeps its own CA: only a primary's built-in 
 #[derive(Default)]
 pub(super) struct MeshRecords {
     /// Intentions in the format of Consul 1.8, by destination.
-    intentions: BTreeMap<String, Vec<Value>>,
-    roots: Vec<Value>,
-    keys: Vec<Value>,
-    config: Value,
+    intentions: BTreeMap<String, Vec<ApiIntention>>,
+    roots: Vec<RootRecord>,
+    keys: Vec<KeyRecord>,
+    config: ConfigRecord,
+}
+
+#[derive(Default, Serialize, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+struct RootRecord {
+    #[serde(rename = "ID")]
+    id: String,
+    name: String,
+    serial_number: u64,
+    #[serde(rename = "SigningKeyID")]
+    signing_key_id: String,
+    external_trust_domain: String,
+    not_before: GoTime,
+    not_after: GoTime,
+    root_cert: String,
+    #[serde(skip_serializing)]
+    intermediate_certs: Vec<String>,
+    active: bool,
+    private_key_type: String,
+    private_key_bits: u32,
+    create_index: u64,
+    modify_index: u64,
+}
+
+/// The state of Consul's built-in provider. The settings of a CA may have the same fields.
+#[derive(Default, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+struct KeyRecord {
+    private_key: String,
+    root_cert: String,
+    intermediate_cert: String,
+}
+
+#[derive(Default, Serialize, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+struct ConfigRecord {
+    #[serde(rename = "ClusterID")]
+    cluster_id: String,
+    provider: String,
+    /// The settings that are there only for Consul, which skips this field. The API must not show
+    /// them.
+    added_by_tribune: Vec<String>,
+    config: RawConfig,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+struct Indexes {
+    create_index: u64,
+    modify_index: u64,
+}
+
+fn typed<T: DeserializeOwned + Default>(record: Value) -> io::Result<T> {
+    from_value(record, Unknown::Ignore).map_err(invalid)
 }
 
 impl MeshRecords {
@@ -50,83 +109,75 @@ impl MeshRecords {
         decoder.times = TIMES;
         let record = decoder.value()?;
         match code {
-            INTENTION => self
-                .intentions
-                .entry(record.text("DestinationName").to_lowercase())
-                .or_default()
-                .push(record),
-            CA_ROOT => self.roots.push(record),
-            CA_KEY => self.keys.push(record),
-            _ => self.config = record,
+            INTENTION => {
+                let intention = ApiIntention::decode(&record).map_err(invalid)?;
+                let destination = intention.destination_name.to_lowercase();
+                self.intentions.entry(destination).or_default().push(intention);
+            }
+            CA_ROOT => self.roots.push(typed(record)?),
+            CA_KEY => self.keys.push(typed(record)?),
+            _ => self.config = typed(record)?,
         }
         Ok(Vec::new())
     }
 
-    pub fn finish(self, contents: &mut Contents) -> io::Result<Vec<Row>> {
+    pub fn finish(self, contents: &mut Contents) -> Vec<Row> {
         let mut rows = self.authority().unwrap_or_default();
         if rows.is_empty() {
             self.roots.iter().for_each(|_| contents.count_left_out("CA roots", OTHER_CA));
         }
-        for all in self.intentions.values() {
-            let (first, sources) =
-                (all.first().unwrap_or(&Value::Null), all.iter().map(intention::source_of));
-            let sources: Value = sources.collect();
-            let fields = json!({ "Name": first.text("DestinationName"), "Sources": sources });
-            rows.push(entry_row(kind::INTENTIONS, &fields, first)?);
+        for all in self.intentions.into_values() {
+            let ApiIntention { destination_name, create_index, modify_index, .. } =
+                all.first().cloned().unwrap_or_default();
+            let sources = all.into_iter().map(ApiIntention::into_source).collect();
+            let entry =
+                Entry::from(ServiceIntentions::new(&destination_name, sources)).with_defaults();
+            rows.push(entry_row(&entry, Indexes { create_index, modify_index }));
         }
-        Ok(rows)
+        rows
     }
 
     fn authority(&self) -> Option<Vec<Row>> {
-        let active = self.roots.iter().find(|root| root.has("Active"))?;
-        let is_of_root = |it: &&Value| {
-            it.text("RootCert").trim() == active.text("RootCert").trim()
-                && !it.has("IntermediateCert")
+        let active = self.roots.iter().find(|root| root.active)?;
+        let of_settings = typed(self.config.config.clone().into()).ok();
+        let is_of_root = |key: &&KeyRecord| {
+            key.root_cert.trim() == active.root_cert.trim() && key.intermediate_cert.is_empty()
         };
-        let key =
-            self.keys.iter().chain([self.config.at("Config")]).find(is_of_root)?.text("PrivateKey");
-        let is_p256 =
-            active.text("PrivateKeyType") == "ec" && active.number("PrivateKeyBits") == 256;
-        if self.config.text("Provider") != "consul"
-            || !is_p256
-            || cluster_id(active.text("RootCert")).is_none()
-        {
+        let key = &self.keys.iter().chain(&of_settings).find(is_of_root)?.private_key;
+        let is_p256 = active.private_key_type == "ec" && active.private_key_bits == 256;
+        if self.config.provider != "consul" || !is_p256 || cluster_id(&active.root_cert).is_none() {
             return None;
         }
-        let earlier =
-            self.roots.iter().filter(|root| !root.has("Active")).map(|root| root_row(root, ""));
+        let earlier = self.roots.iter().filter(|root| !root.active).map(|root| root_row(root, ""));
         let mut rows = Vec::from_iter(earlier.chain([root_row(active, key)]));
-        let mut config = self.config.at("Config").clone();
-        for added in self.config.texts(ADDED) {
-            config.as_object_mut()?.shift_remove(added);
-        }
-        let (config, cross_signed) =
-            (Secret::new(config.to_string()), active.texts("IntermediateCerts").concat());
-        rows.push(Row::MeshCa(
-            MeshCa { config: Some(config), cross_signed, ..MeshCa::default() }.into(),
-        ));
+        let mut config = self.config.config.clone();
+        config.retain(|name, _| !self.config.added_by_tribune.contains(name));
+        let ca = MeshCa {
+            config: Some(Secret::new(Value::from(config).to_string())),
+            cross_signed: active.intermediate_certs.concat(),
+            ..MeshCa::default()
+        };
+        rows.push(Row::MeshCa(ca.into()));
         Some(rows)
     }
 }
 
-fn root_row(root: &Value, key: &str) -> Row {
-    let seconds = |name| {
-        root.text(name).parse::<GoTime>().ok().and_then(GoTime::unix_ms).unwrap_or_default() / 1000
-    };
+fn root_row(root: &RootRecord, key: &str) -> Row {
+    let seconds = |time: GoTime| (time.unix_ms().unwrap_or_default() / 1000).cast_signed();
     Row::CaRoot(Arc::new(CaRoot {
-        id: root.text("ID").to_owned(),
-        name: root.text("Name").to_owned(),
-        serial_number: root.number("SerialNumber"),
-        signing_key_id: root.text("SigningKeyID").to_owned(),
-        not_before_s: seconds("NotBefore").cast_signed(),
-        not_after_s: seconds("NotAfter").cast_signed(),
-        root_cert: format!("{}\n", root.text("RootCert").trim()),
+        id: root.id.clone(),
+        name: root.name.clone(),
+        serial_number: root.serial_number,
+        signing_key_id: root.signing_key_id.clone(),
+        not_before_s: seconds(root.not_before),
+        not_after_s: seconds(root.not_after),
+        root_cert: format!("{}\n", root.root_cert.trim()),
         signing_key: Secret::new(key.to_owned()),
-        private_key_type: root.text("PrivateKeyType").to_owned(),
-        private_key_bits: root.number("PrivateKeyBits").try_into().unwrap_or_default(),
-        active: root.has("Active"),
-        create_index: Index(root.number("CreateIndex")),
-        modify_index: Index(root.number("ModifyIndex")),
+        private_key_type: root.private_key_type.clone(),
+        private_key_bits: root.private_key_bits,
+        active: root.active,
+        create_index: Index(root.create_index),
+        modify_index: Index(root.modify_index),
     }))
 }
 
@@ -134,7 +185,8 @@ fn root_row(root: &Value, key: &str) -> Row {
 fn read_entry(mut bytes: &[u8], contents: &mut Contents) -> io::Result<Vec<Row>> {
     let mut decoder = Decoder::new(&mut bytes);
     decoder.times = TIMES;
-    let (kind, mut fields) = (String::from_utf8_lossy(&decoder.bytes()?).into_owned(), Value::Null);
+    let kind = String::from_utf8_lossy(&decoder.bytes()?).into_owned();
+    let mut fields = Value::Null;
     if !tribune_api::connect::ENTRY_KINDS.contains(&kind.as_str()) {
         return Err(invalid(format!("unknown kind of configuration entry \"{kind:.64}\"")));
     }
@@ -144,25 +196,27 @@ fn read_entry(mut bytes: &[u8], contents: &mut Contents) -> io::Result<Vec<Row>>
             _ => drop(decoder.value()?),
         }
     }
-    if !entry::is_kind(&kind)
+    if !Entry::KINDS.contains(&&*kind)
         || ["bound-api-gateway", "sameness-group", "rate-limit"].contains(&&*kind)
     {
         contents.count_left_out(&format!("{kind} entries"), "Tribune does not have this kind");
         return Ok(Vec::new());
     }
-    Ok(vec![entry_row(&kind, &fields, &fields)?])
+    let (entry, unknown_keys) = Entry::decode_as(&kind, &fields).map_err(invalid)?;
+    if kind == kind::INTENTIONS
+        && let Some(key) = unknown_keys.iter().find(|key| key.path.contains("Sources"))
+    {
+        return Err(invalid(key.to_string()));
+    }
+    Ok(vec![entry_row(&entry, typed(fields)?)])
 }
 
-fn entry_row(kind: &str, fields: &Value, indexes: &Value) -> io::Result<Row> {
-    let (row, unknown) = entry::decode_as(kind, fields).map_err(invalid)?;
-    if kind == kind::INTENTIONS
-        && let Some(why) = unknown.iter().find(|it| it.contains("Sources"))
-    {
-        return Err(invalid(why.clone()));
-    }
-    let [create_index, modify_index] =
-        ["CreateIndex", "ModifyIndex"].map(|name| Index(indexes.number(name)));
-    Ok(Row::Entry(Arc::new(EntryRow { create_index, modify_index, ..row })))
+fn entry_row(entry: &Entry, indexes: Indexes) -> Row {
+    Row::Entry(Arc::new(EntryRow {
+        create_index: Index(indexes.create_index),
+        modify_index: Index(indexes.modify_index),
+        ..entry.to_row()
+    }))
 }
 
 pub(super) fn write_entry(out: &mut Vec<u8>, row: &EntryRow) -> io::Result<()> {
@@ -173,10 +227,15 @@ pub(super) fn write_entry(out: &mut Vec<u8>, row: &EntryRow) -> io::Result<()> {
 }
 
 fn put_entry(out: &mut Vec<u8>, row: &EntryRow) -> io::Result<()> {
-    let (mut fields, mut body, mut record) = (entry::archived(row), Vec::new(), Vec::new());
-    if row.kind == kind::PROXY_DEFAULTS {
-        fields.set("Protocol", fields.text("Config.protocol").into());
+    let mut fields = json!(entry::archived(row).map_err(invalid)?);
+    if let Some(fields) = fields.as_object_mut().filter(|_| row.kind == kind::PROXY_DEFAULTS) {
+        fields.insert(
+            "Protocol".to_owned(),
+            read_row::<ProxyDefaults>(row).protocol().as_str().into(),
+        );
     }
+    let mut body = Vec::new();
+    let mut record = Vec::new();
     put_with_times(&mut body, &fields)?;
     put_bytes(&mut record, row.kind.as_bytes())?;
     rmp::encode::write_map_len(&mut record, 1)?;
@@ -200,40 +259,44 @@ pub(super) fn write_last(out: &mut Vec<u8>, rows: &[Row]) -> io::Result<()> {
         let Row::CaRoot(root) = row else { continue };
         let cluster = cluster_id(&root.root_cert).unwrap_or_default();
         out.push(CA_ROOT);
-        put_with_times(
-            out,
-            &json!({
-                "ID": root.id,
-                "Name": root.name,
-                "SerialNumber": root.serial_number,
-                "SigningKeyID": root.signing_key_id,
-                "ExternalTrustDomain": cluster,
-                "NotBefore": GoTime::from_unix_secs(root.not_before_s),
-                "NotAfter": GoTime::from_unix_secs(root.not_after_s),
-                "RootCert": root.root_cert,
-                "Active": root.active,
-                "PrivateKeyType": root.private_key_type,
-                "PrivateKeyBits": root.private_key_bits,
-                "CreateIndex": root.create_index,
-                "ModifyIndex": root.modify_index,
-            }),
-        )?;
+        let record = RootRecord {
+            id: root.id.clone(),
+            name: root.name.clone(),
+            serial_number: root.serial_number,
+            signing_key_id: root.signing_key_id.clone(),
+            external_trust_domain: cluster.clone(),
+            not_before: GoTime::from_unix_secs(root.not_before_s),
+            not_after: GoTime::from_unix_secs(root.not_after_s),
+            root_cert: root.root_cert.clone(),
+            intermediate_certs: Vec::new(),
+            active: root.active,
+            private_key_type: root.private_key_type.clone(),
+            private_key_bits: root.private_key_bits,
+            create_index: root.create_index.0,
+            modify_index: root.modify_index.0,
+        };
+        put_with_times(out, &json!(record))?;
         if root.active {
-            let mut config = json!({ "LeafCertTTL": "72h", "IntermediateCertTTL": "8760h" });
-            let own: Value =
-                ca.config.as_ref().and_then(|it| it.expose().parse().ok()).unwrap_or_default();
-            own.pairs("").into_iter().for_each(|(name, value)| config.set(name, value.clone()));
-            let is_added = |it: &&str| !own.has(it) || !own.has("RootCert");
-            let added = Vec::from_iter(["PrivateKey", "RootCert"].into_iter().filter(is_added));
-            config.set("PrivateKey", root.signing_key.expose().as_str().into());
-            config.set("RootCert", root.root_cert.as_str().into());
             out.push(CA_CONFIG);
-            let mut record = json!({ "ClusterID": cluster, "Provider": "consul", ADDED: added });
-            record.set("Config", config);
-            put(out, &record)?;
+            put(out, &json!(config_record(&ca, root, cluster)))?;
         }
     }
     Ok(())
+}
+
+fn config_record(ca: &MeshCa, root: &CaRoot, cluster_id: String) -> ConfigRecord {
+    let stored = ca.config.as_ref().and_then(|json| serde_json::from_str(json.expose()).ok());
+    let own: RawConfig = stored.unwrap_or_default();
+    let has = |name: &str| own.get(name).is_some_and(|value| !value.is_null() && value != "");
+    let added =
+        ["PrivateKey", "RootCert"].into_iter().filter(|name| !has(name) || !has("RootCert"));
+    let added_by_tribune = added.map(str::to_owned).collect();
+    let setting = |(name, text): (&str, &str)| (name.to_owned(), Value::from(text));
+    let defaults = [("LeafCertTTL", "72h"), ("IntermediateCertTTL", "8760h")].map(setting);
+    let pair = [("PrivateKey", root.signing_key.expose().as_str()), ("RootCert", &root.root_cert)]
+        .map(setting);
+    let config = defaults.into_iter().chain(own).chain(pair).collect();
+    ConfigRecord { cluster_id, provider: "consul".to_owned(), added_by_tribune, config }
 }
 
 /// If all have an id, they get the older form, which every version of Consul reads.
@@ -242,12 +305,11 @@ fn write_intentions(out: &mut Vec<u8>, rows: &[Row]) -> io::Result<()> {
         Row::Entry(row) if row.kind == kind::INTENTIONS => Some(row.clone()),
         _ => None,
     }));
-    let all = Vec::from_iter(intention::Intention::all(&rows).iter().map(|it| it.shown()));
-    if all.iter().all(|it| it.has("ID")) {
-        for mut fields in all {
-            fields.as_object_mut().map(|it| it.shift_remove("Hash"));
+    let all = Vec::from_iter(Intention::all(&rows).iter().map(Intention::shown));
+    if all.iter().all(|intention| !intention.id.is_empty()) {
+        for intention in all {
             out.push(INTENTION);
-            put_with_times(out, &fields)?;
+            put_with_times(out, &json!(ApiIntention { hash: Default::default(), ..intention }))?;
         }
         return Ok(());
     }
@@ -257,12 +319,14 @@ fn write_intentions(out: &mut Vec<u8>, rows: &[Row]) -> io::Result<()> {
 }
 
 fn put_with_times(out: &mut Vec<u8>, value: &Value) -> io::Result<()> {
-    let fields = value.pairs("");
+    let Value::Object(fields) = value else { return put(out, value) };
     rmp::encode::write_map_len(out, fields.len().try_into().map_err(invalid)?)?;
     for (name, value) in fields {
         put_bytes(out, name.as_bytes())?;
         match value {
-            Value::String(text) if TIMES.contains(&name) => super::msgpack::put_time(out, text)?,
+            Value::String(text) if TIMES.contains(&name.as_str()) => {
+                super::msgpack::put_time(out, text)?
+            }
             Value::Array(sources) if name == "Sources" => {
                 rmp::encode::write_array_len(out, sources.len().try_into().map_err(invalid)?)?;
                 sources.iter().try_for_each(|source| put_with_times(out, source))?;

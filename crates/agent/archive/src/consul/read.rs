@@ -55,7 +55,7 @@ pub(crate) fn read(
             contents.count_left_out(what, why);
         }
     }
-    for row in mesh.finish(contents)? {
+    for row in mesh.finish(contents) {
         row.check().map_err(invalid)?;
         contents.count_taken(&row);
         visit(row)?;

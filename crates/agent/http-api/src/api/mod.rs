@@ -27,10 +27,12 @@ use tribune_http_server::memory::Transfer;
 use tribune_http_server::mux::Mux;
 use tribune_http_server::params::Params;
 use tribune_local_services::Local;
+use tribune_mesh_control::{MeshControl, MeshMemory, MeshSettings};
+use tribune_mesh_control_core::AgentFacts;
 use tribune_state::catalog::CatalogBody;
 use tribune_state::filter::FilterError;
 use tribune_state::query::TypedQuery;
-use tribune_state::{Body, Query};
+use tribune_state::{Body, Caller, Query};
 
 use self::events::EventRing;
 use self::lifecycle::{Lifecycle, LongWork};
@@ -80,7 +82,7 @@ pub(crate) struct Router {
 pub struct Caches {
     pub reads: CachedReads,
     pub fragments: Fragments,
-    pub mesh: crate::mesh::cache::MeshCache,
+    pub mesh: Arc<MeshMemory>,
     pub summaries: summaries::Summaries,
 }
 
@@ -150,6 +152,36 @@ impl Api {
         let (config, local, caches, reports) =
             (config.into(), None, Arc::default(), Arc::default());
         Ok(Some(Api { config, cluster, local, membership, caches, reports, ..self.clone() }))
+    }
+
+    /// The handle for the certificates and the proxies of this agent's services.
+    pub fn mesh(&self) -> MeshControl {
+        let RuntimeConfig { node, security, dns, role, .. } = &*self.config;
+        let settings = MeshSettings {
+            is_enabled: security.connect_enabled,
+            denies_by_default: security.default_intention_policy == "deny"
+                && !self.membership.is_remote,
+            node: node.name.clone(),
+            uses_wan_addresses: node.uses_wan_addresses,
+            facts: AgentFacts {
+                datacenter: node.datacenter.clone(),
+                dns_domain: dns.domain.clone(),
+                merges_defaults: security.has_central_service_config,
+            },
+        };
+        let access = self.security.access.clone();
+        let is_server = role.server;
+        MeshControl {
+            cluster: self.cluster.clone(),
+            federation: self.membership.federation.clone(),
+            local: self.local.clone(),
+            settings: settings.into(),
+            own_token: Arc::new(
+                move || if is_server { Caller::Server } else { access.agent_token() },
+            ),
+            ending: self.lifecycle.ending.clone(),
+            memory: self.caches.mesh.clone(),
+        }
     }
 
     /// This agent's datacenter first, and then the nearest.

@@ -1,9 +1,8 @@
 //! The xDS clients of this agent, for the API and the metrics.
 
-use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 
-use serde::Serialize;
+use tribune_mesh_model::stream::XdsClient;
 use tribune_metrics::{ComputedGauge, Registry, count_as_f64};
 
 /// A clone shows the same ones.
@@ -34,26 +33,6 @@ impl XdsClients {
             }
         });
     }
-}
-
-/// One stream.
-#[derive(Clone, Debug, Default, Serialize)]
-#[serde(rename_all = "PascalCase")]
-pub struct XdsClient {
-    #[serde(rename = "ID")]
-    pub id: String,
-    pub address: String,
-    pub program: String,
-    #[serde(rename = "Proxy")]
-    pub is_proxy: bool,
-    /// How many responses it has been sent.
-    pub updates: u64,
-    /// Why the agent cannot complete its configuration yet.
-    pub waits_for: String,
-    /// Why its calls may fail all the same.
-    pub warnings: Vec<String>,
-    /// The client's own words, by the type of resource.
-    pub rejections: BTreeMap<String, String>,
 }
 
 /// The client is listed while this lives.

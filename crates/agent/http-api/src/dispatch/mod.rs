@@ -5,6 +5,7 @@ pub mod api_handle;
 pub mod audit;
 pub mod guards;
 mod other_datacenter;
+pub mod proxy_port;
 mod redirect;
 mod serve;
 mod unknown_params;

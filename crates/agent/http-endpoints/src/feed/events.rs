@@ -179,7 +179,7 @@ struct Json<'a>(&'a Row);
 impl Serialize for Json<'_> {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         match self.0 {
-            Row::Entry(row) => tribune_mesh::entry::shown(row).serialize(serializer),
+            Row::Entry(row) => tribune_mesh_model::entry::shown(row).serialize(serializer),
             Row::CaRoot(row) => convert::ca_root(row).serialize(serializer),
             Row::Key(row) => RowJson(row).serialize(serializer),
             Row::Instance(row) => health(row).serialize(serializer),

@@ -124,11 +124,13 @@ fn topic(text: &str) -> Option<FeedTopic> {
         ("checks", Some(("node", name))) if !name.is_empty() => {
             FeedTopic::NodeChecks(NodeName::from(name).folded())
         }
-        ("config", _) if name.is_empty() || tribune_mesh::entry::is_kind(name) => {
+        ("config", _)
+            if name.is_empty() || tribune_mesh_model::entry::Entry::KINDS.contains(&name) =>
+        {
             FeedTopic::Entries(name.to_owned())
         }
         _ if !name.is_empty() => return None,
-        ("intentions", _) => FeedTopic::Entries(tribune_mesh::kind::INTENTIONS.to_owned()),
+        ("intentions", _) => FeedTopic::Entries(tribune_mesh_model::kind::INTENTIONS.to_owned()),
         ("ca-roots", _) => FeedTopic::CaRoots,
         ("services", _) => FeedTopic::Services,
         ("nodes", _) => FeedTopic::Nodes,

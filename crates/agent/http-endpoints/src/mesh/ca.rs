@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use hyper::StatusCode;
 use hyper::header::HeaderValue;
-use serde_json::json;
+use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, sleep_until};
 use tribune_api::connect::CaRoots;
 use tribune_api::flags::parse_bool;
@@ -15,24 +15,54 @@ use tribune_api::time::GoTime;
 use tribune_cluster::server_call::{MeshCall, MeshOutcome};
 use tribune_cluster::{ClusterError, Consistency, Read};
 use tribune_http_api::api::cached_reads::Cached;
-use tribune_http_api::mesh::leaves;
-use tribune_http_api::mesh::leaves::CurrentLeaf;
 use tribune_http_api::meta::Meta;
 use tribune_http_api::options::Options;
-use tribune_http_api::{Api, Call, HttpError, convert, lookup, mesh, options};
+use tribune_http_api::{Api, Call, HttpError, convert, lookup, options};
 use tribune_http_server::Reply;
-use tribune_mesh::Fields;
+use tribune_mesh_control::leaves::{self, CurrentLeaf};
+use tribune_mesh_model::codec::{Field as _, Opaque};
+use tribune_mesh_model::settings::RawConfig;
 use tribune_pki::built_in::cluster_of;
 use tribune_state::connect::Trust;
 use tribune_state::{Caller, Secret, query};
 
-use super::{fields, reply};
+use super::{reply, sent};
 
 const TYPE_PEM: HeaderValue = HeaderValue::from_static("application/pem-certificate-chain");
 
+/// A client may send it back as it has read it.
+#[derive(Default, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+struct CaConfiguration {
+    provider: String,
+    /// Its keys depend on the provider.
+    config: Option<RawConfig>,
+    state: Opaque,
+    force_without_cross_signing: bool,
+    create_index: u64,
+    modify_index: u64,
+}
+
+#[derive(Serialize)]
+#[serde(rename_all = "PascalCase")]
+struct LeafResponse<'a> {
+    serial_number: &'a str,
+    #[serde(rename = "CertPEM")]
+    cert_pem: &'a str,
+    #[serde(rename = "PrivateKeyPEM")]
+    private_key_pem: &'a str,
+    service: &'a str,
+    #[serde(rename = "ServiceURI")]
+    service_uri: String,
+    valid_after: GoTime,
+    valid_before: GoTime,
+    create_index: u64,
+    modify_index: u64,
+}
+
 pub async fn roots(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     let options = Options::parse(&call, &api.config)?;
-    mesh::require_enabled(&api).map_err(HttpError::with_meta)?;
+    api.mesh().require_enabled().map_err(|why| HttpError::from(why).with_meta())?;
     let is_pem = match call.params.get("pem") {
         "" => false,
         text => parse_bool(text).ok_or_else(|| HttpError::bad(messages::PEM_NOT_BOOLEAN))?,
@@ -49,7 +79,7 @@ pub async fn roots(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
 pub async fn agent_roots(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     let mut options = Options::parse(&call, &api.config)?;
     options::own_datacenter(&call.params, &api.config)?;
-    mesh::require_enabled(&api)?;
+    api.mesh().require_enabled()?;
     options.read.is_cached =
         options.read.consistency != Consistency::Consistent && !api.config.role.server;
     let (meta, roots) = read_roots(&api, options).await?;
@@ -71,7 +101,7 @@ async fn read_roots(api: &Api, mut options: Options) -> Result<(Meta, CaRoots), 
     // In a secondary datacenter, clients of HTTPS need the roots that sign for `auto_encrypt`.
     let has_agents = api.config.security.signs_certificates || api.config.security.gets_certificate;
     let for_agents =
-        own.iter().filter(|root| has_agents && trust.roots.iter().all(|it| it.id != root.id));
+        own.iter().filter(|root| has_agents && trust.roots.iter().all(|other| other.id != root.id));
     let active_root_id = trust.active().map(|root| root.id.clone()).unwrap_or_default();
     let mut roots =
         Vec::from_iter(trust.roots.iter().chain(for_agents).map(|row| convert::ca_root(row)));
@@ -88,26 +118,25 @@ async fn read_roots(api: &Api, mut options: Options) -> Result<(Meta, CaRoots), 
 
 pub async fn configuration(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     options::own_datacenter(&call.params, &api.config)?;
-    mesh::require_enabled(&api)?;
-    let MeshOutcome::CaConfig(json) = mesh::call(&api, &call.caller, MeshCall::CaConfig).await?
+    api.mesh().require_enabled()?;
+    let MeshOutcome::CaConfig(json) = api.mesh().call(&call.caller, MeshCall::CaConfig).await?
     else {
         return Err(ClusterError::UnknownRequest.into());
     };
-    Ok(reply(&api, &call, &json.expose().parse().unwrap_or_default()))
+    Ok(reply(&api, &call, &Opaque(json.expose().parse().unwrap_or_default())))
 }
 
 pub async fn configure(api: Arc<Api>, mut call: Call) -> Result<Reply, HttpError> {
-    let sent =
-        fields(&mut call, "Provider Config State ForceWithoutCrossSigning CreateIndex ModifyIndex")
-            .await?;
+    let sent: CaConfiguration = sent(&mut call).await?;
     options::own_datacenter(&call.params, &api.config)?;
-    mesh::require_enabled(&api)?;
-    if sent.has("State") && sent.at("State") != sent.at("Config.test_state") {
+    api.mesh().require_enabled()?;
+    let test_state = sent.config.as_ref().and_then(|config| config.get("test_state"));
+    if sent.state.is_set() && Some(&sent.state.0) != test_state {
         return Err(HttpError::bad(
             "Provider State is read-only. It must be omitted or identical to the current value",
         ));
     }
-    match sent.text("Provider") {
+    match &*sent.provider {
         "consul" => {}
         name @ ("vault" | "aws-pca") => {
             return Err(HttpError::not_yet(&format!("the CA provider {name}")));
@@ -118,22 +147,21 @@ pub async fn configure(api: Arc<Api>, mut call: Call) -> Result<Reply, HttpError
             )));
         }
     }
-    let mut config = sent.at("Config").clone();
-    if !config.is_object() && !config.is_null() {
-        return Err(HttpError::bad("Request decode failed: json: Config is not an object"));
-    }
+    let mut config = serde_json::json!(sent.config);
     config.sort_all_objects();
-    mesh::call(&api, &call.caller, MeshCall::SetCaConfig(Secret::new(config.to_string()))).await?;
+    api.mesh().call(&call.caller, MeshCall::SetCaConfig(Secret::new(config.to_string()))).await?;
     Ok(Reply::done())
 }
 
 pub async fn leaf(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
-    let (wait, service) = (Options::parse(&call, &api.config)?.read.wait, call.rest_text());
-    mesh::require_enabled(&api)?;
+    let wait = Options::parse(&call, &api.config)?.read.wait;
+    let service = call.rest_text();
+    let control = api.mesh();
+    control.require_enabled()?;
     let until = Instant::now() + wait.map(|wait| wait.max).unwrap_or_default();
     let (leaf, is_new) = loop {
         let CurrentLeaf { leaf, is_new, change, .. } =
-            leaves::current(&api, &call.caller, &service, &[]).await?;
+            leaves::current(&control, &call.caller, &service, &[]).await?;
         let is_over = Instant::now() >= until || api.lifecycle.ending.is_cancelled();
         if is_over || is_new || wait.is_none_or(|wait| wait.index.0 != leaf.index) {
             break (leaf, is_new);
@@ -144,17 +172,17 @@ pub async fn leaf(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
             () = api.lifecycle.ending.cancelled() => {}
         }
     };
-    let shown = json!({
-        "SerialNumber": leaf.info.serial,
-        "CertPEM": leaf.chain,
-        "PrivateKeyPEM": leaf.key.expose(),
-        "Service": service,
-        "ServiceURI": leaf.info.uris.concat(),
-        "ValidAfter": GoTime::from_unix_secs(leaf.info.not_before_s),
-        "ValidBefore": GoTime::from_unix_secs(leaf.info.not_after_s),
-        "CreateIndex": leaf.index,
-        "ModifyIndex": leaf.index,
-    });
+    let shown = LeafResponse {
+        serial_number: &leaf.info.serial,
+        cert_pem: &leaf.chain,
+        private_key_pem: leaf.key.expose(),
+        service: &service,
+        service_uri: leaf.info.uris.concat(),
+        valid_after: GoTime::from_unix_secs(leaf.info.not_before_s),
+        valid_before: GoTime::from_unix_secs(leaf.info.not_after_s),
+        create_index: leaf.index,
+        modify_index: leaf.index,
+    };
     let cached = if is_new { Cached::Miss } else { Cached::Hit };
     Ok(cached.put(Meta { index: leaf.index, ..Meta::default() }.put(reply(&api, &call, &shown)), 0))
 }

@@ -4,69 +4,70 @@
 use std::sync::Arc;
 
 use hyper::Method;
-use serde_json::{Value, json};
-use tribune_api::schema::is_same_field;
+use serde::Serialize;
 use tribune_http_api::options::Options;
-use tribune_http_api::{Api, Call, HttpError, lookup, mesh};
+use tribune_http_api::{Api, Call, HttpError, lookup};
 use tribune_http_server::Reply;
-use tribune_mesh::chain::{self, ChainRequest};
-use tribune_mesh::{EntryTables, Fields, kind};
 use tribune_mesh_ca::signing::trust_domain;
+use tribune_mesh_model::EntryTables;
+use tribune_mesh_model::chain::{ApiChain, ChainOverrides};
+use tribune_mesh_model::codec::{self, Decoder};
+use tribune_mesh_model::entry::{DecodeError, ManualAddresses, StoredEntries as _};
+use tribune_mesh_rules::chain::{self, ChainRequest};
 use tribune_state::config_entry::EntryQuery;
 use tribune_state::query;
 
 use super::{Entries, body};
 
+const UNDECODABLE: &str = "Request decoding failed";
+
+#[derive(Serialize)]
+#[serde(rename_all = "PascalCase")]
+struct Response {
+    chain: ApiChain,
+}
+
 pub async fn read(api: Arc<Api>, mut call: Call) -> Result<Reply, HttpError> {
     let consistency = Options::parse(&call, &api.config)?.read.consistency;
     let service = &call.rest_or("Missing chain name")?;
-    let sent = if call.method == Method::POST {
-        body(&mut call, "Request decoding failed").await?
-    } else {
-        Value::Null
-    };
-    let request = ChainRequest {
-        subset: "",
-        service,
-        datacenter: call
-            .params
-            .find("compile-dc")
-            .filter(|it| !it.is_empty())
-            .unwrap_or(&api.config.node.datacenter),
-        protocol: &field(&sent, "OverrideProtocol").text("").to_lowercase(),
-        connect_timeout: field(&sent, "OverrideConnectTimeout").duration(""),
-        gateway_mode: field(field(&sent, "OverrideMeshGateway"), "Mode").text(""),
-    };
-    if !["", "none", "local", "remote"].contains(&request.gateway_mode) {
-        return Err(HttpError::bad("Invalid OverrideMeshGateway.Mode parameter"));
-    }
-    mesh::require_enabled(&api)?;
-    let mut found = Entries::read(
-        &api,
-        &call,
-        EntryQuery::Related { chains: vec![service.clone()], destinations: Vec::new() },
-    )
-    .await?;
+    let overrides = overrides(&mut call).await?;
+    let given = call.params.find("compile-dc").filter(|name| !name.is_empty());
+    let datacenter = given.unwrap_or(&api.config.node.datacenter);
+    let request = ChainRequest { service, subset: "", datacenter, overrides };
+    api.mesh().require_enabled()?;
+    let which = EntryQuery::Related { chains: vec![service.clone()], destinations: Vec::new() };
+    let mut found = Entries::read(&api, &call, which).await?;
     found.meta.effective = Some(consistency);
     let trust = lookup::ask(&api, &call.caller, query::trust()).await?;
     let address =
-        *lookup::ask(&api, &call.caller, query::virtual_address(service.as_str().into())).await?;
-    let (entries, domain) = (
-        EntryTables::of(&found.rows),
-        trust_domain(trust.active().map_or("", |root| &root.root_cert)),
-    );
+        lookup::ask(&api, &call.caller, query::virtual_address(service.as_str().into())).await?;
+    let entries = EntryTables::of(&found.rows);
+    let domain = trust_domain(trust.active().map_or("", |root| &root.root_cert));
     let mut chain = chain::shown(&entries, &request, &domain)
         .map_err(|why| HttpError::internal(why.to_string()))?;
-    let manual = entries.fields(kind::MANUAL_ADDRESSES, service);
-    chain.set("AutoVirtualIPs", address.map(|address| vec![address.to_string()]).into());
-    chain.set("ManualVirtualIPs", address.map(|_| manual.list("Addresses")).into());
-    Ok(found.reply(&api, &call, &json!({ "Chain": chain })))
+    if let Some(address) = *address {
+        chain.auto_virtual_ips = vec![address.to_string()].into();
+        chain.manual_virtual_ips =
+            entries.find_or_empty::<ManualAddresses>(service).addresses.into();
+    }
+    Ok(found.reply(&api, &call, &Response { chain }))
 }
 
-fn field<'a>(object: &'a Value, name: &str) -> &'a Value {
-    object
-        .pairs("")
-        .into_iter()
-        .find(|(key, _)| is_same_field(key, name))
-        .map_or(&Value::Null, |(_, it)| it)
+/// Unknown keys are ignored, as in Consul.
+async fn overrides(call: &mut Call) -> Result<ChainOverrides, HttpError> {
+    if call.method != Method::POST {
+        return Ok(ChainOverrides::default());
+    }
+    let mut decoder = Decoder::default();
+    let sent: ChainOverrides = codec::decode(&body(call, UNDECODABLE).await?, &mut decoder);
+    if !decoder.mistakes.is_empty() {
+        return Err(HttpError::bad(format!(
+            "{UNDECODABLE}: {}",
+            DecodeError::Mistakes(decoder.mistakes)
+        )));
+    }
+    if sent.mesh_gateway.mode.is_unknown() {
+        return Err(HttpError::bad("Invalid OverrideMeshGateway.Mode parameter"));
+    }
+    Ok(ChainOverrides { protocol: sent.protocol.to_lowercase(), ..sent })
 }

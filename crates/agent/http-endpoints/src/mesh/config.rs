@@ -9,19 +9,23 @@ use std::sync::Arc;
 use hyper::StatusCode;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
+use tribune_api::json::recode;
 use tribune_api::proxy::MeshGateway;
 use tribune_cluster::server_call::{MeshCall, MeshOutcome};
 use tribune_http_api::filter::{filter, matching};
 use tribune_http_api::options::{Options, parse_u64};
-use tribune_http_api::{Api, Call, HttpError, access, lookup, mesh};
+use tribune_http_api::{Api, Call, HttpError, access, lookup};
 use tribune_http_server::Reply;
-use tribune_mesh::write::EntryWrite;
-use tribune_mesh::{Fields, entry, kind};
+use tribune_mesh_model::entry::{self, Entry, ExportedServices, read_row};
+use tribune_mesh_model::kind;
+use tribune_mesh_rules::gateway::ServiceRef;
+use tribune_mesh_rules::warnings;
+use tribune_mesh_rules::write::EntryWrite;
 use tribune_state::config_entry::EntryQuery;
 use tribune_state::filter::Model;
 use tribune_state::query;
 
-use super::{Entries, body, fields, reply, write};
+use super::{Entries, body, reply, sent, write};
 
 const UNDECODABLE: &str = "Request decoding failed";
 
@@ -44,23 +48,20 @@ struct Selectors {
 static DEFAULTS: Model = Model::new::<Selectors>("service defaults", |name| vec![name]);
 
 pub async fn put(api: Arc<Api>, mut call: Call) -> Result<Reply, HttpError> {
-    let row = entry::decode(&body(&mut call, UNDECODABLE).await?);
-    let row = row.map_err(|why| HttpError::bad(format!("{UNDECODABLE}: {why}")))?;
-    call.notes.name(&row.kind, &row.name);
-    if row.kind == "bound-api-gateway" {
+    let entry = Entry::decode(&body(&mut call, UNDECODABLE).await?);
+    let entry = entry.map_err(|why| HttpError::bad(format!("{UNDECODABLE}: {why}")))?;
+    call.notes.name(entry.kind(), entry.name());
+    if let Entry::BoundApiGateway(_) = entry {
         return Err(HttpError::new(
             StatusCode::FORBIDDEN,
             "Permission denied: only writeable by controller",
         ));
     }
     let is_written =
-        write(&api, &call, EntryWrite::Put { json: row.json.clone(), cas: cas(&call)? }).await?;
-    let warnings = if is_written { entry::support::warnings(&row) } else { Vec::new() };
-    Ok(warn(
-        reply(&api, &call, &is_written.into()),
-        &format!("{}/{}", row.kind, row.name),
-        &warnings.join("; "),
-    ))
+        write(&api, &call, EntryWrite::Put { json: entry.to_row().json, cas: cas(&call)? }).await?;
+    let warnings = if is_written { warnings::of_entry(&entry) } else { Vec::new() };
+    let name = format!("{}/{}", entry.kind(), entry.name());
+    Ok(warn(reply(&api, &call, &is_written), &name, &warnings.join("; ")))
 }
 
 pub(super) fn warn(reply: Reply, entry: &str, why: &str) -> Reply {
@@ -115,19 +116,12 @@ async fn list(api: &Api, call: &Call, kind: &str) -> Result<Reply, HttpError> {
     let filter = filter(call, &DEFAULTS)?;
     let found = Entries::read(api, call, EntryQuery::List(kind.to_owned())).await?;
     let all = found.rows.iter().map(|row| entry::shown(row));
-    Ok(found.reply(
-        api,
-        call,
-        &matching(filter, all, |it| Selectors::deserialize(it).unwrap_or_default())?,
-    ))
+    let matches: Vec<_> = matching(filter, all, recode::<Selectors>)?;
+    Ok(found.reply(api, call, &matches))
 }
 
 fn check_kind(kind: &str, error: fn(String) -> HttpError) -> Result<(), HttpError> {
-    if entry::is_kind(kind) {
-        Ok(())
-    } else {
-        Err(error(format!("invalid config entry kind: {kind}")))
-    }
+    Entry::empty(kind).map(drop).map_err(|why| error(why.to_string()))
 }
 
 fn cas(call: &Call) -> Result<Option<u64>, HttpError> {
@@ -138,15 +132,12 @@ fn cas(call: &Call) -> Result<Option<u64>, HttpError> {
 
 pub async fn exported_services(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     let found = Entries::read(&api, &call, EntryQuery::List(kind::EXPORTS.to_owned())).await?;
-    let (entry, mut all) =
-        (found.rows.first().map(|row| row.fields()).unwrap_or_default(), Vec::new());
-    for service in entry.list("Services") {
-        let peers = Vec::from_iter(
-            service.list("Consumers").iter().filter_map(|it| it.get("Peer")).cloned(),
-        );
-        all.push(json!({ "Service": service.text("Name"), "Consumers": { "Peers": peers } }));
-    }
-    Ok(found.reply(&api, &call, &all.into()))
+    let entry: ExportedServices = found.rows.first().map(|row| read_row(row)).unwrap_or_default();
+    Ok(found.reply(
+        &api,
+        &call,
+        &Vec::from_iter(entry.services.into_iter().map(entry::ApiExport::from)),
+    ))
 }
 
 /// The services of other clusters: none, since there are no peerings.
@@ -156,30 +147,51 @@ pub async fn imported_services(api: Arc<Api>, call: Call) -> Result<Reply, HttpE
     Ok(api.meta(&shared, &options).put(reply(&api, &call, &json!([]))))
 }
 
+#[derive(Default, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+struct Assignment {
+    service: String,
+    #[serde(rename = "ManualVIPs")]
+    addresses: Vec<String>,
+}
+
+#[derive(Default, Serialize)]
+#[serde(rename_all = "PascalCase")]
+struct AssignmentResult {
+    found: bool,
+    unassigned_from: Option<Vec<FormerHolder>>,
+}
+
+#[derive(Serialize)]
+#[serde(rename_all = "PascalCase")]
+struct FormerHolder {
+    service_name: ServiceRef,
+    peer: &'static str,
+}
+
 pub async fn assign_addresses(api: Arc<Api>, mut call: Call) -> Result<Reply, HttpError> {
-    let sent = fields(&mut call, "Service ManualVIPs").await?;
-    let (service, addresses) = (sent.text("Service"), sent.texts("ManualVIPs"));
+    let Assignment { service, addresses } = sent(&mut call).await?;
     if let Some(text) = addresses.iter().find(|text| text.parse::<IpAddr>().is_err()) {
         return Err(HttpError::internal(format!("{text:?} is not an IP address")));
     }
-    if lookup::ask(&api, &call.caller, query::virtual_address(service.into())).await?.is_none() {
-        return Ok(reply(&api, &call, &json!({ "Found": false, "UnassignedFrom": null })));
-    }
-    let write = EntryWrite::Addresses(
-        service.to_owned(),
-        addresses.into_iter().map(str::to_owned).collect(),
-    );
-    let mut others = Vec::new();
-    if let MeshOutcome::Written(keys) =
-        mesh::call(&api, &call.caller, MeshCall::Write(write)).await?
+    if lookup::ask(&api, &call.caller, query::virtual_address(service.as_str().into()))
+        .await?
+        .is_none()
     {
-        let keys = keys.iter().filter(|key| !key.name.eq_ignore_ascii_case(service));
-        others.extend(keys.map(|key| json!({ "ServiceName": { "Name": key.name }, "Peer": "" })));
+        return Ok(reply(&api, &call, &AssignmentResult::default()));
     }
-    let done = json!({ "Found": true, "UnassignedFrom": (!others.is_empty()).then_some(others) });
-    Ok(warn(
-        reply(&api, &call, &done),
-        service,
-        "these addresses have no effect: Tribune has no transparent proxy",
-    ))
+    let write = MeshCall::Write(EntryWrite::Addresses(service.clone(), addresses));
+    let mut others = Vec::new();
+    if let MeshOutcome::Written(keys) = api.mesh().call(&call.caller, write).await? {
+        let names = keys
+            .into_iter()
+            .map(|key| key.name)
+            .filter(|name| !name.eq_ignore_ascii_case(&service));
+        others
+            .extend(names.map(|name| FormerHolder { service_name: ServiceRef { name }, peer: "" }));
+    }
+    let result =
+        AssignmentResult { found: true, unassigned_from: (!others.is_empty()).then_some(others) };
+    let why = "these addresses have no effect: Tribune has no transparent proxy";
+    Ok(warn(reply(&api, &call, &result), &service, why))
 }

@@ -3,13 +3,14 @@
 
 use std::sync::Arc;
 
-use serde_json::{Value, json};
+use serde_json::json;
 use tribune_api::messages;
 use tribune_http_api::options::Options;
-use tribune_http_api::{Api, Call, HttpError, access, lookup, mesh};
+use tribune_http_api::{Api, Call, HttpError, access, lookup};
 use tribune_http_server::Reply;
-use tribune_mesh::intention::Intention;
-use tribune_mesh::{EntryTables, Fields, WILDCARD, chain, gateway, kind};
+use tribune_mesh_model::{EntryTables, ProxyKind, WILDCARD, kind};
+use tribune_mesh_rules::gateway::{self, GatewayService};
+use tribune_mesh_rules::intention::Intention;
 use tribune_state::acl::Resource;
 use tribune_state::config_entry::EntryQuery;
 use tribune_state::query;
@@ -21,48 +22,42 @@ use crate::internal_ui::summaries;
 pub async fn services(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     let (mut found, links) = links(&api, &call).await?;
     found.meta.effective = Some(Options::parse(&call, &api.config)?.read.consistency);
-    Ok(found.reply(&api, &call, &links.into()))
+    Ok(found.reply(&api, &call, &links))
 }
 
 pub async fn summary(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
-    let ((found, links), datacenter) =
-        (links_for_ui(&api, &call).await?, &api.config.node.datacenter);
-    let (all, mut shown) =
-        (lookup::ask(&api, &call.caller, query::all_instances()).await?, Vec::new());
-    for summary in summaries(&all, datacenter) {
-        let own = Vec::from_iter(links.iter().filter(|it| it.text("Service.Name") == summary.name));
-        let host = format!(
-            "{}.ingress.{datacenter}.{}",
-            summary.name,
-            api.config.dns.domain.trim_matches('.')
-        );
-        let addresses: Value = own
-            .iter()
-            .filter_map(|it| it.get("Port"))
-            .map(|port| format!("{host}:{port}"))
-            .collect();
-        let mut summary = json!(summary);
-        summary.set("GatewayConfig", json!({ "Addresses": addresses }));
-        summary
-            .as_object_mut()
-            .into_iter()
-            .for_each(|it| it.retain(|name, _| !name.starts_with("ConnectedWith")));
-        shown.extend(own.first().map(|_| summary));
+    let (found, links) = links_for_ui(&api, &call).await?;
+    let datacenter = &api.config.node.datacenter;
+    let domain = api.config.dns.domain.trim_matches('.');
+    let catalog = lookup::ask(&api, &call.caller, query::all_instances()).await?;
+    let mut shown = Vec::new();
+    for summary in summaries(&catalog, datacenter) {
+        let own = Vec::from_iter(links.iter().filter(|link| link.service.name == summary.name));
+        let address = |link: &&GatewayService| {
+            format!("{}.ingress.{datacenter}.{domain}:{}", summary.name, link.port)
+        };
+        let addresses = Vec::from_iter(own.iter().filter(|link| link.port != 0).map(address));
+        // Consul's summary has other fields here than in the list of services.
+        if let (Some(_), serde_json::Value::Object(mut fields)) = (own.first(), json!(summary)) {
+            fields.insert("GatewayConfig".to_owned(), json!({ "Addresses": addresses }));
+            fields.retain(|name, _| !name.starts_with("ConnectedWith"));
+            shown.push(fields);
+        }
     }
-    Ok(found.reply(&api, &call, &shown.into()))
+    Ok(found.reply(&api, &call, &shown))
 }
 
 pub async fn intentions(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     let (found, links) = links_for_ui(&api, &call).await?;
-    let is_linked = |it: &&Intention| links.iter().any(|link| it.is_to(link.text("Service.Name")));
-    let shown =
+    let is_linked = |own: &&Intention| links.iter().any(|link| own.is_to(&link.service.name));
+    let shown: Vec<_> =
         Intention::all(&found.rows).iter().filter(is_linked).map(Intention::shown).collect();
     Ok(found.reply(&api, &call, &shown))
 }
 
 /// An empty list has the index 1, as in the recording internal/ui. A client that goes on to wait
 /// gets the real one, or it would never block.
-async fn links_for_ui(api: &Api, call: &Call) -> Result<(Entries, Vec<Value>), HttpError> {
+async fn links_for_ui(api: &Api, call: &Call) -> Result<(Entries, Vec<GatewayService>), HttpError> {
     let (mut found, links) = links(api, call).await?;
     if links.is_empty() && call.params.find("index").is_none() {
         found.meta.index = 1;
@@ -71,29 +66,21 @@ async fn links_for_ui(api: &Api, call: &Call) -> Result<(Entries, Vec<Value>), H
 }
 
 /// All entries, and the links of the gateway in the path.
-async fn links(api: &Api, call: &Call) -> Result<(Entries, Vec<Value>), HttpError> {
+async fn links(api: &Api, call: &Call) -> Result<(Entries, Vec<GatewayService>), HttpError> {
     let name = call.rest_or(messages::MISSING_GATEWAY_NAME)?;
     let found = Entries::read(api, call, EntryQuery::List(String::new())).await?;
-    let (entries, rights) =
-        (EntryTables::of(&found.rows), access::rights(api, &call.caller).await?);
+    let entries = EntryTables::of(&found.rows);
+    let rights = access::rights(api, &call.caller).await?;
     let Some(row) = entries.get(kind::INGRESS, &name).or(entries.get(kind::TERMINATING, &name))
     else {
         return Ok((found, Vec::new()));
     };
     let mut wildcard = Vec::new();
-    if row.links_to(WILDCARD) {
-        wildcard = mesh::wildcard(
-            &row.kind,
-            &lookup::ask(api, &call.caller, query::all_instances()).await?,
-        );
+    if let Some(kind) = ProxyKind::of(&row.kind).filter(|_| row.links_to(WILDCARD)) {
+        let catalog = lookup::ask(api, &call.caller, query::all_instances()).await?;
+        wildcard = gateway::wildcard_services(kind, &catalog);
     }
-    let fields = row.fields();
-    let mut links = gateway::links(&fields, &wildcard);
-    links.retain(|link| {
-        let fits = ["", &chain::protocol_of(&entries, link.service)]
-            .contains(&link.listener.text("Protocol"));
-        (fits || row.links_to(link.service)) && rights.allows(Resource::Service.read(link.service))
-    });
-    links.sort_by_key(|link| link.service);
-    Ok((found, links.iter().map(|link| link.shown(row)).collect()))
+    let mut links = gateway::services(&entries, row, &wildcard);
+    links.retain(|link| rights.allows(Resource::Service.read(&link.service.name)));
+    Ok((found, links))
 }

@@ -7,30 +7,29 @@ use std::sync::Arc;
 
 use hyper::{Method, StatusCode};
 use serde::{Deserialize, Serialize};
-use serde_json::{Value, json};
+use serde_json::json;
+use tribune_api::decode::parse::shown;
+use tribune_api::json::recode;
 use tribune_api::time::GoTime;
 use tribune_base::clock::wall_ms;
 use tribune_base::entropy::random_uuid;
 use tribune_http_api::filter::{filter, matching};
-use tribune_http_api::mesh::{allows_by_default, require_enabled};
 use tribune_http_api::options::Options;
 use tribune_http_api::{Api, Call, HttpError, access, lookup};
 use tribune_http_server::Reply;
-use tribune_mesh::identity::ServiceIdentity;
-use tribune_mesh::intention::Intention;
-use tribune_mesh::write::{EntryWrite, IntentionWrite};
-use tribune_mesh::{EntryTables, Fields, kind};
+use tribune_mesh_model::codec::{self, Decoder, Field as _};
+use tribune_mesh_model::identity::ServiceIdentity;
+use tribune_mesh_model::intention::ApiIntention;
+use tribune_mesh_model::{EntryTables, kind};
+use tribune_mesh_rules::intention::{self, Intention};
+use tribune_mesh_rules::write::{EntryWrite, IntentionWrite};
 use tribune_state::acl::{Resource, is_uuid};
 use tribune_state::config_entry::EntryQuery;
 use tribune_state::filter::Model;
 use tribune_state::query;
 
-use super::{Entries, fields, reply, write};
+use super::{DECODE_FAILED, Entries, body, reply, sent, write};
 
-const FIELDS: &str = "ID Description SourceNS SourceName DestinationNS DestinationName \
-    SourcePartition DestinationPartition SourcePeer SourceSamenessGroup SourceType Action \
-    Permissions DefaultAddr DefaultPort Meta Precedence CreatedAt UpdatedAt Hash CreateIndex \
-    ModifyIndex";
 const NOT_AN_ID: &str = "failed config entry lookup: index error: UUID must be 36 characters";
 /// The most names of one `match`.
 const NAMES_MAX: usize = 256;
@@ -61,17 +60,14 @@ pub async fn list(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     let filter =
         require_enabled(&api).and_then(|()| filter(&call, &MODEL)).map_err(HttpError::with_meta)?;
     let found = Entries::read(&api, &call, EntryQuery::List(kind::INTENTIONS.to_owned())).await?;
-    let all = Intention::all(&found.rows).into_iter().map(|it| it.shown());
-    Ok(found.reply(
-        &api,
-        &call,
-        &matching(filter, all, |it| Selectors::deserialize(it).unwrap_or_default())?,
-    ))
+    let all = Intention::all(&found.rows).into_iter().map(|own| own.shown());
+    let matches: Vec<_> = matching(filter, all, recode::<Selectors>)?;
+    Ok(found.reply(&api, &call, &matches))
 }
 
 pub async fn create(api: Arc<Api>, mut call: Call) -> Result<Reply, HttpError> {
     let sent = sent_intention(&mut call).await?;
-    if sent.has("ID") {
+    if !sent.id.is_empty() {
         return Err(HttpError::internal("ID must be empty when creating a new intention"));
     }
     change(&api, &call, IntentionWrite::Put, sent, &random_uuid().to_string()).await
@@ -81,13 +77,15 @@ pub async fn by_id(api: Arc<Api>, mut call: Call) -> Result<Reply, HttpError> {
     let id = &call.rest_text().to_lowercase();
     match call.method {
         Method::GET if is_uuid(id) => {
-            one(&api, &call, id, &|it| it.source.text("LegacyID") == id).await
+            one(&api, &call, id, &|own| own.source.legacy_id == *id).await
         }
         Method::GET => Err(HttpError::bad(NOT_AN_ID)),
         _ if !is_uuid(id) => {
             Err(HttpError::internal(format!("Intention lookup failed: {NOT_AN_ID}")))
         }
-        Method::DELETE => change(&api, &call, IntentionWrite::Delete, Value::Null, id).await,
+        Method::DELETE => {
+            change(&api, &call, IntentionWrite::Delete, ApiIntention::default(), id).await
+        }
         _ => {
             let sent = sent_intention(&mut call).await?;
             change(&api, &call, IntentionWrite::Update, sent, id).await
@@ -101,25 +99,25 @@ pub async fn exact(api: Arc<Api>, mut call: Call) -> Result<Reply, HttpError> {
         .params
         .get("source")
         .strip_prefix("peer:")
-        .and_then(|it| it.split('/').next())
+        .and_then(|rest| rest.split('/').next())
         .unwrap_or_default()
         .to_owned();
     let (write, mut sent) = match call.method {
         Method::GET => {
-            let is_it = |it: &Intention| {
-                it.source.text("Name") == source
-                    && it.source.text("Peer") == peer
-                    && it.entry.name.eq_ignore_ascii_case(&destination)
+            let is_wanted = |own: &Intention| {
+                own.source.name == source
+                    && own.source.peer == peer
+                    && own.entry.name.eq_ignore_ascii_case(&destination)
             };
-            return one(&api, &call, &json!(source).to_string(), &is_it).await;
+            return one(&api, &call, &json!(source).to_string(), &is_wanted).await;
         }
-        Method::DELETE => (IntentionWrite::Delete, Value::Null),
+        Method::DELETE => (IntentionWrite::Delete, ApiIntention::default()),
         _ => (IntentionWrite::Put, sent_intention(&mut call).await?),
     };
-    sent.set("SourceName", source.into());
-    sent.set("DestinationName", destination.into());
+    sent.source_name = source;
+    sent.destination_name = destination;
     if !peer.is_empty() {
-        sent.set("SourcePeer", peer.into());
+        sent.source_peer = peer;
     }
     change(&api, &call, write, sent, "").await
 }
@@ -129,12 +127,12 @@ async fn one(
     api: &Api,
     call: &Call,
     hint: &str,
-    is_it: &(dyn Fn(&Intention) -> bool + Sync),
+    is_wanted: &(dyn Fn(&Intention) -> bool + Sync),
 ) -> Result<Reply, HttpError> {
     require_enabled(api)?;
     let mut found = Entries::read(api, call, EntryQuery::List(kind::INTENTIONS.to_owned())).await?;
     found.rows.retain(|row| row.json.expose().contains(hint));
-    let intention = Intention::all(&found.rows).into_iter().find(is_it);
+    let intention = Intention::all(&found.rows).into_iter().find(is_wanted);
     let intention =
         intention.ok_or_else(|| HttpError::new(StatusCode::NOT_FOUND, "Intention not found"))?;
     Ok(found.reply(api, call, &intention.shown()))
@@ -145,24 +143,22 @@ async fn change(
     api: &Api,
     call: &Call,
     kind: IntentionWrite,
-    mut sent: Value,
+    mut sent: ApiIntention,
     id: &str,
 ) -> Result<Reply, HttpError> {
     require_enabled(api)?;
     let now =
         if id.is_empty() { String::new() } else { GoTime::from_unix_ms(wall_ms()).to_string() };
-    for (name, text) in [("ID", id), ("CreatedAt", &now), ("UpdatedAt", &now)] {
-        sent.set(name, text.into());
-    }
-    for (label, name) in
-        [("source", "SourceName"), ("destination", "DestinationName"), ("action", "Action")]
-    {
-        call.notes.name(label, sent.text(name));
-    }
-    if sent.list("Permissions").iter().any(|it| it.has("JWT")) {
+    sent.id = id.to_owned();
+    sent.created_at = now.clone();
+    sent.updated_at = now;
+    call.notes.name("source", &sent.source_name);
+    call.notes.name("destination", &sent.destination_name);
+    call.notes.name("action", sent.action.as_str());
+    if sent.permissions.iter().any(|permission| permission.jwt.is_set()) {
         return Err(HttpError::internal("Tribune cannot verify a JWT in the mesh"));
     }
-    write(api, call, EntryWrite::Intention(kind, sent.to_string())).await?;
+    write(api, call, EntryWrite::Intention(kind, codec::encode(&sent).to_string())).await?;
     let done = if id.is_empty() || kind == IntentionWrite::Delete {
         true.into()
     } else {
@@ -184,55 +180,77 @@ pub async fn matches(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     };
     required(&call, "name")?;
     let services =
-        call.params.all("name").map(|it| service("name", it)).collect::<Result<Vec<_>, _>>()?;
+        call.params.all("name").map(|name| service("name", name)).collect::<Result<Vec<_>, _>>()?;
     if services.len() > NAMES_MAX {
         return Err(HttpError::bad(format!("more than {NAMES_MAX} names in one request")));
     }
     let which = EntryQuery::Intentions { services: services.clone(), by_source };
     let mut found = Entries::read(&api, &call, which).await?;
     found.meta.effective = Some(Options::parse(&call, &api.config)?.read.consistency);
-    let (all, mut lists) = (Intention::all(&found.rows), Value::Null);
+    let all = Intention::all(&found.rows);
+    // A map in the order of the request.
+    let mut lists = serde_json::Map::new();
     for (given, name) in call.params.all("name").zip(&services) {
-        let is_match = |it: &&Intention| if by_source { it.is_from(name) } else { it.is_to(name) };
-        lists.set(given, all.iter().filter(is_match).map(Intention::shown).collect());
+        let is_match =
+            |own: &&Intention| if by_source { own.is_from(name) } else { own.is_to(name) };
+        let matches = Vec::from_iter(all.iter().filter(is_match).map(Intention::shown));
+        lists.insert(given.to_owned(), json!(matches));
     }
     Ok(found.reply(&api, &call, &lists))
 }
 
 pub async fn check(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     require_enabled(&api)?;
-    let ([source, destination], source_type) = (pair(&call)?, call.params.get("source-type"));
+    let [source, destination] = pair(&call)?;
+    let source_type = call.params.get("source-type");
     if !["", "consul"].contains(&source_type) {
         return Err(HttpError::internal(format!("unsupported SourceType: {source_type:?}")));
     }
     let found = Entries::read(&api, &call, of_destination(&destination)).await?;
-    let allowed = match Intention::find(&EntryTables::of(&found.rows), [&source, &destination]) {
+    let pair = intention::Call { source: &source, destination: &destination };
+    let allowed = match Intention::find(&EntryTables::of(&found.rows), pair) {
         Some(intention) => intention.allows(),
-        None => allows_by_default(&api).await?,
+        None => api.mesh().allows_by_default().await?,
     };
     Ok(reply(&api, &call, &json!({ "Allowed": allowed })))
 }
 
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct AuthorizeRequest {
+    #[serde(rename = "Target")]
+    target: String,
+    #[serde(rename = "ClientCertURI")]
+    client_cert_uri: String,
+    /// No certificate is ever revoked.
+    #[serde(rename = "ClientCertSerial")]
+    _client_cert_serial: String,
+}
+
 /// The caller has verified the certificate, so only the name of its service counts here.
 pub async fn authorize(api: Arc<Api>, mut call: Call) -> Result<Reply, HttpError> {
-    let sent = fields(&mut call, "Target ClientCertURI ClientCertSerial").await?;
-    let target = Some(sent.text("Target"))
-        .filter(|it| !it.is_empty())
-        .ok_or(HttpError::bad("Target service must be specified"))?;
-    let client = ServiceIdentity::parse(sent.text("ClientCertURI"))
+    let sent: AuthorizeRequest = sent(&mut call).await?;
+    let target = &*sent.target;
+    if target.is_empty() {
+        return Err(HttpError::bad("Target service must be specified"));
+    }
+    let client = ServiceIdentity::parse(&sent.client_cert_uri)
         .ok_or(HttpError::bad("ClientCertURI not a valid Connect identifier"))?;
     access::rights(&api, &call.caller).await?.require(Resource::Service.write(target))?;
     require_enabled(&api).map_err(|why| {
         HttpError::internal(format!("failed getting intention match: {}", why.text))
     })?;
     let rows = lookup::ask(&api, &call.caller, query::entries(of_destination(target))).await?;
-    let (is_authorized, reason) =
-        match Intention::find(&EntryTables::of(&rows), [&client.service, target]) {
-            Some(intention) => (intention.allows(), intention.reason()),
-            None => {
-                (allows_by_default(&api).await?, "Default behavior configured by ACLs".to_owned())
-            }
-        };
+    let (is_authorized, reason) = match Intention::find(
+        &EntryTables::of(&rows),
+        intention::Call { source: &client.service, destination: target },
+    ) {
+        Some(intention) => (intention.allows(), intention.reason()),
+        None => (
+            api.mesh().allows_by_default().await?,
+            "Default behavior configured by ACLs".to_owned(),
+        ),
+    };
     let cached = api.caches.reads.note(&(&of_destination(target), &call.caller), false);
     Ok(cached.put(reply(&api, &call, &json!({ "Authorized": is_authorized, "Reason": reason })), 0))
 }
@@ -263,11 +281,34 @@ fn service(parameter: &str, text: &str) -> Result<String, HttpError> {
 }
 
 /// One for another namespace must not apply to this one's service of the same name.
-async fn sent_intention(call: &mut Call) -> Result<Value, HttpError> {
-    let sent = fields(call, FIELDS).await?;
-    let scopes = ["SourceNS", "DestinationNS", "SourcePartition", "DestinationPartition"];
-    match scopes.into_iter().find(|it| !["", "default", "*"].contains(&sent.text(it))) {
-        Some(name) => Err(HttpError::bad(format!("{name} can only be \"default\""))),
+async fn sent_intention(call: &mut Call) -> Result<ApiIntention, HttpError> {
+    let json = body(call, DECODE_FAILED).await?;
+    let refused = |why: String| Err(HttpError::bad(format!("{DECODE_FAILED}: json: {why}")));
+    if !json.is_object() && !json.is_null() {
+        return refused("the body is not an object".to_owned());
+    }
+    let mut decoder = Decoder::default();
+    let sent: ApiIntention = codec::decode(&json, &mut decoder);
+    if let Some(key) = decoder.unknown_keys.first() {
+        return refused(format!("unknown field {:?}", shown(&key.path)));
+    }
+    if let Some(mistake) = decoder.mistakes.first() {
+        return refused(mistake.explained());
+    }
+    let scopes = [
+        ("SourceNS", &sent.source_namespace),
+        ("DestinationNS", &sent.destination_namespace),
+        ("SourcePartition", &sent.source_partition),
+        ("DestinationPartition", &sent.destination_partition),
+    ];
+    let foreign =
+        scopes.into_iter().find(|(_, scope)| !["", "default", "*"].contains(&scope.as_str()));
+    match foreign.map(|(key, _)| key) {
+        Some(key) => Err(HttpError::bad(format!("{key} can only be \"default\""))),
         None => Ok(sent),
     }
+}
+
+fn require_enabled(api: &Api) -> Result<(), HttpError> {
+    Ok(api.mesh().require_enabled()?)
 }

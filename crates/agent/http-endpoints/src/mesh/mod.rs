@@ -11,21 +11,26 @@ pub mod traffic;
 
 use std::sync::Arc;
 
+use serde::Serialize;
+use serde::de::DeserializeOwned;
 use serde_json::Value;
-use tribune_api::decode::parse::{parse, shown};
+use tribune_api::decode::parse::parse;
+use tribune_api::decode::{Unknown, from_value};
 use tribune_base::task::BoxFuture;
 use tribune_cluster::server_call::{MeshCall, MeshOutcome};
 use tribune_http_api::api::cached_reads::Cached;
 use tribune_http_api::meta::Meta;
 use tribune_http_api::options::Options;
-use tribune_http_api::{Api, Call, HttpError, mesh, options};
+use tribune_http_api::{Api, Call, HttpError, options};
 use tribune_http_server::Reply;
 use tribune_http_server::body::{RequestBody, too_large};
-use tribune_mesh::write::EntryWrite;
-use tribune_mesh::{EntryRow, Fields};
+use tribune_mesh_model::EntryRow;
+use tribune_mesh_rules::write::EntryWrite;
 use tribune_state::config_entry::EntryQuery;
 use tribune_state::query;
 
+/// The start of the error for a body that cannot be read.
+const DECODE_FAILED: &str = "Request decode failed";
 /// Twice the largest entry, which may be sent with indentation.
 const BODY_BYTES_MAX: usize = 1 << 20;
 
@@ -55,19 +60,19 @@ impl Entries {
         })
     }
 
-    fn reply(&self, api: &Api, call: &Call, value: &Value) -> Reply {
+    fn reply(&self, api: &Api, call: &Call, value: &impl Serialize) -> Reply {
         self.cached.put(self.meta.put(reply(api, call, value)), 0)
     }
 }
 
-fn reply(api: &Api, call: &Call, value: &Value) -> Reply {
+fn reply(api: &Api, call: &Call, value: &impl Serialize) -> Reply {
     Reply::json(value, api.layout(&call.params))
 }
 
 /// False if the `cas` of the write does not hold. The primary datacenter carries it out.
 async fn write(api: &Api, call: &Call, write: EntryWrite) -> Result<bool, HttpError> {
     options::refuse_tenancy(call)?;
-    let MeshOutcome::Written(keys) = mesh::call(api, &call.caller, MeshCall::Write(write)).await?
+    let MeshOutcome::Written(keys) = api.mesh().call(&call.caller, MeshCall::Write(write)).await?
     else {
         return Ok(false);
     };
@@ -84,19 +89,8 @@ fn body(call: &mut Call, prefix: &'static str) -> BoxFuture<'static, Result<Valu
     })
 }
 
-/// An object with only these fields, which have blanks between them and match in any case.
-async fn fields(call: &mut Call, names: &'static str) -> Result<Value, HttpError> {
-    const PREFIX: &str = "Request decode failed";
-    let (sent, mut known) = (body(call, PREFIX).await?, Value::Null);
-    if !sent.is_object() && !sent.is_null() {
-        return Err(HttpError::bad(format!("{PREFIX}: json: the body is not an object")));
-    }
-    for (name, value) in sent.pairs("") {
-        let unknown = || HttpError::bad(format!("{PREFIX}: json: unknown field {:?}", shown(name)));
-        known.set(
-            names.split(' ').find(|it| it.eq_ignore_ascii_case(name)).ok_or_else(unknown)?,
-            value.clone(),
-        );
-    }
-    Ok(known)
+/// The body as a struct, whose names match in any case. It may have no others.
+async fn sent<T: DeserializeOwned + Default>(call: &mut Call) -> Result<T, HttpError> {
+    from_value(body(call, DECODE_FAILED).await?, Unknown::Refuse)
+        .map_err(|why| HttpError::bad(format!("{DECODE_FAILED}: {why}")))
 }

@@ -7,47 +7,50 @@ use bytes::Bytes;
 use futures_util::stream;
 use hyper::header::HeaderValue;
 use serde::Deserialize;
-use serde_json::json;
 use tokio::time::{sleep, timeout};
 use tribune_agent_core::Request;
 use tribune_api::agent::AgentService;
 use tribune_api::json::recode;
+use tribune_api::proxy::ConnectProxy;
+use tribune_api::service::NodeService;
 use tribune_base::task::{Task, boxed};
 use tribune_cluster::Signal;
-use tribune_http_api::mesh::follow;
-use tribune_http_api::mesh::follow::Proxy;
-use tribune_http_api::{Api, Call, HttpError, access, lookup, mesh};
+use tribune_http_api::{Api, Call, HttpError, access, lookup};
 use tribune_http_server::Reply;
-use tribune_mesh::plan::{self, HEARTBEAT_INTERVAL, Report, Update};
-use tribune_mesh::{EntryTables, Fields};
+use tribune_mesh_control::feed::{self, RegisteredProxy};
+use tribune_mesh_model::stream::{HEARTBEAT_INTERVAL, Report};
+use tribune_mesh_model::{EntryTables, ProxyKind, Registration};
+use tribune_mesh_rules::plan;
 use tribune_state::acl::Resource;
 use tribune_state::config_entry::EntryQuery;
 use tribune_state::{Caller, Rights, query};
 
-use super::body;
+use super::{DECODE_FAILED, body};
 
 const TYPE_LINES: HeaderValue = HeaderValue::from_static("application/x-ndjson");
 /// A registration is shown without its defaults if no server answers in this time.
 const DEFAULTS_WAIT_MAX: Duration = Duration::from_secs(2);
 
 /// One update in each line. The parameter `id` names the proxy, or `service` describes it.
-/// `format` is the newest one of plans that the proxy knows.
+/// `format` is the newest one of plans that the proxy knows, and `running` says that it has had an
+/// earlier stream.
 pub async fn updates(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     access::refuse_blocked(&api, "/v1/agent/connect/ca/leaf/")?;
-    let proxy = match call.params.find("service").map(str::parse::<serde_json::Value>) {
-        None => Proxy::Registered(call.params.get("id").to_owned()),
-        Some(Ok(service)) if service.text("Kind") == "connect-proxy" => Proxy::Described(service),
-        Some(_) => return Err(HttpError::bad("the parameter service is not a sidecar in JSON")),
-    };
     let format = call.params.get("format").parse().unwrap_or(1);
-    let updates = follow::start(api, call.caller, proxy).await?;
+    let updates = match call.params.find("service") {
+        Some(json) => feed::of_described(api.mesh(), call.caller.clone(), described(json)?).await?,
+        None => {
+            let proxy = RegisteredProxy {
+                id: call.params.get("id").to_owned(),
+                is_running: call.params.has("running"),
+                confirms_plans: format >= 3,
+            };
+            feed::of_registered(api.mesh(), call.caller, proxy).await?
+        }
+    };
     let lines = stream::unfold(updates, move |mut updates| async move {
         let line = match timeout(HEARTBEAT_INTERVAL, updates.recv()).await {
-            Ok(Some(Update::Plan(mut plan))) => {
-                plan.adapt_to(format);
-                Update::Plan(plan).to_line()
-            }
-            Ok(update) => update?.to_line(),
+            Ok(update) => update?.adapted_to(format).to_line(),
             Err(_) => "\n".to_owned(),
         };
         Some((Bytes::from(line), updates))
@@ -55,12 +58,22 @@ pub async fn updates(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     Ok(Reply::streaming(TYPE_LINES, lines))
 }
 
+fn described(json: &str) -> Result<Registration, HttpError> {
+    let service = tribune_api::decode::decode::<NodeService>(
+        json.as_bytes(),
+        tribune_api::decode::Unknown::Ignore,
+    );
+    let proxy = service.ok().and_then(|service| Registration::try_from(service).ok());
+    let sidecar = proxy.filter(|proxy| proxy.kind == ProxyKind::Sidecar);
+    sidecar.ok_or(HttpError::bad("the parameter service is not a sidecar in JSON"))
+}
+
 pub async fn xds_clients(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     Ok(Reply::json(&api.monitoring.xds.status(), api.layout(&call.params)))
 }
 
 pub async fn report(api: Arc<Api>, mut call: Call) -> Result<Reply, HttpError> {
-    let report = Report::deserialize(&body(&mut call, "Request decode failed").await?);
+    let report = Report::deserialize(&body(&mut call, DECODE_FAILED).await?);
     accept(api, call.caller, report.map_err(|why| HttpError::bad(why.to_string()))?).await?;
     Ok(Reply::done())
 }
@@ -83,6 +96,7 @@ pub fn accept(api: Arc<Api>, caller: Caller, report: Report) -> Task<Result<(), 
             (Report::Calls(service, sources), _) => {
                 drop(api.cluster.signal(Signal::ReportTraffic(service, sources), caller).await?)
             }
+            (Report::Applied(version), _) => api.caches.mesh.roster.confirm(version),
             (Report::Listening(_), None) => {}
         }
         Ok(())
@@ -99,7 +113,7 @@ pub(crate) async fn add_defaults(
     if service.kind.is_empty() || !api.config.security.has_central_service_config {
         return boxed(std::future::pending());
     }
-    let proxy = json!(service.proxy);
+    let proxy: ConnectProxy = recode(&service.proxy);
     let mut chains = plan::related_services(&proxy);
     chains.retain(|name| rights.allows(Resource::Service.read(name)));
     let typed = query::entries(EntryQuery::Related { chains, destinations: Vec::new() });
@@ -110,5 +124,5 @@ pub(crate) async fn add_defaults(
     if !rows.is_empty() {
         service.proxy = recode(&plan::with_defaults(&proxy, &EntryTables::of(&rows)));
     }
-    mesh::change(api, caller, typed.query, rows.shared())
+    api.mesh().change(caller, typed.query, rows.shared())
 }

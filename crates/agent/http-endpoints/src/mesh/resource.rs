@@ -4,31 +4,45 @@
 use std::sync::Arc;
 
 use hyper::{Method, StatusCode};
+use serde::Deserialize;
 use serde_json::json;
 use tribune_http_api::{Api, Call, HttpError};
 use tribune_http_server::Reply;
-use tribune_mesh::write::EntryWrite;
-use tribune_mesh::{Fields, entry, kind};
+use tribune_mesh_model::codec::Opaque;
+use tribune_mesh_model::entry::{Entry, ExportResource, OpaqueMap, StringMap, read_row};
+use tribune_mesh_model::kind;
+use tribune_mesh_rules::warnings;
+use tribune_mesh_rules::write::EntryWrite;
 use tribune_state::config_entry::EntryQuery;
 
 use super::config::warn;
-use super::{Entries, fields, reply, write};
+use super::{Entries, reply, sent, write};
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct ResourceWrite {
+    data: OpaqueMap,
+    metadata: StringMap,
+    owner: Opaque,
+}
 
 pub async fn exported_services(api: Arc<Api>, mut call: Call) -> Result<Reply, HttpError> {
-    let (kind, name) = (kind::EXPORT_RESOURCE.to_owned(), call.rest_or("Missing resource name")?);
-    let cas = call.params.find("version").filter(|it| !it.is_empty()).map(str::parse).transpose();
+    let kind = kind::EXPORT_RESOURCE.to_owned();
+    let name = call.rest_or("Missing resource name")?;
+    let cas =
+        call.params.find("version").filter(|text| !text.is_empty()).map(str::parse).transpose();
     let cas = cas.map_err(|_| HttpError::bad("the version is not a number"))?;
     let mut warnings = Vec::new();
     let change = match call.method {
         Method::GET => None,
         Method::DELETE => Some(EntryWrite::Delete { kind: kind.clone(), name: name.clone(), cas }),
         _ => {
-            let mut sent = fields(&mut call, "Data Metadata Owner").await?;
-            sent.set("Kind", kind.as_str().into());
-            sent.set("Name", name.as_str().into());
-            let row = entry::decode(&sent).map_err(HttpError::bad)?;
-            warnings = entry::support::warnings(&row);
-            Some(EntryWrite::Put { json: row.json, cas })
+            let ResourceWrite { data, metadata, owner } = sent(&mut call).await?;
+            let name = name.clone();
+            let entry =
+                Entry::from(ExportResource { name, data, metadata, owner, ..Default::default() });
+            warnings = warnings::of_entry(&entry);
+            Some(EntryWrite::Put { json: entry.to_row().json, cas })
         }
     };
     if let Some(change) = change
@@ -44,7 +58,7 @@ pub async fn exported_services(api: Arc<Api>, mut call: Call) -> Result<Reply, H
         .rows
         .first()
         .ok_or_else(|| HttpError::new(StatusCode::NOT_FOUND, "resource not found"))?;
-    let stored = row.fields();
+    let stored: ExportResource = read_row(row);
     let shown = json!({
         "id": {
             "name": row.name,
@@ -52,8 +66,8 @@ pub async fn exported_services(api: Arc<Api>, mut call: Call) -> Result<Reply, H
             "tenancy": { "partition": "default", "namespace": "default" },
         },
         "version": row.modify_index.0.to_string(),
-        "metadata": stored.at("Metadata"),
-        "data": stored.at("Data"),
+        "metadata": Some(stored.metadata).filter(|map| !map.is_empty()),
+        "data": Some(stored.data).filter(|map| !map.is_empty()),
     });
     Ok(warn(found.reply(&api, &call, &shown), &row.name, &warnings.join("; ")))
 }

@@ -1,80 +1,129 @@
 //! `/v1/connect/traffic`: who calls whom, and which intention decides. Consul has no such route.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use serde_json::json;
-use tribune_cluster::{Signal, SignalOutcome};
-use tribune_http_api::{Api, Call, HttpError, access, convert, lookup, mesh};
+use tribune_api::service::NodeService;
+use tribune_base::task::spawn_blocking;
+use tribune_cluster::{ClusterError, Signal, SignalOutcome};
+use tribune_http_api::{Api, Call, HttpError, access, lookup};
 use tribune_http_server::Reply;
-use tribune_mesh::intention::Intention;
-use tribune_mesh::{EntryTables, WILDCARD, kind};
+use tribune_mesh_model::intention::{Traffic, TrafficPair, Verdict};
+use tribune_mesh_model::{EntryTables, ProxyKind, Registration, kind};
+use tribune_mesh_rules::gateway::wildcard_services;
+use tribune_mesh_rules::intention::Intention;
+use tribune_mesh_rules::plan::{self, PlanInputs};
 use tribune_state::acl::Resource;
+use tribune_state::catalog::Instance;
 use tribune_state::config_entry::EntryQuery;
 use tribune_state::connect::Calls;
 use tribune_state::query;
 
 use super::{Entries, reply};
 
-/// The pairs that proxies have seen, and those that upstreams and ingress gateways declare.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct Pair {
+    destination: String,
+    source: String,
+}
+
+#[derive(Default)]
+struct Evidence {
+    calls: Calls,
+    is_declared: bool,
+}
+
+/// The pairs that proxies have seen, and the ones that the plans of proxies lead to.
 pub async fn list(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
-    mesh::require_enabled(&api)?;
-    let gateways = Entries::read(&api, &call, EntryQuery::List(kind::INGRESS.to_owned())).await?;
-    // By destination and source, with whether it is declared.
-    let mut pairs = BTreeMap::<[String; 2], (Calls, bool)>::new();
-    for instance in lookup::ask(&api, &call.caller, query::all_instances()).await?.iter() {
-        let proxy = convert::proxy(&instance.service);
-        for upstream in proxy
-            .upstreams
-            .into_iter()
-            .flatten()
-            .filter(|it| it.destination_type != "prepared_query")
-        {
-            pairs
-                .entry([upstream.destination_name, proxy.destination_service_name.clone()])
-                .or_default()
-                .1 = true;
-        }
-    }
-    for row in &gateways.rows {
-        for service in row.links.iter().filter(|name| *name != WILDCARD) {
-            pairs.entry([service.clone(), row.name.clone()]).or_default().1 = true;
-        }
+    api.mesh().require_enabled()?;
+    let entries =
+        EntryTables::of(&Entries::read(&api, &call, EntryQuery::List(String::new())).await?.rows);
+    let catalog = lookup::ask(&api, &call.caller, query::all_instances()).await?;
+    let datacenter = api.config.node.datacenter.clone();
+    let declared = spawn_blocking(move || declared(&entries, &catalog, &datacenter));
+    let mut pairs = BTreeMap::<Pair, Evidence>::new();
+    for pair in declared.await.or(Err(ClusterError::Stopping))? {
+        pairs.entry(pair).or_default().is_declared = true;
     }
     if let SignalOutcome::Traffic(seen) =
         api.cluster.signal(Signal::Traffic, call.caller.clone()).await?
     {
-        seen.into_iter()
-            .for_each(|(to, from, calls)| pairs.entry([to, from]).or_default().0 = calls);
+        for (destination, source, calls) in seen {
+            pairs.entry(Pair { destination, source }).or_default().calls = calls;
+        }
     }
     let rights = access::rights(&api, &call.caller).await?;
-    pairs.retain(|[destination, _], _| rights.allows(Resource::Intention.read(destination)));
-    let mut services = Vec::from_iter(pairs.keys().map(|[destination, _]| destination.clone()));
+    pairs.retain(|pair, _| rights.allows(Resource::Intention.read(&pair.destination)));
+    let mut services = Vec::from_iter(pairs.keys().map(|pair| pair.destination.clone()));
     services.dedup();
     let found =
         Entries::read(&api, &call, EntryQuery::Intentions { services, by_source: false }).await?;
-    let action = |allows| if allows { "allow" } else { "deny" };
-    let (default, entries) =
-        (action(mesh::allows_by_default(&api).await?), EntryTables::of(&found.rows));
-    let (mut shown, mut last, mut intentions) = (Vec::new(), None, Vec::new());
-    for ([destination, source], (calls, is_declared)) in &pairs {
-        if last.replace(destination) != Some(destination) {
-            intentions = Intention::to(&entries, destination);
+    let default_action = Verdict::of(api.mesh().allows_by_default().await?);
+    let pairs = judged(pairs, &EntryTables::of(&found.rows), default_action);
+    Ok(reply(&api, &call, &Traffic { default_action, pairs }))
+}
+
+fn declared(entries: &EntryTables, catalog: &[Instance], datacenter: &str) -> BTreeSet<Pair> {
+    let wildcard = &wildcard_services(ProxyKind::IngressGateway, catalog);
+    let inputs = PlanInputs {
+        entries,
+        datacenter,
+        domain: "",
+        allows_by_default: false,
+        wildcard,
+        forbidden: &[],
+    };
+    let rows = catalog.iter().map(|instance| &*instance.service);
+    let sidecars = rows
+        .filter(|row| ProxyKind::of(&row.kind) == Some(ProxyKind::Sidecar))
+        .map(NodeService::from);
+    // A gateway counts as soon as it has an entry.
+    let gateways = entries.list(kind::INGRESS).into_iter().map(|row| NodeService {
+        kind: row.kind.clone(),
+        service: row.name.clone(),
+        ..NodeService::default()
+    });
+    let mut pairs = BTreeSet::new();
+    let mut last_upstreams = BTreeMap::new();
+    for proxy in sidecars.chain(gateways).filter_map(|service| Registration::try_from(service).ok())
+    {
+        // Most sidecars of a service have the same upstreams, and each plan takes time.
+        let upstreams = proxy.proxy.upstreams.clone();
+        if last_upstreams.insert((proxy.kind, proxy.service.clone()), upstreams).as_ref()
+            == Some(&proxy.proxy.upstreams)
+        {
+            continue;
         }
-        let intention = intentions.iter().find(|it| it.is_from(source));
-        let action = intention
-            .map_or(default, |it| if it.has_permissions() { "http" } else { action(it.allows()) });
-        shown.push(json!({
-            "Source": source,
-            "Destination": destination,
-            "Declared": is_declared,
-            "Observed": calls.was_allowed,
-            "Requests": calls.requests,
-            "Errors": calls.errors,
-            "Denied": calls.denied,
-            "Action": action,
-            "Intention": intention.map(Intention::name).unwrap_or_default(),
-        }));
+        let plan = plan::build(&Registration { port: 0, ..proxy.clone() }, inputs);
+        let pair =
+            |callee: &str| Pair { destination: callee.to_owned(), source: proxy.service.clone() };
+        pairs.extend(plan::callees(&plan).into_iter().map(pair));
     }
-    Ok(reply(&api, &call, &json!({ "DefaultAction": default, "Pairs": shown })))
+    pairs
+}
+
+fn judged(
+    pairs: BTreeMap<Pair, Evidence>,
+    entries: &EntryTables,
+    default: Verdict,
+) -> Vec<TrafficPair> {
+    let mut by_destination = BTreeMap::new();
+    let judge = |(Pair { destination, source }, Evidence { calls, is_declared })| {
+        let intentions: &Vec<Intention> = by_destination
+            .entry(destination.clone())
+            .or_insert_with(|| Intention::to(entries, &destination));
+        let intention = intentions.iter().find(|intention| intention.is_from(&source));
+        TrafficPair {
+            source,
+            destination,
+            is_declared,
+            is_observed: calls.was_allowed,
+            requests: calls.requests,
+            errors: calls.errors,
+            denied: calls.denied,
+            action: intention.map_or(default, Intention::verdict),
+            intention: intention.map(Intention::name).unwrap_or_default(),
+        }
+    };
+    pairs.into_iter().map(judge).collect()
 }

@@ -174,7 +174,10 @@ pub(crate) fn on_result(state: &mut State, result: ProbeResult) {
     let judged = thresholds.judge(&mut check.streak, &result.status);
     let status = judged.unwrap_or_else(|| check.judged.clone());
     let limit = check.plan.output_bytes_max + PROBE_TEXT_BYTES;
-    let output = cut(result.output, limit);
+    let mut output = cut(result.output, limit);
+    if let Some(note) = state.proxies.notes.get(&check.row.service_id) {
+        output = format!("{output}\n{note}");
+    }
     let is_critical = status == CheckStatus::Critical;
     state.schedule.timers.set(Timer::Run(id.clone()), next);
     on_judged(state, &id, &result.status, status, output);

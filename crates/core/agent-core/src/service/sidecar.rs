@@ -91,9 +91,9 @@ fn fill_in(
     }
     if proxy.local_service_address.is_empty() && proxy.local_service_socket_path.is_empty() {
         proxy.local_service_address = LOOPBACK.to_owned();
-        if proxy.local_service_port < 1 {
-            proxy.local_service_port = of.port;
-        }
+    }
+    if proxy.local_service_port < 1 && proxy.local_service_socket_path.is_empty() {
+        proxy.local_service_port = of.port;
     }
     sidecar.proxy = Some(proxy);
     if sidecar.port < 1 && sidecar.socket_path.is_empty() {
@@ -106,14 +106,18 @@ fn fill_in(
     Ok(sidecar)
 }
 
-/// The sidecar's current port, or else the first one that no service uses. A range that starts at 0
-/// disables the assignment.
+/// The sidecar's current port, or else the first one that no service uses and no deregistered proxy
+/// still listens on. A range that starts at 0 disables the assignment.
 fn free_port(state: &State, id: &str, taken: &BTreeSet<i64>) -> Result<i64, RequestError> {
     let range = state.settings.proxy_ports.sidecar.clone();
     let is_on = *range.start() != 0;
     let ports = || range.clone().map(i64::from).filter(|port| is_on && !taken.contains(port));
     let current_port = state.services.get(id).map(|service| service.row.port);
-    let is_free = |port: &i64| state.services.values().all(|service| service.row.port != *port);
+    let is_free = |port: &i64| {
+        let mut held = state.proxies.ports.iter().filter(|(holder, _)| holder.as_str() != id);
+        state.services.values().all(|service| service.row.port != *port)
+            && held.all(|(_, held)| i64::from(*held) != *port)
+    };
     let port = ports().find(|port| Some(*port) == current_port).or_else(|| ports().find(is_free));
     port.ok_or_else(|| RequestError::Refused(messages::SIDECAR_PORTS_USED.to_owned()))
 }

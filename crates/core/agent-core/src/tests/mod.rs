@@ -10,6 +10,7 @@ mod probes;
 mod quickstart;
 mod refusals;
 mod restart;
+mod sidecars;
 
 use std::collections::BTreeMap;
 use std::ops::Range;

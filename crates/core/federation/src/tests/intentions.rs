@@ -1,8 +1,9 @@
 //! The merges of an entry of intentions. "+a" allows caller a, "-a" denies it, and "a" deletes it.
 
 use serde_json::json;
-use tribune_mesh::write::{EntryWrite, IntentionWrite, plan};
-use tribune_mesh::{Fields as _, kind};
+use tribune_mesh_model::entry::{ServiceIntentions, read_row};
+use tribune_mesh_model::kind;
+use tribune_mesh_rules::write::{EntryWrite, IntentionWrite, plan};
 use tribune_state::copies::ConflictKind::Differs;
 
 use super::*;
@@ -25,11 +26,10 @@ fn change(datacenter: &mut Datacenter, changes: &str) {
 
 fn intentions(datacenter: &Datacenter) -> String {
     let row = datacenter.view.entries().get(kind::INTENTIONS, "db");
-    let fields = row.map(|row| row.fields()).unwrap_or_default();
-    let mut all = Vec::from_iter(fields.list("Sources"));
-    all.sort_by_key(|it| it.text("Name"));
-    let sign = |action| if action == "deny" { '-' } else { '+' };
-    let all = all.iter().map(|it| format!("{}{}", sign(it.text("Action")), it.text("Name")));
+    let mut entry: ServiceIntentions = row.map(|row| read_row(row)).unwrap_or_default();
+    entry.sources.sort_by_key(|source| source.name.clone());
+    let sign = |action: &str| if action == "deny" { '-' } else { '+' };
+    let all = entry.sources.iter().map(|own| format!("{}{}", sign(own.action.as_str()), own.name));
     Vec::from_iter(all).join(" ")
 }
 

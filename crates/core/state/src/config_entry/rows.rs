@@ -3,7 +3,6 @@
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
-use serde_json::Value;
 
 use super::{EntryKey, WILDCARD, kind};
 use crate::acl::{Access, RowFilter};
@@ -27,10 +26,6 @@ pub struct EntryRow {
 impl EntryRow {
     pub fn key(&self) -> EntryKey {
         EntryKey::new(&self.kind, &self.name)
-    }
-
-    pub fn fields(&self) -> Value {
-        serde_json::from_str(self.json.expose()).unwrap_or_default()
     }
 
     /// The services that get a virtual address from it.
@@ -84,11 +79,6 @@ impl EntryTables {
 
     pub fn get(&self, kind: &str, name: &str) -> Option<&Arc<EntryRow>> {
         self.rows.get(&EntryKey::new(kind, name))
-    }
-
-    /// The fields of an entry; null if it does not exist.
-    pub fn fields(&self, kind: &str, name: &str) -> Value {
-        self.get(kind, name).map(|row| row.fields()).unwrap_or_default()
     }
 
     /// The entries of a kind, by name. The empty kind stands for all.

@@ -3,22 +3,23 @@
 //!
 //! Source: Consul 2.1 documentation, "Discovery chain"; recordings discovery_chain/, config_entry/.
 
-mod shown;
+mod compiler;
+mod response;
+#[cfg(test)]
+mod tests;
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
-use serde_json::{Value, json};
 use tribune_api::duration::GoDuration;
+use tribune_mesh_model::chain::ChainOverrides;
+use tribune_mesh_model::entry::{
+    ServiceDefaults, ServiceResolver, ServiceRoute, ServiceSplit, StoredEntries as _, Subset,
+};
+use tribune_mesh_model::{EntryTables, Protocol};
 
-pub use self::shown::shown;
-use crate::fields::or;
-use crate::{EntryTables, Fields, WILDCARD, kind, require};
-
-const CONNECT_TIMEOUT: GoDuration = GoDuration::from_secs(5);
-/// The most redirects or splitters in a row.
-const DEPTH_MAX: usize = 32;
-/// The most routes, splits and redirects of one chain. Splitters of splitters multiply them.
-const STEPS_MAX: usize = 4096;
+pub use self::compiler::compile;
+pub use self::response::shown;
 
 #[derive(Clone, Debug, Default)]
 pub struct ChainRequest<'a> {
@@ -26,55 +27,86 @@ pub struct ChainRequest<'a> {
     /// With a subset, the service's router and splitter do not apply.
     pub subset: &'a str,
     pub datacenter: &'a str,
-    /// This and the next two replace what the entries say, unless they are zero.
-    pub protocol: &'a str,
-    pub connect_timeout: GoDuration,
-    pub gateway_mode: &'a str,
+    pub overrides: ChainOverrides,
 }
 
-/// Why no traffic can reach a service. Clients match some of these texts.
-#[derive(Debug, PartialEq, Eq, derive_more::From, thiserror::Error)]
-#[error("{0}")]
-pub struct ChainError(String);
-
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub struct Chain {
-    pub protocol: String,
+    pub protocol: Protocol,
     pub has_router: bool,
-    /// Each route with its next node. The last one takes all other requests.
-    pub routes: Vec<(Value, Node)>,
+    /// The last one takes all other requests.
+    pub routes: Vec<ChainRoute>,
     /// By their ids.
-    pub targets: BTreeMap<String, Target>,
+    pub targets: BTreeMap<String, ChainTarget>,
 }
 
 #[derive(Debug)]
-pub struct Node {
-    /// The service of the splitter; none for a resolver, which is the only split.
+pub struct ChainRoute {
+    pub definition: ServiceRoute,
+    /// The service of the splitter that follows; none if a resolver does.
     pub splitter: Option<String>,
-    pub splits: Vec<Split>,
+    pub splits: Vec<ChainSplit>,
 }
 
 #[derive(Debug)]
-pub struct Split {
-    /// Its fields in each splitter that leads to it, the outermost first.
-    pub definitions: Vec<Value>,
+pub struct ChainSplit {
+    /// Its split in each splitter that leads to it, the outermost first.
+    pub definitions: Vec<ServiceSplit>,
     pub percent: f64,
-    /// The id of its target, and then those for failover.
+    /// The id of its target, and then the ones for failover.
     pub targets: Vec<String>,
 }
 
 #[derive(Clone, Debug, Default)]
-pub struct Target {
+pub struct ChainTarget {
     pub service: String,
     pub subset: String,
     pub datacenter: String,
     pub peer: String,
     pub connect_timeout: GoDuration,
-    /// Null if the service has none.
-    pub resolver: Value,
+    /// An empty one if the service has none.
+    pub resolver: Arc<ServiceResolver>,
 }
 
-impl Target {
+/// Why no traffic can reach a service. Clients match some of these texts.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum ChainError {
+    #[error(
+        "discovery chain {chain:?} uses a protocol \"{protocol}\" that does not permit advanced \
+         routing or splitting behavior"
+    )]
+    NeedsHttp { chain: String, protocol: Protocol },
+    #[error(
+        "discovery chain {chain:?} uses inconsistent protocols; service {service:?} has \
+         \"{found}\" which is not \"{wanted}\""
+    )]
+    MixedProtocols { chain: String, service: String, found: Protocol, wanted: Protocol },
+    #[error("discovery chain {0:?} has more than {max} steps", max = compiler::STEPS_MAX)]
+    TooLong(String),
+    #[error("detected circular reference: [{}]", .0.join(" -> "))]
+    SplitterCycle(Vec<String>),
+    #[error("detected circular resolver redirect: [{}]", .0.join(" -> "))]
+    RedirectCycle(Vec<String>),
+    #[error("service {service:?} does not have a subset named {subset:?}")]
+    UnknownSubset { service: String, subset: String },
+    #[error(
+        "service {service:?} has an external SNI set; cannot define {what} for external services"
+    )]
+    External { service: String, what: &'static str },
+}
+
+impl Chain {
+    /// The targets of a split that are in this cluster, in the order of failover.
+    pub fn targets_of<'a>(
+        &'a self,
+        split: &'a ChainSplit,
+    ) -> impl Iterator<Item = &'a ChainTarget> {
+        let targets = split.targets.iter().filter_map(|id| self.targets.get(id));
+        targets.filter(|target| target.peer.is_empty())
+    }
+}
+
+impl ChainTarget {
     fn id(&self) -> String {
         match &*self.peer {
             "" => format!("{}.default.default.{}", self.name(), self.datacenter),
@@ -84,7 +116,7 @@ impl Target {
 
     /// The service, after its subset if it has one.
     pub fn name(&self) -> String {
-        let Target { service, subset, .. } = self;
+        let ChainTarget { service, subset, .. } = self;
         if subset.is_empty() { service.clone() } else { format!("{subset}.{service}") }
     }
 
@@ -93,195 +125,20 @@ impl Target {
         format!("{}.default.{}.internal.", self.name(), self.datacenter)
     }
 
-    pub fn subset_fields(&self) -> &Value {
-        self.resolver.at("Subsets").get(&self.subset).unwrap_or(&Value::Null)
+    /// An empty one stands for all instances.
+    pub fn subset_definition(&self) -> Subset {
+        self.resolver.subsets.get(&self.subset).cloned().unwrap_or_default()
     }
-
-    /// The target that a route, a split, a redirect or a failover makes of this one.
-    fn moved(&self, to: &Value) -> Target {
-        let service = or(to.text("Service"), &self.service);
-        let subset = if service == self.service { &*self.subset } else { "" };
-        Target {
-            service: service.to_owned(),
-            subset: or(to.text("ServiceSubset"), subset).to_owned(),
-            datacenter: or(to.text("Datacenter"), &self.datacenter).to_owned(),
-            peer: to.text("Peer").to_owned(),
-            ..Target::default()
-        }
-    }
-}
-
-pub fn is_http(protocol: &str) -> bool {
-    ["http", "http2", "grpc"].contains(&protocol)
 }
 
 /// The protocol that the proxies of a service expect from their callers.
-pub fn protocol_of(entries: &EntryTables, service: &str) -> String {
-    let (own, global) = (
-        entries.fields(kind::DEFAULTS, service),
-        entries.fields(kind::PROXY_DEFAULTS, kind::GLOBAL),
-    );
-    or(own.text("Protocol"), or(global.text("Config.protocol"), "tcp")).to_lowercase()
+pub fn protocol_of(entries: &EntryTables, service: &str) -> Protocol {
+    let own = entries.find_or_empty::<ServiceDefaults>(service).protocol;
+    own.or(entries.proxy_defaults().protocol()).to_lowercase().known().unwrap_or_default()
 }
 
-/// # Errors
-/// If the entries contradict each other.
-pub fn compile(entries: &EntryTables, request: &ChainRequest<'_>) -> Result<Chain, ChainError> {
-    let ChainRequest { service, subset, datacenter, protocol, .. } = *request;
-    let mut compiler = Compiler { entries, request, chain: Chain::default(), steps: 0 };
-    let start = Target {
-        service: service.to_owned(),
-        subset: subset.to_owned(),
-        datacenter: datacenter.to_owned(),
-        ..Target::default()
-    };
-    let router =
-        if subset.is_empty() { compiler.http_entry(kind::ROUTER, service) } else { Value::Null };
-    if !router.is_null() {
-        compiler.note_protocol(service)?;
-    }
-    let rest = json!({
-        "Match": { "HTTP": { "PathPrefix": "/" } },
-        "Destination": { "Service": service, "Namespace": "default", "Partition": "default" },
-    });
-    for route in router.list("Routes").iter().chain([&rest]) {
-        let node = compiler.node(start.moved(route.at("Destination")), &[])?;
-        compiler.chain.routes.push((route.clone(), node));
-    }
-    let mut chain = Chain { has_router: !router.is_null(), ..compiler.chain };
-    let is_plain =
-        !chain.has_router && chain.routes.iter().all(|(_, node)| node.splitter.is_none());
-    require!(
-        is_plain || is_http(&chain.protocol),
-        "discovery chain {service:?} uses a protocol {:?} that does not permit advanced routing or \
-         splitting behavior",
-        chain.protocol
-    );
-    chain.protocol = or(protocol, &chain.protocol).to_owned();
-    Ok(chain)
-}
-
-struct Compiler<'a> {
-    entries: &'a EntryTables,
-    request: &'a ChainRequest<'a>,
-    chain: Chain,
-    steps: usize,
-}
-
-impl Compiler<'_> {
-    /// A caller that speaks only TCP passes routers and splitters by.
-    fn http_entry(&self, kind: &str, service: &str) -> Value {
-        if is_http(or(self.request.protocol, "http")) {
-            self.entries.fields(kind, service)
-        } else {
-            Value::Null
-        }
-    }
-
-    fn note_protocol(&mut self, service: &str) -> Result<(), ChainError> {
-        // In a chain, an entry without a protocol hides the global one.
-        let own = self.entries.fields(kind::DEFAULTS, service);
-        let found = if own.is_null() {
-            protocol_of(self.entries, service)
-        } else {
-            or(own.text("Protocol"), "tcp").to_owned()
-        };
-        let (chain, wanted) = (self.request.service, or(&self.chain.protocol, &found));
-        require!(
-            found == wanted,
-            "discovery chain {chain:?} uses inconsistent protocols; service {service:?} has \
-             {found:?} which is not {wanted:?}"
-        );
-        self.steps += 1;
-        require!(
-            self.steps <= STEPS_MAX,
-            "discovery chain {chain:?} has more than {STEPS_MAX} steps"
-        );
-        self.chain.protocol = found;
-        Ok(())
-    }
-
-    /// `outer` has the services of the splitters that lead here.
-    fn node(&mut self, target: Target, outer: &[&str]) -> Result<Node, ChainError> {
-        let (service, splitter) =
-            (&*target.service, self.http_entry(kind::SPLITTER, &target.service));
-        if splitter.is_null() || !target.subset.is_empty() || outer.last() == Some(&service) {
-            let split = Split {
-                definitions: Vec::new(),
-                percent: 100.0,
-                targets: self.with_failover(target)?,
-            };
-            return Ok(Node { splitter: None, splits: vec![split] });
-        }
-        let (path, mut splits) = ([outer, &[service]].concat(), Vec::new());
-        require!(
-            !outer.contains(&service) && outer.len() < DEPTH_MAX,
-            "detected circular reference: [{}]",
-            path.join(" -> ")
-        );
-        for definition in splitter.list("Splits") {
-            for mut split in self.node(target.moved(definition), &path)?.splits {
-                split.percent *= definition.at("Weight").as_f64().unwrap_or_default() / 100.0;
-                split.definitions.insert(0, definition.clone());
-                splits.push(split);
-            }
-        }
-        Ok(Node { splitter: Some(target.service), splits })
-    }
-
-    fn with_failover(&mut self, target: Target) -> Result<Vec<String>, ChainError> {
-        let target = self.resolve(target)?;
-        let (mut ids, all) = (vec![target.id()], target.resolver.at("Failover"));
-        let Some(failover) = all.get(&target.subset).or(all.get(WILDCARD)) else { return Ok(ids) };
-        let mut others = Vec::from_iter(failover.list("Targets").iter().map(|to| target.moved(to)));
-        for datacenter in failover.texts("Datacenters") {
-            others.push(Target { datacenter: datacenter.to_owned(), ..target.moved(failover) });
-        }
-        others.extend(others.is_empty().then(|| target.moved(failover)));
-        for other in others {
-            let id = self.resolve(other)?.id();
-            ids.extend((!ids.contains(&id)).then_some(id));
-        }
-        Ok(ids)
-    }
-
-    /// Follows redirects and default subsets, and adds the target at their end to the chain.
-    fn resolve(&mut self, mut target: Target) -> Result<Target, ChainError> {
-        let mut path = Vec::new();
-        while target.peer.is_empty() {
-            self.note_protocol(&target.service)?;
-            let is_new = !path.contains(&target.id()) && path.len() < DEPTH_MAX;
-            path.push(target.id());
-            require!(is_new, "detected circular resolver redirect: [{}]", path.join(" -> "));
-            let resolver = self.entries.fields(kind::RESOLVER, &target.service);
-            let next = target.moved(resolver.at("Redirect"));
-            if next.id() == target.id() {
-                let subset = or(&next.subset, resolver.text("DefaultSubset")).to_owned();
-                target = Target { subset, resolver, ..next };
-                break;
-            }
-            target = next;
-        }
-        let Target { service, subset, resolver, .. } = &target;
-        require!(
-            subset.is_empty() || !target.subset_fields().is_null(),
-            "service {service:?} does not have a subset named {subset:?}"
-        );
-        if self.entries.fields(kind::DEFAULTS, service).has("ExternalSNI") {
-            for (field, what) in
-                [("Redirect", "redirects"), ("Subsets", "subsets"), ("Failover", "failover")]
-            {
-                require!(
-                    resolver.at(field).is_null(),
-                    "service {service:?} has an external SNI set; cannot define {what} for \
-                     external services"
-                );
-            }
-        }
-        let times = [self.request.connect_timeout, resolver.duration("ConnectTimeout")];
-        target.connect_timeout =
-            times.into_iter().find(|time| time.0 > 0).unwrap_or(CONNECT_TIMEOUT);
-        self.chain.targets.insert(target.id(), target.clone());
-        Ok(target)
-    }
+/// A weight in hundredths of a percent.
+#[expect(clippy::cast_possible_truncation, clippy::cast_sign_loss, reason = "it saturates")]
+pub(crate) fn hundredths(percent: f64) -> u32 {
+    (percent * 100.0).round() as u32
 }

@@ -3,9 +3,8 @@
 
 use std::collections::BTreeMap;
 
-use serde_json::Value;
-
-use crate::{EntryRow, Fields, entry};
+use tribune_mesh_model::EntryRow;
+use tribune_mesh_model::entry::{Action, Entry, IntentionSource, ServiceIntentions, read_row};
 
 /// The versions of one entry; none where there is no such entry.
 #[derive(Clone, Copy, Debug)]
@@ -29,7 +28,8 @@ pub fn with_denies(versions: Versions<'_>) -> Option<EntryRow> {
 
 /// The copy, with each change that the source has made since `earlier`.
 pub fn with_changes(versions: Versions<'_>, earlier: Option<&EntryRow>) -> Option<EntryRow> {
-    let (mut merged, before) = (callers(versions.copy), callers(earlier));
+    let mut merged = callers(versions.copy);
+    let before = callers(earlier);
     let now = callers(versions.source);
     merged.retain(|name, _| now.contains_key(name) || !before.contains_key(name));
     merged.extend(now.into_iter().filter(|(name, theirs)| before.get(name) != Some(theirs)));
@@ -43,12 +43,13 @@ pub fn without_deleted(
     side: Option<&EntryRow>,
     was_deleted: &dyn Fn(&str, &str) -> bool,
 ) -> Option<EntryRow> {
-    let (mut kept, theirs) = (callers(Some(entry)), callers(side));
+    let mut kept = callers(Some(entry));
+    let theirs = callers(side);
     let count = kept.len();
     kept.retain(|caller, own| {
         theirs.contains_key(caller)
             || Reach::of(own) == Reach::Nothing
-            || !was_deleted(&caller.0, &caller.1)
+            || !was_deleted(&caller.name, &caller.peer)
     });
     entry_of(Versions { copy: Some(entry), source: side.filter(|_| kept.len() < count) }, kept)
 }
@@ -62,13 +63,14 @@ pub fn only_denies(copy: &EntryRow) -> Option<EntryRow> {
 
 /// The intentions in words.
 pub fn summary(row: &EntryRow) -> String {
-    let action = |intention: &Value| match Reach::of(intention) {
+    let action = |intention: &IntentionSource| match Reach::of(intention) {
         Reach::Nothing => "deny",
         Reach::Some => "by request",
         Reach::All => "allow",
     };
     let all = callers(Some(row)).into_iter();
-    let lines = all.map(|((name, _), it)| format!("{name} => {} ({})", row.name, action(&it)));
+    let lines =
+        all.map(|(caller, own)| format!("{} => {} ({})", caller.name, row.name, action(&own)));
     Vec::from_iter(lines).join(", ")
 }
 
@@ -81,22 +83,27 @@ enum Reach {
 }
 
 impl Reach {
-    fn of(intention: &Value) -> Reach {
-        match intention.text("Action") {
-            "deny" => Reach::Nothing,
-            "allow" => Reach::All,
-            _ => Reach::Some,
+    fn of(intention: &IntentionSource) -> Reach {
+        match intention.action.known() {
+            Some(Action::Deny) => Reach::Nothing,
+            Some(Action::Allow) => Reach::All,
+            None => Reach::Some,
         }
     }
 }
 
-/// By the name and the peer of the caller.
-type Callers = BTreeMap<(String, String), Value>;
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct CallerKey {
+    name: String,
+    peer: String,
+}
+
+type Callers = BTreeMap<CallerKey, IntentionSource>;
 
 fn callers(row: Option<&EntryRow>) -> Callers {
-    let fields = row.map(EntryRow::fields).unwrap_or_default();
-    let name = |it: &Value| (it.text("Name").to_owned(), it.text("Peer").to_owned());
-    fields.list("Sources").iter().map(|it| (name(it), it.clone())).collect()
+    let entry: ServiceIntentions = row.map(read_row).unwrap_or_default();
+    let key = |own: &IntentionSource| CallerKey { name: own.name.clone(), peer: own.peer.clone() };
+    entry.sources.iter().map(|source| (key(source), source.clone())).collect()
 }
 
 /// An entry that one side already has stays as it is, byte for byte.
@@ -105,7 +112,11 @@ fn entry_of(Versions { copy, source }: Versions<'_>, merged: Callers) -> Option<
     if let Some(same) = sides.find(|side| callers(Some(side)) == merged) {
         return Some(same.clone());
     }
-    let mut fields = copy.or(source).filter(|_| !merged.is_empty())?.fields();
-    fields.set("Sources", merged.into_values().collect());
-    entry::decode(&fields).ok().or(copy.cloned())
+    let base = copy.or(source).filter(|_| !merged.is_empty())?;
+    // A field of a later version, which may restrict access, would get lost.
+    if source.into_iter().chain(copy).any(|side| Entry::parse(side.json.expose()).is_err()) {
+        return copy.cloned();
+    }
+    let sources = Vec::from_iter(merged.into_values()).into();
+    Some(Entry::from(ServiceIntentions { sources, ..read_row(base) }).with_defaults().to_row())
 }

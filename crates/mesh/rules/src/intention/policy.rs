@@ -5,14 +5,16 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use serde_json::Value;
 use tribune_balancer::matcher::path;
+use tribune_mesh_model::WILDCARD;
+use tribune_mesh_model::condition::{RequestCondition, TextTest};
+use tribune_mesh_model::entry::Permission;
+use tribune_mesh_model::plan::Rule;
+use tribune_state::filter::FilterError;
 
-use super::Rule;
 use crate::request::{Request, RequestMatch};
-use crate::{Fields, WILDCARD};
 
-/// The rules of one service, ready for use.
+/// The rules of one service, ready for use. Each has its caller.
 #[derive(Debug)]
 pub struct Policy(Vec<(String, Arc<Decision>)>);
 
@@ -22,8 +24,13 @@ pub struct Decision {
     /// The name of its intention.
     pub name: String,
     allows: bool,
-    /// Each with whether it denies.
-    permissions: Vec<(RequestMatch, bool)>,
+    permissions: Vec<RequestRule>,
+}
+
+#[derive(Debug)]
+struct RequestRule {
+    condition: RequestMatch,
+    denies: bool,
 }
 
 impl Policy {
@@ -37,30 +44,26 @@ impl Policy {
     }
 }
 
-/// The field `HTTP` of a permission, with the path in the form that rules see. A path with `//`
-/// stands for the one without too, which is one of its readings.
-pub fn normal_forms(http: &Value) -> Vec<Value> {
-    let (name, normal) = match (http.text("PathExact"), http.text("PathPrefix")) {
-        ("", "") => return vec![http.clone()],
-        ("", prefix) => ("PathPrefix", path::canonical_prefix(prefix)),
-        (whole, _) => ("PathExact", path::canonical(whole)),
+/// The condition of a permission, with the path in the form that rules see. A path with `//` stands
+/// for the one without too, which is one of its readings.
+pub fn normal_forms(permission: &Permission) -> Vec<RequestCondition> {
+    let condition = permission.condition();
+    let (normal, test): (_, fn(String) -> TextTest) = match &condition.path.test {
+        TextTest::Exact(whole) => (path::canonical(whole), TextTest::Exact),
+        TextTest::Prefix(prefix) => (path::canonical_prefix(prefix), TextTest::Prefix),
+        _ => return vec![condition],
     };
-    let with = |path: String| {
-        let mut form = http.clone();
-        form.set(name, path.into());
+    let with_path = |path| {
+        let mut form = condition.clone();
+        form.path.test = test(path);
         form
     };
-    BTreeSet::from([path::merged(&normal), normal]).into_iter().map(with).collect()
+    BTreeSet::from([path::merged(&normal), normal]).into_iter().map(with_path).collect()
 }
 
 impl Decision {
     fn new(Rule { name, allows, permissions, .. }: &Rule) -> Decision {
-        let all = permissions.iter().flat_map(|permission| {
-            let denies = permission.text("Action") != "allow";
-            let forms = normal_forms(permission.at("HTTP")).into_iter();
-            forms.map(move |form| Ok((RequestMatch::new(&form)?, denies)))
-        });
-        match all.collect::<Result<_, String>>() {
+        match request_rules(permissions) {
             Ok(permissions) => Decision { name: name.clone(), allows: *allows, permissions },
             Err(why) => Decision { name: format!("{name}: {why}"), ..Decision::default() },
         }
@@ -78,9 +81,10 @@ impl Decision {
     /// The request has a normalized path. It must pass in every reading of that.
     pub fn allows_request(&self, request: &Request<'_>) -> bool {
         let allows = |path: &str| {
-            let mut all = self.permissions.iter();
-            let found = all.find(|(it, denies)| it.matches(&Request { path, ..*request }, *denies));
-            found.map_or(self.allows, |(_, denies)| !denies)
+            let reading = Request { path, ..*request };
+            let mut rules = self.permissions.iter();
+            let found = rules.find(|rule| rule.condition.matches(&reading, rule.denies));
+            found.map_or(self.allows, |rule| !rule.denies)
         };
         if self.reads_requests() {
             path::in_all_readings(request.path, allows) == Some(true)
@@ -88,4 +92,15 @@ impl Decision {
             self.allows
         }
     }
+}
+
+fn request_rules(permissions: &[Permission]) -> Result<Vec<RequestRule>, FilterError> {
+    let mut rules = Vec::new();
+    for permission in permissions {
+        for form in normal_forms(permission) {
+            let condition = RequestMatch::new(&form)?;
+            rules.push(RequestRule { condition, denies: permission.denies() });
+        }
+    }
+    Ok(rules)
 }

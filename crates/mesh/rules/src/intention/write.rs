@@ -1,18 +1,19 @@
 //! Changes one intention within the entry of its destination.
 
-use serde_json::{Value, json};
+use tribune_mesh_model::entry::{Entry, IntentionSource, ServiceIntentions, read_row};
+use tribune_mesh_model::intention::ApiIntention;
+use tribune_mesh_model::{EntryRow, EntryTables, kind};
 
-use super::source_of;
-use crate::write::IntentionWrite;
-use crate::{EntryRow, EntryTables, Fields, entry, kind, require};
+use crate::validation::{InvalidEntry, require};
+use crate::write::{IntentionWrite, WriteError};
 
 /// The destination of the intention with an id.
 pub(crate) fn destination_of(entries: &EntryTables, id: &str) -> Option<String> {
-    let has_it = |row: &EntryRow| {
+    let has_id = |row: &EntryRow| {
         row.json.expose().contains(id)
-            && row.fields().list("Sources").iter().any(|it| it.at("LegacyID") == id)
+            && read_row::<ServiceIntentions>(row).sources.iter().any(|own| own.legacy_id == id)
     };
-    entries.list(kind::INTENTIONS).into_iter().find(|row| has_it(row)).map(|row| row.name.clone())
+    entries.list(kind::INTENTIONS).into_iter().find(|row| has_id(row)).map(|row| row.name.clone())
 }
 
 /// The entry after the write; none if it has no source left.
@@ -20,45 +21,65 @@ pub(crate) fn changed(
     entries: &EntryTables,
     write: IntentionWrite,
     destination: &str,
-    sent: &Value,
-) -> Result<Option<EntryRow>, String> {
-    let old = entries.get(kind::INTENTIONS, destination).map(|row| row.fields());
-    let mut fields =
-        old.unwrap_or_else(|| json!({ "Kind": kind::INTENTIONS, "Name": destination }));
-    let (mut sources, mut new) = (fields.list("Sources").to_vec(), source_of(sent));
-    let at = sources.iter().position(|it| match new.has("LegacyID") {
-        true => it.at("LegacyID") == new.at("LegacyID"),
-        false => ["Name", "Peer"].iter().all(|name| it.text(name) == new.text(name)),
-    });
-    let old = at.map(|at| sources.remove(at));
+    sent: ApiIntention,
+) -> Result<Option<Entry>, WriteError> {
+    // An entry with a field of a later version is refused, so that the field is not lost.
+    let old = entries.get(kind::INTENTIONS, destination).map(|row| Entry::parse(row.json.expose()));
+    let mut entry = match old.transpose()? {
+        Some(Entry::ServiceIntentions(entry)) => *entry,
+        _ => ServiceIntentions::new(destination, Vec::new()),
+    };
     if write != IntentionWrite::Delete {
-        check(sent, destination)?;
-        // An intention with an id keeps it, so that the tool that manages it still finds it.
-        let kept = if new.has("LegacyID") {
-            &["LegacyCreateTime"][..]
-        } else {
-            &["LegacyID", "LegacyCreateTime", "LegacyUpdateTime", "LegacyMeta"]
-        };
-        old.iter().for_each(|old| kept.iter().for_each(|name| new.set(name, old.at(name).clone())));
-        sources.insert(at.unwrap_or(sources.len()), new);
+        check(&sent, destination)?;
     }
-    fields.set("Sources", sources.into());
-    fields.has("Sources").then(|| entry::decode(&fields)).transpose()
+    let mut new = sent.into_source();
+    let sources = entry.sources.to_mut();
+    let position = sources.iter().position(|old| is_same(old, &new));
+    if let Some(old) = position.map(|position| sources.remove(position)) {
+        inherit(&mut new, old);
+    }
+    if write != IntentionWrite::Delete {
+        sources.insert(position.unwrap_or(sources.len()), new);
+    }
+    Ok((!entry.sources.is_empty()).then(|| Entry::from(entry).with_defaults()))
 }
 
-fn check(sent: &Value, destination: &str) -> Result<(), String> {
-    if !sent.has("ID") {
-        require!(!sent.has("Meta"), "Meta must not be specified");
+fn is_same(old: &IntentionSource, new: &IntentionSource) -> bool {
+    if new.legacy_id.is_empty() {
+        old.name == new.name && old.peer == new.peer
+    } else {
+        old.legacy_id == new.legacy_id
+    }
+}
+
+/// An intention with an id keeps it, so that the tool that manages it still finds it.
+fn inherit(new: &mut IntentionSource, old: IntentionSource) {
+    new.legacy_create_time = old.legacy_create_time;
+    if new.legacy_id.is_empty() {
+        new.legacy_id = old.legacy_id;
+        new.legacy_update_time = old.legacy_update_time;
+        new.legacy_meta = old.legacy_meta;
+    }
+}
+
+fn check(sent: &ApiIntention, destination: &str) -> Result<(), InvalidEntry> {
+    if sent.id.is_empty() {
+        require!(sent.meta.values().all(String::is_empty), "Meta must not be specified");
         return Ok(());
     }
-    let missing = ["SourceName", "DestinationName"].into_iter().filter(|name| !sent.has(name));
-    let mut errors = Vec::from_iter(missing.map(|name| format!("{name} must be set")));
-    if !["allow", "deny"].contains(&sent.text("Action")) {
+    let mut errors = Vec::new();
+    if sent.source_name.is_empty() {
+        errors.push("SourceName must be set".to_owned());
+    }
+    if sent.destination_name.is_empty() {
+        errors.push("DestinationName must be set".to_owned());
+    }
+    if sent.action.known().is_none() {
         errors.push("Action must be set to 'allow' or 'deny'".to_owned());
     }
-    entry::listed(&errors)?;
+    InvalidEntry::unless_empty(&errors)?;
     require!(
-        sent.text("DestinationName").eq_ignore_ascii_case(destination),
+        sent.destination_name.eq_ignore_ascii_case(destination),
         "the destination of an intention cannot change: delete it, and create another"
     );
     Ok(())

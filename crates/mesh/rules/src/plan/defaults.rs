@@ -1,80 +1,106 @@
 //! Merges `proxy-defaults` and `service-defaults` into the registration of a proxy. The more
 //! specific setting wins.
 
-use serde_json::Value;
+use tribune_api::json::recode;
+use tribune_api::proxy::{ConnectProxy, Upstream};
+use tribune_api::schema::is_same_field;
+use tribune_mesh_model::codec::{self, Field, Keyword};
+use tribune_mesh_model::entry::{ServiceDefaults, StoredEntries as _, UpstreamOverride};
+use tribune_mesh_model::settings::RawConfig;
+use tribune_mesh_model::{EntryTables, Protocol};
 
-use crate::fields::{object, or};
-use crate::{EntryTables, Fields, kind};
-
-/// The services whose entries a proxy needs: its own, and its upstreams.
-pub fn related_services(proxy: &Value) -> Vec<String> {
-    let upstreams = proxy
-        .list("Upstreams")
-        .iter()
-        .filter(|it| !is_query(it))
-        .map(|it| it.text("DestinationName"));
-    upstreams
-        .chain([proxy.text("DestinationServiceName")])
-        .filter(|it| !it.is_empty())
-        .map(str::to_owned)
-        .collect()
+/// The services whose entries a sidecar needs: its own, and its upstreams.
+pub fn related_services(proxy: &ConnectProxy) -> Vec<String> {
+    let upstreams = proxy.upstreams.iter().flatten().filter(|upstream| !is_query(upstream));
+    let names = upstreams.map(|upstream| &upstream.destination_name);
+    let names = names.chain([&proxy.destination_service_name]);
+    names.filter(|name| !name.is_empty()).cloned().collect()
 }
 
-pub(super) fn is_query(upstream: &Value) -> bool {
-    upstream.text("DestinationType") == "prepared_query"
+pub(super) fn is_query(upstream: &Upstream) -> bool {
+    upstream.destination_type == "prepared_query"
 }
 
 /// The field `Proxy` of a service, with its defaults.
-pub fn with_defaults(proxy: &Value, entries: &EntryTables) -> Value {
-    let global = entries.fields(kind::PROXY_DEFAULTS, kind::GLOBAL);
-    let own = entries.fields(kind::DEFAULTS, proxy.text("DestinationServiceName"));
+pub fn with_defaults(proxy: &ConnectProxy, entries: &EntryTables) -> ConnectProxy {
+    let global = entries.proxy_defaults();
+    let own = entries.find_or_empty::<ServiceDefaults>(&proxy.destination_service_name);
     let mut merged = proxy.clone();
-    for name in
-        ["Mode", "MeshGateway", "Expose", "TransparentProxy", "AccessLogs", "EnvoyExtensions"]
+    inherit(&mut merged.mode, &[&own.mode, &global.mode]);
+    inherit(&mut merged.mesh_gateway, &[&own.mesh_gateway, &global.mesh_gateway]);
+    merged.expose.paths.take_if(|paths| paths.is_empty());
+    inherit(&mut merged.expose, &[&own.expose, &global.expose]);
+    inherit(&mut merged.transparent_proxy, &[&own.transparent_proxy, &global.transparent_proxy]);
+    inherit(&mut merged.access_logs, &[&global.access_logs]);
+    merged.envoy_extensions.take_if(|extensions| extensions.is_empty());
+    inherit(&mut merged.envoy_extensions, &[&own.envoy_extensions, &global.envoy_extensions]);
+    let of_service = config_of(&[
+        ("protocol", &own.protocol),
+        ("max_inbound_connections", &own.max_inbound_connections),
+        ("local_connect_timeout_ms", &own.local_connect_timeout_ms),
+        ("local_request_timeout_ms", &own.local_request_timeout_ms),
+    ]);
+    merged.config = layered([global.raw_config(), of_service, merged.config.unwrap_or_default()]);
+    let upstreams = merged.upstreams.iter_mut().flatten();
+    for upstream in upstreams.filter(|upstream| !is_query(upstream)) {
+        let theirs = entries.find_or_empty::<ServiceDefaults>(&upstream.destination_name);
+        upstream.config = upstream_config(upstream, &own, &theirs.protocol.or(global.protocol()));
+    }
+    merged
+}
+
+/// Gives an empty field the first of these that is set. An entry and the API spell them alike.
+fn inherit<T>(field: &mut T, layers: &[&dyn Field])
+where
+    T: Default + PartialEq + serde::de::DeserializeOwned,
+{
+    if *field == T::default()
+        && let Some(layer) = layers.iter().find(|layer| layer.is_set())
     {
-        if let Some(layer) = [proxy, &own, &global].into_iter().find(|layer| layer.has(name)) {
-            merged.set(name, layer.at(name).clone());
-        }
+        *field = recode(&codec::encode(*layer));
     }
-    merged.set("Config", layered(&[global.at("Config"), &as_config(&own), proxy.at("Config")]));
-    let upstreams = merged.get_mut("Upstreams").and_then(Value::as_array_mut);
-    for upstream in upstreams.into_iter().flatten().filter(|it| !is_query(it)) {
-        let name = upstream.text("DestinationName");
-        let theirs = entries.fields(kind::DEFAULTS, name);
-        let protocol = object(vec![(
-            "protocol",
-            or(theirs.text("Protocol"), global.text("Config.protocol")).into(),
-        )]);
-        let mut overrides = own.list("UpstreamConfig.Overrides").iter();
-        let special = overrides
-            .find(|it| it.text("Name") == name && !it.has("Peer"))
-            .map(as_config)
-            .unwrap_or_default();
-        let general = as_config(own.at("UpstreamConfig.Defaults"));
-        upstream.set("Config", layered(&[&protocol, &general, &special, upstream.at("Config")]));
-    }
-    merged
 }
 
-/// The fields of an entry with the names that they have in `Config`.
-fn as_config(fields: &Value) -> Value {
-    let names = [
-        ("protocol", "Protocol"),
-        ("max_inbound_connections", "MaxInboundConnections"),
-        ("local_connect_timeout_ms", "LocalConnectTimeoutMs"),
-        ("local_request_timeout_ms", "LocalRequestTimeoutMs"),
-        ("connect_timeout_ms", "ConnectTimeoutMs"),
-        ("limits", "Limits"),
-        ("passive_health_check", "PassiveHealthCheck"),
-    ];
-    object(names.map(|(name, field)| (name, fields.at(field).clone())).into())
+fn upstream_config(
+    upstream: &Upstream,
+    caller: &ServiceDefaults,
+    protocol: &Keyword<Protocol>,
+) -> Option<RawConfig> {
+    let of_override = |settings: &UpstreamOverride| {
+        config_of(&[
+            ("protocol", &settings.protocol),
+            ("connect_timeout_ms", &settings.connect_timeout_ms),
+            ("limits", &settings.limits),
+            ("passive_health_check", &settings.passive_health_check),
+        ])
+    };
+    let given = caller.upstream_config.as_ref();
+    let general = given.and_then(|given| given.defaults.as_ref());
+    let mut overrides = given.into_iter().flat_map(|given| &given.overrides);
+    let special =
+        overrides.find(|own| own.name == upstream.destination_name && own.peer.is_empty());
+    layered([
+        config_of(&[("protocol", protocol)]),
+        general.map(of_override).unwrap_or_default(),
+        special.map(of_override).unwrap_or_default(),
+        upstream.config.clone().unwrap_or_default(),
+    ])
 }
 
-pub(super) fn layered(layers: &[&Value]) -> Value {
-    let mut merged = Value::Null;
-    layers
-        .iter()
-        .flat_map(|layer| layer.pairs(""))
-        .for_each(|(name, it)| merged.set(name, it.clone()));
-    merged
+/// The fields of an entry that are given, under the keys that they have in `Config`.
+fn config_of(fields: &[(&str, &dyn Field)]) -> RawConfig {
+    let given = fields.iter().filter(|(_, field)| field.is_shown());
+    given.map(|(key, field)| ((*key).to_owned(), codec::encode(*field))).collect()
+}
+
+/// A key of a later layer replaces that of an earlier one, in whatever spelling.
+fn layered(layers: impl IntoIterator<Item = RawConfig>) -> Option<RawConfig> {
+    let mut merged = RawConfig::new();
+    for layer in layers {
+        merged.retain(|key, _| {
+            layer.contains_key(key) || layer.keys().all(|new| !is_same_field(key, new))
+        });
+        merged.extend(layer);
+    }
+    (!merged.is_empty()).then_some(merged)
 }

@@ -1,11 +1,13 @@
 //! The plan of a client without a sidecar, which calls the instances of one service itself.
 
-use serde_json::Value;
+use tribune_mesh_model::Protocol;
+use tribune_mesh_model::plan::{DirectRoutes, Plan, SourceKind, Target};
+use tribune_mesh_model::settings::UpstreamConfig;
 
-use super::build::{Builder, target};
-use super::{Direct, Inputs, Plan, SourceKind};
-use crate::chain::{self, ChainError, ChainRequest};
-use crate::fields::or;
+use super::routes::{Routing, in_catalog, target};
+use super::{ClosedUpstream, PlanInputs, forbidden_warnings};
+use crate::chain::{self, ChainRequest};
+use crate::or;
 
 /// `SERVICE[/SUBSET][@DATACENTER]`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -25,37 +27,48 @@ impl DirectName<'_> {
 
 /// For a name that stands for nothing, the plan has only a warning. The `server_name` of each
 /// target is the name under which the client gets its instances.
-pub fn direct(name: &str, inputs: &Inputs<'_>) -> Plan {
-    let mut builder = Builder::new(inputs, &Value::Null, &Value::Null);
-    match routes(&mut builder, &DirectName::parse(name)) {
-        Ok(direct) => builder.plan.direct = Some(direct),
-        Err(why) => builder.plan.warnings.push(format!("cannot resolve {name:?}: {why}")),
+pub fn direct(name: &str, inputs: PlanInputs<'_>) -> Plan {
+    let mut routing = Routing::new(inputs.entries, false);
+    let mut plan = Plan::default();
+    match routes(&mut routing, DirectName::parse(name), inputs) {
+        Ok(routes) => plan.direct = Some(routes),
+        Err(why) => plan.warnings.push(format!("cannot resolve {name:?}: {why}")),
     }
-    for target in &mut builder.plan.targets {
-        let (source, mut name) = (&mut target.source, String::new());
-        source.kind = SourceKind::Catalog;
-        name += &source.name;
-        if !target.subset.is_empty() {
-            name += &format!("/{}", target.subset);
-        }
-        if source.datacenter != inputs.datacenter {
-            name += &format!("@{}", source.datacenter);
-        }
-        target.server_name = name;
-    }
-    builder.finish()
+    let named = |target| Target { server_name: name_of(&target, inputs.datacenter), ..target };
+    plan.targets = routing.targets.into_iter().map(named).collect();
+    plan.warnings.extend(forbidden_warnings(inputs));
+    plan
 }
 
-fn routes(builder: &mut Builder<'_>, name: &DirectName<'_>) -> Result<Direct, ChainError> {
-    let (DirectName { service, subset, .. }, entries) = (*name, builder.inputs.entries);
-    let datacenter = &or(name.datacenter, builder.inputs.datacenter).to_lowercase();
-    let request = ChainRequest { service, subset, datacenter, ..ChainRequest::default() };
-    let site = builder.site(&request, &Value::Null, false)?;
+fn name_of(Target { source, subset, .. }: &Target, own_datacenter: &str) -> String {
+    let mut name = source.name.clone();
+    if !subset.is_empty() {
+        name += &format!("/{subset}");
+    }
+    if source.datacenter != own_datacenter {
+        name += &format!("@{}", source.datacenter);
+    }
+    name
+}
+
+fn routes(
+    routing: &mut Routing<'_>,
+    name: DirectName<'_>,
+    inputs: PlanInputs<'_>,
+) -> Result<DirectRoutes, ClosedUpstream> {
+    let DirectName { service, subset, .. } = name;
+    let datacenter = &or(name.datacenter, inputs.datacenter).to_lowercase();
+    let mut request = ChainRequest { service, subset, datacenter, ..ChainRequest::default() };
+    let site = routing.site(&request, SourceKind::Catalog, &UpstreamConfig::default())?;
     // With TCP, only the resolver applies.
-    let resolved = chain::compile(entries, &ChainRequest { protocol: "tcp", ..request })?;
-    let ids = resolved.routes.iter().flat_map(|(_, node)| &node.splits).flat_map(|it| &it.targets);
-    let found = ids.filter_map(|id| resolved.targets.get(id)).filter(|it| it.peer.is_empty());
-    let own_targets = Vec::from_iter(found.map(|it| builder.add(target(it, &site.protocol))));
-    crate::require!(!own_targets.is_empty(), "Tribune has no cluster peering");
-    Ok(Direct { routes: site.routes, own_targets })
+    request.overrides.protocol = Protocol::Tcp.into();
+    let resolved = chain::compile(inputs.entries, &request)?;
+    let splits = resolved.routes.iter().flat_map(|route| &route.splits);
+    let found = splits.flat_map(|split| resolved.targets_of(split));
+    let own_targets =
+        Vec::from_iter(found.map(|found| routing.add(target(found, site.protocol, in_catalog()))));
+    if own_targets.is_empty() {
+        return Err(ClosedUpstream::Peer);
+    }
+    Ok(DirectRoutes { routes: site.routes, own_targets })
 }

@@ -5,10 +5,8 @@
 
 pub mod template;
 
-use serde_json::Value;
-use tribune_state::filter::{Budget, Pattern};
-
-use crate::Fields;
+use tribune_mesh_model::condition::{NamedCondition, RequestCondition, TextCondition, TextTest};
+use tribune_state::filter::{Budget, FilterError, Pattern};
 
 #[derive(Clone, Copy)]
 pub struct Request<'a> {
@@ -21,7 +19,7 @@ pub struct Request<'a> {
 
 impl Request<'_> {
     pub fn parameter(&self, name: &str) -> Option<&str> {
-        let mut all = self.query.split('&').map(|it| it.split_once('=').unwrap_or((it, "")));
+        let mut all = self.query.split('&').map(|pair| pair.split_once('=').unwrap_or((pair, "")));
         all.find(|(key, _)| *key == name).map(|(_, value)| value)
     }
 }
@@ -53,20 +51,19 @@ enum Test {
 }
 
 impl RequestMatch {
-    /// Reads the field `HTTP` of a route or a permission.
-    ///
     /// # Errors
     /// If a regular expression is invalid.
-    pub fn new(http: &Value) -> Result<RequestMatch, String> {
-        let named = |list, spelling: fn(&str) -> String| {
-            let read = |it: &Value| Ok((spelling(it.text("Name")), TextMatch::new(it, "")?));
-            http.list(list).iter().map(read).collect::<Result<_, String>>()
+    pub fn new(condition: &RequestCondition) -> Result<RequestMatch, FilterError> {
+        let named = |list: &[NamedCondition]| {
+            let compile =
+                |own: &NamedCondition| Ok((own.name.clone(), TextMatch::new(&own.value)?));
+            list.iter().map(compile).collect::<Result<_, FilterError>>()
         };
         Ok(RequestMatch {
-            path: TextMatch::new(http, "Path")?,
-            methods: http.texts("Methods").into_iter().map(str::to_owned).collect(),
-            headers: named("Header", str::to_lowercase)?,
-            parameters: named("QueryParam", str::to_owned)?,
+            path: TextMatch::new(&condition.path)?,
+            methods: condition.methods.clone(),
+            headers: named(&condition.headers)?,
+            parameters: named(&condition.parameters)?,
         })
     }
 
@@ -85,8 +82,9 @@ impl RequestMatch {
             test.matches(values.first().map(|_| values.join(",")).as_deref(), budget)
                 || denies && values.iter().any(|value| test.matches(Some(value), budget))
         };
-        let is_method =
-            |it: &String| it == request.method || denies && it.eq_ignore_ascii_case(request.method);
+        let is_method = |method: &String| {
+            method == request.method || denies && method.eq_ignore_ascii_case(request.method)
+        };
         let matches = (self.methods.is_empty() || self.methods.iter().any(is_method))
             && self.path.matches(Some(request.path), budget)
             && self.headers.iter().all(has_header)
@@ -104,26 +102,23 @@ impl RequestMatch {
 }
 
 impl TextMatch {
-    fn new(fields: &Value, prefix: &str) -> Result<TextMatch, String> {
-        let text = |name| fields.text(&format!("{prefix}{name}"));
-        let regex = text("Regex");
-        let ignores_case =
-            regex.is_empty() && (fields.has("IgnoreCase") || fields.has("CaseInsensitive"));
-        let given = |name| {
-            let text = Some(text(name)).filter(|text| !text.is_empty())?;
-            Some(if ignores_case { text.to_ascii_lowercase() } else { text.to_owned() })
+    fn new(condition: &TextCondition) -> Result<TextMatch, FilterError> {
+        let ignores_case = condition.ignores_case && !matches!(condition.test, TextTest::Regex(_));
+        let folded =
+            |text: &str| if ignores_case { text.to_ascii_lowercase() } else { text.to_owned() };
+        let test = match &condition.test {
+            TextTest::Present => Test::Present,
+            TextTest::Exact(whole) => Test::Exact(folded(whole)),
+            TextTest::Prefix(start) => Test::Prefix(folded(start)),
+            TextTest::Suffix(end) => Test::Suffix(folded(end)),
+            TextTest::Contains(part) => Test::Contains(folded(part)),
+            TextTest::Regex(regex) => {
+                // By itself first, so that it cannot close the group around it.
+                Pattern::new(regex)?;
+                Test::Regex(Pattern::new(&format!("^(?:{regex})$"))?)
+            }
         };
-        let test = if regex.is_empty() {
-            (given("Exact").map(Test::Exact))
-                .or(given("Prefix").map(Test::Prefix))
-                .or(given("Suffix").map(Test::Suffix))
-                .or(given("Contains").map(Test::Contains))
-                .unwrap_or(Test::Present)
-        } else {
-            let whole = Pattern::new(regex).and_then(|_| Pattern::new(&format!("^(?:{regex})$")));
-            Test::Regex(whole.map_err(|why| why.to_string())?)
-        };
-        Ok(TextMatch { test, ignores_case, is_inverted: fields.has("Invert") })
+        Ok(TextMatch { test, ignores_case, is_inverted: condition.is_inverted })
     }
 
     fn matches(&self, text: Option<&str>, budget: &Budget) -> bool {

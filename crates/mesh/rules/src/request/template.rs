@@ -42,7 +42,9 @@ pub enum AddressPart {
 
 /// `%%` is one percent sign. Any other that begins no variable stays, as in `a%20b`.
 pub fn parse(value: &str) -> Vec<Part> {
-    let (mut parts, mut text, mut rest) = (Vec::new(), String::new(), value);
+    let mut parts = Vec::new();
+    let mut text = String::new();
+    let mut rest = value;
     while let Some((before, after)) = rest.split_once('%') {
         text += before;
         let Some((inner, after)) = split_variable(after) else {

@@ -1,15 +1,15 @@
-//! The way from a client to the gRPC port of its agent, as each bootstrap file spells it.
+//! The way from a client to the gRPC port of its agent, as Envoy's bootstrap file spells it.
 
 use std::net::IpAddr;
 
-use serde_json::{Value, json};
 use tribune_api::address::host_and_port;
-use tribune_mesh::Fields;
 
-use crate::messages::{UpstreamHttp, UpstreamTls, split_address};
+use super::envoy_file::*;
+use crate::messages::{self, split_address};
 
-const CLUSTER: &str = "local_agent";
+const AGENT_CLUSTER: &str = "local_agent";
 
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct AgentLink {
     /// A host and a port, or `unix://` and a path.
     pub address: String,
@@ -19,7 +19,7 @@ pub struct AgentLink {
 }
 
 /// An empty field is not set.
-#[derive(Default)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct LinkTls {
     /// Envoy gets the CA's certificates inline, since its container may lack the file.
     pub ca_pem: String,
@@ -29,127 +29,172 @@ pub struct LinkTls {
     pub server_name: String,
 }
 
-impl AgentLink {
-    /// Reads a bootstrap of `connect envoy`. None if it is something else.
-    pub fn of_bootstrap(file: &Value) -> Option<AgentLink> {
-        let first = |value: &Value| value.block().clone();
+/// What a bootstrap of `connect envoy` says of its proxy.
+#[derive(Debug, PartialEq, Eq)]
+pub struct BootstrappedProxy {
+    pub id: String,
+    pub link: AgentLink,
+}
+
+#[derive(Debug, thiserror::Error)]
+pub enum ForeignBootstrap {
+    #[error(transparent)]
+    NotJson(serde_json::Error),
+    #[error("it is not the output of `connect envoy -bootstrap`")]
+    OtherContent,
+}
+
+impl BootstrappedProxy {
+    /// # Errors
+    /// If the text is something else.
+    pub fn parse(text: &str) -> Result<BootstrappedProxy, ForeignBootstrap> {
+        let file: LinkParts = serde_json::from_str(text).map_err(|why| {
+            if why.is_data() {
+                ForeignBootstrap::OtherContent
+            } else {
+                ForeignBootstrap::NotJson(why)
+            }
+        })?;
         let cluster =
-            file.list("static_resources.clusters").iter().find(|it| it.text("name") == CLUSTER)?;
-        let place =
-            cluster.pointer("/load_assignment/endpoints/0/lb_endpoints/0/endpoint/address")?;
-        let address =
-            match (place.text("socket_address.address"), place.number("socket_address.port_value"))
-            {
-                ("", _) => format!("unix://{}", place.text("pipe.path")),
-                (host, port) => host_and_port(host, port),
-            };
-        let tls = cluster.at("transport_socket.typed_config");
-        let own = first(tls.at("common_tls_context.tls_certificates"));
-        let tls = tls.has("").then(|| LinkTls {
-            ca_pem: tls
-                .text("common_tls_context.validation_context.trusted_ca.inline_string")
-                .to_owned(),
-            ca_file: String::new(),
-            cert_file: own.text("certificate_chain.filename").to_owned(),
-            key_file: own.text("private_key.filename").to_owned(),
-            server_name: tls.text("sni").to_owned(),
-        });
-        let service = first(file.at("dynamic_resources.ads_config.grpc_services"));
-        Some(AgentLink {
-            address,
-            token: first(service.at("initial_metadata")).text("value").to_owned(),
-            tls,
-        })
+            file.static_resources.clusters.into_iter().find_map(|cluster| match cluster {
+                OwnOrUsers::Own(cluster) if cluster.name == AGENT_CLUSTER => Some(cluster),
+                _ => None,
+            });
+        let cluster = cluster.ok_or(ForeignBootstrap::OtherContent)?;
+        let [EndpointGroup { lb_endpoints: [agent] }] = cluster.load_assignment.endpoints;
+        let [service] = file.dynamic_resources.ads_config.grpc_services;
+        let link = AgentLink {
+            address: match agent.endpoint.address {
+                Address::SocketAddress { address, port_value } => {
+                    host_and_port(&address, port_value)
+                }
+                Address::Pipe(Path { path }) => format!("unix://{path}"),
+            },
+            token: service
+                .initial_metadata
+                .into_iter()
+                .map(|pair| pair.value)
+                .next()
+                .unwrap_or_default(),
+            tls: cluster.transport_socket.map(|socket| socket.typed_config.settings.into()),
+        };
+        Ok(BootstrappedProxy { id: file.node.id, link })
     }
+}
 
-    pub(super) fn grpc_server(&self) -> Value {
-        let credentials = self.tls.as_ref().map_or(json!({ "type": "insecure" }), |tls| {
-            let files = [
-                ("ca_certificate_file", &*tls.ca_file),
-                ("certificate_file", &tls.cert_file),
-                ("private_key_file", &tls.key_file),
-            ];
-            let files = Value::from_iter(files.into_iter().filter(|(_, path)| !path.is_empty()));
-            json!({ "type": "tls", "config": files })
-        });
-        let uri = self.address.replacen("unix://", "unix:", 1);
-        json!({ "server_uri": uri, "channel_creds": [credentials], "server_features": ["xds_v3"] })
-    }
-
-    pub(super) fn envoy_ads(&self) -> Value {
+impl AgentLink {
+    pub(super) fn envoy_ads(&self) -> AdsConfig {
         // By default, Envoy may wait 30 seconds before it notices that the agent is back.
-        let retries =
-            json!({ "retry_back_off": { "base_interval": "0.250s", "max_interval": "3s" } });
-        let service = json!({
-            "initial_metadata": [{ "key": "x-consul-token", "value": self.token }],
-            "envoy_grpc": { "cluster_name": CLUSTER, "retry_policy": retries },
+        let retry_back_off = BackOff { base_interval: "0.250s", max_interval: "3s" };
+        let token = Metadata { key: "x-consul-token".to_owned(), value: self.token.clone() };
+        let envoy_grpc =
+            EnvoyGrpc { cluster_name: AGENT_CLUSTER, retry_policy: RetryPolicy { retry_back_off } };
+        AdsConfig {
+            api_type: "DELTA_GRPC",
+            transport_api_version: "V3",
+            set_node_on_first_message_only: true,
+            grpc_services: [GrpcService { initial_metadata: vec![token], envoy_grpc }],
+        }
+    }
+
+    pub(super) fn envoy_cluster(&self) -> Cluster {
+        let connection_keepalive = Keepalive { interval: "30s", timeout: "20s" };
+        let http2_protocol_options = Http2Options { connection_keepalive };
+        let options = Typed {
+            type_url: messages::UpstreamHttp::TYPE_URL.to_owned(),
+            settings: HttpOptions { explicit_http_config: ExplicitHttp { http2_protocol_options } },
+        };
+        let socket =
+            |tls: &LinkTls| Extension::new("tls", messages::UpstreamTls::TYPE_URL, tls.into());
+        Cluster {
+            typed_extension_protocol_options: [(messages::HTTP_OPTIONS, options)].into(),
+            transport_socket: self.tls.as_ref().map(socket),
+            ..cluster(AGENT_CLUSTER, &self.address)
+        }
+    }
+}
+
+impl From<&LinkTls> for UpstreamTls {
+    fn from(tls: &LinkTls) -> UpstreamTls {
+        let name = |san_type| SanMatcher {
+            san_type,
+            matcher: ExactText { exact: tls.server_name.clone() },
+        };
+        let names = (!tls.server_name.is_empty()).then(|| ["DNS", "IP_ADDRESS"].map(name));
+        let own = (!tls.cert_file.is_empty()).then(|| TlsCertificate {
+            certificate_chain: FileName { filename: tls.cert_file.clone() },
+            private_key: FileName { filename: tls.key_file.clone() },
         });
-        json!({
-            "api_type": "DELTA_GRPC",
-            "transport_api_version": "V3",
-            "set_node_on_first_message_only": true,
-            "grpc_services": [service],
-        })
-    }
-
-    pub(super) fn envoy_cluster(&self) -> Value {
-        let pings = json!({ "connection_keepalive": { "interval": "30s", "timeout": "20s" } });
-        let http2 = json!({ "http2_protocol_options": pings });
-        let options = json!({ "@type": UpstreamHttp::TYPE_URL, "explicit_http_config": http2 });
-        let options = json!({ "envoy.extensions.upstreams.http.v3.HttpProtocolOptions": options });
-        let mut cluster = cluster(CLUSTER, &self.address);
-        cluster.set("typed_extension_protocol_options", options);
-        if let Some(tls) = &self.tls {
-            cluster.set(
-                "transport_socket",
-                json!({ "name": "tls", "typed_config": tls.envoy_context() }),
-            );
-        }
-        cluster
+        let common_tls_context = CommonTls {
+            validation_context: Validation {
+                trusted_ca: InlineText { inline_string: tls.ca_pem.clone() },
+                match_typed_subject_alt_names: names.into_iter().flatten().collect(),
+            },
+            tls_params: TlsParameters { tls_maximum_protocol_version: "TLSv1_3" },
+            tls_certificates: own.into_iter().collect(),
+        };
+        UpstreamTls { sni: tls.server_name.clone(), common_tls_context }
     }
 }
 
-impl LinkTls {
-    fn envoy_context(&self) -> Value {
-        let mut validation = json!({ "trusted_ca": { "inline_string": self.ca_pem } });
-        if !self.server_name.is_empty() {
-            let name = |kind| json!({ "san_type": kind, "matcher": { "exact": self.server_name } });
-            validation.set("match_typed_subject_alt_names", json!(["DNS", "IP_ADDRESS"].map(name)));
+impl From<UpstreamTls> for LinkTls {
+    fn from(UpstreamTls { sni, common_tls_context: context }: UpstreamTls) -> LinkTls {
+        let own = context.tls_certificates.into_iter().next().unwrap_or_default();
+        LinkTls {
+            ca_pem: context.validation_context.trusted_ca.inline_string,
+            ca_file: String::new(),
+            cert_file: own.certificate_chain.filename,
+            key_file: own.private_key.filename,
+            server_name: sni,
         }
-        let versions = json!({ "tls_maximum_protocol_version": "TLSv1_3" });
-        let mut context = json!({ "validation_context": validation, "tls_params": versions });
-        if !self.cert_file.is_empty() {
-            let [chain, key] =
-                [&self.cert_file, &self.key_file].map(|it| json!({ "filename": it }));
-            context.set(
-                "tls_certificates",
-                json!([{ "certificate_chain": chain, "private_key": key }]),
-            );
-        }
-        json!({
-            "@type": UpstreamTls::TYPE_URL,
-            "sni": self.server_name,
-            "common_tls_context": context,
-        })
     }
 }
 
-pub(super) fn cluster(name: &str, place: &str) -> Value {
+pub(super) fn cluster(name: &str, place: &str) -> Cluster {
     let is_fixed = place.starts_with("unix://") || split_address(place).0.parse::<IpAddr>().is_ok();
-    let endpoints = json!([{ "lb_endpoints": [{ "endpoint": { "address": address(place) } }] }]);
-    json!({
-        "name": name,
-        "type": if is_fixed { "STATIC" } else { "STRICT_DNS" },
-        "dns_lookup_family": "V4_PREFERRED",
-        "load_assignment": { "cluster_name": name, "endpoints": endpoints },
-    })
+    let endpoint = LbEndpoint { endpoint: Addressed { address: address(place) } };
+    Cluster {
+        name: name.to_owned(),
+        discovery: if is_fixed { "STATIC" } else { "STRICT_DNS" },
+        dns_lookup_family: "V4_PREFERRED",
+        load_assignment: Assignment {
+            cluster_name: name.to_owned(),
+            endpoints: [EndpointGroup { lb_endpoints: [endpoint] }],
+        },
+        typed_extension_protocol_options: Default::default(),
+        transport_socket: None,
+    }
 }
 
-pub(super) fn address(text: &str) -> Value {
+pub(super) fn address(text: &str) -> Address {
     match (text.strip_prefix("unix://"), split_address(text)) {
-        (Some(path), _) => json!({ "pipe": { "path": path } }),
-        (None, (host, port)) => {
-            json!({ "socket_address": { "address": host, "port_value": port } })
+        (Some(path), _) => Address::Pipe(Path { path: path.to_owned() }),
+        (None, (host, port_value)) => {
+            Address::SocketAddress { address: host.to_owned(), port_value }
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::bootstrap::{DirectNode, for_edge};
+
+    #[test]
+    fn a_bootstrap_gives_its_link_back() {
+        let tls = LinkTls {
+            ca_pem: "pem".into(),
+            cert_file: "cert".into(),
+            key_file: "key".into(),
+            server_name: "agent".into(),
+            ..LinkTls::default()
+        };
+        for (address, tls) in [("[::1]:8503", Some(tls)), ("unix://grpc.sock", None)] {
+            let link = AgentLink { address: address.into(), token: "t".into(), tls };
+            let file = for_edge(&link, DirectNode { id: "web", zone: "" }, "19000", &[]).unwrap();
+            let read = BootstrappedProxy::parse(&serde_json::to_string(&file).unwrap());
+            assert_eq!(read.unwrap(), BootstrappedProxy { id: "web".into(), link });
+        }
+        assert!(matches!(BootstrappedProxy::parse("{}"), Err(ForeignBootstrap::OtherContent)));
     }
 }

@@ -1,21 +1,31 @@
 //! The files that tell Envoy and gRPC how to reach their agent.
 //!
-//! Source: Envoy 1.39 documentation, "Bootstrap"; Consul 2.1 documentation, "Envoy proxy
-//! configuration reference"; gRPC proposals A27 and A65.
+//! Source: Consul 2.1 documentation, "Envoy proxy configuration reference".
 
+mod admin_listeners;
+mod envoy_file;
+mod grpc_file;
 mod link;
 mod stats;
 
 use std::net::{IpAddr, SocketAddr};
 
-use serde_json::{Value, json};
-use tribune_mesh::Fields;
+use tribune_mesh_model::Registration;
+use tribune_mesh_model::codec::Opaque;
+use tribune_mesh_model::settings::{Findings, ProxySettings};
 
-pub use self::link::{AgentLink, LinkTls};
-use crate::messages::{FileLog, HttpManager, Router, split_address};
+pub use self::envoy_file::EnvoyBootstrap;
+use self::envoy_file::*;
+pub use self::grpc_file::{GrpcBootstrap, for_grpc};
+pub use self::link::{AgentLink, BootstrappedProxy, ForeignBootstrap, LinkTls};
+use crate::messages::{FileLog, split_address};
 
 /// Envoy's default of 100 is too small for a SPIFFE ID.
 const REGEX_SIZE_MAX: u32 = 1 << 20;
+
+/// The configuration comes from the agent. Envoy is not ready before, however long that takes.
+const FROM_AGENT: ConfigSource =
+    ConfigSource { ads: NoSettings {}, resource_api_version: "V3", initial_fetch_timeout: "0s" };
 
 #[derive(Debug, thiserror::Error)]
 pub enum BootstrapError {
@@ -27,6 +37,7 @@ pub enum BootstrapError {
 
 /// What a proxy's bootstrap needs besides its registration.
 pub struct ProxyOptions<'a> {
+    pub datacenter: &'a str,
     pub admin: &'a str,
     /// Empty for none, as are the next two.
     pub admin_log: &'a str,
@@ -39,13 +50,19 @@ pub struct ProxyOptions<'a> {
     pub variable: &'a dyn Fn(&str) -> Option<String>,
 }
 
-/// For a gRPC program.
-pub fn for_grpc(link: &AgentLink, id: &str, zone: &str) -> Value {
-    let mut node = direct_node(id, zone);
-    if !link.token.is_empty() {
-        node.set("metadata", json!({ "token": link.token }));
+/// A client without a sidecar.
+#[derive(Clone, Copy)]
+pub struct DirectNode<'a> {
+    pub id: &'a str,
+    /// It prefers the instances there.
+    pub zone: &'a str,
+}
+
+impl DirectNode<'_> {
+    fn with_metadata(self, metadata: Option<NodeMetadata>) -> Node {
+        let locality = Some(Locality { zone: self.zone.to_owned() });
+        Node { id: self.id.to_owned(), cluster: self.id.to_owned(), locality, metadata }
     }
-    json!({ "xds_servers": [link.grpc_server()], "node": node })
 }
 
 /// For an Envoy outside the mesh, which has its own listeners. It gets the clusters of these
@@ -55,156 +72,77 @@ pub fn for_grpc(link: &AgentLink, id: &str, zone: &str) -> Value {
 /// If `admin` is not an address.
 pub fn for_edge(
     link: &AgentLink,
-    [id, zone, admin]: [&str; 3],
+    node: DirectNode<'_>,
+    admin: &str,
     services: &[String],
-) -> Result<Value, BootstrapError> {
-    let mut node = direct_node(id, zone);
-    node.set("metadata", json!({ "services": services }));
+) -> Result<EnvoyBootstrap, BootstrapError> {
+    let node = node.with_metadata(Some(NodeMetadata::Edge { services: services.to_vec() }));
     Ok(for_envoy(link, node, admin_address(admin)?))
 }
 
-/// For a sidecar or a gateway, as `agent/service` returns it.
+/// For a sidecar or a gateway whose registration has its defaults. `findings` gets the settings
+/// that cannot be used.
 ///
 /// # Errors
 /// If an option or a setting of the proxy is invalid.
-#[expect(clippy::indexing_slicing, reason = "all of these are objects")]
 pub fn for_proxy(
     link: &AgentLink,
-    service: &Value,
+    proxy: &Registration,
     options: &ProxyOptions<'_>,
-) -> Result<Value, BootstrapError> {
-    let is_sidecar = service.text("Kind") == "connect-proxy";
-    let name = service.text(if is_sidecar { "Proxy.DestinationServiceName" } else { "Service" });
-    let metadata = json!({ "namespace": "default", "partition": "default" });
-    let node = json!({ "id": service.text("ID"), "cluster": name, "metadata": metadata });
-    let (config, admin) = (service.at("Proxy.Config"), admin_address(options.admin)?);
+    findings: &mut Findings,
+) -> Result<EnvoyBootstrap, BootstrapError> {
+    let config =
+        ProxySettings::read(&proxy.proxy.config.clone().unwrap_or_default(), findings).config;
+    let metadata = Some(NodeMetadata::Proxy { namespace: "default", partition: "default" });
+    let node =
+        Node { id: proxy.id.clone(), cluster: proxy.service.clone(), locality: None, metadata };
+    let admin = admin_address(options.admin)?;
     let mut file = for_envoy(link, node, admin);
-    file["dynamic_resources"]["lds_config"] = ads();
+    file.dynamic_resources.lds_config = Some(FROM_AGENT);
     if !options.admin_log.is_empty() {
-        let log = json!({ "@type": FileLog::TYPE_URL, "path": options.admin_log });
-        file["admin"]["access_log"] = json!([{ "name": "admin", "typed_config": log }]);
+        let path = Path { path: options.admin_log.to_owned() };
+        file.admin.access_log.push(Extension::new("admin", FileLog::TYPE_URL, path));
     }
-    file["static_resources"] = static_resources(link, config, admin, options)?;
-    let tags = || stats::config(name, service, options.has_deprecated_tags);
-    file["stats_config"] = embedded(config, "envoy_stats_config_json")?.pop().unwrap_or_else(tags);
-    let mut sinks = embedded(config, "envoy_extra_stats_sinks_json")?;
-    for (key, kind) in
-        [("envoy_statsd_url", "StatsdSink"), ("envoy_dogstatsd_url", "DogStatsdSink")]
-    {
-        let address = match &*stats::sink_url(config.text(key), options.variable) {
-            "" => continue,
-            url if url.starts_with("unix://") => link::address(url),
-            url => {
-                link::address(&listen_address(key, url.trim_start_matches("udp://"))?.to_string())
-            }
-        };
-        let kind = format!("type.googleapis.com/envoy.config.metrics.v3.{kind}");
-        sinks.push(json!({ "name": key, "typed_config": { "@type": kind, "address": address } }));
-    }
-    file["stats_sinks"] = sinks.into();
-    if let time_ms @ 1.. = config.duration("envoy_stats_flush_interval").0 / 1_000_000 {
-        file["stats_flush_interval"] = format!("{}.{:03}s", time_ms / 1000, time_ms % 1000).into();
-    }
-    if let Some(tracing) = embedded(config, "envoy_tracing_json")?.pop() {
-        file["tracing"] = tracing;
-    }
+    let resources = &mut file.static_resources;
+    admin_listeners::add(resources, &config, admin, options)?;
+    let clusters = embedded("envoy_extra_static_clusters_json", &config.extra_clusters_json)?;
+    resources.clusters.extend(clusters.into_iter().map(OwnOrUsers::Users));
+    let listeners = embedded("envoy_extra_static_listeners_json", &config.extra_listeners_json)?;
+    resources
+        .listeners
+        .get_or_insert_default()
+        .extend(listeners.into_iter().map(OwnOrUsers::Users));
+    file.telemetry = Some(stats::telemetry(&proxy.service, &config, options)?);
     Ok(file)
 }
 
-fn direct_node(id: &str, zone: &str) -> Value {
-    json!({ "id": id, "cluster": id, "locality": { "zone": zone } })
-}
-
-fn for_envoy(link: &AgentLink, node: Value, admin: SocketAddr) -> Value {
-    let limits = json!({
-        "re2.max_program_size.error_level": REGEX_SIZE_MAX,
-        // A repeated header counts as one, so a second value cannot get a request past a rule.
-        "envoy.reloadable_features.match_headers_individually": false,
-        "envoy.reloadable_features.rbac_match_headers_individually": false,
-    });
-    json!({
-        "admin": { "address": link::address(&admin.to_string()) },
-        "node": node,
-        "layered_runtime": { "layers": [{ "name": "base", "static_layer": limits }] },
-        "static_resources": { "clusters": [link.envoy_cluster()] },
-        "dynamic_resources": { "cds_config": ads(), "ads_config": link.envoy_ads() },
-    })
-}
-
-/// Envoy is not ready until it has its configuration, however long that takes.
-fn ads() -> Value {
-    json!({ "ads": {}, "resource_api_version": "V3", "initial_fetch_timeout": "0s" })
-}
-
-/// The agent, the listeners that each open one path of the admin port, and the user's additions.
-fn static_resources(
-    link: &AgentLink,
-    config: &Value,
-    mut admin: SocketAddr,
-    options: &ProxyOptions<'_>,
-) -> Result<Value, BootstrapError> {
-    const ADMIN: &str = "self_admin";
-    let (mut clusters, mut listeners) = (vec![link.envoy_cluster()], Vec::new());
-    let mut metrics_cluster = ADMIN;
-    if !options.metrics_backend_port.is_empty() {
-        metrics_cluster = "prometheus_backend";
-        clusters.push(link::cluster(
-            metrics_cluster,
-            &format!("127.0.0.1:{}", options.metrics_backend_port),
-        ));
-    }
-    let setting = |key| {
-        (key, config.at(key).as_u64().map_or(config.text(key).to_owned(), |it| it.to_string()))
+fn for_envoy(link: &AgentLink, node: Node, admin: SocketAddr) -> EnvoyBootstrap {
+    // A repeated header counts as one, so a second value cannot get a request past a rule.
+    let static_layer = RuntimeFlags {
+        regex_size_max: REGEX_SIZE_MAX,
+        routes_split_headers: false,
+        rules_split_headers: false,
     };
-    let ready = ("-envoy-ready-bind-address", options.ready_address.to_owned());
-    for (name, (key, address), path, (cluster, target)) in [
-        (
-            "envoy_prometheus_metrics",
-            setting("envoy_prometheus_bind_addr"),
-            options.metrics_path,
-            (metrics_cluster, "/stats/prometheus"),
-        ),
-        ("envoy_metrics", setting("envoy_stats_bind_addr"), "/stats", (ADMIN, "/stats")),
-        ("envoy_ready", ready, "/ready", (ADMIN, "/ready")),
-    ] {
-        if !address.is_empty() {
-            let kind = if target == "/stats" { "prefix" } else { "path" };
-            let route = json!({ "cluster": cluster, "prefix_rewrite": target });
-            let route = json!({ "match": { kind: path }, "route": route });
-            listeners.push(listener(name, listen_address(key, &address)?, route));
-        }
+    EnvoyBootstrap {
+        admin: Admin { address: link::address(&admin.to_string()), access_log: Vec::new() },
+        node,
+        layered_runtime: Runtime { layers: [RuntimeLayer { name: "base", static_layer }] },
+        static_resources: StaticResources {
+            clusters: vec![OwnOrUsers::Own(link.envoy_cluster())],
+            listeners: None,
+        },
+        dynamic_resources: DynamicResources {
+            cds_config: FROM_AGENT,
+            ads_config: link.envoy_ads(),
+            lds_config: None,
+        },
+        telemetry: None,
     }
-    if admin.ip().is_unspecified() {
-        admin.set_ip([127, 0, 0, 1].into());
-    }
-    clusters.extend(listeners.first().map(|_| link::cluster(ADMIN, &admin.to_string())));
-    clusters.append(&mut embedded(config, "envoy_extra_static_clusters_json")?);
-    listeners.append(&mut embedded(config, "envoy_extra_static_listeners_json")?);
-    Ok(json!({ "clusters": clusters, "listeners": listeners }))
 }
 
-fn listener(name: &str, address: SocketAddr, route: Value) -> Value {
-    let router = json!({ "@type": Router::TYPE_URL });
-    let host = json!({ "name": name, "domains": ["*"], "routes": [route] });
-    let manager = json!({
-        "@type": HttpManager::TYPE_URL,
-        "stat_prefix": name,
-        "normalize_path": true,
-        "route_config": { "virtual_hosts": [host] },
-        "http_filters": [{ "name": "envoy.filters.http.router", "typed_config": router }],
-    });
-    let filter = "envoy.filters.network.http_connection_manager";
-    json!({
-        "name": format!("{name}_listener"),
-        "address": link::address(&address.to_string()),
-        "filter_chains": [{ "filters": [{ "name": filter, "typed_config": manager }] }],
-    })
-}
-
-/// A setting with JSON objects, separated by commas.
-fn embedded(config: &Value, key: &'static str) -> Result<Vec<Value>, BootstrapError> {
-    serde_json::from_str(&format!("[{}]", config.text(key)))
-        .map_err(|why| BootstrapError::Json(key, why))
+/// Reads a setting with JSON objects, separated by commas.
+fn embedded(key: &'static str, text: &str) -> Result<Vec<Opaque>, BootstrapError> {
+    serde_json::from_str(&format!("[{text}]")).map_err(|why| BootstrapError::Json(key, why))
 }
 
 /// The admin port has no authentication, so it is local unless a host is given.

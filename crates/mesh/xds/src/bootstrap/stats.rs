@@ -1,9 +1,14 @@
-//! The labels of Envoy's metrics, which it takes from the names of clusters and listeners.
+//! Where Envoy sends its metrics and traces, and the labels that it takes from the names of
+//! clusters and listeners.
 //!
 //! Source: Consul 2.1 documentation, "Envoy proxy metrics", for the names of the labels.
 
-use serde_json::{Value, json};
-use tribune_mesh::Fields;
+use std::collections::BTreeSet;
+
+use tribune_mesh_model::settings::ProxyConfig;
+
+use super::envoy_file::{Addressed, Extension, OwnOrUsers, StatsConfig, StatsTag, Telemetry};
+use super::{BootstrapError, ProxyOptions, embedded, link, listen_address};
 
 /// `<LABEL:` opens the group with the value of a label, and `>` closes it.
 const CLUSTER: &str = concat!(
@@ -16,49 +21,85 @@ const UPSTREAM: &str = concat!(
     r"(<service:[^.]+>\.<namespace:default>\.<partition:default>\.<datacenter:[^.]+>\.)",
 );
 
-/// The field `stats_config` of a proxy that stands for the service `name`.
-pub(super) fn config(name: &str, proxy: &Value, has_deprecated_tags: bool) -> Value {
-    let own = proxy.texts("Proxy.Config.envoy_stats_tags").into_iter();
-    let fixed = own.map(|tag| tag.split_once('=').unwrap_or((tag, "1"))).chain([
-        ("local_cluster", name),
-        ("consul.source.service", name),
+/// For a proxy that stands for this service.
+pub(super) fn telemetry(
+    service: &str,
+    config: &ProxyConfig,
+    options: &ProxyOptions<'_>,
+) -> Result<Telemetry, BootstrapError> {
+    let stats_config = match embedded("envoy_stats_config_json", &config.stats_config_json)?.pop() {
+        Some(of_user) => OwnOrUsers::Users(of_user),
+        None => OwnOrUsers::Own(labels(service, config, options)),
+    };
+    let of_user = embedded("envoy_extra_stats_sinks_json", &config.extra_stats_sinks_json)?;
+    let mut stats_sinks = Vec::from_iter(of_user.into_iter().map(OwnOrUsers::Users));
+    for (key, url, kind) in [
+        ("envoy_statsd_url", &config.statsd_url, "StatsdSink"),
+        ("envoy_dogstatsd_url", &config.dogstatsd_url, "DogStatsdSink"),
+    ] {
+        let address = match &*sink_url(url, options.variable) {
+            "" => continue,
+            url if url.starts_with("unix://") => link::address(url),
+            url => {
+                link::address(&listen_address(key, url.trim_start_matches("udp://"))?.to_string())
+            }
+        };
+        let type_url = format!("type.googleapis.com/envoy.config.metrics.v3.{kind}");
+        stats_sinks.push(OwnOrUsers::Own(Extension::new(key, &type_url, Addressed { address })));
+    }
+    let flush_ms = config.stats_flush_interval.to_std().as_millis();
+    Ok(Telemetry {
+        stats_config,
+        stats_sinks,
+        stats_flush_interval: (flush_ms > 0)
+            .then(|| format!("{}.{:03}s", flush_ms / 1000, flush_ms % 1000)),
+        tracing: embedded("envoy_tracing_json", &config.tracing_json)?.pop(),
+    })
+}
+
+fn labels(service: &str, config: &ProxyConfig, options: &ProxyOptions<'_>) -> StatsConfig {
+    let of_user = config.stats_tags.iter().map(|tag| tag.split_once('=').unwrap_or((tag, "1")));
+    let fixed = of_user.chain([
+        ("local_cluster", service),
+        ("consul.source.service", service),
         ("consul.source.namespace", "default"),
         ("consul.source.partition", "default"),
-        ("consul.source.datacenter", proxy.text("Datacenter")),
+        ("consul.source.datacenter", options.datacenter),
     ]);
-    let mut all = Vec::from_iter(
-        fixed.map(|(label, value)| json!({ "tag_name": label, "fixed_value": value })),
-    );
-    all.extend(
-        extracted("consul.destination", CLUSTER).chain(extracted("consul.upstream", UPSTREAM)),
-    );
-    all.extend(extracted("consul", CLUSTER).filter(|_| has_deprecated_tags));
     // Envoy refuses a label that is empty or comes twice. The user's comes first, and wins.
-    let mut labels = std::collections::BTreeSet::new();
-    all.retain(|tag| {
-        tag.pairs("").iter().all(|(_, it)| it.has(""))
-            && labels.insert(tag.text("tag_name").to_owned())
-    });
-    json!({ "stats_tags": all, "use_all_default_tags": true })
+    let fixed = fixed.filter(|(label, value)| !label.is_empty() && !value.is_empty());
+    let mut stats_tags = Vec::from_iter(fixed.map(|(label, value)| StatsTag {
+        tag_name: label.to_owned(),
+        fixed_value: value.to_owned(),
+        regex: String::new(),
+    }));
+    stats_tags.extend(extracted("consul.destination", CLUSTER));
+    stats_tags.extend(extracted("consul.upstream", UPSTREAM));
+    if options.has_deprecated_tags {
+        stats_tags.extend(extracted("consul", CLUSTER));
+    }
+    let mut seen = BTreeSet::new();
+    stats_tags.retain(|tag| seen.insert(tag.tag_name.clone()));
+    StatsConfig { stats_tags, use_all_default_tags: true }
 }
 
 /// Envoy removes the first group from a metric's name, and takes the second as the value.
-fn extracted(prefix: &str, template: &str) -> impl Iterator<Item = Value> {
-    let labels = || template.split('<').skip(1).filter_map(|it| Some(it.split_once(':')?.0));
+fn extracted(prefix: &str, template: &str) -> impl Iterator<Item = StatsTag> {
+    let labels = || template.split('<').skip(1).filter_map(|group| Some(group.split_once(':')?.0));
     labels().map(move |wanted| {
         let regex = labels().fold(template.replace('>', ")"), |regex, label| {
             regex.replace(&format!("<{label}:"), if label == wanted { "(" } else { "(?:" })
         });
-        json!({ "tag_name": format!("{prefix}.{wanted}"), "regex": regex })
+        StatsTag { tag_name: format!("{prefix}.{wanted}"), fixed_value: String::new(), regex }
     })
 }
 
 /// A URL may be `$NAME`, or contain `${HOST_IP}`.
-pub(super) fn sink_url(url: &str, variable: &dyn Fn(&str) -> Option<String>) -> String {
+fn sink_url(url: &str, variable: &dyn Fn(&str) -> Option<String>) -> String {
     match url.strip_prefix('$') {
         // Errors quote the URL, and another variable may hold a secret.
         Some(name) => variable(name)
-            .filter(|it| it.starts_with("udp://") || it.starts_with("unix://"))
+            .filter(|value| value.starts_with("udp://") || value.starts_with("unix://"))
             .unwrap_or(url.to_owned()),
         None => url.replace("${HOST_IP}", &variable("HOST_IP").unwrap_or_default()),
     }

@@ -6,6 +6,9 @@ use tribune_api::duration::GoDuration;
 
 pub(crate) use self::generated::*;
 
+/// The key of a cluster's options for HTTP.
+pub(crate) const HTTP_OPTIONS: &str = "envoy.extensions.upstreams.http.v3.HttpProtocolOptions";
+
 /// A message with these fields, each converted with `into`, and defaults for the others.
 macro_rules! message {
     ($name:ident { $($field:ident $(: $value:expr)?),* $(,)? }) => {{

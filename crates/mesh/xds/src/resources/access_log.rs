@@ -1,63 +1,66 @@
 //! Envoy's access log, as `AccessLogs` in `proxy-defaults` describes it.
 
-use serde_json::{Value, json};
-use tribune_mesh::Fields;
-use tribune_mesh::plan::Plan;
+use serde_json::{Map, Value};
+use tribune_mesh_model::plan::{LogSink, Plan};
 
-use crate::messages::{AccessLog, ListValue, Struct, StructValue, message};
+use crate::messages::{AccessLog, ListValue, Struct, StructField, StructValue, message};
+
+/// The fields of the default format. Source: Consul 2.1 documentation, "Access logs".
+const HEADER_FIELDS: [(&str, &str); 7] = [
+    ("method", "%REQ(:METHOD)%"),
+    ("path", "%REQ(X-ENVOY-ORIGINAL-PATH?:PATH)%"),
+    ("authority", "%REQ(:AUTHORITY)%"),
+    ("user_agent", "%REQ(USER-AGENT)%"),
+    ("request_id", "%REQ(X-REQUEST-ID)%"),
+    ("x_forwarded_for", "%REQ(X-FORWARDED-FOR)%"),
+    ("upstream_service_time", "%RESP(X-ENVOY-UPSTREAM-SERVICE-TIME)%"),
+];
+/// Each of these has the value of Envoy's variable with its name.
+const VARIABLE_FIELDS: &str = "start_time duration protocol route_name bytes_received bytes_sent \
+    response_code response_code_details response_flags connection_termination_details \
+    requested_server_name downstream_local_address downstream_remote_address \
+    downstream_peer_uri_san upstream_cluster upstream_host upstream_local_address \
+    upstream_transport_failure_reason";
 
 pub(super) fn of(plan: &Plan) -> Vec<AccessLog> {
-    if plan.access_log.is_empty() {
-        return Vec::new();
-    }
-    let settings = plan.proxy.at("AccessLogs");
-    let log_format = match settings.text("TextFormat").trim_end() {
+    let log_format = match plan.envoy.log_text_format.trim_end() {
         "" => {
-            let fields = settings.text("JSONFormat").parse().unwrap_or_else(|_| default_fields());
-            message!(LogFormat { json_format: object(&fields) })
+            let of_user = serde_json::from_str(&plan.envoy.log_json_format);
+            let json_format = of_user.map_or_else(|_| default_format(), |fields| object(&fields));
+            message!(LogFormat { json_format })
         }
         line => message!(LogFormat {
             text_format_source: message!(DataSource { inline_string: format!("{line}\n") })
         }),
     };
-    let typed_config = match &*plan.access_log {
-        "stdout" => message!(StdoutLog { log_format }).packed(),
-        "stderr" => message!(StderrLog { log_format }).packed(),
-        path => message!(FileLog { path, log_format }).packed(),
+    let typed_config = match &plan.access_log {
+        LogSink::Off => return Vec::new(),
+        LogSink::Stdout => message!(StdoutLog { log_format }).packed(),
+        LogSink::Stderr => message!(StderrLog { log_format }).packed(),
+        LogSink::File(path) => message!(FileLog { path, log_format }).packed(),
     };
     vec![message!(AccessLog { name: "access_log", typed_config })]
 }
 
-/// Source: Consul 2.1 documentation, "Access logs", for the names.
-fn default_fields() -> Value {
-    let mut fields = json!({
-        "method": "%REQ(:METHOD)%",
-        "path": "%REQ(X-ENVOY-ORIGINAL-PATH?:PATH)%",
-        "authority": "%REQ(:AUTHORITY)%",
-        "user_agent": "%REQ(USER-AGENT)%",
-        "request_id": "%REQ(X-REQUEST-ID)%",
-        "x_forwarded_for": "%REQ(X-FORWARDED-FOR)%",
-        "upstream_service_time": "%RESP(X-ENVOY-UPSTREAM-SERVICE-TIME)%",
-    });
-    let operators = "start_time duration protocol route_name bytes_received bytes_sent \
-        response_code response_code_details response_flags connection_termination_details \
-        requested_server_name downstream_local_address downstream_remote_address \
-        downstream_peer_uri_san upstream_cluster upstream_host upstream_local_address \
-        upstream_transport_failure_reason";
-    for name in operators.split(' ') {
-        fields.set(name, format!("%{}%", name.to_uppercase()).into());
-    }
-    fields
+fn default_format() -> Struct {
+    let field = |key: &str, string_value: &str| -> StructField {
+        message!(StructField { key, value: message!(StructValue { string_value }) })
+    };
+    let of_headers = HEADER_FIELDS.iter().map(|(name, value)| field(name, value));
+    let of_variables =
+        VARIABLE_FIELDS.split(' ').map(|name| field(name, &format!("%{}%", name.to_uppercase())));
+    Struct { fields: of_headers.chain(of_variables).collect() }
 }
 
-fn object(fields: &Value) -> Struct {
-    let field = |(key, it): (&str, _)| message!(StructField { key, value: value(it) });
-    Struct { fields: fields.pairs("").into_iter().map(field).collect() }
+/// A user's format is JSON of any form.
+fn object(fields: &Map<String, Value>) -> Struct {
+    let fields = fields.iter().map(|(key, json)| message!(StructField { key, value: value(json) }));
+    Struct { fields: fields.collect() }
 }
 
 fn value(json: &Value) -> StructValue {
     match json {
-        Value::Object(_) => message!(StructValue { struct_value: object(json) }),
+        Value::Object(fields) => message!(StructValue { struct_value: object(fields) }),
         Value::Array(all) => message!(StructValue {
             list_value: ListValue { values: all.iter().map(value).collect() }
         }),

@@ -19,8 +19,8 @@ pub fn of_service(name: &str, inputs: &Inputs, client: &DirectClient) -> Snapsho
     let mut snapshot = Snapshot::default();
     let Some(direct) = &plan.direct else { return snapshot };
     let targets = Vec::from_iter(direct.own_targets.iter().filter_map(|at| plan.targets.get(*at)));
-    let pools = Vec::from_iter(targets.iter().filter_map(|it| inputs.pool(&it.source)));
-    let Some(first) = targets.first().filter(|it| inputs.pool(&it.source).is_some()) else {
+    let pools = Vec::from_iter(targets.iter().filter_map(|target| inputs.pool(&target.source)));
+    let Some(first) = targets.first().filter(|first| inputs.pool(&first.source).is_some()) else {
         return Snapshot::loading();
     };
     let mut endpoints = Endpoints::of_direct(&pools, &client.zone);
@@ -33,7 +33,7 @@ pub fn of_service(name: &str, inputs: &Inputs, client: &DirectClient) -> Snapsho
     endpoints.drop_host_names();
     let is_placeholder = endpoints.is_empty() && pools.iter().copied().any(Pool::is_doubtful);
     let mut assignment = endpoints.assignment(name);
-    if client.is_grpc && cluster::uses_hash(first) {
+    if client.is_grpc && first.balancing.uses_hash() {
         join_localities(&mut assignment);
     }
     snapshot.add(name, Resource { is_placeholder, ..assignment.packed().into() });

@@ -1,8 +1,7 @@
 //! The changes that routers, splitters and gateways make to headers.
 
-use serde_json::Value;
-use tribune_mesh::Fields;
-use tribune_mesh::request::template;
+use tribune_mesh_model::entry::HeaderEdits;
+use tribune_mesh_rules::request::template;
 
 use crate::messages::{HeaderOption, message};
 
@@ -16,21 +15,17 @@ pub(super) struct HeaderChanges {
 }
 
 impl HeaderChanges {
-    /// The combined effect of a field of these objects, in their order.
-    pub fn of(owners: &[Value], field: &str) -> HeaderChanges {
+    /// The combined effect of these edits, in their order.
+    pub fn of<'a>(layers: impl Iterator<Item = &'a HeaderEdits>) -> HeaderChanges {
         let mut all = HeaderChanges::default();
-        for changes in owners.iter().map(|owner| owner.at(field)) {
-            let replaced = changes.pairs("Set").into_iter().map(|(name, _)| name);
-            for name in replaced
-                .chain(changes.texts("Remove"))
-                .map(str::to_lowercase)
-                .filter(|it| is_plain(it))
-            {
-                all.added.retain(|it| it.header.as_ref().is_some_and(|it| it.key != name));
+        for edits in layers {
+            let removed = edits.set.keys().chain(&edits.remove).map(|name| name.to_lowercase());
+            for name in removed.filter(|name| is_plain(name)) {
+                all.added.retain(|added| added.header.as_ref().is_some_and(|own| own.key != name));
                 all.removed.push(name);
             }
-            for (name, value) in changes.pairs("Set").into_iter().chain(changes.pairs("Add")) {
-                all.add(name.to_lowercase(), value.text(""));
+            for (name, value) in edits.set.iter().chain(&edits.add) {
+                all.add(name.to_lowercase(), value);
             }
         }
         all
@@ -54,5 +49,6 @@ impl HeaderChanges {
 
 /// Envoy rejects all routes if one changes any other header.
 fn is_plain(name: &str) -> bool {
-    !["", "host"].contains(&name) && name.bytes().all(|it| it.is_ascii_graphic() && it != b':')
+    !["", "host"].contains(&name)
+        && name.bytes().all(|byte| byte.is_ascii_graphic() && byte != b':')
 }

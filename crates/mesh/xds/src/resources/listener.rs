@@ -5,9 +5,9 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use tribune_balancer::limits::IpNet;
-use tribune_mesh::Fields;
-use tribune_mesh::chain::is_http;
-use tribune_mesh::plan::{Listener, Plan, Role, Site, Split};
+use tribune_mesh_model::Protocol;
+use tribune_mesh_model::entry::{EscapedSlashesAction, UnderscoresAction};
+use tribune_mesh_model::plan::{Listener, Plan, Role, Site, Split};
 
 use super::{rbac, route, tls};
 use crate::messages::{
@@ -62,20 +62,22 @@ impl Listeners<'_> {
         });
         // Otherwise two sidecars could share a port, and calls would get either identity.
         listener.enable_reuse_port = (planned.role == Role::Upstream).then_some(false);
-        let (mut clusters, mut of_trusted) = (Vec::new(), None);
+        let mut clusters = Vec::new();
+        let mut of_trusted = None;
         for site in &planned.sites {
-            let filters = if is_http(&site.protocol) {
+            let filters = if site.protocol.is_http() {
                 let routes = site.server_name.clone()
                     + if planned.role == Role::Inbound { INBOUND } else { name };
-                let table = self
-                    .routes(&routes, (planned.role, site), &mut |it| add_split(site, it, snapshot));
+                let table = self.routes(&routes, (planned.role, site), &mut |split| {
+                    add_split(site, split, snapshot)
+                });
                 snapshot.add(&routes, table);
                 let manager = self.manager(planned, site, &routes);
                 of_trusted = self.trusted_chain(planned, site, &manager);
                 vec![filter("http_connection_manager", manager.packed())]
             } else {
-                let split = site.routes.first().and_then(|it| it.splits.first());
-                let Some(cluster) = split.and_then(|it| add_split(site, it, snapshot)) else {
+                let split = site.routes.first().and_then(|route| route.splits.first());
+                let Some(cluster) = split.and_then(|split| add_split(site, split, snapshot)) else {
                     continue;
                 };
                 self.tcp_filters(planned, site, clusters.push_mut(cluster))
@@ -127,7 +129,7 @@ impl Listeners<'_> {
         manager: &HttpManager,
     ) -> Option<FilterChain> {
         let networks = BTreeSet::from_iter(self.plan.trusted_proxies.iter().map(IpNet::trunc));
-        if networks.is_empty() || !is_ingress(planned.role) {
+        if networks.is_empty() || !planned.role.is_ingress() {
             return None;
         }
         let range = |network: IpNet| {
@@ -145,7 +147,7 @@ impl Listeners<'_> {
     }
 
     fn merges_slashes(&self) -> bool {
-        self.plan.http.has("Incoming.RequestNormalization.MergeSlashes")
+        self.plan.http.normalization().merge_slashes
     }
 
     fn tcp_filters(&self, planned: &Listener, site: &Site, cluster: &str) -> Vec<Filter> {
@@ -173,7 +175,7 @@ impl Listeners<'_> {
         if role != Role::Upstream {
             route::remove_claimed_identities(&mut table);
         }
-        if is_ingress(role) && !self.merges_slashes() {
+        if role.is_ingress() && !self.merges_slashes() {
             route::refuse_hidden_routes(&mut table);
         }
         let guarded = |site: &Site| {
@@ -182,21 +184,20 @@ impl Listeners<'_> {
                 let rbac = message!(HttpRbac { rules: rbac::rules(site, self.trust_domain) });
                 let value = message!(RouteRbac { rbac }).packed();
                 host.typed_per_filter_config.push(message!(FilterConfig { key: HTTP_RBAC, value }));
-                for action in host.routes.iter_mut().filter_map(|it| it.route.as_mut()) {
+                for action in host.routes.iter_mut().filter_map(|route| route.route.as_mut()) {
                     action.idle_timeout = self.local_idle_timeout(role);
                 }
             }
             Resource::from(table.packed())
         };
-        let fallback = rbac::without_expressions(site).map(|it| guarded(&it).into());
+        let fallback = rbac::without_expressions(site).map(|safe| guarded(&safe).into());
         Resource { clusters, fallback, ..guarded(site) }
     }
 
     /// 0 turns Envoy's default off.
     fn local_idle_timeout(&self, role: Role) -> Option<messages::Duration> {
-        let setting = self.plan.proxy.at("Config.local_idle_timeout_ms");
-        let time = duration(Duration::from_millis(setting.number("")).into());
-        (role == Role::Inbound && !setting.is_null()).then(|| time.unwrap_or_default())
+        let time_ms = self.plan.envoy.local_idle_timeout_ms.filter(|_| role == Role::Inbound)?;
+        Some(duration(Duration::from_millis(time_ms).into()).unwrap_or_default())
     }
 
     fn manager(&self, planned: &Listener, site: &Site, routes: &str) -> HttpManager {
@@ -207,7 +208,7 @@ impl Listeners<'_> {
             tracing: Some(message!(Tracing { random_sampling: Percent {} })),
             ..http_manager(&stat_prefix(planned, site), routes)
         };
-        if site.protocol == "grpc" {
+        if site.protocol == Protocol::Grpc {
             let typed_config = message!(GrpcStats { stats_for_all_methods: true }).packed();
             manager.http_filters.insert(
                 0,
@@ -217,8 +218,8 @@ impl Listeners<'_> {
         match planned.role {
             Role::Inbound => self.guard(&mut manager),
             Role::Ingress | Role::TlsIngress => {
-                (manager.normalize_path, manager.merge_slashes) =
-                    (Some(true), self.merges_slashes());
+                manager.normalize_path = Some(true);
+                manager.merge_slashes = self.merges_slashes();
                 manager.use_remote_address = Some(true);
             }
             _ => {}
@@ -231,28 +232,34 @@ impl Listeners<'_> {
         // This denies every request, unless the routes have other rules.
         let typed_config = message!(HttpRbac { rules: Rbac::default() }).packed();
         manager.http_filters.insert(0, message!(HttpFilter { name: HTTP_RBAC, typed_config }));
-        if !self.plan.http.has("SanitizeXForwardedClientCert") {
+        if !self.plan.http.sanitizes_client_cert {
             manager.set_forward_client_cert_details(ForwardClientCertDetails::SanitizeSet);
             manager.set_current_client_cert_details = Some(CertDetails { uri: true });
         }
-        let settings = self.plan.http.at("Incoming.RequestNormalization");
+        let settings = self.plan.http.normalization();
         manager.normalize_path = Some(true);
         manager.merge_slashes = self.merges_slashes();
-        manager.set_path_with_escaped_slashes_action(
-            match settings.text("PathWithEscapedSlashesAction") {
-                "REJECT_REQUEST" => PathWithEscapedSlashesAction::RejectRequest,
-                "UNESCAPE_AND_REDIRECT" => PathWithEscapedSlashesAction::UnescapeAndRedirect,
-                "UNESCAPE_AND_FORWARD" => PathWithEscapedSlashesAction::UnescapeAndForward,
-                _ => PathWithEscapedSlashesAction::KeepUnchanged,
-            },
-        );
-        let headers_with_underscores_action = match settings.text("HeadersWithUnderscoresAction") {
-            "REJECT_REQUEST" => HeadersWithUnderscoresAction::RejectRequest,
-            "DROP_HEADER" => HeadersWithUnderscoresAction::DropHeader,
-            _ => HeadersWithUnderscoresAction::Allow,
+        manager.set_path_with_escaped_slashes_action(escaped_slashes(
+            settings.escaped_slashes.known(),
+        ));
+        let headers_with_underscores_action = match settings.underscores.known() {
+            Some(UnderscoresAction::Reject) => HeadersWithUnderscoresAction::RejectRequest,
+            Some(UnderscoresAction::DropHeader) => HeadersWithUnderscoresAction::DropHeader,
+            Some(UnderscoresAction::Allow) | None => HeadersWithUnderscoresAction::Allow,
         };
         manager.common_http_protocol_options =
             Some(message!(HttpOptions { headers_with_underscores_action }));
+    }
+}
+
+fn escaped_slashes(action: Option<EscapedSlashesAction>) -> PathWithEscapedSlashesAction {
+    use EscapedSlashesAction as Given;
+    use PathWithEscapedSlashesAction as OfEnvoy;
+    match action {
+        Some(Given::Reject) => OfEnvoy::RejectRequest,
+        Some(Given::UnescapeAndRedirect) => OfEnvoy::UnescapeAndRedirect,
+        Some(Given::UnescapeAndForward) => OfEnvoy::UnescapeAndForward,
+        Some(Given::Keep | Given::Default) | None => OfEnvoy::KeepUnchanged,
     }
 }
 
@@ -270,10 +277,6 @@ fn filter(name: &str, typed_config: Any) -> Filter {
     message!(Filter { name: format!("envoy.filters.network.{name}"), typed_config })
 }
 
-fn is_ingress(role: Role) -> bool {
-    matches!(role, Role::Ingress | Role::TlsIngress)
-}
-
 fn is_terminating(listener: &Listener) -> bool {
     listener.sites.iter().all(|site| !site.server_name.is_empty())
 }
@@ -284,10 +287,10 @@ fn label(listener: &Listener) -> String {
         (_, None) => "default".to_owned(),
         (Role::Inbound, _) => INBOUND.to_owned(),
         (Role::Upstream, Some(site)) => site.service.clone(),
-        (Role::Ingress | Role::TlsIngress, Some(site)) => site.protocol.clone(),
+        (Role::Ingress | Role::TlsIngress, Some(site)) => site.protocol.to_string(),
         (_, Some(site)) => {
-            let path = site.routes.first().map_or("", |it| it.condition.text("PathExact"));
-            format!("exposed_path_{}", path.replace(|it: char| !it.is_ascii_alphanumeric(), ""))
+            let path = site.routes.first().map_or("", |route| &route.condition.path_exact);
+            format!("exposed_path_{}", path.replace(|sign: char| !sign.is_ascii_alphanumeric(), ""))
         }
     }
 }

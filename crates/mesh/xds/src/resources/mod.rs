@@ -9,6 +9,7 @@ mod cluster;
 mod direct;
 mod endpoints;
 mod headers;
+mod hosts;
 mod listener;
 mod matchers;
 mod proxy;

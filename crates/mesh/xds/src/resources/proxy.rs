@@ -1,6 +1,6 @@
 //! The resources of a sidecar or a gateway. Clusters have Consul's names, which dashboards rely on.
 
-use tribune_mesh::plan::{Plan, Role, SourceKind, Split, Target};
+use tribune_mesh_model::plan::{Listener, Plan, Role, SourceKind, Split, Target};
 
 use super::endpoints::Endpoints;
 use super::listener::Listeners;
@@ -10,22 +10,23 @@ use crate::messages::{Cluster, split_address};
 use crate::snapshot::{Resource, ResourceType, Snapshot};
 
 pub fn of_proxy(inputs: &Inputs) -> Snapshot {
-    let has_certificate =
-        |plan: &&Plan| plan.identities.is_empty() || !inputs.certificates.is_empty();
-    let Some(plan) = inputs.plan.as_deref().filter(has_certificate) else {
+    let (Some(plan), Some(trust_domain)) = (inputs.plan.as_deref(), inputs.trust_domain()) else {
         return Snapshot::loading();
     };
     let mut snapshot = Snapshot::default();
     for secret in inputs.certificates.iter().flat_map(tls::secrets) {
         snapshot.add(&secret.name, secret.packed().into());
     }
-    let trust_domain = inputs.certificates.last().map_or("", |it| &it.trust_domain);
+    for secret in plan.targets.iter().flat_map(|target| tls::file_secrets(&target.files)) {
+        snapshot.add(&secret.name, secret.packed().into());
+    }
     let clusters = Clusters { inputs, plan, trust_domain };
     let listeners = Listeners { plan, trust_domain, access_log: &access_log::of(plan) };
     // The bootstrap has the listener for metrics, so that it works without the agent.
-    for listener in plan.listeners.iter().filter(|it| it.role != Role::Metrics) {
+    let is_open = |listener: &&Listener| listener.role != Role::Metrics && !listener.is_draining;
+    for listener in plan.listeners.iter().filter(is_open) {
         listeners.add(listener, &mut snapshot, &|site, split, snapshot| {
-            clusters.add_split(split, (listener.role, &site.server_name), snapshot)
+            clusters.add_split(split, listener.role, &site.server_name, snapshot)
         });
     }
     snapshot
@@ -42,11 +43,13 @@ impl Clusters<'_> {
     fn add_split(
         &self,
         split: &Split,
-        (role, server_name): (Role, &str),
+        role: Role,
+        server_name: &str,
         snapshot: &mut Snapshot,
     ) -> Option<String> {
-        let (domain, mut members) = (self.trust_domain, Vec::new());
-        for target in split.targets.iter().filter_map(|at| self.plan.targets.get(*at)) {
+        let domain = self.trust_domain;
+        let mut members = Vec::new();
+        for target in self.plan.targets_of(split) {
             let source = &target.source;
             let name = match source.kind {
                 SourceKind::Address if role == Role::Inbound => "local_app".to_owned(),
@@ -67,8 +70,8 @@ impl Clusters<'_> {
     }
 
     fn add_target(&self, target: &Target, name: &str, snapshot: &mut Snapshot) -> String {
-        let (pool, is_local) =
-            (self.inputs.pool(&target.source), target.source.kind == SourceKind::Address);
+        let pool = self.inputs.pool(&target.source);
+        let is_local = target.source.kind == SourceKind::Address;
         let mut endpoints = if is_local {
             Endpoints::fixed(&target.source.name)
         } else {
@@ -76,7 +79,7 @@ impl Clusters<'_> {
         };
         let transport_socket = match (target.source.kind, self.plan.identities.first()) {
             (SourceKind::Mesh | SourceKind::PreparedQuery, Some(own)) => {
-                let service = pool.map_or(&target.source.name, |it| &it.service);
+                let service = pool.map_or(&target.source.name, |pool| &pool.service);
                 Some(tls::to_mesh(target, own, service, self.trust_domain))
             }
             _ => tls::to_outside(target, &endpoints),
@@ -84,8 +87,11 @@ impl Clusters<'_> {
         let is_placeholder = !is_local && pool.is_none_or(Pool::is_doubtful);
         let name = add_cluster(snapshot, name, &|name| {
             let transport_socket = transport_socket.clone();
-            let cluster =
+            let mut cluster =
                 Cluster { transport_socket, ..cluster::for_envoy(name, target, &endpoints) };
+            if matches!(target.source.kind, SourceKind::Address | SourceKind::Catalog) {
+                cluster.circuit_breakers = Some(cluster::without_limits());
+            }
             Resource { is_placeholder, ..cluster.into() }
         });
         // Even with host names: Envoy may still wait for the endpoints of an earlier version.
@@ -102,10 +108,12 @@ impl Clusters<'_> {
 
 /// Returns the cluster's name, which gets a prefix if another one with other settings has it.
 fn add_cluster(snapshot: &mut Snapshot, name: &str, named: &dyn Fn(&str) -> Resource) -> String {
-    let (mut unique, mut count) = (name.to_owned(), 0);
+    let mut unique = name.to_owned();
+    let mut count = 0;
     loop {
-        let (new, known) = (named(&unique), snapshot.of(ResourceType::Clusters).get(&unique));
-        if known.is_none_or(|it| it.version == new.version) {
+        let new = named(&unique);
+        let known = snapshot.of(ResourceType::Clusters).get(&unique);
+        if known.is_none_or(|known| known.version == new.version) {
             snapshot.add(&unique, new);
             return unique;
         }

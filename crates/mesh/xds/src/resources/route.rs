@@ -1,12 +1,12 @@
 //! Route tables: which requests go to which clusters, with their timeouts and retries.
 
-use serde_json::Value;
-use tribune_mesh::Fields;
-use tribune_mesh::plan::{self, Plan, RETRIES_MAX, SourceKind, Split, Target};
+use tribune_mesh_model::condition::{NamedCondition, RequestCondition};
+use tribune_mesh_model::entry::{self, HashField};
+use tribune_mesh_model::plan::{self, Plan, RETRIES_MAX, SourceKind, Split, Target};
 
 use super::headers::HeaderChanges;
-use super::matchers;
 use super::spellings::with_more_slashes;
+use super::{hosts, matchers};
 use crate::messages::{
     ClusterWeight, DirectResponse, HashPolicy, HashSource, PreviousHosts, RetryPolicy, Route,
     RouteAction, RouteMatch, RouteTable, StreamLimit, WeightedClusters, count, duration, message,
@@ -27,31 +27,24 @@ pub(super) fn table(
     plan: &Plan,
     cluster_of: ClusterOf<'_>,
 ) -> (RouteTable, Vec<String>) {
-    let has_ports = routes.iter().any(|route| route.host.contains(':'));
-    let mut table = message!(RouteTable { name, ignore_port_in_host_matching: !has_ports });
     let mut used = Vec::new();
+    let mut built = Vec::new();
     for route in routes {
         let splits = route.splits.iter().filter(|split| split.weight > 0);
-        let clusters = Vec::from_iter(splits.filter_map(|it| Some(weighted(it, cluster_of(it)?))));
-        used.extend(clusters.iter().map(|it| it.name.clone()));
-        let targets = Vec::from_iter(
-            route.splits.iter().filter_map(|it| plan.targets.get(*it.targets.first()?)),
-        );
-        let built = message!(Route {
-            r#match: condition(&route.condition),
+        let clusters =
+            Vec::from_iter(splits.filter_map(|split| Some(weighted(split, cluster_of(split)?))));
+        used.extend(clusters.iter().map(|cluster| cluster.name.clone()));
+        let targets = route.splits.iter().filter_map(|split| plan.targets_of(split).next());
+        let targets = Vec::from_iter(targets);
+        let for_envoy = message!(Route {
+            r#match: route_match(&route.condition.condition()),
             direct_response: clusters.is_empty().then_some(DirectResponse { status: 503 }),
             route: (!clusters.is_empty()).then(|| action(route, &targets, clusters)),
         });
-        let name = if route.host.is_empty() { "*" } else { &route.host };
-        if let Some(host) = table.virtual_hosts.iter_mut().find(|it| it.name == name) {
-            host.routes.push(built);
-        } else {
-            let any_port = (has_ports && !name.contains([':', '*'])).then(|| format!("{name}:*"));
-            let domains = Vec::from_iter([name.to_owned()].into_iter().chain(any_port));
-            table.virtual_hosts.push(message!(VirtualHost { name, domains, routes: [built] }));
-        }
+        built.push((route.host.as_str(), for_envoy));
     }
-    (table, used)
+    let virtual_hosts = hosts::virtual_hosts(built);
+    (message!(RouteTable { name, virtual_hosts, ignore_port_in_host_matching: true }), used)
 }
 
 /// gRPC reads its timeout from another field. It sees no method, which is always POST, and no
@@ -67,9 +60,10 @@ pub(super) fn adapt_to_grpc(table: &mut RouteTable) {
             }
         }
         if let Some(condition) = &mut route.r#match {
-            condition.headers.retain(|it| {
-                let methods = it.string_match.as_ref().and_then(|it| it.safe_regex.as_ref());
-                it.name != ":method" || methods.is_none_or(|it| !it.regex.contains("POST"))
+            condition.headers.retain(|header| {
+                let methods =
+                    header.string_match.as_ref().and_then(|text| text.safe_regex.as_ref());
+                header.name != ":method" || methods.is_none_or(|all| !all.regex.contains("POST"))
             });
         }
     }
@@ -103,29 +97,25 @@ pub(super) fn remove_claimed_identities(table: &mut RouteTable) {
     table.request_headers_to_remove = (1..8).map(name).collect();
 }
 
-fn condition(http: &Value) -> RouteMatch {
-    let path = matchers::text(http, "Path").unwrap_or(message!(StringMatcher { prefix: "/" }));
-    let parameter = |fields: &Value| {
-        let string_match = matchers::text(fields, "");
-        message!(QueryMatcher {
-            name: fields.text("Name"),
-            present_match: string_match.is_none(),
-            string_match
-        })
+fn route_match(condition: &RequestCondition) -> RouteMatch {
+    let path = matchers::text(&condition.path).unwrap_or(message!(StringMatcher { prefix: "/" }));
+    let parameter = |NamedCondition { name, value }: &NamedCondition| {
+        let string_match = matchers::text(value);
+        message!(QueryMatcher { name, present_match: string_match.is_none(), string_match })
     };
     RouteMatch {
         prefix: path.prefix,
         path: path.exact,
         safe_regex: path.safe_regex,
-        case_sensitive: http.has("CaseInsensitive").then_some(false),
-        headers: matchers::headers(http),
-        query_parameters: http.list("QueryParam").iter().map(parameter).collect(),
+        case_sensitive: condition.path.ignores_case.then_some(false),
+        headers: matchers::headers(condition),
+        query_parameters: condition.parameters.iter().map(parameter).collect(),
     }
 }
 
 fn weighted(split: &Split, name: String) -> ClusterWeight {
-    let [request, response] =
-        ["RequestHeaders", "ResponseHeaders"].map(|it| HeaderChanges::of(&split.headers, it));
+    let request = HeaderChanges::of(split.headers.iter().map(|rules| &rules.request));
+    let response = HeaderChanges::of(split.headers.iter().map(|rules| &rules.response));
     ClusterWeight {
         name,
         weight: count(split.weight),
@@ -140,55 +130,54 @@ fn weighted(split: &Split, name: String) -> ClusterWeight {
 /// Envoy has one timeout and one hash for all splits. The first target that sets one decides.
 fn action(route: &plan::Route, targets: &[&Target], clusters: Vec<ClusterWeight>) -> RouteAction {
     let hashed =
-        targets.iter().map(|it| it.balancing.list("HashPolicies")).find(|it| !it.is_empty());
-    let is_local = targets.iter().all(|it| it.source.kind == SourceKind::Address);
+        targets.iter().map(|target| &target.balancing.hash_policies).find(|all| !all.is_empty());
+    let is_local = targets.iter().all(|target| target.source.kind == SourceKind::Address);
     message!(RouteAction {
         weighted_clusters: WeightedClusters { clusters },
         prefix_rewrite: &route.prefix_rewrite,
-        auto_host_rewrite: targets.iter().any(|it| it.rewrites_host).then_some(true),
-        timeout: targets.iter().find_map(|it| duration(it.response_timeout)).unwrap_or_default(),
-        idle_timeout: duration(route.destination.duration("IdleTimeout")),
+        auto_host_rewrite: targets.iter().any(|target| target.rewrites_host).then_some(true),
+        timeout: targets
+            .iter()
+            .find_map(|target| duration(target.response_timeout))
+            .unwrap_or_default(),
+        idle_timeout: duration(route.destination.idle_timeout),
         retry_policy: (!is_local).then(|| retry_policy(route)),
         hash_policy: Vec::from_iter(hashed.into_iter().flatten().map(hash_policy)),
     })
 }
 
 fn retry_policy(route: &plan::Route) -> RetryPolicy {
-    let statuses = route.destination.list("RetryOnStatusCodes").iter();
-    let conditions =
-        [&SAFE_RETRIES[..], &["retriable-status-codes"], &route.destination.texts("RetryOn")];
-    let (name, typed_config) =
-        ("envoy.retry_host_predicates.previous_hosts", PreviousHosts {}.packed());
+    let wanted = route.destination.retry_on.iter().map(|condition| condition.as_str());
+    let conditions = SAFE_RETRIES.into_iter().chain(["retriable-status-codes"]).chain(wanted);
+    let previous_hosts = message!(HostPredicate {
+        name: "envoy.retry_host_predicates.previous_hosts",
+        typed_config: PreviousHosts {}.packed(),
+    });
     RetryPolicy {
-        retry_on: conditions.concat().join(","),
+        retry_on: Vec::from_iter(conditions).join(","),
         num_retries: count(route.retries.clamp(1, RETRIES_MAX)),
-        retry_host_predicate: vec![message!(HostPredicate { name, typed_config })],
+        retry_host_predicate: vec![previous_hosts],
         host_selection_retry_max_attempts: HOST_DRAWS_MAX,
-        retriable_status_codes: statuses.filter_map(|it| count(it.number(""))).collect(),
+        retriable_status_codes: route.destination.retry_on_status_codes.clone(),
     }
 }
 
-fn hash_policy(fields: &Value) -> HashPolicy {
-    let (name, terminal) = (fields.text("FieldValue"), fields.has("Terminal"));
-    match fields.text("Field") {
-        "header" => message!(HashPolicy {
-            terminal,
-            header: message!(HashHeader { header_name: name.to_lowercase() })
-        }),
-        "query_parameter" => {
-            message!(HashPolicy { terminal, query_parameter: message!(HashParameter { name }) })
+fn hash_policy(policy: &entry::HashPolicy) -> HashPolicy {
+    let name = &policy.field_value;
+    let mut built = message!(HashPolicy { terminal: policy.terminal });
+    match policy.field.known() {
+        Some(HashField::Header) => {
+            built.header = Some(message!(HashHeader { header_name: name.to_lowercase() }));
         }
-        "cookie" => {
-            let settings = fields.at("CookieConfig");
-            let ttl = duration(settings.duration("TTL"))
-                .or(settings.has("Session").then(Default::default));
-            message!(HashPolicy {
-                terminal,
-                cookie: message!(HashCookie { name, ttl, path: settings.text("Path") })
-            })
+        Some(HashField::QueryParameter) => {
+            built.query_parameter = Some(message!(HashParameter { name }));
         }
-        _ => {
-            message!(HashPolicy { terminal, connection_properties: HashSource { source_ip: true } })
+        Some(HashField::Cookie) => {
+            let cookie = policy.cookie.clone().unwrap_or_default();
+            let ttl = duration(cookie.ttl.0).or(cookie.session.then(Default::default));
+            built.cookie = Some(message!(HashCookie { name, ttl, path: cookie.path }));
         }
+        None => built.connection_properties = Some(HashSource { source_ip: true }),
     }
+    built
 }

@@ -46,7 +46,7 @@ pub(super) fn with_other_readings(path: &StringMatcher) -> StringMatcher {
     let text = path
         .safe_regex
         .as_ref()
-        .map_or(escape(&path.exact) + &escape(&path.prefix), |it| it.regex.clone());
+        .map_or(escape(&path.exact) + &escape(&path.prefix), |pattern| pattern.regex.clone());
     let mut digits_left = 0_u8;
     let pattern = rewritten(&text, &mut |atom| {
         let is_digit = digits_left > 0;
@@ -78,11 +78,11 @@ pub(super) fn with_each_value(header: HeaderMatcher) -> HeaderMatcher {
 
 /// A character or a class, or the percent-encoding of any punctuation in it.
 fn with_escapes(atom: &str) -> String {
-    let parsed = regex_syntax::parse(atom).map(|it| it.into_kind());
+    let parsed = regex_syntax::parse(atom).map(|tree| tree.into_kind());
     let matches = |byte: &u8| match &parsed {
         Ok(HirKind::Literal(text)) => *text.0 == [*byte],
         Ok(HirKind::Class(Class::Unicode(class))) => {
-            class.iter().any(|it| (it.start()..=it.end()).contains(&char::from(*byte)))
+            class.iter().any(|range| (range.start()..=range.end()).contains(&char::from(*byte)))
         }
         _ => false,
     };
@@ -90,7 +90,7 @@ fn with_escapes(atom: &str) -> String {
         (b'!'..=b'~')
             .filter(u8::is_ascii_punctuation)
             .filter(matches)
-            .map(|it| format!("{it:02X}")),
+            .map(|byte| format!("{byte:02X}")),
     );
     if escapes.is_empty() {
         atom.to_owned()

@@ -1,8 +1,9 @@
 //! The TLS of listeners and clusters. They only name their secrets, so a renewal closes nothing.
 
 use regex_syntax::escape;
-use tribune_mesh::identity::escaped_service;
-use tribune_mesh::plan::{Certificate, Listener, Role, Site, SourceKind, Target};
+use tribune_mesh_model::identity::escaped_service;
+use tribune_mesh_model::plan::{Listener, Role, Site, SourceKind, Target, TlsFiles};
+use tribune_mesh_model::stream::Certificate;
 
 use super::endpoints::{Endpoints, is_ip};
 use crate::messages::{
@@ -27,13 +28,29 @@ pub(super) fn secrets(own: &Certificate) -> [Secret; 2] {
     ]
 }
 
+/// The files of a terminating gateway. Envoy watches the files of a secret, but reads the ones that a
+/// cluster names only once.
+pub(super) fn file_secrets(files: &TlsFiles) -> impl Iterator<Item = Secret> {
+    let file = |filename: &String| message!(DataSource { filename });
+    let roots = files.ca.as_ref().map(|ca| {
+        let validation_context = message!(Validation { trusted_ca: file(ca) });
+        message!(Secret { name: format!("ca-file:{ca}"), validation_context })
+    });
+    let own = files.cert.as_ref().zip(files.key.as_ref()).map(|(cert, key)| {
+        let tls_certificate =
+            message!(TlsCertificate { certificate_chain: file(cert), private_key: file(key) });
+        message!(Secret { name: format!("cert-file:{cert}:{key}"), tls_certificate })
+    });
+    roots.into_iter().chain(own)
+}
+
 /// Matches the SPIFFE ID of a service. None stands for any datacenter or service.
 pub(super) fn identity(
     trust_domain: &str,
     datacenter: Option<&str>,
     service: Option<&str>,
 ) -> StringMatcher {
-    let part = |text: Option<String>| text.map_or("[^/]+".to_owned(), |it| escape(&it));
+    let part = |text: Option<String>| text.map_or("[^/]+".to_owned(), |text| escape(&text));
     let (datacenter, service) =
         (part(datacenter.map(str::to_lowercase)), part(service.map(escaped_service)));
     regex(format!("spiffe://{}/ns/[^/]+/dc/{datacenter}/svc/{service}", escape(trust_domain)))
@@ -49,8 +66,7 @@ pub(super) fn of_listener(
     let mut context = with_leaf(&site.service, listener.needs_tls13);
     context.combined_validation_context =
         is_mutual.then(|| validation(identity(trust_domain, None, None)));
-    // Consul's own proxy offers HTTP/2, whatever its application speaks.
-    if site.protocol != "tcp" && (!is_mutual || site.protocol != "http") {
+    if site.offers_http2(listener.role) {
         context.alpn_protocols = vec!["h2".to_owned(), "http/1.1".to_owned()];
     }
     let tls = message!(DownstreamTls {
@@ -73,7 +89,7 @@ pub(super) fn to_mesh(
         Some(validation(identity(trust_domain, datacenter, Some(service))));
     let is_valid = |name: &String| {
         name.len() <= SNI_BYTES_MAX
-            && name.bytes().all(|it| it.is_ascii_alphanumeric() || b"-_.".contains(&it))
+            && name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte))
     };
     let sni = Some(format!("{}{trust_domain}", target.server_name).to_lowercase()).filter(is_valid);
     upstream(context, &sni.unwrap_or_default())
@@ -81,9 +97,9 @@ pub(super) fn to_mesh(
 
 /// To the instances behind a terminating gateway; none without a CA.
 pub(super) fn to_outside(target: &Target, endpoints: &Endpoints) -> Option<TransportSocket> {
-    let file =
-        |filename: &String| (!filename.is_empty()).then(|| message!(DataSource { filename }));
-    let [trusted_ca, certificate_chain, private_key] = target.files.each_ref().map(file);
+    target.files.ca.as_ref()?;
+    let mut secrets = file_secrets(&target.files)
+        .map(|secret| message!(SdsConfig { name: secret.name, sds_config: ads() }));
     let names = match &*target.server_name {
         "" => Vec::from_iter(endpoints.hosts()),
         name => vec![name],
@@ -93,14 +109,14 @@ pub(super) fn to_outside(target: &Target, endpoints: &Endpoints) -> Option<Trans
         message!(SanMatcher { san_type, matcher: message!(StringMatcher { exact }) })
     }));
     let mut context = with_versions(false);
-    context.validation_context = Some(message!(Validation {
-        trusted_ca: trusted_ca?,
-        match_typed_subject_alt_names: matchers
+    context.combined_validation_context = Some(message!(CombinedValidation {
+        default_validation_context: message!(Validation {
+            match_typed_subject_alt_names: matchers
+        }),
+        validation_context_sds_secret_config: secrets.next(),
     }));
-    if certificate_chain.is_some() {
-        context.tls_certificates.push(message!(TlsCertificate { certificate_chain, private_key }));
-    }
-    Some(upstream(context, names.first().filter(|it| !is_ip(it)).unwrap_or(&"")))
+    context.tls_certificate_sds_secret_configs.extend(secrets);
+    Some(upstream(context, names.first().filter(|name| !is_ip(name)).unwrap_or(&"")))
 }
 
 /// No session is resumed, so each handshake verifies a certificate.

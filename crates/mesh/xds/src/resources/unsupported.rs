@@ -4,21 +4,22 @@
 
 use std::collections::BTreeSet;
 
-use tribune_mesh::Fields;
-use tribune_mesh::plan::Plan;
+use tribune_mesh_model::codec::Field as _;
+use tribune_mesh_model::entry::{BalancingPolicy, HashField, RetryCondition};
+use tribune_mesh_model::plan::Plan;
 
 /// gRPC makes no larger ring, and no more retries, by default.
-const RING_SIZE_MAX: u64 = 4096;
+const RING_SIZE_MAX: u32 = 4096;
 const RETRIES_MAX: u64 = 4;
 /// gRPC retries on its own codes, and by itself if no instance has seen a call.
-const RETRY_CONDITIONS: [&str; 7] = [
-    "cancelled",
-    "deadline-exceeded",
-    "internal",
-    "resource-exhausted",
-    "unavailable",
-    "connect-failure",
-    "refused-stream",
+const RETRY_CONDITIONS: [RetryCondition; 7] = [
+    RetryCondition::Cancelled,
+    RetryCondition::DeadlineExceeded,
+    RetryCondition::Internal,
+    RetryCondition::ResourceExhausted,
+    RetryCondition::Unavailable,
+    RetryCondition::ConnectFailure,
+    RetryCondition::RefusedStream,
 ];
 
 pub fn warning(plan: &Plan, is_grpc: bool) -> Option<String> {
@@ -30,26 +31,34 @@ pub fn warning(plan: &Plan, is_grpc: bool) -> Option<String> {
     let mut ignored = BTreeSet::new();
     let mut add = |is_used: bool, name: &str| ignored.extend(is_used.then(|| name.to_owned()));
     for route in &plan.direct.as_ref()?.routes {
-        let (condition, to) = (&route.condition, &route.destination);
-        add(condition.has("QueryParam"), "routes with QueryParam");
+        let to = &route.destination;
+        add(route.condition.parameters.is_set(), "routes with QueryParam");
         add(route.splits.iter().any(|split| !split.headers.is_empty()), "changes of headers");
         add(route.retries > RETRIES_MAX, "NumRetries above 4");
-        for name in ["PrefixRewrite", "IdleTimeout", "RetryOnStatusCodes"] {
-            add(to.has(name), name);
-        }
-        for name in to.texts("RetryOn") {
-            add(!RETRY_CONDITIONS.contains(&name), &format!("RetryOn {name}"));
+        add(to.prefix_rewrite.is_set(), "PrefixRewrite");
+        add(to.idle_timeout.is_set(), "IdleTimeout");
+        add(to.retry_on_status_codes.is_set(), "RetryOnStatusCodes");
+        for condition in &to.retry_on {
+            add(
+                RETRY_CONDITIONS.iter().all(|own| condition != own),
+                &format!("RetryOn {condition}"),
+            );
         }
     }
     for balancing in plan.targets.iter().map(|target| &target.balancing) {
-        let policy = balancing.text("Policy");
-        add(["least_request", "random"].contains(&policy), &format!("the policy {policy}"));
-        let ring_size = balancing.number("RingHashConfig.MinimumRingSize");
+        let policy = &balancing.policy;
+        let is_missing =
+            *policy == BalancingPolicy::LeastRequest || *policy == BalancingPolicy::Random;
+        add(is_missing, &format!("the policy {policy}"));
+        let ring_size = balancing.ring_hash.as_ref().map_or(0, |sizes| sizes.minimum);
         add(ring_size > RING_SIZE_MAX, "MinimumRingSize above 4096");
-        for hash in balancing.list("HashPolicies") {
-            let (field, name) = (hash.text("Field"), hash.text("FieldValue").to_lowercase());
-            let is_seen = field.is_empty() || field == "header" && !name.ends_with("-bin");
-            add(!is_seen, &format!("the hash of the {field} {name}"));
+        for hash in &balancing.hash_policies {
+            let name = hash.field_value.to_lowercase();
+            let is_header = hash.field == HashField::Header && !name.ends_with("-bin");
+            add(
+                hash.field.is_set() && !is_header,
+                &format!("the hash of the {} {name}", hash.field),
+            );
         }
     }
     let names = Vec::from_iter(ignored).join(", ");
@@ -59,7 +68,8 @@ pub fn warning(plan: &Plan, is_grpc: bool) -> Option<String> {
 #[cfg(test)]
 mod tests {
     use serde_json::json;
-    use tribune_mesh::plan::{Direct, Route, Target};
+    use tribune_mesh_model::codec::decode_checked;
+    use tribune_mesh_model::plan::{DirectRoutes, Route, Target};
 
     use super::*;
 
@@ -68,10 +78,10 @@ mod tests {
         let hashes = json!([{ "SourceIP": true }, { "Field": "cookie", "FieldValue": "user" }]);
         let balancing = json!({ "Policy": "ring_hash", "HashPolicies": hashes });
         let destination = json!({ "RetryOn": ["unavailable", "5xx"], "RequestTimeout": "1s" });
-        let routes = vec![Route { destination, ..Route::default() }];
+        let routes = vec![Route { destination: decode_checked(&destination), ..Route::default() }];
         let plan = Plan {
-            direct: Some(Direct { routes, own_targets: vec![0] }),
-            targets: vec![Target { balancing, ..Target::default() }],
+            direct: Some(DirectRoutes { routes, own_targets: vec![0] }),
+            targets: vec![Target { balancing: decode_checked(&balancing), ..Target::default() }],
             ..Plan::default()
         };
         let expected =

@@ -1,8 +1,8 @@
 //! One stream: what its client wants, what it has, and what it gets next.
 //!
 //! Invariants: traffic is sent to a cluster only when the client has it and its endpoints, and a
-//! cluster is removed only when nothing leads to it. Each type has at most one unanswered response,
-//! so a slow client skips versions instead of filling a queue.
+//! cluster is removed only when nothing has led to it for a while. Each type has at most one
+//! unanswered response, so a slow client skips versions instead of filling a queue.
 //!
 //! Source: Envoy 1.39 documentation, "xDS REST and gRPC protocol".
 
@@ -13,6 +13,7 @@ mod tests;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::Duration;
 
 use self::subscription::{Delivery, Held, Subscription, WILDCARD};
 use crate::messages::message;
@@ -25,10 +26,15 @@ const NAMES_MAX: usize = 8192;
 /// Room for a subset, a service, a datacenter and a trust domain.
 const NAME_BYTES_MAX: usize = 1024;
 
+/// A request keeps its route until it ends, and each of its retries looks the cluster up again.
+const CLUSTER_REMOVAL_DELAY: Duration = Duration::from_secs(60);
+
 pub struct Session {
     protocol: Protocol,
     subscriptions: BTreeMap<ResourceType, Subscription>,
     last_nonce: u64,
+    /// The clusters to which no route of the client leads, with the time of their removal.
+    unused_clusters: BTreeMap<String, Duration>,
     /// True for grpc-go: see `preview`.
     pub needs_preview: bool,
 }
@@ -42,7 +48,13 @@ pub enum Reaction {
 
 impl Session {
     pub fn new(protocol: Protocol) -> Session {
-        Session { protocol, subscriptions: BTreeMap::new(), last_nonce: 0, needs_preview: false }
+        Session {
+            protocol,
+            subscriptions: BTreeMap::new(),
+            last_nonce: 0,
+            unused_clusters: BTreeMap::new(),
+            needs_preview: false,
+        }
     }
 
     /// # Errors
@@ -58,8 +70,11 @@ impl Session {
         if is_first {
             let wants_all = kind.is_root() && request.subscribe.is_empty();
             subscription.names.extend(wants_all.then(|| WILDCARD.to_owned()));
-            subscription.held =
-                request.known.into_iter().map(|it| (it.0, Held::earlier(it.1))).collect();
+            subscription.held = request
+                .known
+                .into_iter()
+                .map(|(name, version)| (name, Held::earlier(version)))
+                .collect();
         }
         if subscription.names.len().max(subscription.held.len()) > NAMES_MAX {
             return Err(RequestError::TooManyNames(NAMES_MAX));
@@ -74,16 +89,18 @@ impl Session {
     }
 
     /// The responses that bring the client closer to a snapshot.
-    pub fn respond(&mut self, snapshot: &Snapshot) -> Vec<Response> {
+    pub fn respond(&mut self, snapshot: &Snapshot, now: Duration) -> Vec<Response> {
+        self.note_unused_clusters(snapshot, now);
         let mut responses = Vec::new();
         for kind in ResourceType::ALL {
             responses.extend(self.fallback(kind));
-            let Some(response) = self.response(kind, snapshot) else { continue };
+            let Some(response) = self.response(kind, snapshot, now) else { continue };
             self.last_nonce += 1;
             let changed = self.subscriptions.entry(kind).or_default().record(&response);
             // Envoy uses a changed cluster only after it has received its endpoints again.
             if let (Clusters, Some(endpoints)) = (kind, self.subscriptions.get_mut(&Endpoints)) {
-                let outdated = endpoints.held.iter_mut().filter(|it| changed.contains(it.0));
+                let outdated =
+                    endpoints.held.iter_mut().filter(|(name, _)| changed.contains(*name));
                 outdated.for_each(|(_, held)| held.version.clear());
             }
             responses.push(response);
@@ -91,14 +108,32 @@ impl Session {
         responses
     }
 
+    /// When [`Session::respond`] next has something to do by itself.
+    pub fn deadline(&self, now: Duration) -> Option<Duration> {
+        self.unused_clusters.values().copied().filter(|at| *at > now).min()
+    }
+
+    fn note_unused_clusters(&mut self, snapshot: &Snapshot, now: Duration) {
+        let is_settled = !snapshot.is_loading && self.has_current_routes(snapshot);
+        let Some(clusters) = self.subscriptions.get(&Clusters) else { return };
+        let is_gone = |name: &&String| !snapshot.of(Clusters).contains_key(*name);
+        self.unused_clusters.retain(|name, _| is_gone(&name) && clusters.held.contains_key(name));
+        // gRPC asks for clusters by name, and keeps each for as long as a call uses it.
+        let delay =
+            if clusters.names.contains(WILDCARD) { CLUSTER_REMOVAL_DELAY } else { Duration::ZERO };
+        for name in clusters.held.keys().filter(|name| is_settled && is_gone(name)) {
+            self.unused_clusters.entry(name.clone()).or_insert(now + delay);
+        }
+    }
+
     /// The names that the client asks for, apart from the wildcard.
     pub fn names(&self, kind: ResourceType) -> impl Iterator<Item = &String> {
-        let names = self.subscriptions.get(&kind).into_iter().flat_map(|it| &it.names);
+        let names = self.subscriptions.get(&kind).into_iter().flat_map(|own| &own.names);
         names.filter(|name| *name != WILDCARD)
     }
 
     pub fn wants_all(&self, kind: ResourceType) -> bool {
-        self.subscriptions.get(&kind).is_some_and(|it| it.names.contains(WILDCARD))
+        self.subscriptions.get(&kind).is_some_and(|own| own.names.contains(WILDCARD))
     }
 
     /// Why the client has rejected its last response of a type.
@@ -108,13 +143,18 @@ impl Session {
 
     /// The nonce of the oldest response that the client has not answered.
     pub fn unanswered(&self) -> Option<u64> {
-        self.subscriptions.values().filter_map(|it| it.unanswered.as_ref()?.parse().ok()).min()
+        self.subscriptions.values().filter_map(|own| own.unanswered.as_ref()?.parse().ok()).min()
+    }
+
+    /// True if the client has accepted all that it was sent.
+    pub fn is_settled(&self) -> bool {
+        self.unanswered().is_none() && self.rejections().next().is_none()
     }
 
     /// Offers the rejected resources again: a busy port may be free by now.
     pub fn retry_rejected(&mut self) {
-        let held = self.subscriptions.values_mut().flat_map(|it| it.held.values_mut());
-        held.filter(|it| it.status == Delivery::Rejected).for_each(|it| it.version.clear());
+        let held = self.subscriptions.values_mut().flat_map(|own| own.held.values_mut());
+        held.filter(|held| held.status == Delivery::Rejected).for_each(|held| held.version.clear());
     }
 
     /// The resource that it replaces stays rejected, so it is reported and offered again.
@@ -126,8 +166,8 @@ impl Session {
         Some(Response { kind, nonce, resources, removed: Vec::new() })
     }
 
-    fn response(&self, kind: ResourceType, snapshot: &Snapshot) -> Option<Response> {
-        let subscription = self.subscriptions.get(&kind).filter(|it| it.unanswered.is_none())?;
+    fn response(&self, kind: ResourceType, snapshot: &Snapshot, now: Duration) -> Option<Response> {
+        let subscription = self.subscriptions.get(&kind).filter(|own| own.unanswered.is_none())?;
         let is_first = kind.is_root() && !subscription.has_responded;
         let (mut resources, is_complete) = self.due(kind, subscription, snapshot);
         // A client that has reconnected may not have named its routes yet.
@@ -135,15 +175,18 @@ impl Session {
             && !snapshot.is_loading
             && is_complete
             && (kind == Listeners || !is_first && self.has_current_routes(snapshot));
-        let is_obsolete = |name: &String| may_remove && !snapshot.of(kind).contains_key(name);
+        let is_obsolete = |name: &String| match kind {
+            Clusters => may_remove && self.unused_clusters.get(name).is_some_and(|at| *at <= now),
+            _ => may_remove && !snapshot.of(kind).contains_key(name),
+        };
         let removed =
-            Vec::from_iter(subscription.held.keys().filter(|it| is_obsolete(it)).cloned());
+            Vec::from_iter(subscription.held.keys().filter(|name| is_obsolete(name)).cloned());
         let has_news = !resources.is_empty() || !removed.is_empty() || is_first && is_complete;
         if !has_news || is_first && snapshot.is_loading {
             return None;
         }
         if self.protocol.lists_all(kind) {
-            for (name, held) in subscription.held.iter().filter(|it| !is_obsolete(it.0)) {
+            for (name, held) in subscription.held.iter().filter(|(name, _)| !is_obsolete(name)) {
                 if let Some(resource) = held.resource.as_ref().or(snapshot.of(kind).get(name)) {
                     resources.entry(name.clone()).or_insert(resource.clone());
                 }
@@ -173,27 +216,29 @@ impl Session {
         let asks_by_name = kind == Routes && !self.wants_all(Clusters);
         let (mut due, mut is_complete) = (BTreeMap::new(), true);
         for (name, resource) in subscription.lacking(snapshot.of(kind)) {
-            let is_new = subscription.held.get(name).is_none_or(|it| it.resource.is_none());
+            let is_new = subscription.held.get(name).is_none_or(|held| held.resource.is_none());
             if cannot_wait
                 || asks_by_name && (is_new || !self.needs_preview)
-                || resource.clusters.iter().all(|it| self.is_ready(it, snapshot))
+                || resource.clusters.iter().all(|cluster| self.is_ready(cluster, snapshot))
             {
                 due.insert(name.clone(), resource.clone());
             } else if asks_by_name {
-                due.extend(subscription.preview(name, resource).map(|it| (name.clone(), it)));
+                due.extend(
+                    subscription.preview(name, resource).map(|preview| (name.clone(), preview)),
+                );
             } else {
                 is_complete = false;
             }
         }
         let gone = self
             .names(kind)
-            .filter(|it| !snapshot.is_loading && !snapshot.of(kind).contains_key(*it));
+            .filter(|name| !snapshot.is_loading && !snapshot.of(kind).contains_key(*name));
         for name in gone {
             let held = subscription.held.get(name);
             let last = self
                 .last_version(kind, name, held, snapshot)
-                .filter(|it| held.is_none_or(|held| held.version != it.version));
-            due.extend(last.map(|it| (name.clone(), it)));
+                .filter(|last| held.is_none_or(|held| held.version != last.version));
+            due.extend(last.map(|last| (name.clone(), last)));
         }
         (due, is_complete)
     }
@@ -225,8 +270,8 @@ impl Session {
     fn is_ready(&self, cluster: &str, snapshot: &Snapshot) -> bool {
         let Some(clusters) = self.subscriptions.get(&Clusters) else { return true };
         let has = |kind| {
-            let held = self.subscriptions.get(&kind).and_then(|it| it.held.get(cluster));
-            held.is_some_and(|it| it.status != Delivery::Sent)
+            let held = self.subscriptions.get(&kind).and_then(|own| own.held.get(cluster));
+            held.is_some_and(|held| held.status != Delivery::Sent)
         };
         let is_rejected = clusters.has_rejected(cluster);
         let Some(resource) = snapshot.of(Clusters).get(cluster) else {
@@ -234,11 +279,12 @@ impl Session {
         };
 
         // A cluster that was gone for a moment may have been given an empty list.
-        let held = self.subscriptions.get(&Endpoints).and_then(|it| it.held.get(cluster));
-        let stand_in = held.and_then(|it| it.resource.as_ref()).filter(|it| it.is_placeholder);
-        let current = snapshot.of(Endpoints).get(cluster).map(|it| &it.version);
+        let held = self.subscriptions.get(&Endpoints).and_then(|own| own.held.get(cluster));
+        let stand_in =
+            held.and_then(|held| held.resource.as_ref()).filter(|resource| resource.is_placeholder);
+        let current = snapshot.of(Endpoints).get(cluster).map(|resource| &resource.version);
         let has_endpoints =
-            has(Endpoints) && stand_in.is_none_or(|it| current == Some(&it.version));
+            has(Endpoints) && stand_in.is_none_or(|resource| current == Some(&resource.version));
         has(Clusters) && (has_endpoints || !resource.needs_endpoints || is_rejected)
     }
 

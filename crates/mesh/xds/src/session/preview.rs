@@ -13,7 +13,9 @@ const UNREACHABLE: &str = "/tribune.Unreachable/Preload";
 pub(super) fn with_clusters(current: &Resource, names: &[String]) -> Option<Resource> {
     let mut table = RouteTable::decode(&*current.body.value).ok()?;
     let routes = &mut table.virtual_hosts.first_mut()?.routes;
-    routes.retain(|route| route.r#match.as_ref().is_none_or(|it| it.path != UNREACHABLE));
+    routes.retain(|route| {
+        route.r#match.as_ref().is_none_or(|condition| condition.path != UNREACHABLE)
+    });
     routes.extend(names.iter().map(|name| {
         let weighted_clusters =
             WeightedClusters { clusters: vec![message!(ClusterWeight { name, weight: 1 })] };

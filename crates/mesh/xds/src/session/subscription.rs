@@ -57,7 +57,7 @@ impl Subscription {
         let Request { subscribe, unsubscribe, .. } = request;
         match protocol {
             Protocol::StateOfTheWorld if subscribe.is_empty() => {
-                self.names.retain(|it| it == WILDCARD)
+                self.names.retain(|name| name == WILDCARD)
             }
             Protocol::StateOfTheWorld => self.names.clear(),
             // The client may have forgotten what it subscribes to again.
@@ -77,7 +77,8 @@ impl Subscription {
 
     /// Takes the client's answer to the last response. `is_whole` if that must list all resources.
     pub fn settle(&mut self, rejection: Option<&String>, is_whole: bool) {
-        let sent = Vec::from_iter(self.held.iter_mut().filter(|it| it.1.status == Delivery::Sent));
+        let sent =
+            Vec::from_iter(self.held.iter_mut().filter(|(_, held)| held.status == Delivery::Sent));
         let (count, removing) = (sent.len(), std::mem::take(&mut self.removing));
         let isolates = rejection.is_some() && !is_whole && count > 0;
         for (name, held) in sent {
@@ -89,7 +90,7 @@ impl Subscription {
                 self.fallback = held
                     .resource
                     .as_ref()
-                    .and_then(|it| Some((name.clone(), it.fallback.clone()?)));
+                    .and_then(|resource| Some((name.clone(), resource.fallback.clone()?)));
             }
         }
         self.held.extend(
@@ -103,13 +104,13 @@ impl Subscription {
     }
 
     fn forget_old_rejection(&mut self) {
-        if self.held.values().all(|it| it.status == Delivery::Accepted) {
+        if self.held.values().all(|held| held.status == Delivery::Accepted) {
             self.rejection = None;
         }
     }
 
     pub fn has_rejected(&self, name: &str) -> bool {
-        self.held.get(name).is_some_and(|it| it.status == Delivery::Rejected)
+        self.held.get(name).is_some_and(|held| held.status == Delivery::Rejected)
     }
 
     /// The resources that the client wants, and lacks in this version.
@@ -128,7 +129,7 @@ impl Subscription {
     pub fn preview(&self, name: &str, new: &Resource) -> Option<Arc<Resource>> {
         let current = self.held.get(name)?.resource.as_ref()?;
         preview::with_clusters(current, &new.clusters)
-            .filter(|it| it.version != current.version)
+            .filter(|preview| preview.version != current.version)
             .map(Arc::new)
     }
 

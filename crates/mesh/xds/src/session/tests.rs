@@ -26,16 +26,25 @@ fn leading_to(cluster: &str) -> Snapshot {
 
 fn subscribe(session: &mut Session, kind: ResourceType, names: &[&str], known: &[&str]) {
     let subscribe = names.iter().map(ToString::to_string).collect();
-    let known = known.iter().map(|it| (it.to_string(), String::new())).collect();
+    let known = known.iter().map(|name| (name.to_string(), String::new())).collect();
     session.receive(Request { kind: Some(kind), subscribe, known, ..Request::default() }).unwrap();
 }
 
 /// Answers the next responses, and describes them.
 fn answer(session: &mut Session, snapshot: &Snapshot, rejection: Option<&str>) -> String {
+    answer_at(session, snapshot, rejection, Duration::ZERO)
+}
+
+fn answer_at(
+    session: &mut Session,
+    snapshot: &Snapshot,
+    rejection: Option<&str>,
+    now: Duration,
+) -> String {
     let mut words = Vec::new();
-    for Response { kind, nonce, resources, removed } in session.respond(snapshot) {
+    for Response { kind, nonce, resources, removed } in session.respond(snapshot, now) {
         words.push(kind.name());
-        words.extend(resources.iter().map(|it| format!("+{}", it.0)));
+        words.extend(resources.iter().map(|pair| format!("+{}", pair.0)));
         words.extend(removed.iter().map(|name| format!("-{name}")));
         let names = session.names(kind).filter(|_| session.protocol != Protocol::Delta);
         let (subscribe, rejection) = (names.cloned().collect(), rejection.map(str::to_owned));
@@ -67,8 +76,13 @@ fn a_route_moves_after_its_new_cluster_is_ready_and_before_the_old_one_goes() {
     assert_eq!(answer(&mut session, &new, None), "clusters +b");
     assert_eq!(answer(&mut session, &new, None), "");
     subscribe(&mut session, Endpoints, &["b"], &[]);
-    for expected in ["endpoints +b", "routes +r", "clusters -a", ""] {
+    for expected in ["endpoints +b", "routes +r", ""] {
         assert_eq!(answer(&mut session, &new, None), expected);
+    }
+    // A retry of a request that is under way still finds the old cluster.
+    assert_eq!(session.deadline(Duration::ZERO), Some(CLUSTER_REMOVAL_DELAY));
+    for expected in ["clusters -a", ""] {
+        assert_eq!(answer_at(&mut session, &new, None, CLUSTER_REMOVAL_DELAY), expected);
     }
 }
 
@@ -80,7 +94,7 @@ fn a_route_does_not_move_to_a_returning_cluster_before_its_endpoints() {
     let detour = leading_to("c");
     assert_eq!(answer(&mut session, &detour, None), "clusters +c endpoints +b");
     subscribe(&mut session, Endpoints, &["c"], &[]);
-    let Response { kind, nonce, .. } = session.respond(&detour).remove(0);
+    let Response { kind, nonce, .. } = session.respond(&detour, Duration::ZERO).remove(0);
     back.add("b", message!(Assignment { cluster_name: "with instances" }).packed().into());
     assert_eq!(answer(&mut session, &back, None), "");
     session.receive(Request { kind: Some(kind), nonce, ..Request::default() }).unwrap();
@@ -98,9 +112,10 @@ fn rejected_routes_keep_their_cluster_until_a_retry_succeeds() {
     assert_eq!(answer(&mut session, &new, None), "");
     assert_eq!(Vec::from_iter(session.rejections()), [(Routes, &"no".to_owned())]);
     session.retry_rejected();
-    for expected in ["routes +r", "clusters -a"] {
-        assert_eq!(answer(&mut session, &new, None), expected);
+    for expected in ["routes +r", ""] {
+        assert_eq!(answer_at(&mut session, &new, None, CLUSTER_REMOVAL_DELAY), expected);
     }
+    assert_eq!(answer_at(&mut session, &new, None, CLUSTER_REMOVAL_DELAY * 2), "clusters -a");
     assert_eq!(session.rejections().count(), 0);
 }
 
@@ -141,7 +156,10 @@ fn a_client_that_reconnects_keeps_what_the_agent_does_not_know() {
 #[test]
 fn a_client_that_does_not_answer_gets_no_further_versions() {
     let mut session = envoy(false);
-    assert_eq!(["b", "c", "d"].map(|it| session.respond(&leading_to(it)).len()), [1, 0, 0]);
+    assert_eq!(
+        ["b", "c", "d"].map(|name| session.respond(&leading_to(name), Duration::ZERO).len()),
+        [1, 0, 0]
+    );
 }
 
 #[test]
@@ -158,7 +176,7 @@ fn the_state_of_the_world_repeats_unchanged_clusters() {
 
 #[test]
 fn too_many_or_too_long_names_are_refused() {
-    let many = (0..=NAMES_MAX).map(|it| it.to_string()).collect();
+    let many = (0..=NAMES_MAX).map(|number| number.to_string()).collect();
     for subscribe in [many, vec!["x".repeat(NAME_BYTES_MAX + 1)]] {
         let request = Request { kind: Some(Routes), subscribe, ..Request::default() };
         assert!(Session::new(Protocol::Delta).receive(request).is_err());
@@ -173,8 +191,8 @@ proptest! {
 
     #[test]
     fn requests_are_read_whatever_parts_they_arrive_in(nonces: Vec<String>, size in 1..40_usize) {
-        let request = |it: &String| message!(DeltaRequest { response_nonce: it });
-        let frame = |it| crate::wire::frame(&prost::Message::encode_to_vec(&request(it)));
+        let request = |nonce: &String| message!(DeltaRequest { response_nonce: nonce });
+        let frame = |nonce| crate::wire::frame(&prost::Message::encode_to_vec(&request(nonce)));
         let (mut received, mut read) = (BytesMut::new(), Vec::new());
         for part in Vec::from_iter(nonces.iter().flat_map(frame)).chunks(size) {
             received.extend_from_slice(part);

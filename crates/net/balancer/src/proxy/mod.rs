@@ -71,7 +71,10 @@ pub struct Observer {
 struct Shared {
     rules: watch::Sender<Arc<Rules>>,
     room: Arc<Room>,
+    /// Closes the port.
     stop: CancellationToken,
+    /// Starts `drain_timeout`.
+    end: CancellationToken,
 }
 
 impl Proxy {
@@ -84,7 +87,12 @@ impl Proxy {
         rustix::net::listen(listener, WAITING_MAX)?;
         let (room, stop) = (Arc::<Room>::default(), CancellationToken::new());
         room.resize(rules.settings.limits.max_connections);
-        let shared = Arc::new(Shared { rules: watch::Sender::new(Arc::new(rules)), room, stop });
+        let shared = Arc::new(Shared {
+            rules: watch::Sender::new(Arc::new(rules)),
+            room,
+            stop,
+            end: CancellationToken::new(),
+        });
         let start = |number| {
             let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
             let (listener, shared) = (listener.try_clone()?, shared.clone());
@@ -106,9 +114,15 @@ impl Proxy {
         self.shared.rules.send_replace(Arc::new(rules));
     }
 
-    /// Closes its port, without waiting for its requests.
+    /// Closes its port. Open connections can finish until this is dropped, and `drain_timeout`
+    /// longer.
     pub fn stop_accepting(&self) {
         self.shared.stop.cancel();
+    }
+
+    /// True once its port is closed and its last connection has ended.
+    pub fn has_ended(&self) -> bool {
+        self.threads.iter().all(JoinHandle::is_finished)
     }
 
     /// The address that it listens on.
@@ -147,6 +161,7 @@ impl Observer {
 impl Drop for Proxy {
     fn drop(&mut self) {
         self.shared.stop.cancel();
+        self.shared.end.cancel();
         for thread in self.threads.drain(..) {
             let _ = thread.join();
         }
@@ -174,7 +189,10 @@ async fn serve(listener: TcpListener, shared: Arc<Shared>) {
             }
         }
     }
-    let time = shared.rules().settings.drain_timeout.to_std();
+    let expires = async {
+        shared.end.cancelled().await;
+        tokio::time::sleep(shared.rules().settings.drain_timeout.to_std()).await;
+    };
     let ends = async {
         // The system has accepted them already, perhaps with a request.
         for (stream, client) in last.into_iter().chain(waiting(listener)) {
@@ -183,9 +201,12 @@ async fn serve(listener: TcpListener, shared: Arc<Shared>) {
         worker.connections.close();
         worker.connections.wait().await;
     };
-    if tokio::time::timeout(time, ends).await.is_err() {
-        let open = worker.connections.len();
-        tracing::warn!(open, "the load balancer is closing connections: drain_timeout has expired");
+    tokio::select! {
+        () = ends => {}
+        () = expires => {
+            let open = worker.connections.len();
+            tracing::warn!(open, "the load balancer is closing connections: drain_timeout has expired");
+        }
     }
 }
 

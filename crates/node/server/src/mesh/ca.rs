@@ -1,18 +1,21 @@
 //! Configures the built-in CA, replaces its root, and signs for services and other datacenters.
 
+use std::fmt::Display;
 use std::sync::PoisonError;
 use std::time::Duration;
 
-use serde_json::{Value, json};
+use serde_json::json;
 use tokio::time::Instant;
 use tribune_api::duration::GoDuration;
 use tribune_base::clock::wall_ms;
 use tribune_base::entropy::random_u64;
 use tribune_cluster::server_call::{LeafRequest, MeshOutcome};
-use tribune_mesh::identity::ServiceIdentity;
-use tribune_mesh::{gateway, kind};
 use tribune_mesh_ca::rotation::INTERMEDIATE_NAME_START;
 use tribune_mesh_ca::{CaSettings, rotation, signing};
+use tribune_mesh_model::entry::{IngressGateway, StoredEntries as _};
+use tribune_mesh_model::identity::ServiceIdentity;
+use tribune_mesh_model::settings::RawConfig;
+use tribune_mesh_rules::gateway;
 use tribune_pki::{LeafSpec, LeafUse};
 use tribune_state::connect::{CaChange, CaRoot, ConnectCommand, MeshCa, ROOTS_MAX};
 use tribune_state::level::LEVEL_COPIES;
@@ -24,14 +27,14 @@ use super::{MeshError, MeshHost, newest_view, propose};
 const BURST: Duration = Duration::from_secs(1);
 const NAME_BYTES_MAX: usize = 256;
 
-fn stored_config(view: &View) -> Option<Value> {
+fn stored_config(view: &View) -> Option<RawConfig> {
     serde_json::from_str(view.mesh_ca().config.as_ref()?.expose()).ok()
 }
 
 pub(super) fn settings(server: &dyn MeshHost, view: &View) -> CaSettings {
     let parse = |config| CaSettings::parse(&config, server.mesh().settings.lifetimes);
     parse(stored_config(view).unwrap_or_default())
-        .or_else(|_| parse(Value::Null))
+        .or_else(|_| parse(RawConfig::new()))
         .unwrap_or_default()
 }
 
@@ -40,7 +43,8 @@ pub(super) fn configuration(server: &dyn MeshHost, view: &View) -> MeshOutcome {
     let [intermediate, leaf, root] = [intermediate_ttl, lifetimes.leaf, lifetimes.root]
         .map(|time| GoDuration::from(time).to_string().replace("h0m0s", "h"));
     let defaults =
-        json!({ "IntermediateCertTTL": intermediate, "LeafCertTTL": leaf, "RootCertTTL": root });
+        [("IntermediateCertTTL", intermediate), ("LeafCertTTL", leaf), ("RootCertTTL", root)];
+    let defaults = RawConfig::from_iter(defaults.map(|(key, time)| (key.to_owned(), time.into())));
     // The settings are older than any root that they have made.
     let created =
         view.connect().roots().first().map_or(1, |root| root.create_index.0.saturating_sub(1));
@@ -63,16 +67,16 @@ pub(super) async fn configure(
     config: Secret<String>,
 ) -> Result<(), MeshError> {
     let (view, of_files) = (newest_view(server).await?, server.mesh().settings.lifetimes);
-    let failed = |why: String| format!("error configuring provider: {why}");
+    let failed = |why: &dyn Display| format!("error configuring provider: {why}");
     let fields = serde_json::from_str(config.expose()).unwrap_or_default();
-    let (old, new) =
-        (settings(server, &view), CaSettings::parse(&fields, of_files).map_err(failed)?);
-    new.check(of_files).map_err(|why| failed(why.to_owned()))?;
+    let old = settings(server, &view);
+    let new = CaSettings::parse(&fields, of_files).map_err(|why| failed(&why))?;
+    new.check(of_files).map_err(|why| failed(&why))?;
     let is_same = (&new.private_key, &new.root_cert) == (&old.private_key, &old.root_cert);
     let root = if is_same || new.private_key.is_empty() {
         None
     } else {
-        Some(new.new_root(rotation::active_root(&view)?).map_err(failed)?)
+        Some(new.new_root(rotation::active_root(&view)?).map_err(|why| failed(&why))?)
     };
     change(server, &view, MeshCa { config: Some(config), ..view.mesh_ca().clone() }, root).await?;
     if !new.idle.is_empty() {
@@ -199,14 +203,12 @@ pub(super) async fn sign_leaf(
         return Ok(MeshOutcome::NotNow);
     }
     let view = signing_view(server).await?;
-    let (own, trust, gateway) = (
-        rotation::active_root(&view)?,
-        view.trust(),
-        view.entries().fields(kind::INGRESS, service),
-    );
-    let listed = gateway::host_names(&gateway);
+    let own = rotation::active_root(&view)?;
+    let trust = view.trust();
+    let gateway = view.entries().find::<IngressGateway>(service);
+    let listed = gateway.as_ref().map(gateway::host_names).unwrap_or_default();
     let is_allowed = |name: &&String| {
-        listed.contains(name) || !gateway.is_null() && name.starts_with("*.ingress.")
+        listed.contains(name) || gateway.is_some() && name.starts_with("*.ingress.")
     };
     if let Some(name) = host_names.iter().find(|name| !is_allowed(name)) {
         return Err(format!("{name:?} is not a host of the ingress gateway {service:?}").into());

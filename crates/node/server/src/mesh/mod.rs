@@ -15,7 +15,8 @@ use tribune_base::task::{BoxFuture, spawn_blocking};
 use tribune_cluster::server_call::{CallOutcome, MeshCall, MeshOutcome, ServerCall};
 use tribune_cluster::{Cluster, ClusterError, Consistency, Read, Write};
 use tribune_federation::route::absent_deletion;
-use tribune_mesh::write::{self, EntryWrite, WriteError};
+use tribune_mesh_ca::CaError;
+use tribune_mesh_rules::write::{self, EntryWrite, WriteError};
 use tribune_state::acl::Resource;
 use tribune_state::copies::RowId;
 use tribune_state::{Caller, Command, Outcome, Refusal, Source, View, query};
@@ -56,6 +57,9 @@ pub(super) enum MeshError {
     #[error("{0}")]
     #[from(String, &str)]
     Refused(String),
+    #[error(transparent)]
+    #[from(CaError)]
+    Ca(CaError),
     /// With the name of the datacenter that was taken for the primary.
     #[error("{0}{NOT_PRIMARY}")]
     NotPrimary(String),
@@ -173,7 +177,7 @@ async fn store(
             Ok(Some(command)) => command,
             Ok(None) => return Ok(MeshOutcome::NotNow),
             Err(WriteError::Denied(why)) => return Err(why.into()),
-            Err(WriteError::Invalid(why)) => return Err(why.into()),
+            Err(why) => return Err(why.to_string().into()),
         };
         let keys =
             Vec::from_iter(command.put.iter().map(|row| row.key()).chain(command.delete.clone()));

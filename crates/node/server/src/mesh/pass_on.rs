@@ -9,7 +9,7 @@ use tokio::time::{Instant, sleep, timeout};
 use tribune_cluster::server_call::{MeshCall, MeshOutcome};
 use tribune_cluster::{ClusterError, Consistency, Read};
 use tribune_federation::route::{EntryRoute, entry_route};
-use tribune_mesh::write::EntryWrite;
+use tribune_mesh_rules::write::EntryWrite;
 use tribune_state::config_entry::{EntryKey, EntryQuery};
 use tribune_state::{Caller, query};
 

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use tribune_agent_core::client_agent::{ConnectionId, RequestKind, SentRequest};
 use tribune_federation::Standing;
-use tribune_mesh::write::EntryWrite;
+use tribune_mesh_rules::write::EntryWrite;
 use tribune_state::acl::Denial;
 use tribune_state::copies::{Claim, CopyQuery, SourceChanges};
 use tribune_state::stamp::Origin;

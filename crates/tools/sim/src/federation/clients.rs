@@ -8,8 +8,8 @@ use tribune_federation::route::{
     EntryRoute, Route, absent_deletion, earlier_outcome, entry_route, may_send_on, route,
 };
 use tribune_federation::token_lookup::{self, Lookup};
-use tribune_mesh::kind;
-use tribune_mesh::write::{EntryWrite, IntentionWrite, plan};
+use tribune_mesh_model::kind;
+use tribune_mesh_rules::write::{EntryWrite, IntentionWrite, plan};
 use tribune_state::acl::{AclCommand, AclKind, AclRow};
 use tribune_state::copies::{CopyDetail, CopyQuery, CopyScope, RowId};
 use tribune_state::kv::{KvCommand, KvSet};

@@ -5,8 +5,9 @@ use std::collections::BTreeMap;
 use std::fmt;
 
 use serde_json::json;
-use tribune_mesh::write::{EntryWrite, IntentionWrite};
-use tribune_mesh::{Fields as _, kind};
+use tribune_mesh_model::entry::{ServiceDefaults, ServiceIntentions, read_row};
+use tribune_mesh_model::kind;
+use tribune_mesh_rules::write::{EntryWrite, IntentionWrite};
 use tribune_state::acl::templates::REPLICATION;
 use tribune_state::acl::{AclKind, AclRow, Details, Grant, PolicyDetails, TokenDetails};
 use tribune_state::copies::{CopiedRow, CopyCommand, PartEnd, RowChange, RowId};
@@ -52,11 +53,12 @@ pub fn cells(row: &CopiedRow) -> BTreeMap<Cell, u64> {
             cell(None, &String::from_utf8_lossy(row.value())).into_iter().collect()
         }
         CopiedRow::Entry(row) if row.kind == kind::INTENTIONS => {
-            let fields = row.fields();
-            let callers = fields.list("Sources").iter();
-            callers.filter_map(|it| cell(Some(it.text("Name")), it.text("Description"))).collect()
+            let entry: ServiceIntentions = read_row(row);
+            entry.sources.iter().filter_map(|own| cell(Some(&own.name), &own.description)).collect()
         }
-        CopiedRow::Entry(row) => cell(None, row.fields().text("ExternalSNI")).into_iter().collect(),
+        CopiedRow::Entry(row) => {
+            cell(None, &read_row::<ServiceDefaults>(row).external_sni).into_iter().collect()
+        }
     }
 }
 

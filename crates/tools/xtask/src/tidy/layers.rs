@@ -198,13 +198,10 @@ const CORE_LIBRARIES: &[(&str, &[&str])] = &[
         "mesh/model",
         &["serde", "serde_json", "derive_more", "percent-encoding", "sha2", "thiserror"],
     ),
-    (
-        "mesh/rules",
-        &["serde", "serde_json", "derive_more", "percent-encoding", "sha2", "thiserror"],
-    ),
+    ("mesh/rules", &["serde", "derive_more", "sha2", "thiserror"]),
     ("mesh/control-core", &["serde", "thiserror"]),
     ("core/federation", &["serde", "thiserror"]),
-    ("mesh/xds", &["bytes", "prost", "regex-syntax", "serde_json", "sha2", "thiserror"]),
+    ("mesh/xds", &["bytes", "prost", "regex-syntax", "serde", "serde_json", "sha2", "thiserror"]),
     ("core/storage", &["rand_chacha", "crc32c", "thiserror", "bytes", "serde", "postcard"]),
     (
         "core/replica",

@@ -108,26 +108,32 @@ def test_a_wrong_token_gets_no_configuration(sandbox, cluster, web, kind):
 
 
 @pytest.mark.parametrize("change", ["deleted", "restricted"])
-def test_a_stream_ends_with_its_permission(cluster, web, change):
+def test_a_stream_without_its_permission_gets_only_intentions(sandbox, cluster, web, change):
     api, service = cluster.client.api, f"job-{change}"
     token = api.create_token(service=service)
+    set_protocol(cluster.client, "http", service)
     set_intention(cluster.client, service, "api", "allow")
-    job = start(cluster, service, token, upstreams=["api"])
+    set_intention(cluster.client, "guest", service, "allow")
+    job = start(cluster, service, token, upstreams=["api"], app_port=http_app(sandbox, service))
     job.wait_for("api", "api")
-    assert service in json.dumps(api.get("/v1/agent/xds"))
+    guest = start(cluster, "guest", upstreams=[service])
+    guest.wait_for(service, service)
 
     path = f"/v1/acl/token/{token['AccessorID']}"
     if change == "deleted":
         cluster.server.api.delete(path)
     else:
         cluster.server.api.put(path, {"ServiceIdentities": [{"ServiceName": "other"}]})
-    eventually(lambda: not is_connected(job.envoy), "the stream to end")
-    eventually(lambda: service not in json.dumps(api.get("/v1/agent/xds")))
+    state = f"/v1/agent/xds?service-id={service}-sidecar-proxy"
+    eventually(lambda: "Revoked" in json.dumps(api.get(state)), "the agent to notice")
 
-    # Envoy keeps its last configuration, and gets no newer one.
     new_path = change_route(cluster, web)
+    guest.wait_for(service, service)
+    set_intention(cluster.client, "guest", service, "deny")
+    guest.wait_for_status(service, 403)
     assert fetch(job.upstreams["api"]).json()["path"] != new_path
     job.process.kill()
+    guest.process.kill()
 
 
 def test_streams_and_traffic_continue_while_the_servers_are_down(cluster, web):

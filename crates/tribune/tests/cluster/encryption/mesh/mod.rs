@@ -1,5 +1,6 @@
 //! Traffic through real sidecars and gateways.
 
+mod leftovers;
 mod outage;
 mod routing;
 

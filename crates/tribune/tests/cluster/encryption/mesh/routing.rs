@@ -59,6 +59,7 @@ fn requests_follow_routers_splitters_and_resolvers() {
     agent.put("/v1/agent/service/maintenance/db-2?enable=true", "").unwrap();
     await_text(upstream, "", "/", "admin\nGET ");
     await_output(at, "why connection", "web db", "by failover");
+    await_output(at, "why connection", "web admin", "by way of db");
     await_output(at, "intention suggest", "", " intention create web admin\n");
 }
 

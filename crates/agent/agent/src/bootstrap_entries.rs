@@ -1,0 +1,110 @@
+//! Writes the configuration entries of a server's files.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use serde_json::Value;
+use tokio::time::sleep;
+use tribune_cluster::server_call::MeshCall;
+use tribune_http_api::{Api, ApiHandle};
+use tribune_mesh_model::entry::{Action, Entry, IntentionSource, ServiceIntentions};
+use tribune_mesh_model::{WILDCARD, kind};
+use tribune_mesh_rules::warnings;
+use tribune_mesh_rules::write::EntryWrite;
+use tribune_server::{Server, copies};
+use tribune_state::Caller;
+
+/// How often a server looks whether it has become the one to write them.
+const LEADER_PAUSE: Duration = Duration::from_millis(100);
+/// An entry that cannot be written is tried again after this time.
+const RETRY_PAUSE: Duration = Duration::from_secs(30);
+
+/// A leader writes the missing entries of `config_entries.bootstrap`: once, and after a reload.
+pub async fn run(server: Server, handle: Arc<ApiHandle>) {
+    let mut config = handle.config();
+    loop {
+        let mut entries = Vec::new();
+        for (number, sent) in
+            config.borrow_and_update().bootstrap_entries.expose().iter().enumerate()
+        {
+            match Entry::decode(sent) {
+                Ok(entry) => entries.push(entry),
+                Err(why) => {
+                    tracing::error!(number, %why, "an entry of config_entries.bootstrap is invalid");
+                    entries.extend(denial_for(sent));
+                }
+            }
+        }
+        for entry in &entries {
+            for why in warnings::of_entry(entry) {
+                tracing::warn!(
+                    kind = entry.kind(),
+                    name = entry.name(),
+                    "config_entries.bootstrap: {why}"
+                );
+            }
+        }
+        let api = handle.api();
+        let is_needed = !entries.is_empty();
+        let is_primary = api.config.node.primary_datacenter == api.config.node.datacenter;
+        if is_needed && !is_primary {
+            tracing::warn!("config_entries.bootstrap has an effect only in the primary datacenter");
+        }
+        let write = async {
+            write_missing(&server, &api, entries).await;
+            std::future::pending().await
+        };
+        tokio::select! {
+            () = write, if is_needed && is_primary => {}
+            changed = config.changed() => if changed.is_err() { return },
+        }
+    }
+}
+
+/// What stands in for invalid intentions, which may have been meant to deny.
+fn denial_for(sent: &Value) -> Option<Entry> {
+    let text = |key| {
+        let mut members = sent.as_object()?.iter();
+        members.find(|(name, _)| name.eq_ignore_ascii_case(key))?.1.as_str()
+    };
+    let service = text("Name").filter(|_| text("Kind") == Some(kind::INTENTIONS))?;
+    let all = IntentionSource {
+        name: WILDCARD.to_owned(),
+        action: Action::Deny.into(),
+        description: "Its entry in config_entries.bootstrap is invalid".to_owned(),
+        ..IntentionSource::default()
+    };
+    tracing::error!(
+        service,
+        "unless the service already has intentions, all its callers are denied: fix its entry in \
+         config_entries.bootstrap, and apply it with `config write`"
+    );
+    Some(Entry::from(ServiceIntentions::new(service, vec![all])).with_defaults())
+}
+
+/// An entry may depend on a later one, so the rounds go on while any succeeds.
+async fn write_missing(server: &Server, api: &Api, mut entries: Vec<Entry>) {
+    while !entries.is_empty() {
+        // After a promotion, the files may still name this datacenter as the primary.
+        while !api.cluster.status().is_leader || !copies::is_primary(server) {
+            sleep(LEADER_PAUSE).await;
+        }
+        let count = entries.len();
+        let mut errors = Vec::new();
+        for entry in std::mem::take(&mut entries) {
+            let write =
+                MeshCall::Write(EntryWrite::Put { json: entry.to_row().json, cas: Some(0) });
+            if let Err(error) = api.mesh().call(&Caller::Server, write).await {
+                errors.push(format!("{}/{}: {error}", entry.kind(), entry.name()));
+                entries.push(entry);
+            }
+        }
+        if entries.len() == count {
+            tracing::error!(
+                why = errors.join("; "),
+                "cannot write config_entries.bootstrap: the leader will retry"
+            );
+            sleep(RETRY_PAUSE).await;
+        }
+    }
+}

@@ -1,0 +1,57 @@
+//! HTTP/1.1 on a gRPC port, for a proxy that takes Envoy's place and can reach no other port.
+//!
+//! Invariant: it opens no more of the API than xDS does.
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use hyper::body::Incoming;
+use hyper::{Request, Response, StatusCode};
+use tribune_base::task::BoxFuture;
+use tribune_http_server::listen::Socket;
+use tribune_http_server::memory::Transfer;
+use tribune_http_server::params::Params;
+use tribune_http_server::reply::ReplyBody;
+use tribune_http_server::{HangUp, Reply, Server, ServerLimits, Service};
+
+use crate::ApiHandle;
+
+const PATHS: [&str; 2] = ["/v1/agent/connect/updates", "/v1/agent/connect/report"];
+
+pub struct ProxyPort(Arc<Server<ProxyRoutes>>);
+
+impl ProxyPort {
+    pub fn new(handle: Arc<ApiHandle>, limits: ServerLimits) -> ProxyPort {
+        let shutdown = handle.api().lifecycle.ending.clone();
+        ProxyPort(Server::new(ProxyRoutes(handle).into(), limits, shutdown))
+    }
+
+    /// Serves a connection from which `start` has been read.
+    pub fn serve(&self, socket: Socket, client: SocketAddr, start: Bytes) -> BoxFuture<'_, ()> {
+        Box::pin(self.0.keep(socket, client, Some(start)))
+    }
+}
+
+struct ProxyRoutes(Arc<ApiHandle>);
+
+impl Service for ProxyRoutes {
+    /// The gRPC port counts its connections itself.
+    fn connections_per_client_max(&self) -> usize {
+        0
+    }
+
+    async fn serve(
+        self: Arc<Self>,
+        transfer: Arc<Transfer>,
+        request: Request<Incoming>,
+    ) -> Result<Response<ReplyBody>, HangUp> {
+        let params = Params::parse(request.uri().query().unwrap_or_default());
+        let is_of_proxy = params.names().all(|name| ["id", "format", "running"].contains(&name));
+        if PATHS.contains(&request.uri().path()) && is_of_proxy {
+            return self.0.api().serve(transfer, request).await;
+        }
+        let why = "this is the agent's gRPC port: the API is at ports.http or ports.https\n";
+        Ok(Reply::text(StatusCode::NOT_FOUND, why).into_response())
+    }
+}

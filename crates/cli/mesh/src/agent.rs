@@ -1,0 +1,87 @@
+//! Requests to the agent that block until they have their response.
+
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use serde_json::{Value, json};
+use tribune_cli_base::console::{Runtime, runtime};
+use tribune_cli_base::{Console, Failure, Parsed};
+use tribune_client::{Client, raw};
+
+pub(crate) type Params<'a> = &'a [(&'static str, &'a str)];
+
+pub(crate) struct Agent {
+    pub client: Client,
+    pub runtime: Runtime,
+}
+
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum RequestError {
+    #[error(transparent)]
+    Failed(#[from] tribune_client::Error),
+    #[error("the agent's response is invalid: {0}")]
+    Undecodable(#[from] serde_json::Error),
+}
+
+impl RequestError {
+    pub fn status(&self) -> Option<u16> {
+        match self {
+            RequestError::Failed(error) => error.status(),
+            RequestError::Undecodable(_) => None,
+        }
+    }
+}
+
+/// The path of each request is its route, and then its name.
+impl Agent {
+    pub fn new(console: &mut Console, flags: &Parsed) -> Result<Agent, Failure> {
+        Ok(Agent { client: console.client(flags)?, runtime: runtime()? })
+    }
+
+    pub fn get<T: DeserializeOwned>(
+        &self,
+        route: &str,
+        name: &str,
+        params: Params<'_>,
+    ) -> Result<T, RequestError> {
+        Ok(serde_json::from_value(self.runtime.block_on(raw::get(
+            &self.client,
+            route,
+            name,
+            params,
+        ))?)?)
+    }
+
+    /// None if it does not exist.
+    pub fn find<T: DeserializeOwned>(
+        &self,
+        route: &str,
+        name: &str,
+        params: Params<'_>,
+    ) -> Result<Option<T>, RequestError> {
+        match self.get(route, name, params) {
+            Err(error) if error.status() == Some(404) => Ok(None),
+            found => found.map(Some),
+        }
+    }
+
+    /// False if the agent answers with that: the condition of the write does not hold.
+    pub fn write(
+        &self,
+        method: &'static str,
+        path: (&str, &str),
+        params: Params<'_>,
+        body: &impl Serialize,
+    ) -> Result<bool, RequestError> {
+        Ok(self.send(method, path, params, &json!(body))? != false)
+    }
+
+    fn send(
+        &self,
+        method: &'static str,
+        path: (&str, &str),
+        params: Params<'_>,
+        body: &Value,
+    ) -> Result<Value, RequestError> {
+        Ok(self.runtime.block_on(raw::send_with(&self.client, method, path, params, body))?)
+    }
+}

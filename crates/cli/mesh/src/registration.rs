@@ -1,0 +1,205 @@
+//! Finds the registration of a proxy, or makes one from the flags of a command.
+
+use std::collections::BTreeMap;
+
+use serde_json::json;
+use tribune_api::agent::{AgentService, CheckDefinition, ServiceDefinition};
+use tribune_api::duration::GoDuration;
+use tribune_api::proxy::{ConnectProxy, Upstream};
+use tribune_api::service::ServiceAddress;
+use tribune_cli_base::{Failure, Parsed};
+use tribune_mesh_model::ProxyKind;
+use tribune_mesh_model::settings::{Binding, ProxyConfig};
+
+use crate::{Agent, failed, link};
+
+const CHECK_INTERVAL: GoDuration = GoDuration::from_secs(10);
+
+/// How a command names one of its agent's proxies.
+#[derive(Clone, Copy)]
+pub(crate) enum Wanted<'a> {
+    /// By the id of its service.
+    SidecarOf(&'a str),
+    GatewayNamed(&'a str),
+    GatewayOfKind(ProxyKind),
+}
+
+/// The id of the only such proxy.
+pub(crate) fn find_proxy(agent: &Agent, wanted: Wanted<'_>) -> Result<String, Failure> {
+    let mut all: BTreeMap<String, AgentService> = agent
+        .get("/v1/agent/services", "", &[])
+        .map_err(failed("Error reading the agent's services"))?;
+    let (what, name) = match wanted {
+        Wanted::SidecarOf(id) => ("sidecar proxy", id),
+        Wanted::GatewayNamed(name) => ("gateway", name),
+        Wanted::GatewayOfKind(kind) => ("gateway", kind.into()),
+    };
+    all.retain(|_, service| {
+        let own = match wanted {
+            Wanted::SidecarOf(_) => {
+                service.proxy.as_ref().map_or("", |proxy| &proxy.destination_service_id)
+            }
+            Wanted::GatewayNamed(_) => &service.service,
+            Wanted::GatewayOfKind(_) => &service.kind,
+        };
+        !service.kind.is_empty() && own.eq_ignore_ascii_case(name)
+    });
+    match (all.pop_first(), all.is_empty()) {
+        (Some((id, _)), true) => Ok(id),
+        (None, _) => Err(Failure::text(format!(
+            "No {what} registered for {name}, or the token may not read it"
+        ))),
+        (Some(_), false) => Err(Failure::text(format!(
+            "More than one {what} is registered for {name}: choose one with -proxy-id"
+        ))),
+    }
+}
+
+pub(crate) fn gateway_kind(flag: &str) -> Result<ProxyKind, Failure> {
+    match flag {
+        "ingress" => Ok(ProxyKind::IngressGateway),
+        "terminating" => Ok(ProxyKind::TerminatingGateway),
+        _ => Err(unknown_gateway(flag)),
+    }
+}
+
+pub(crate) fn unknown_gateway(flag: &str) -> Failure {
+    Failure::text(format!("-gateway={flag}: Tribune has only ingress and terminating gateways"))
+}
+
+/// The flags of `connect proxy` as a service.
+pub(crate) fn of_built_in(name: &str, flags: &Parsed) -> Result<ServiceDefinition, Failure> {
+    let listen = flags.given("listen").map(|text| address("listen", text)).transpose()?;
+    let (kind, own_name, proxy) = match flags.given("gateway") {
+        None => (ProxyKind::Sidecar, format!("{name}-proxy"), sidecar(name, flags)?),
+        Some("terminating") if listen.is_none() => {
+            return Err(Failure::text("A terminating gateway needs -listen, such as :8443"));
+        }
+        Some(kind) => (gateway_kind(kind)?, name.to_owned(), ConnectProxy::default()),
+    };
+    let suffix = flags.given("register-id").map(|suffix| format!("-{suffix}")).unwrap_or_default();
+    let mut service = ServiceDefinition {
+        kind: kind.to_string(),
+        id: own_name.clone() + &suffix,
+        name: own_name,
+        proxy: Some(proxy),
+        ..ServiceDefinition::default()
+    };
+    if let Some((host, port)) = listen {
+        service.address = if host == "0.0.0.0" { "" } else { host }.to_owned();
+        service.port = port.into();
+        service.check = Some(listening_check("Proxy", host, port));
+    }
+    Ok(service)
+}
+
+fn sidecar(name: &str, flags: &Parsed) -> Result<ConnectProxy, Failure> {
+    let upstreams = flags.list("upstream").iter().map(|text| upstream(text));
+    let upstreams = upstreams.collect::<Result<Vec<_>, _>>()?;
+    let (host, port) = match (flags.given("listen"), flags.given("service-addr")) {
+        (Some(_), Some(text)) => address("service-addr", text)?,
+        (None, None) if !upstreams.is_empty() && !flags.bool("register") => ("", 0),
+        _ => {
+            return Err(Failure::text(
+                "Give both -listen and -service-addr, or only -upstream without -register",
+            ));
+        }
+    };
+    Ok(ConnectProxy {
+        destination_service_name: name.to_owned(),
+        upstreams: Some(upstreams),
+        local_service_address: host.to_owned(),
+        local_service_port: port.into(),
+        ..ConnectProxy::default()
+    })
+}
+
+fn upstream(text: &str) -> Result<Upstream, Failure> {
+    let (name, local) = text.split_once(':').unwrap_or(("", text));
+    let Some((host, port)) = address("upstream", local).ok().filter(|_| !name.is_empty()) else {
+        return Err(Failure::text(format!(
+            "-upstream={text}: give a service and a port, such as db:9191"
+        )));
+    };
+    let (name, kind) = match name.strip_suffix(".query") {
+        Some(query) => (query, "prepared_query"),
+        None => (name.trim_end_matches(".service"), "service"),
+    };
+    Ok(Upstream {
+        destination_type: kind.to_owned(),
+        destination_name: name.to_owned(),
+        local_bind_address: host.to_owned(),
+        local_bind_port: port.into(),
+        ..Upstream::default()
+    })
+}
+
+/// The flags of `connect envoy` as a service.
+pub(crate) fn of_envoy_gateway(
+    kind: ProxyKind,
+    id: Option<&str>,
+    flags: &Parsed,
+) -> Result<ServiceDefinition, Failure> {
+    let name = flags.given("service").unwrap_or(kind.into());
+    let own = binding("address", flags.given("address").unwrap_or(":8443"))?;
+    let mut bindings = Vec::new();
+    for text in flags.list("bind-address") {
+        let (name, text) = text.split_once('=').unwrap_or(("default", text));
+        bindings.push((name.to_owned(), binding("bind-address", text)?));
+    }
+    let checked = bindings.first().map_or(&own, |(_, binding)| binding);
+    let mut check = listening_check(kind.into(), &checked.address, checked.port);
+    if let Some(time) = flags.given("deregister-after-critical") {
+        check.deregister_critical_service_after =
+            time.parse().map_err(failed("-deregister-after-critical"))?;
+    }
+    let mut service = ServiceDefinition {
+        kind: kind.to_string(),
+        id: id.unwrap_or(name).to_owned(),
+        name: name.to_owned(),
+        address: own.address,
+        port: own.port.into(),
+        check: Some(check),
+        ..ServiceDefinition::default()
+    };
+    if let Some(text) = flags.given("wan-address") {
+        let Binding { address, port } = binding("wan-address", text)?;
+        service.tagged_addresses =
+            Some([("wan".to_owned(), ServiceAddress { address, port: port.into() })].into());
+    }
+    if !bindings.is_empty() {
+        let gateway_bindings = bindings.into_iter().collect();
+        let config = ProxyConfig {
+            gateway_bindings,
+            gateway_no_default_bind: true,
+            ..ProxyConfig::default()
+        };
+        let config = json!(config).as_object().cloned();
+        service.proxy = Some(ConnectProxy { config, ..ConnectProxy::default() });
+    }
+    Ok(service)
+}
+
+fn binding(flag: &str, text: &str) -> Result<Binding, Failure> {
+    let text = tribune_config::expand_address(text).map_err(failed(&format!("-{flag}")))?;
+    address(flag, &text).map(|(host, port)| Binding { address: host.to_owned(), port })
+}
+
+fn listening_check(subject: &str, host: &str, port: u16) -> CheckDefinition {
+    CheckDefinition {
+        name: format!("{subject} listening"),
+        tcp: link::joined(if host == "0.0.0.0" { "" } else { host }, port.into()),
+        interval: CHECK_INTERVAL,
+        ..CheckDefinition::default()
+    }
+}
+
+/// The host, which may be empty, and the port in the value of a flag.
+pub(crate) fn address<'a>(flag: &str, text: &'a str) -> Result<(&'a str, u16), Failure> {
+    let (host, port) = text.rsplit_once(':').unwrap_or(("", text));
+    let host = if host == "localhost" { "127.0.0.1" } else { host.trim_matches(['[', ']']) };
+    match port.parse() {
+        Ok(port @ 1..) => Ok((host, port)),
+        _ => Err(Failure::text(format!("-{flag}={text}: give a port, or an address and a port"))),
+    }
+}

@@ -1,0 +1,110 @@
+//! `why connection`: follows a call from one service to another, up to the first thing that fails.
+//! Consul has no such command.
+//!
+//! Invariant: it computes the plans of both ends with the code that their agents use.
+
+mod catalog;
+mod destination;
+mod intentions;
+mod source;
+
+use serde::Serialize;
+use tribune_cli_base::output::{FORMAT_FLAG, show, table, wants_json};
+use tribune_cli_base::{Command, Console, Failure, Parsed, Run};
+use tribune_mesh_rules::intention::Call;
+
+use self::catalog::Catalog;
+use crate::Agent;
+
+pub const COMMAND: Command = Command {
+    name: "why connection",
+    synopsis: "Explains why one service can or cannot call another",
+    arguments: "[options] SOURCE DESTINATION",
+    help: "
+Follows a call through the mesh: the upstream, the discovery chain, the
+healthy sidecars, their certificates and the intention. It stops at the first
+thing that fails, and then exits with 2.
+
+    $ {program} why connection web db
+",
+    flags: &[FORMAT_FLAG],
+    run: Run::Flags(run),
+    ..Command::FOR_SERVERS
+};
+
+/// So many proxies of each service are asked for their certificate and their state.
+const PROBES_MAX: usize = 3;
+
+enum Stop {
+    /// The call fails here.
+    Broken(String),
+    /// The command cannot tell.
+    Unknown(Failure),
+}
+
+/// The result of a step, and what the report says of it.
+struct Passed<T> {
+    result: T,
+    detail: String,
+}
+
+#[derive(Default, Serialize)]
+#[serde(rename_all = "PascalCase")]
+struct Report {
+    steps: Vec<Step>,
+    /// The name of the step that has failed; empty if none has.
+    broken: &'static str,
+}
+
+#[derive(Serialize)]
+#[serde(rename_all = "PascalCase")]
+struct Step {
+    name: &'static str,
+    #[serde(rename = "OK")]
+    is_ok: bool,
+    detail: String,
+}
+
+fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
+    let [source, destination] = &*flags.words else {
+        return Err(Failure::with_usage("Name the source and the destination"));
+    };
+    let as_json = wants_json(flags)?;
+    let agent = Agent::new(console, flags)?;
+    let mut report = Report::default();
+    let walked = Catalog::read(agent, flags.given("datacenter"))
+        .and_then(|catalog| walk(&catalog, Call { source, destination }, &mut report));
+    let verdict = match walked {
+        Ok(()) => format!("{source} can call {destination}"),
+        Err(Stop::Broken(_)) => format!("Broken: {}", report.broken),
+        Err(Stop::Unknown(failure)) => return Err(failure),
+    };
+    let row = |step: &Step| {
+        let status = if step.is_ok { "ok" } else { "FAILED" };
+        vec![format!("{}:", step.name), status.to_owned(), step.detail.clone()]
+    };
+    let text = format!("{}\n{verdict}\n", table(&Vec::from_iter(report.steps.iter().map(row))));
+    show(console, as_json, &serde_json::json!(report), |_| text);
+    if report.broken.is_empty() { Ok(()) } else { Err(Failure::code(2)) }
+}
+
+fn walk(catalog: &Catalog, call: Call<'_>, report: &mut Report) -> Result<(), Stop> {
+    let caller = report.add("upstream", source::find(catalog, call))?;
+    let way = report.add("chain", caller.way())?;
+    let callees = report.add("sidecars", destination::find(catalog, way))?;
+    report
+        .add("certificate", destination::verify(catalog, call.source, &caller.proxies, &callees))?;
+    report.add("intention", intentions::decide(catalog, call.source, &callees))
+}
+
+impl Report {
+    fn add<T>(&mut self, name: &'static str, outcome: Result<Passed<T>, Stop>) -> Result<T, Stop> {
+        if let Err(Stop::Broken(why)) = &outcome {
+            self.steps.push(Step { name, is_ok: false, detail: why.clone() });
+            self.broken = name;
+        }
+        let Passed { result, detail } = outcome?;
+        self.steps.push(Step { name, is_ok: true, detail });
+        Ok(result)
+    }
+}

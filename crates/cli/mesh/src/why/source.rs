@@ -1,0 +1,177 @@
+//! The caller's end: whether its proxies lead to the destination, and to which instances.
+
+use std::collections::BTreeSet;
+
+use tribune_api::health::CheckServiceNode;
+use tribune_api::proxy::{ConnectProxy, Upstream};
+use tribune_api::service::NodeService;
+use tribune_cli_base::Failure;
+use tribune_mesh_model::plan::SourceKind;
+use tribune_mesh_model::{ProxyKind, Registration, kind};
+use tribune_mesh_rules::gateway::GatewayService;
+use tribune_mesh_rules::intention::Call;
+use tribune_mesh_rules::plan::{self, Way, check_upstream};
+
+use super::catalog::{Catalog, failing_check, fault, no_sidecar};
+use super::destination::target_name;
+use super::{Passed, Stop};
+
+pub(super) struct Caller {
+    /// Its sidecars that are running.
+    pub proxies: Vec<CheckServiceNode>,
+    way: Way,
+}
+
+pub(super) fn find(catalog: &Catalog, call: Call<'_>) -> Result<Passed<Caller>, Stop> {
+    let all: Vec<CheckServiceNode> = catalog.get("/v1/health/connect/", call.source, &[])?;
+    if all.iter().any(|instance| instance.service.connect.native) {
+        native(catalog, call)
+    } else if all.iter().any(|instance| ProxyKind::Sidecar.to_string() == instance.service.kind) {
+        with_sidecars(catalog, call, all)
+    } else {
+        ingress(catalog, call)
+    }
+}
+
+/// Such a service is taken to do what a sidecar would.
+fn native(catalog: &Catalog, call: Call<'_>) -> Result<Passed<Caller>, Stop> {
+    let destination_name = call.destination.to_owned();
+    let upstream = Upstream { destination_name, local_bind_port: 1, ..Upstream::default() };
+    let proxy = ConnectProxy {
+        destination_service_name: call.source.to_owned(),
+        upstreams: Some(vec![upstream]),
+        ..ConnectProxy::default()
+    };
+    let service =
+        NodeService { kind: ProxyKind::Sidecar.to_string(), proxy, ..NodeService::default() };
+    let way = way_of_sidecar(catalog, &service, "", call.destination)?;
+    let detail = format!("{} joins the mesh without a sidecar", call.source);
+    Ok(Passed { result: Caller { proxies: Vec::new(), way }, detail })
+}
+
+fn with_sidecars(
+    catalog: &Catalog,
+    call: Call<'_>,
+    mut all: Vec<CheckServiceNode>,
+) -> Result<Passed<Caller>, Stop> {
+    let Call { source, destination } = call;
+    all.retain(|instance| ProxyKind::Sidecar.to_string() == instance.service.kind);
+    let mut way = None;
+    let mut seen = Vec::new();
+    for CheckServiceNode { node, service, .. } in &all {
+        // Most sidecars of a service have the same upstreams.
+        if !seen.contains(&&service.proxy.upstreams) {
+            seen.push(&service.proxy.upstreams);
+            way = Some(way_of_sidecar(catalog, service, &node.node, destination)?);
+        }
+    }
+    let way = way.ok_or_else(|| Stop::Broken(no_sidecar(source)))?;
+    // A failing application can still call others.
+    let is_running = |own: &CheckServiceNode| {
+        failing_check(own, false).is_none_or(|check| check.kind == "alias")
+    };
+    let (proxies, stopped): (Vec<_>, Vec<_>) = all.into_iter().partition(is_running);
+    if let (None, Some(first)) = (proxies.first(), stopped.first()) {
+        let why = catalog.rejection(&stopped);
+        return Err(Stop::Broken(
+            why.unwrap_or(format!("no sidecar of {source} is running: {}", fault(first))),
+        ));
+    }
+    let mut notes = vec![format!(
+        "{source} reaches {destination} at its local port {}{}",
+        way.port,
+        through(&way)
+    )];
+    notes.append(&mut catalog.check_configuration(&proxies)?);
+    Ok(Passed { result: Caller { proxies, way }, detail: notes.join("; ") })
+}
+
+fn way_of_sidecar(
+    catalog: &Catalog,
+    sidecar: &NodeService,
+    node: &str,
+    destination: &str,
+) -> Result<Way, Stop> {
+    let registration =
+        Registration::try_from(sidecar.clone()).map_err(|why| Stop::Broken(why.to_string()))?;
+    let plan = plan::build(&registration, catalog.inputs(&[]));
+    if let Some(way) = Way::find(&plan, destination) {
+        return Ok(way);
+    }
+    let mut upstreams = sidecar.proxy.upstreams.iter().flatten();
+    Err(Stop::Broken(
+        match upstreams.find(|own| own.destination_name == destination).map(check_upstream) {
+            None => format!(
+                "{} on {node} has no upstream {destination}: add it to proxy.upstreams",
+                sidecar.id
+            ),
+            Some(Err(why)) => format!("the upstream is closed: {why}"),
+            Some(Ok(())) => plan.warnings.join("; "),
+        },
+    ))
+}
+
+fn ingress(
+    catalog: &Catalog,
+    Call { source, destination }: Call<'_>,
+) -> Result<Passed<Caller>, Stop> {
+    if catalog.entries.get(kind::INGRESS, source).is_none() {
+        return Err(Stop::Broken(no_sidecar(source)));
+    }
+    let links: Vec<GatewayService> = catalog.get("/v1/catalog/gateway-services/", source, &[])?;
+    let wildcard =
+        links.into_iter().filter(|link| link.from_wildcard).map(|link| link.service.name);
+    let wildcard = Vec::from_iter(BTreeSet::from_iter(wildcard));
+    let mut running: Vec<CheckServiceNode> =
+        catalog.get("/v1/health/service/", source, &[("passing", "true")])?;
+    running.retain(|instance| instance.service.kind == kind::INGRESS);
+    let unregistered = || NodeService {
+        kind: kind::INGRESS.to_owned(),
+        service: source.to_owned(),
+        ..NodeService::default()
+    };
+    let gateway = running.first().map_or_else(unregistered, |instance| instance.service.clone());
+    let registration =
+        Registration::try_from(gateway).map_err(|why| Stop::Broken(why.to_string()))?;
+    let plan = plan::build(&registration, catalog.inputs(&wildcard));
+    let Some(way) = Way::find(&plan, destination) else {
+        let why = format!("no listener of the gateway {source} has {destination}");
+        return Err(Stop::Broken([vec![why], plan.warnings].concat().join("; ")));
+    };
+    let mut notes = vec![format!(
+        "the gateway {source} has {destination} at port {}{}",
+        way.port,
+        through(&way)
+    )];
+    notes.append(&mut catalog.check_configuration(&running)?);
+    Ok(Passed { result: Caller { proxies: Vec::new(), way }, detail: notes.join("; ") })
+}
+
+fn through(way: &Way) -> String {
+    way.through.as_ref().map(|service| format!(", by way of {service}")).unwrap_or_default()
+}
+
+impl Caller {
+    pub fn way(&self) -> Result<Passed<&Way>, Stop> {
+        let targets = || self.way.choices.iter().flatten();
+        if let Some(query) =
+            targets().find(|target| target.source.kind == SourceKind::PreparedQuery)
+        {
+            let name = &query.source.name;
+            let why = format!("{name} is a query: see /v1/query/{name}/execute?connect=true");
+            return Err(Stop::Unknown(Failure::text(why)));
+        }
+        let names =
+            BTreeSet::from_iter(targets().map(|target| (&target.server_name, target_name(target))));
+        let names = Vec::from_iter(names.into_iter().map(|(_, name)| name));
+        if self.way.choices.iter().any(Vec::is_empty) {
+            return Err(Stop::Broken(
+                "it leads to a peer, and Tribune has no cluster peering".to_owned(),
+            ));
+        }
+        Ok(Passed {
+            result: &self.way,
+            detail: format!("{} to {}", self.way.protocol, names.join(", ")),
+        })
+    }
+}

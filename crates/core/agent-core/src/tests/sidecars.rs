@@ -1,0 +1,48 @@
+//! The defaults of a sidecar, and what the agent does with its knowledge of running proxies.
+
+use super::*;
+use crate::ProxyFacts;
+
+const WEB: &str = r#"{"Name":"web","Port":80,"Connect":{"SidecarService":{}}}"#;
+const PROXY: &str = "web-sidecar-proxy";
+
+fn sidecar(world: &mut World, service: &str) -> Arc<ServiceRow> {
+    world.register(service).unwrap();
+    world.run_for(5.0);
+    let name = serde_json::from_str::<serde_json::Value>(service).unwrap()["Name"].take();
+    world.catalog_service(&format!("{}-sidecar-proxy", name.as_str().unwrap())).unwrap()
+}
+
+#[test]
+fn the_port_of_a_deregistered_proxy_goes_to_no_other_while_it_runs() {
+    let mut world = World::new();
+    let port = sidecar(&mut world, WEB).port;
+    let ports = [(PROXY.into(), port.try_into().unwrap())].into();
+    world.request(Request::Proxies(ProxyFacts { ports, ..ProxyFacts::default() })).unwrap();
+    world.deregister("web").unwrap();
+    assert_eq!(sidecar(&mut world, &WEB.replace("web", "db")).port, port + 1);
+    assert_eq!(sidecar(&mut world, WEB).port, port);
+    world.deregister("web").unwrap();
+    world.request(Request::Proxies(ProxyFacts::default())).unwrap();
+    assert_eq!(sidecar(&mut world, &WEB.replace("web", "api")).port, port);
+}
+
+#[test]
+fn the_check_of_a_proxy_ends_with_its_note_and_still_passes() {
+    let mut world = World::new();
+    world.target.listens.push(secs(0.0)..secs(1e9));
+    world.register(WEB).unwrap();
+    let notes = [(PROXY.into(), "It is behind.".to_owned())].into();
+    world.request(Request::Proxies(ProxyFacts { notes, ..ProxyFacts::default() })).unwrap();
+    world.run_for(30.0);
+    let (status, output) = world.status("service:web-sidecar-proxy:1");
+    assert!(status == "passing" && output.ends_with("\nIt is behind."), "{status} {output}");
+}
+
+#[test]
+fn a_local_address_without_a_port_gets_the_port_of_the_service() {
+    let with_address = WEB.replace("{}", r#"{"Proxy":{"LocalServiceAddress":"10.0.0.1"}}"#);
+    let row = sidecar(&mut World::new(), &with_address);
+    let proxy = tribune_api::service::NodeService::from(&*row).proxy;
+    assert_eq!((&*proxy.local_service_address, proxy.local_service_port), ("10.0.0.1", 80));
+}

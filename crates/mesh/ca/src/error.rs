@@ -1,0 +1,25 @@
+//! Why the CA cannot take a setting, or cannot sign.
+
+use tribune_pki::AuthorityError;
+
+#[derive(Debug, thiserror::Error)]
+pub enum CaError {
+    /// Source: recording connect/ca.
+    #[error(
+        "error decoding config: decoding failed due to the following error(s):\n\n'{key}' {why}"
+    )]
+    InvalidSetting { key: String, why: String },
+    #[error("{key} is {value:?}, but the built-in CA has only EC keys of 256 bits")]
+    OtherKeyKind { key: String, value: String },
+    #[error(
+        "PrivateKey is not a P-256 key in PEM form: create one with `openssl \
+                        ecparam -name prime256v1 -genkey -noout`"
+    )]
+    NotP256,
+    #[error("RootCert must be one certificate with the URI spiffe://{0}.consul")]
+    ForeignRoot(String),
+    #[error("the signing request is invalid: {0}")]
+    InvalidRequest(rcgen::Error),
+    #[error(transparent)]
+    Authority(#[from] AuthorityError),
+}

@@ -1,0 +1,305 @@
+//! Keeps one proxy up to date: its plan, its certificates, and the instances that it calls. Each of
+//! these is read by itself, so a silent datacenter delays no intention.
+//!
+//! Invariant: a proxy that can still take calls gets each new intention. If its token has lost its
+//! permission, it gets nothing else.
+
+use tribune_mesh_model::Registration;
+use tribune_mesh_model::plan::{Plan, Role, SourceKind};
+use tribune_mesh_model::stream::Update;
+use tribune_state::Rights;
+use tribune_state::acl::Resource;
+
+use crate::planner::{AgentFacts, Planner, renew_intentions};
+use crate::subscriptions::{
+    ReadError, Reader, Reading, Subscription, SubscriptionId, Subscriptions, Topic,
+};
+
+pub struct Feed {
+    subject: Subject,
+    facts: AgentFacts,
+    subscriptions: Subscriptions,
+    /// The newest plan, before a deregistration closes its ports.
+    plan: Option<Plan>,
+    /// Without its version.
+    sent_plan: Option<Plan>,
+    has_announced_revocation: bool,
+    has_announced_deregistration: bool,
+    status: FeedStatus,
+}
+
+/// Whom a feed serves.
+#[derive(Clone, Debug)]
+pub enum Subject {
+    Proxy(Box<Registration>),
+    /// A client without a sidecar, with the name of the service that it calls.
+    Direct(String),
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct FeedStatus {
+    /// That of the last plan that was sent. Each plan has the next one.
+    pub version: u64,
+    pub is_deregistered: bool,
+    /// True while the proxy's token lacks the permission to run it.
+    pub is_revoked: bool,
+    /// Why the agent cannot compute a current plan.
+    pub problem: Option<String>,
+    /// When the last of the proxy's certificates expires; 0 if it has none.
+    pub certificate_end_s: u64,
+}
+
+#[derive(Debug)]
+pub enum Input {
+    /// None if the proxy has been deregistered.
+    Registration(Option<Box<Registration>>),
+    Read(SubscriptionId, Result<Reading, ReadError>),
+    /// The feed begins, or the time of [`Feed::deadline_s`] has come.
+    Wake,
+}
+
+#[derive(Debug)]
+pub enum Effect {
+    /// Read this, and again whenever it may have changed. Repeat a read that fails.
+    Subscribe(SubscriptionId, Subscription),
+    Unsubscribe(SubscriptionId),
+    Send(Update),
+    /// The token cannot be used, and the client is owed nothing more.
+    End,
+}
+
+enum Standing {
+    Unknown,
+    Permitted(Rights),
+    Revoked,
+}
+
+impl Feed {
+    pub fn new(subject: Subject, facts: AgentFacts, status: FeedStatus) -> Feed {
+        Feed {
+            subject,
+            facts,
+            subscriptions: Subscriptions::default(),
+            plan: None,
+            sent_plan: None,
+            has_announced_revocation: false,
+            has_announced_deregistration: false,
+            status,
+        }
+    }
+
+    pub fn status(&self) -> &FeedStatus {
+        &self.status
+    }
+
+    pub fn registration(&self) -> Option<&Registration> {
+        match &self.subject {
+            Subject::Proxy(registration) => Some(registration),
+            Subject::Direct(_) => None,
+        }
+    }
+
+    pub fn deadline_s(&self) -> Option<u64> {
+        self.status.is_revoked.then_some(self.status.certificate_end_s)
+    }
+
+    pub fn step(&mut self, input: Input, now_s: u64) -> Vec<Effect> {
+        let mut updates = Vec::new();
+        let affects_plan = match input {
+            Input::Registration(registration) => {
+                self.status.is_deregistered = registration.is_none();
+                if let Some(registration) = registration {
+                    self.subject = Subject::Proxy(registration);
+                }
+                true
+            }
+            Input::Read(id, Ok(reading)) => self.take_reading(id, reading, &mut updates),
+            Input::Read(id, Err(error)) => self.take_error(id, error, &mut updates),
+            Input::Wake => true,
+        };
+        let mut effects = Vec::new();
+        if affects_plan {
+            self.plan_again(&mut updates);
+            effects = self.subscriptions.sweep();
+        }
+        if self.deadline_s().is_some_and(|end_s| end_s <= now_s) {
+            return vec![Effect::End];
+        }
+        effects.extend(updates.into_iter().map(Effect::Send));
+        effects
+    }
+
+    /// True if the plan may differ.
+    fn take_reading(
+        &mut self,
+        id: SubscriptionId,
+        reading: Reading,
+        updates: &mut Vec<Update>,
+    ) -> bool {
+        let Some((topic, slot)) = self.subscriptions.find(id) else { return false };
+        let had_error = slot.error.take().is_some();
+        if slot.reading.as_ref() == Some(&reading) {
+            return had_error && !topic.is_part();
+        }
+        slot.reading = Some(reading.clone());
+        match reading {
+            Reading::Certificate { certificate, end_s } => {
+                self.status.certificate_end_s = self.status.certificate_end_s.max(end_s);
+                updates.push(Update::Certificate(certificate));
+            }
+            Reading::Instances { instances, is_hidden } => {
+                if is_hidden {
+                    let name = &instances.source.name;
+                    let why =
+                        format!("the token may not read {name:?}, its sidecars, or their nodes");
+                    updates.push(Update::Problem(why));
+                }
+                updates.push(Update::Instances(instances));
+            }
+            _ => return true,
+        }
+        false
+    }
+
+    /// True if the plan may differ.
+    fn take_error(
+        &mut self,
+        id: SubscriptionId,
+        error: ReadError,
+        updates: &mut Vec<Update>,
+    ) -> bool {
+        let Some((topic, slot)) = self.subscriptions.find(id) else { return false };
+        if slot.error.as_ref() == Some(&error) {
+            return false;
+        }
+        if topic.is_part() {
+            updates.push(Update::Problem(format!(
+                "cannot get {}: {}",
+                topic.description(),
+                error.text
+            )));
+        }
+        // Callers fail over at once, and do not wait for the first list.
+        if let (Topic::Instances(source), None, None) = (topic, &slot.reading, &slot.error) {
+            updates.push(Update::Unavailable(source.clone()));
+        }
+        if error.is_denial && *topic == Topic::Rights {
+            slot.reading = None;
+        }
+        slot.error = Some(error);
+        !topic.is_part()
+    }
+
+    fn plan_again(&mut self, updates: &mut Vec<Update>) {
+        match self.standing() {
+            Standing::Unknown if self.status.is_revoked => self.plan_as_agent(updates),
+            Standing::Unknown => {}
+            Standing::Permitted(rights) => {
+                self.status.is_revoked = false;
+                self.has_announced_revocation = false;
+                self.plan_as_proxy(&rights);
+            }
+            Standing::Revoked => {
+                self.status.is_revoked = true;
+                self.plan_as_agent(updates);
+            }
+        }
+        self.send_plan(updates);
+        if !self.status.is_revoked {
+            self.want_parts();
+        }
+        let problem = self.subscriptions.plan_error().map(|error| error.text.clone());
+        if let Some(why) = problem.as_ref().filter(|_| problem != self.status.problem) {
+            updates.push(Update::Problem(format!("cannot get the configuration: {why}")));
+        }
+        self.status.problem = problem;
+    }
+
+    fn standing(&mut self) -> Standing {
+        let slot = self.subscriptions.want(Reader::Proxy, Topic::Rights);
+        let may_run = |rights: &Rights| match &self.subject {
+            Subject::Proxy(proxy) => rights.allows(Resource::Service.write(&proxy.service)),
+            Subject::Direct(_) => true,
+        };
+        match (&slot.reading, &slot.error) {
+            (Some(Reading::Rights(rights)), _) if may_run(rights) => {
+                Standing::Permitted(rights.clone())
+            }
+            (Some(_), _) | (None, Some(ReadError { is_denial: true, .. })) => Standing::Revoked,
+            (None, _) => Standing::Unknown,
+        }
+    }
+
+    fn plan_as_proxy(&mut self, rights: &Rights) {
+        let mut planner = Planner {
+            subscriptions: &mut self.subscriptions,
+            facts: &self.facts,
+            reader: Reader::Proxy,
+        };
+        let plan = match &self.subject {
+            Subject::Proxy(proxy) => planner.of_proxy(proxy, rights).map(|planned| planned.plan),
+            Subject::Direct(name) => planner.of_service(name, rights),
+        };
+        self.plan = plan.or(self.plan.take());
+    }
+
+    /// Reads with the agent's own token, and takes only the intentions. After a restart of the
+    /// agent there is no earlier plan, so it takes all.
+    fn plan_as_agent(&mut self, updates: &mut Vec<Update>) {
+        let Subject::Proxy(proxy) = &self.subject else { return };
+        let mut planner = Planner {
+            subscriptions: &mut self.subscriptions,
+            facts: &self.facts,
+            reader: Reader::Agent,
+        };
+        if let Some(Reading::TrustDomain(trust_domain)) = planner.read(Topic::TrustDomain)
+            && !self.has_announced_revocation
+        {
+            self.has_announced_revocation = true;
+            updates.push(Update::Revoked { trust_domain });
+        }
+        let takes_calls = |plan: &Plan| plan.listeners.iter().any(|own| own.role == Role::Inbound);
+        if !self.plan.as_ref().is_none_or(takes_calls) {
+            return;
+        }
+        let Some(Reading::Rights(rights)) = planner.read(Topic::Rights) else { return };
+        match (planner.of_proxy(proxy, &rights), &mut self.plan) {
+            (Some(planned), Some(plan)) => renew_intentions(plan, &planned),
+            // Any other would take away what works.
+            (Some(planned), None) if planned.forbidden.is_empty() => self.plan = Some(planned.plan),
+            _ => {}
+        }
+    }
+
+    fn send_plan(&mut self, updates: &mut Vec<Update>) {
+        let Some(mut plan) = self.plan.clone() else {
+            // The proxy may have the plan of an earlier stream.
+            if self.status.is_deregistered && !self.has_announced_deregistration {
+                self.has_announced_deregistration = true;
+                updates.push(Update::Unregistered);
+            }
+            return;
+        };
+        if self.status.is_deregistered {
+            plan.drain();
+        }
+        if self.sent_plan.as_ref() != Some(&plan) {
+            self.sent_plan = Some(plan.clone());
+            self.status.version += 1;
+            updates.push(Update::Plan(Plan { version: self.status.version, ..plan }.into()));
+        }
+    }
+
+    fn want_parts(&mut self) {
+        let Some(plan) = &self.plan else { return };
+        for service in &plan.identities {
+            let host_names = plan.host_names.clone();
+            self.subscriptions
+                .want(Reader::Proxy, Topic::Certificate { service: service.clone(), host_names });
+        }
+        for target in plan.targets.iter().filter(|target| target.source.kind != SourceKind::Address)
+        {
+            self.subscriptions.want(Reader::Proxy, Topic::Instances(target.source.clone()));
+        }
+    }
+}

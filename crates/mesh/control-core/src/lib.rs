@@ -1,0 +1,23 @@
+//! The decisions of an agent that keeps proxies up to date: what it reads for each, what it sends,
+//! when it renews a certificate, and what it remembers of a proxy. `tribune-mesh-control` carries
+//! them out, and so does the simulator. See ADR 30.
+//!
+//! Invariant: there is no clock, randomness or IO. Times are since 1970, because certificates and
+//! records outlive the process.
+
+#![forbid(unsafe_code)]
+#![deny(clippy::indexing_slicing, clippy::string_slice)]
+
+mod feed;
+mod planner;
+mod renewal;
+mod roster;
+mod subscriptions;
+#[cfg(test)]
+mod tests;
+
+pub use self::feed::{Effect, Feed, FeedStatus, Input, Subject};
+pub use self::planner::AgentFacts;
+pub use self::renewal::Renewal;
+pub use self::roster::{Admission, Applicant, ConnectionId, Record, Refusal, Roster};
+pub use self::subscriptions::{ReadError, Reader, Reading, Subscription, SubscriptionId, Topic};

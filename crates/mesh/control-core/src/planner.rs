@@ -1,0 +1,142 @@
+//! Finds out what a plan depends on, and computes it once all of that has been read.
+
+use std::sync::Arc;
+
+use tribune_mesh_model::plan::{Plan, Role, Rule};
+use tribune_mesh_model::{EntryRow, EntryTables, ProxyKind, Registration, WILDCARD};
+use tribune_mesh_rules::plan::{self, DirectName, PlanInputs};
+use tribune_state::Rights;
+use tribune_state::acl::{Access, Resource};
+use tribune_state::config_entry::EntryQuery;
+
+use crate::subscriptions::{Reader, Reading, Subscriptions, Topic};
+
+/// What a plan depends on of its agent's configuration.
+#[derive(Clone, Debug, Default)]
+pub struct AgentFacts {
+    pub datacenter: String,
+    pub dns_domain: String,
+    /// False for `enable_central_service_config = false`, which proxies cannot obey.
+    pub merges_defaults: bool,
+}
+
+/// Each of its functions returns none while a reading is missing.
+pub(crate) struct Planner<'a> {
+    pub subscriptions: &'a mut Subscriptions,
+    pub facts: &'a AgentFacts,
+    pub reader: Reader,
+}
+
+/// A plan, and the services of it that the reader may not use.
+pub(crate) struct Planned {
+    pub plan: Plan,
+    pub forbidden: Vec<String>,
+}
+
+/// The services whose entries a proxy needs.
+#[derive(Default)]
+struct Scope {
+    services: Vec<String>,
+    gateway_entry: Vec<Arc<EntryRow>>,
+    wildcard: Vec<String>,
+}
+
+impl Planner<'_> {
+    pub fn of_proxy(&mut self, proxy: &Registration, rights: &Rights) -> Option<Planned> {
+        let policy = self.read(Topic::DefaultPolicy);
+        let Scope { services, gateway_entry, wildcard } = self.scope(proxy)?;
+        // A terminating gateway has the certificates of its services, which the agent never gets.
+        let acts_for_them =
+            proxy.kind == ProxyKind::TerminatingGateway && self.reader == Reader::Proxy;
+        let access = if acts_for_them { Access::Write } else { Access::Read };
+        let (chains, forbidden): (Vec<_>, Vec<_>) = services
+            .into_iter()
+            .partition(|name| rights.allows(Resource::Service.need(access, name)));
+        let destinations = match proxy.kind {
+            ProxyKind::Sidecar => vec![proxy.service.clone()],
+            ProxyKind::IngressGateway => Vec::new(),
+            ProxyKind::TerminatingGateway => chains.clone(),
+        };
+        let rows =
+            [gateway_entry, self.entries(EntryQuery::Related { chains, destinations })?].concat();
+        let Reading::DefaultPolicy { allows } = policy? else { return None };
+        let inputs = PlanInputs {
+            entries: &EntryTables::of(&rows),
+            datacenter: &self.facts.datacenter,
+            domain: &self.facts.dns_domain,
+            allows_by_default: allows,
+            wildcard: &wildcard,
+            forbidden: &forbidden,
+        };
+        let mut plan = plan::build(proxy, inputs);
+        if !self.facts.merges_defaults {
+            plan.warnings.push("the proxy ignores enable_central_service_config".to_owned());
+        }
+        Some(Planned { plan, forbidden })
+    }
+
+    /// For a client without a sidecar.
+    pub fn of_service(&mut self, name: &str, rights: &Rights) -> Option<Plan> {
+        let services = [DirectName::parse(name).service.to_owned()].into_iter();
+        let (chains, forbidden): (Vec<_>, Vec<_>) =
+            services.partition(|service| rights.allows(Resource::Service.read(service)));
+        let rows = self.entries(EntryQuery::Related { chains, destinations: Vec::new() })?;
+        let inputs = PlanInputs {
+            entries: &EntryTables::of(&rows),
+            datacenter: &self.facts.datacenter,
+            domain: &self.facts.dns_domain,
+            allows_by_default: false,
+            wildcard: &[],
+            forbidden: &forbidden,
+        };
+        Some(plan::direct(name, inputs))
+    }
+
+    fn scope(&mut self, proxy: &Registration) -> Option<Scope> {
+        if proxy.kind == ProxyKind::Sidecar {
+            return Some(Scope {
+                services: plan::related_services(&proxy.proxy),
+                ..Scope::default()
+            });
+        }
+        let name = proxy.service.clone();
+        let query = EntryQuery::Get { kind: proxy.kind.to_string(), name: name.clone() };
+        let gateway_entry = self.entries(query)?;
+        let mut wildcard = Vec::new();
+        if gateway_entry.iter().any(|row| row.links_to(WILDCARD)) {
+            let Reading::Wildcard(names) = self.read(Topic::Wildcard(proxy.kind))? else {
+                return None;
+            };
+            wildcard = names;
+        }
+        let linked =
+            gateway_entry.iter().flat_map(|row| &row.links).filter(|link| *link != WILDCARD);
+        let services = linked.chain([&name]).chain(&wildcard).cloned().collect();
+        Some(Scope { services, gateway_entry, wildcard })
+    }
+
+    fn entries(&mut self, query: EntryQuery) -> Option<Vec<Arc<EntryRow>>> {
+        match self.read(Topic::Entries(query))? {
+            Reading::Entries(rows) => Some(rows),
+            _ => None,
+        }
+    }
+
+    pub fn read(&mut self, topic: Topic) -> Option<Reading> {
+        self.subscriptions.want(self.reader, topic).reading.clone()
+    }
+}
+
+/// Gives an old plan the intentions of a new one, and changes nothing else.
+pub(crate) fn renew_intentions(old: &mut Plan, new: &Planned) {
+    let inbound = old.listeners.iter_mut().filter(|listener| listener.role == Role::Inbound);
+    for site in inbound.flat_map(|listener| &mut listener.sites) {
+        let listeners = new.plan.listeners.iter().filter(|listener| listener.role == Role::Inbound);
+        let mut sites = listeners.flat_map(|listener| &listener.sites);
+        match sites.find(|current| current.service == site.service) {
+            Some(current) => site.intentions.clone_from(&current.intentions),
+            None if new.forbidden.contains(&site.service) => {}
+            None => site.intentions = vec![Rule::for_all("the proxy has lost this service", false)],
+        }
+    }
+}

@@ -1,0 +1,52 @@
+//! When the certificate of a service is renewed. `random` is any number from a fair generator.
+
+/// The longest pause before a request that has failed is repeated.
+const PAUSE_MS_MAX: u64 = 8000;
+
+/// The default one is due at once.
+#[derive(Clone, Debug, Default)]
+pub struct Renewal {
+    due_ms: u64,
+    /// The id of the active root for which that time was chosen.
+    root: String,
+    has_failed: bool,
+}
+
+impl Renewal {
+    /// For a new certificate: at 60 to 90 percent of its life.
+    pub fn after_signing(root: &str, end_s: u64, now_ms: u64, random: u64) -> Renewal {
+        let life_ms = (end_s * 1000).saturating_sub(now_ms);
+        let wait_ms = life_ms * 6 / 10 + below(random, life_ms * 3 / 10);
+        Renewal { due_ms: now_ms + wait_ms.max(1000), root: root.to_owned(), has_failed: false }
+    }
+
+    pub fn due_ms(&self) -> u64 {
+        self.due_ms
+    }
+
+    pub fn knows_root(&self, active_root: &str) -> bool {
+        self.root == active_root
+    }
+
+    /// After a rotation, agents renew within `spread_ms`, so that together they ask no faster than
+    /// one server signs.
+    pub fn follow_root(&mut self, active_root: &str, spread_ms: u64, now_ms: u64, random: u64) {
+        self.due_ms = self.due_ms.min(now_ms + below(random, spread_ms));
+        active_root.clone_into(&mut self.root);
+    }
+
+    /// The old certificate stays in use. True for the first failure, which is worth a warning.
+    pub fn postpone(&mut self, now_ms: u64, random: u64) -> bool {
+        self.due_ms = now_ms + below(random, PAUSE_MS_MAX);
+        !std::mem::replace(&mut self.has_failed, true)
+    }
+
+    /// How long to wait while the servers are at their limit. It grows with the time so far.
+    pub fn busy_pause_ms(waited_ms: u64, random: u64) -> u64 {
+        below(random, (waited_ms + 500).min(PAUSE_MS_MAX))
+    }
+}
+
+fn below(random: u64, limit: u64) -> u64 {
+    random % limit.max(1)
+}

@@ -1,0 +1,91 @@
+//! Who may connect, and what the roster says of a proxy. The simulator's world `mesh` tests feeds.
+
+use serde_json::json;
+use tribune_api::service::NodeService;
+use tribune_mesh_model::Registration;
+use tribune_state::Rights;
+use tribune_state::acl::Denial;
+
+use super::*;
+
+const END_S: u64 = 5000;
+
+fn sidecar_of(service: &str) -> Registration {
+    let proxy = json!({ "DestinationServiceName": service });
+    let json = json!({ "ID": "proxy", "Kind": "connect-proxy", "Port": 21000, "Proxy": proxy });
+    serde_json::from_value::<NodeService>(json).unwrap().try_into().unwrap()
+}
+
+fn applicant() -> Applicant {
+    Applicant {
+        id: "proxy".into(),
+        registration: Some(sidecar_of("db")),
+        rights: Ok(Rights::All),
+        token: [1; 32],
+        is_running: true,
+        confirms_plans: true,
+    }
+}
+
+/// The proxy has been sent one plan and a certificate at the time 0.
+fn with_proxy() -> (Roster, ConnectionId, FeedStatus) {
+    let mut roster = Roster::default();
+    let Admission { connection, registration, status } = roster.admit(applicant(), 0, 14).unwrap();
+    let status = FeedStatus { version: status.version + 1, certificate_end_s: END_S, ..status };
+    roster.update(connection, &registration, &status, 0);
+    (roster, connection, status)
+}
+
+#[test]
+fn a_deleted_token_gets_only_back_what_it_had() {
+    let saved = serde_json::to_string(&with_proxy().0.records()).unwrap();
+    let deleted = || Applicant { rights: Err(Denial::UnknownToken), ..applicant() };
+    let admit = |applicant, now_s| {
+        let mut roster = Roster::restore(serde_json::from_str(&saved).unwrap(), now_s);
+        roster.admit(applicant, now_s, 0).map(|admission| admission.status.is_revoked)
+    };
+    assert_eq!(admit(deleted(), END_S - 1), Ok(true));
+    for (applicant, now_s) in [
+        (deleted(), END_S),
+        (Applicant { token: [2; 32], ..deleted() }, 0),
+        (Applicant { is_running: false, ..deleted() }, 0),
+        (Applicant { registration: Some(sidecar_of("bank")), ..deleted() }, 0),
+    ] {
+        assert_eq!(admit(applicant, now_s), Err(Refusal::Denied(Denial::UnknownToken)));
+    }
+}
+
+#[test]
+fn only_a_running_proxy_connects_without_its_registration() {
+    let mut roster = with_proxy().0;
+    let gone = || Applicant { registration: None, ..applicant() };
+    assert!(roster.admit(gone(), 1, 0).unwrap().status.is_deregistered);
+    let new = roster.admit(Applicant { is_running: false, ..gone() }, 1, 0);
+    assert_eq!(new.unwrap_err(), Refusal::Unknown("proxy".into()));
+}
+
+#[test]
+fn a_port_is_held_until_its_proxy_has_stayed_away() {
+    let (mut roster, connection, _) = with_proxy();
+    roster.disconnect("proxy", connection, 100);
+    assert_eq!(roster.held_ports(109), [(21000, "proxy".to_owned())]);
+    assert_eq!((roster.is_settled(109), roster.is_settled(110)), (false, true));
+    assert_eq!(roster.held_ports(110), []);
+    for (is_registered, now_s, count) in [(false, 699, 1), (true, 700, 1), (false, 700, 0)] {
+        roster.prune(&|_| is_registered, now_s);
+        assert_eq!(roster.records().len(), count);
+    }
+}
+
+#[test]
+fn a_proxy_that_is_silent_or_away_has_an_old_configuration() {
+    let (mut roster, connection, status) = with_proxy();
+    let why = |roster: &Roster, now_s| roster.faults(now_s).remove("proxy")?.outdated;
+    assert_eq!(why(&roster, 4), None);
+    roster.confirm(status.version - 1);
+    assert_eq!(why(&roster, 5).unwrap(), "it has not accepted the one of 1970-01-01T00:00:00Z");
+    roster.confirm(status.version);
+    assert_eq!(why(&roster, 5), None);
+    roster.disconnect("proxy", connection, 60);
+    assert!(why(&roster, 70).unwrap().ends_with("to its agent since 1970-01-01T00:01:00Z"));
+}

@@ -1,0 +1,74 @@
+//! What a client without a sidecar may read.
+
+use std::future::pending;
+
+use tribune_base::task::{Task, boxed};
+use tribune_mesh_rules::plan::DirectName;
+use tribune_state::acl::{Access, Resource};
+use tribune_state::{Caller, Rights, query};
+
+use crate::topics::service_names_change;
+use crate::{ControlError, MeshControl};
+
+pub struct Readable {
+    rights: Rights,
+    /// The names in the catalog, if they were asked for and a server has answered.
+    pub services: Option<Vec<String>>,
+    next: Task<Result<Readable, ControlError>>,
+}
+
+impl Readable {
+    /// # Errors
+    /// If the client may not read the service in the name of a resource.
+    pub fn require(&self, name: &str) -> Result<(), ControlError> {
+        Ok(self.rights.require(Resource::Service.read(DirectName::parse(name).service))?)
+    }
+
+    /// A task that ends when the permissions or the services may have changed.
+    pub fn take_next(&mut self) -> Task<Result<Readable, ControlError>> {
+        std::mem::replace(&mut self.next, boxed(pending()))
+    }
+}
+
+/// # Errors
+/// If the caller may read no instance at all.
+pub fn readable(
+    control: MeshControl,
+    caller: Caller,
+    lists_services: bool,
+) -> Task<Result<Readable, ControlError>> {
+    boxed(async move {
+        let rights = control.rights(&caller).await?;
+        for resource in [Resource::Service, Resource::Node] {
+            if !rights.allows_any(resource, Access::Read) {
+                return Err(rights.denial(resource.read("")).into());
+            }
+        }
+        let mut services = None;
+        let mut listing = boxed(pending());
+        if lists_services {
+            let listed = control.read(&caller, query::services()).await?;
+            listing = service_names_change(&control, &caller, listed.shared());
+            let names = listed.keys().map(ToString::to_string);
+            services = Some(names.filter(|name| is_listed(name)).collect());
+        }
+        let other_rights = control.rights_change(caller.clone(), rights.clone());
+        let next = boxed(async move {
+            tokio::select! {
+                () = other_rights => {}
+                () = listing => {}
+            }
+            readable(control, caller, lists_services).await
+        });
+        Ok(Readable { rights, services, next })
+    })
+}
+
+/// False for sidecars, and for names that a client would misread or reject.
+fn is_listed(name: &str) -> bool {
+    const BYTES_MAX: usize = 255;
+    name.len() <= BYTES_MAX
+        && name != "local_agent"
+        && !name.ends_with("-sidecar-proxy")
+        && !name.contains(['/', '@', '*'])
+}

@@ -1,0 +1,195 @@
+//! The certificates of this agent's services. One is renewed while somebody asks or waits for it.
+//!
+//! Invariant: the agent makes the key, and no server sees it.
+
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+
+use tokio::sync::watch;
+use tokio::time::{Instant, sleep};
+use tribune_base::clock::{wall_ms, whole_ms};
+use tribune_base::entropy::random_u64;
+use tribune_base::task::{BoxFuture, Task, boxed};
+use tribune_cluster::ClusterError;
+use tribune_cluster::server_call::{LeafRequest, MeshCall, MeshOutcome};
+use tribune_cluster::shared_answer::Rows;
+use tribune_mesh_control_core::Renewal;
+use tribune_pki::{CertificateInfo, built_in, keys};
+use tribune_state::acl::Resource;
+use tribune_state::cache::Cache;
+use tribune_state::connect::Trust;
+use tribune_state::{Caller, Index, Query, Rights, Secret, query};
+
+use crate::{ControlError, MeshControl};
+
+/// While a server is at its limit, a request is repeated for this long.
+const BUSY_TIME_MAX: Duration = Duration::from_secs(60);
+/// The cache keeps at least half of these: more services than one machine has.
+const LEAVES_MAX: usize = 8192;
+
+pub struct CurrentLeaf {
+    pub leaf: Arc<Leaf>,
+    pub is_new: bool,
+    pub trust: Trust,
+    /// Ends when there may be another leaf, or other roots.
+    pub change: Task,
+}
+
+pub struct Leaf {
+    pub chain: String,
+    pub key: Secret<String>,
+    pub info: CertificateInfo,
+    pub index: u64,
+    /// The roots when it was signed, and the index of that moment.
+    signed_under: Trust,
+    signed_at: Index,
+}
+
+#[derive(Default)]
+pub(crate) struct Leaves(Mutex<Cache<LeafKey, Arc<Slot>, LEAVES_MAX>>);
+
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
+struct LeafKey {
+    service: String,
+    host_names: Vec<String>,
+    /// An agent without access control cannot tell which tokens the servers would refuse, so each
+    /// has its own certificate.
+    token: Option<[u8; 32]>,
+}
+
+#[derive(Default)]
+struct Slot {
+    leaf: watch::Sender<Option<Arc<Leaf>>>,
+    /// Whoever holds it may renew.
+    renewal: tokio::sync::Mutex<Renewal>,
+}
+
+/// # Errors
+/// If the caller may not act for the service, or there is no valid certificate and none is signed.
+pub fn current<'a>(
+    control: &'a MeshControl,
+    caller: &'a Caller,
+    service: &'a str,
+    host_names: &'a [String],
+) -> BoxFuture<'a, Result<CurrentLeaf, ControlError>> {
+    Box::pin(async move {
+        let rights = control.rights(caller).await?;
+        rights.require(Resource::Service.write(service))?;
+        let token = (rights == Rights::All).then(|| caller.digest());
+        let key = LeafKey { service: service.to_owned(), host_names: host_names.to_vec(), token };
+        let slot = control.memory.leaves.slot(&key);
+        let roots = control.read(&Caller::Anonymous, query::trust()).await?;
+        let mut renewal = slot.renewal.lock().await;
+        let old = slot.leaf.borrow().clone().filter(|old| wall_ms() / 1000 < old.end_s());
+        if let Some(old) = &old {
+            follow_root(&mut renewal, control, old, &old.newest_trust(&roots)).await;
+        }
+        let (leaf, is_new) = match old {
+            Some(old) if wall_ms() < renewal.due_ms() => (old, false),
+            old => match sign(control, caller, &key, &slot).await {
+                Ok(leaf) => {
+                    let root = active_id(&leaf.signed_under);
+                    *renewal = Renewal::after_signing(root, leaf.end_s(), wall_ms(), random_u64());
+                    (leaf, true)
+                }
+                Err(error) => (keep(&mut renewal, service, old, error)?, false),
+            },
+        };
+        let new_roots = control.change(&Caller::Anonymous, Query::Trust, roots.shared());
+        let time_left = Duration::from_millis(renewal.due_ms().saturating_sub(wall_ms()));
+        let mut renewed_by_others = slot.leaf.subscribe();
+        let change = boxed(async move {
+            tokio::select! {
+                () = new_roots => {}
+                () = sleep(time_left) => {}
+                Ok(()) = renewed_by_others.changed() => {}
+            }
+        });
+        Ok(CurrentLeaf { trust: leaf.newest_trust(&roots), leaf, is_new, change })
+    })
+}
+
+/// A certificate whose root is gone is renewed at once.
+async fn follow_root(renewal: &mut Renewal, control: &MeshControl, leaf: &Leaf, trust: &Trust) {
+    if !renewal.knows_root(active_id(trust)) {
+        let is_trusted = trust.roots.iter().any(|root| root.id == active_id(&leaf.signed_under));
+        let status = control.server_status().await.ok().filter(|_| is_trusted);
+        let spread_ms = status.map_or(0, |status| whole_ms(status.rotation_spread));
+        renewal.follow_root(active_id(trust), spread_ms, wall_ms(), random_u64());
+    }
+}
+
+/// The old certificate stays in use after a failure, unless that is a denial.
+fn keep(
+    renewal: &mut Renewal,
+    service: &str,
+    old: Option<Arc<Leaf>>,
+    error: ControlError,
+) -> Result<Arc<Leaf>, ControlError> {
+    let Some(old) = old.filter(|_| !error.is_denial()) else { return Err(error) };
+    if renewal.postpone(wall_ms(), random_u64()) {
+        let why = error.to_string();
+        tracing::warn!(service, why, "cannot renew a service's certificate: the agent will retry");
+    }
+    Ok(old)
+}
+
+async fn sign(
+    control: &MeshControl,
+    caller: &Caller,
+    LeafKey { service, host_names, .. }: &LeafKey,
+    slot: &Slot,
+) -> Result<Arc<Leaf>, ControlError> {
+    let (key, signing_request) = built_in::new_key().map_err(ControlError::failed)?;
+    let request =
+        LeafRequest { service: service.clone(), host_names: host_names.clone(), signing_request };
+    let began = Instant::now();
+    while began.elapsed() < BUSY_TIME_MAX {
+        let outcome = control.call(caller, MeshCall::SignLeaf(request.clone())).await?;
+        let MeshOutcome::Signed { pem, trust, index } = outcome else {
+            let pause_ms = Renewal::busy_pause_ms(whole_ms(began.elapsed()), random_u64());
+            sleep(Duration::from_millis(pause_ms)).await;
+            continue;
+        };
+        let info = CertificateInfo::parse_pem(pem.as_bytes()).pop();
+        let leaf = Arc::new(Leaf {
+            info: info.ok_or(ClusterError::UnknownRequest)?,
+            chain: pem + &trust.chain.concat(),
+            key: Secret::new(keys::sec1(&key).unwrap_or(key)),
+            // A signature is not a write, but a client that waits needs a higher index.
+            index: 1 + slot.leaf.borrow().as_ref().map_or(0, |old| old.index).max(index.0),
+            signed_under: trust,
+            signed_at: index,
+        });
+        slot.leaf.send_replace(Some(leaf.clone()));
+        return Ok(leaf);
+    }
+    Err(ControlError::SigningLimit)
+}
+
+fn active_id(trust: &Trust) -> &str {
+    trust.active().map_or("", |root| &root.id)
+}
+
+impl Leaf {
+    pub(crate) fn end_s(&self) -> u64 {
+        self.info.not_after_s.unsigned_abs()
+    }
+
+    /// A stale read may be older than the signature.
+    fn newest_trust(&self, read: &Rows<Trust>) -> Trust {
+        let is_newer = read.shared().answer().index > self.signed_at;
+        if is_newer { Trust::clone(read) } else { self.signed_under.clone() }
+    }
+}
+
+impl Leaves {
+    fn slot(&self, key: &LeafKey) -> Arc<Slot> {
+        let mut all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        all.find(key, |slot| Some(slot.clone())).unwrap_or_else(|| {
+            let slot = Arc::<Slot>::default();
+            all.insert(key.clone(), slot.clone(), 1);
+            slot
+        })
+    }
+}

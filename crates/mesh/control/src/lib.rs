@@ -1,0 +1,18 @@
+//! An agent's part of the mesh: it gets the certificates of its services, and keeps its proxies up
+//! to date. `tribune-mesh-control-core` decides, and this crate reads, waits and writes for it.
+//!
+//! Invariant: it reaches the servers only through `Cluster`, and knows nothing of HTTP or xDS.
+
+#![deny(clippy::indexing_slicing, clippy::string_slice)]
+
+mod control;
+pub mod direct;
+mod error;
+pub mod feed;
+mod instances;
+pub mod leaves;
+pub mod roster;
+mod topics;
+
+pub use self::control::{MeshControl, MeshMemory, MeshSettings};
+pub use self::error::ControlError;

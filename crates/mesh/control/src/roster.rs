@@ -1,0 +1,167 @@
+//! Shares the roster of proxies between their feeds, keeps its records in a file, and passes the
+//! ports and the faults of proxies on to the agent's own services.
+
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use tokio::sync::Notify;
+use tokio::time::{sleep, timeout};
+use tribune_agent_core::{ProxyFacts, Request};
+use tribune_base::clock::wall_ms;
+use tribune_base::entropy::random_u64;
+use tribune_base::task::spawn_blocking;
+use tribune_disk::private_file;
+use tribune_local_services::Local;
+use tribune_mesh_control_core::{
+    Admission, Applicant, ConnectionId, FeedStatus, Record, Refusal, Roster,
+};
+use tribune_mesh_model::Registration;
+use tribune_mesh_model::stream::ProxyState;
+
+use crate::{MeshControl, MeshMemory};
+
+const FILE_NAME: &str = "proxies.json";
+/// Room for all members with registrations of several kilobytes.
+const FILE_BYTES_MAX: u64 = 64 << 20;
+/// The changes within this time are passed on together.
+const BATCH_TIME: Duration = Duration::from_millis(200);
+/// The roster is checked this often while time alone may change it, and else that often.
+const SHORT_PAUSE: Duration = Duration::from_secs(1);
+const LONG_PAUSE: Duration = Duration::from_secs(600);
+
+#[derive(Default)]
+pub struct SharedRoster {
+    roster: Mutex<Roster>,
+    changed: Notify,
+    /// What the agent's own services know. The lock keeps the requests in order.
+    published: tokio::sync::Mutex<ProxyFacts>,
+}
+
+/// A proxy is connected while this lives.
+pub(crate) struct Attendance {
+    memory: Arc<MeshMemory>,
+    proxy: String,
+    connection: ConnectionId,
+}
+
+impl SharedRoster {
+    fn lock(&self) -> MutexGuard<'_, Roster> {
+        self.roster.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// A proxy says that the plan with this version is in effect.
+    pub fn confirm(&self, version: u64) {
+        self.lock().confirm(version);
+        self.changed.notify_one();
+    }
+
+    /// None unless the proxy lacks a part of its configuration.
+    pub fn fault(&self, id: &str) -> Option<ProxyState> {
+        self.lock().faults(now_s()).remove(id)
+    }
+
+    async fn publish(&self, local: &Local) {
+        let mut published = self.published.lock().await;
+        let facts = {
+            let roster = self.lock();
+            let faults = roster.faults(now_s()).into_iter();
+            let ports = roster.held_ports(now_s()).into_iter();
+            ProxyFacts {
+                ports: ports.map(|(port, id)| (id.into(), port)).collect::<BTreeMap<_, _>>(),
+                notes: faults
+                    .map(|(id, state)| (id.into(), format!("The proxy {state}.")))
+                    .collect(),
+            }
+        };
+        // This fails only while the agent stops.
+        if facts != *published && local.request(Request::Proxies(facts.clone())).await.is_ok() {
+            *published = facts;
+        }
+    }
+}
+
+/// Reads the file of an earlier run. To be called before the agent takes requests. The task that
+/// it returns keeps the file and the agent's services current.
+pub async fn restore(
+    memory: Arc<MeshMemory>,
+    local: Local,
+    data_dir: Option<&Path>,
+) -> impl Future<Output = ()> + use<> {
+    let path = data_dir.map(|folder| folder.join(FILE_NAME));
+    let mut saved = path.as_deref().map(read).unwrap_or_default();
+    *memory.roster.lock() = Roster::restore(saved.clone(), now_s());
+    memory.roster.publish(&local).await;
+    async move {
+        let shared = &memory.roster;
+        loop {
+            shared.lock().prune(&|id| local.service(id).is_some(), now_s());
+            let is_settled = shared.lock().is_settled(now_s());
+            shared.publish(&local).await;
+            let records = shared.lock().records();
+            if let Some(path) = path.clone().filter(|_| records != saved) {
+                saved.clone_from(&records);
+                let _ = spawn_blocking(move || write(path, &records)).await;
+            }
+            let pause = if is_settled { LONG_PAUSE } else { SHORT_PAUSE };
+            let _ = timeout(pause, shared.changed.notified()).await;
+            sleep(BATCH_TIME).await;
+        }
+    }
+}
+
+fn read(path: &Path) -> Vec<Record> {
+    let records = private_file::read_up_to(path, FILE_BYTES_MAX)
+        .and_then(|bytes| Ok(bytes.map(|bytes| serde_json::from_slice(&bytes)).transpose()?));
+    records.unwrap_or_else(|error| {
+        tracing::warn!(
+            path = %path.display(), %error,
+            "cannot read the list of proxies: restart any that has lost its token or its service"
+        );
+        None
+    })
+    .unwrap_or_default()
+}
+
+fn write(path: PathBuf, records: &[Record]) {
+    let bytes = serde_json::to_vec(records).map_err(std::io::Error::from);
+    if let Err(error) = bytes.and_then(|bytes| private_file::write(&path, &bytes)) {
+        tracing::warn!(%error, "cannot save the list of proxies: check the agent's disk");
+    }
+}
+
+impl Attendance {
+    /// Returns once no new sidecar can get the port of this proxy.
+    pub async fn begin(
+        control: &MeshControl,
+        applicant: Applicant,
+    ) -> Result<(Admission, Attendance), Refusal> {
+        let memory = control.memory.clone();
+        let proxy = applicant.id.clone();
+        let admission = memory.roster.lock().admit(applicant, now_s(), random_u64())?;
+        let attendance = Attendance { memory, proxy, connection: admission.connection };
+        if let Some(local) = &control.local {
+            attendance.memory.roster.publish(local).await;
+        }
+        Ok((admission, attendance))
+    }
+
+    pub fn update(&self, proxy: &Registration, status: &FeedStatus) {
+        let shared = &self.memory.roster;
+        if shared.lock().update(self.connection, proxy, status, now_s()) {
+            shared.changed.notify_one();
+        }
+    }
+}
+
+impl Drop for Attendance {
+    fn drop(&mut self) {
+        self.memory.roster.lock().disconnect(&self.proxy, self.connection, now_s());
+        self.memory.roster.changed.notify_one();
+    }
+}
+
+pub(crate) fn now_s() -> u64 {
+    wall_ms() / 1000
+}

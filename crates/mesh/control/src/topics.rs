@@ -1,0 +1,146 @@
+//! Reads each topic that a feed subscribes to, and waits for its next change.
+
+use tokio::sync::mpsc;
+use tokio::time::sleep;
+use tribune_base::task::{BoxFuture, Task, boxed};
+use tribune_cluster::ClusterError;
+use tribune_mesh_ca::signing::trust_domain;
+use tribune_mesh_control_core::{Input, Reader, Reading, Subscription, SubscriptionId, Topic};
+use tribune_mesh_model::ProxyKind;
+use tribune_mesh_model::stream::Certificate;
+use tribune_mesh_rules::gateway::wildcard_services;
+use tribune_state::acl::TokenRules;
+use tribune_state::config_entry::EntryQuery;
+use tribune_state::connect::Trust;
+use tribune_state::{Caller, NodeName, Query, query};
+
+use crate::control::{QUIET_TIME_MAX, RETRY_PAUSE};
+use crate::{ControlError, MeshControl, instances, leaves};
+
+/// A reading, and a task that ends when there may be another.
+pub(crate) struct Watched {
+    pub reading: Reading,
+    pub change: Task,
+}
+
+/// Sends a reading whenever there may be a new one. A slow feed makes it skip the ones in between.
+pub(crate) async fn follow(
+    control: MeshControl,
+    proxy_token: Caller,
+    (id, Subscription { reader, topic }): (SubscriptionId, Subscription),
+    inputs: mpsc::Sender<Input>,
+) {
+    let mut earlier_nodes = Vec::new();
+    loop {
+        let caller = match reader {
+            Reader::Proxy => proxy_token.clone(),
+            Reader::Agent => (control.own_token)(),
+        };
+        let (result, change) = match read(&control, &caller, &topic, &mut earlier_nodes).await {
+            Ok(Watched { reading, change }) => (Ok(reading), change),
+            Err(error) => (Err(error.into()), boxed(sleep(RETRY_PAUSE))),
+        };
+        if inputs.send(Input::Read(id, result)).await.is_err() {
+            return;
+        }
+        change.await;
+    }
+}
+
+/// Boxed, so that a subscription that waits needs little memory.
+fn read<'a>(
+    control: &'a MeshControl,
+    caller: &'a Caller,
+    topic: &'a Topic,
+    earlier_nodes: &'a mut Vec<NodeName>,
+) -> BoxFuture<'a, Result<Watched, ControlError>> {
+    Box::pin(async move {
+        match topic {
+            Topic::Rights => rights(control, caller).await,
+            Topic::Entries(which) => entries(control, caller, which).await,
+            Topic::Wildcard(gateway) => wildcard(control, caller, *gateway).await,
+            Topic::DefaultPolicy => {
+                let reading = Reading::DefaultPolicy { allows: control.allows_by_default().await? };
+                Ok(Watched { reading, change: boxed(sleep(QUIET_TIME_MAX)) })
+            }
+            Topic::TrustDomain => {
+                let trust = control.read(&Caller::Anonymous, query::trust()).await?;
+                let change = control.change(&Caller::Anonymous, Query::Trust, trust.shared());
+                Ok(Watched { reading: Reading::TrustDomain(domain_of(&trust)), change })
+            }
+            Topic::Certificate { service, host_names } => {
+                certificate(control, caller, service, host_names).await
+            }
+            Topic::Instances(source) => {
+                instances::read(control, caller, source, earlier_nodes).await
+            }
+        }
+    })
+}
+
+async fn rights(control: &MeshControl, caller: &Caller) -> Result<Watched, ControlError> {
+    let rights = control.rights(caller).await?;
+    // With `down_policy = "deny"`, an outage would look like a revocation.
+    if rights.accessor() == TokenRules::unchecked().accessor {
+        return Err(ClusterError::NoLeader.into());
+    }
+    let change = control.rights_change(caller.clone(), rights.clone());
+    Ok(Watched { reading: Reading::Rights(rights), change })
+}
+
+async fn entries(
+    control: &MeshControl,
+    caller: &Caller,
+    which: &EntryQuery,
+) -> Result<Watched, ControlError> {
+    let typed = query::entries(which.clone());
+    let rows = control.read(caller, typed.clone()).await?;
+    let change = control.change(caller, typed.query, rows.shared());
+    Ok(Watched { reading: Reading::Entries(rows.to_vec()), change })
+}
+
+async fn wildcard(
+    control: &MeshControl,
+    caller: &Caller,
+    gateway: ProxyKind,
+) -> Result<Watched, ControlError> {
+    let change = service_names_change(
+        control,
+        caller,
+        control.read(caller, query::services()).await?.shared(),
+    );
+    let catalog = control.read(caller, query::all_instances()).await?;
+    Ok(Watched { reading: Reading::Wildcard(wildcard_services(gateway, &catalog)), change })
+}
+
+/// Ends after a pause at the earliest, since a busy catalog changes all the time.
+pub(crate) fn service_names_change(
+    control: &MeshControl,
+    caller: &Caller,
+    known: &std::sync::Arc<tribune_cluster::shared_answer::SharedAnswer>,
+) -> Task {
+    let change = control.change(caller, query::services().query.into(), known);
+    boxed(async { _ = tokio::join!(change, sleep(RETRY_PAUSE)) })
+}
+
+async fn certificate(
+    control: &MeshControl,
+    caller: &Caller,
+    service: &str,
+    host_names: &[String],
+) -> Result<Watched, ControlError> {
+    let leaves::CurrentLeaf { leaf, trust, change, .. } =
+        leaves::current(control, caller, service, host_names).await?;
+    let certificate = Certificate {
+        service: service.to_owned(),
+        chain: leaf.chain.clone(),
+        key: leaf.key.clone(),
+        trust_domain: domain_of(&trust),
+        roots: trust.roots.iter().map(|root| &*root.root_cert).collect(),
+    };
+    Ok(Watched { reading: Reading::Certificate { certificate, end_s: leaf.end_s() }, change })
+}
+
+fn domain_of(trust: &Trust) -> String {
+    trust.active().map(|root| trust_domain(&root.root_cert)).unwrap_or_default()
+}

@@ -1,0 +1,159 @@
+//! Optional fields, lists and maps.
+
+use std::collections::BTreeMap;
+use std::ops::{Deref, DerefMut};
+
+use serde_json::Value;
+
+use super::decoder::blocks;
+use super::{Decoder, DurationForm, Field, Shape, Visitor, decode};
+
+/// It is shown whenever it was given, even as zero.
+impl<T: Field + Default> Field for Option<T> {
+    fn decode(&mut self, value: &Value, decoder: &mut Decoder) {
+        *self = (!value.is_null()).then(|| decode(value, decoder));
+    }
+
+    fn encode(&self, durations: DurationForm) -> Value {
+        self.as_ref().map_or(Value::Null, |inner| inner.encode(durations))
+    }
+
+    fn is_set(&self) -> bool {
+        self.as_ref().is_some_and(T::is_set)
+    }
+
+    fn is_shown(&self) -> bool {
+        self.is_some()
+    }
+
+    fn visit_fields(&self, path: &str, visit: Visitor<'_>) {
+        if let Some(inner) = self {
+            inner.visit_fields(path, visit);
+        }
+    }
+
+    fn shape(&self) -> Shape {
+        T::default().shape()
+    }
+}
+
+/// A single value counts as a list of one.
+impl<T: Field + Default> Field for Vec<T> {
+    fn decode(&mut self, value: &Value, decoder: &mut Decoder) {
+        decode_items(value, decoder, &mut |item, decoder| self.push(decode(item, decoder)));
+    }
+
+    fn encode(&self, durations: DurationForm) -> Value {
+        let mut items = Vec::new();
+        for item in self {
+            items.push(item.encode(durations));
+        }
+        Value::Array(items)
+    }
+
+    fn is_set(&self) -> bool {
+        !self.is_empty()
+    }
+
+    fn visit_fields(&self, path: &str, visit: Visitor<'_>) {
+        for (position, item) in self.iter().enumerate() {
+            item.visit_fields(&format!("{path}[{position}]"), visit);
+        }
+    }
+
+    fn shape(&self) -> Shape {
+        Shape::List(T::default().shape().into())
+    }
+}
+
+fn decode_items(value: &Value, decoder: &mut Decoder, add: &mut dyn FnMut(&Value, &mut Decoder)) {
+    if !value.is_null() {
+        for (position, item) in blocks(value).into_iter().enumerate() {
+            decoder.in_item(&position, &mut |decoder| add(item, decoder));
+        }
+    }
+}
+
+impl<T: Field + Default> Field for BTreeMap<String, T> {
+    fn decode(&mut self, value: &Value, decoder: &mut Decoder) {
+        for (key, item) in decoder.members(value) {
+            decoder.in_item(&key, &mut |decoder| {
+                self.insert(key.to_owned(), decode(item, decoder));
+            });
+        }
+    }
+
+    fn encode(&self, durations: DurationForm) -> Value {
+        self.iter().map(|(key, item)| (key.as_str(), item.encode(durations))).collect()
+    }
+
+    fn is_set(&self) -> bool {
+        self.values().any(T::is_set)
+    }
+
+    fn is_shown(&self) -> bool {
+        !self.is_empty()
+    }
+
+    fn visit_fields(&self, path: &str, visit: Visitor<'_>) {
+        for (key, item) in self {
+            item.visit_fields(&format!("{path}[{key}]"), visit);
+        }
+    }
+
+    fn shape(&self) -> Shape {
+        Shape::Map(T::default().shape().into())
+    }
+}
+
+/// A list that the API shows as `null` if it was never given, and as `[]` if it was empty.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct NullableList<T>(pub Option<Vec<T>>);
+
+impl<T> NullableList<T> {
+    pub fn to_mut(&mut self) -> &mut Vec<T> {
+        self.0.get_or_insert_default()
+    }
+}
+
+impl<T> From<Vec<T>> for NullableList<T> {
+    fn from(items: Vec<T>) -> NullableList<T> {
+        NullableList(Some(items))
+    }
+}
+
+impl<T> Deref for NullableList<T> {
+    type Target = [T];
+
+    fn deref(&self) -> &[T] {
+        self.0.as_deref().unwrap_or_default()
+    }
+}
+
+impl<T> DerefMut for NullableList<T> {
+    fn deref_mut(&mut self) -> &mut [T] {
+        self.0.as_deref_mut().unwrap_or_default()
+    }
+}
+
+impl<T: Field + Default> Field for NullableList<T> {
+    fn decode(&mut self, value: &Value, decoder: &mut Decoder) {
+        self.0.decode(value, decoder);
+    }
+
+    fn encode(&self, durations: DurationForm) -> Value {
+        self.0.encode(durations)
+    }
+
+    fn is_set(&self) -> bool {
+        self.0.is_set()
+    }
+
+    fn visit_fields(&self, path: &str, visit: Visitor<'_>) {
+        self.0.visit_fields(path, visit);
+    }
+
+    fn shape(&self) -> Shape {
+        self.0.shape()
+    }
+}

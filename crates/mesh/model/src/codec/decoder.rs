@@ -1,0 +1,153 @@
+//! The state of one pass over a JSON document: where it is, and what was wrong so far.
+
+use std::fmt::{self, Write as _};
+
+use serde_json::Value;
+
+#[derive(Debug, Default)]
+pub struct Decoder {
+    path: String,
+    /// True to accept the keys that a response adds to an entry, and the default namespace.
+    pub(super) is_entry: bool,
+    pub unknown_keys: Vec<UnknownKey>,
+    pub mistakes: Vec<Mistake>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct UnknownKey {
+    pub path: String,
+    /// `namespace` or `partition`, if the key names one.
+    pub tenancy: Option<&'static str>,
+}
+
+/// A known key whose value cannot be used.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Mistake {
+    pub path: String,
+    pub expected: Expected,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Expected {
+    String,
+    Bool,
+    Integer,
+    Unsigned,
+    Float,
+    Duration,
+    Object,
+    /// The key is there in several spellings.
+    OneValue,
+}
+
+impl Decoder {
+    /// For a configuration entry, or a part of one.
+    pub fn for_entry() -> Decoder {
+        Decoder { is_entry: true, ..Decoder::default() }
+    }
+
+    /// For an object at this path of a larger document.
+    pub fn at(path: &str) -> Decoder {
+        Decoder { path: path.to_owned(), ..Decoder::default() }
+    }
+
+    pub fn has_errors(&self) -> bool {
+        !self.unknown_keys.is_empty() || !self.mistakes.is_empty()
+    }
+
+    pub(super) fn is_below(&self, key: &str) -> bool {
+        self.path.contains(key)
+    }
+
+    pub(super) fn expected(&mut self, expected: Expected) {
+        self.mistakes.push(Mistake { path: self.path.clone(), expected });
+    }
+
+    pub(super) fn unknown(&mut self, key: &str, tenancy: Option<&'static str>) {
+        self.unknown_keys.push(UnknownKey { path: join(&self.path, key), tenancy });
+    }
+
+    pub(super) fn in_field(&mut self, key: &str, decode: &mut dyn FnMut(&mut Decoder)) {
+        let dot = if self.path.is_empty() { "" } else { "." };
+        self.below(format_args!("{dot}{key}"), decode);
+    }
+
+    pub(super) fn in_item(&mut self, key: &dyn fmt::Display, decode: &mut dyn FnMut(&mut Decoder)) {
+        self.below(format_args!("[{key}]"), decode);
+    }
+
+    fn below(&mut self, step: fmt::Arguments<'_>, decode: &mut dyn FnMut(&mut Decoder)) {
+        let length = self.path.len();
+        // A string takes any text.
+        let _ = self.path.write_fmt(step);
+        decode(self);
+        self.path.truncate(length);
+    }
+
+    /// The keys and values of an object, or of all blocks that HCL has for it.
+    pub(super) fn members<'a>(&mut self, value: &'a Value) -> Vec<(&'a str, &'a Value)> {
+        let blocks = blocks(value);
+        if blocks.iter().any(|block| !block.is_object() && !block.is_null()) {
+            self.expected(Expected::Object);
+        }
+        let members = blocks.into_iter().filter_map(Value::as_object).flatten();
+        members.map(|(key, value)| (key.as_str(), value)).collect()
+    }
+}
+
+/// In HCL, one block looks like an object, and a repeated one like a list.
+pub(super) fn blocks(value: &Value) -> Vec<&Value> {
+    match value {
+        Value::Array(items) => items.iter().flat_map(blocks).collect(),
+        value => vec![value],
+    }
+}
+
+pub(super) fn join(path: &str, key: &str) -> String {
+    if path.is_empty() { key.to_owned() } else { format!("{path}.{key}") }
+}
+
+/// Source: recordings config_entry/.
+impl fmt::Display for UnknownKey {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(out, "invalid config key {:?}", self.path)?;
+        match self.tenancy {
+            Some(tenancy) => write!(out, ", {tenancy}s are a consul enterprise feature"),
+            None => Ok(()),
+        }
+    }
+}
+
+/// Source: recordings config_entry/.
+impl fmt::Display for Mistake {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let why = match self.expected {
+            Expected::String => "expected type 'string'",
+            Expected::Bool => "expected type 'bool'",
+            Expected::Integer => "expected type 'int'",
+            Expected::Unsigned => "expected type 'uint'",
+            Expected::Float => "expected type 'float'",
+            Expected::Duration => "time: invalid duration",
+            Expected::Object => "expected a map",
+            Expected::OneValue => "is set more than once",
+        };
+        write!(out, "'{}' {why}", self.path)
+    }
+}
+
+impl Mistake {
+    /// The mistake in plain words, for a warning.
+    pub fn explained(&self) -> String {
+        let why = match self.expected {
+            Expected::String => "must be a string",
+            Expected::Bool => "must be true or false",
+            Expected::Integer => "must be a whole number",
+            Expected::Unsigned => "must be a whole number that is neither negative nor too large",
+            Expected::Float => "must be a number",
+            Expected::Duration => "must be a duration with a unit, such as 30s",
+            Expected::Object => "must be an object",
+            Expected::OneValue => "is set in several spellings, and only one counts",
+        };
+        format!("{} {why}", self.path)
+    }
+}

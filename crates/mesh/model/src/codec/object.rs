@@ -1,0 +1,201 @@
+//! Structs with named fields: the macro that declares them, and how all of them are read.
+
+use serde::de::Error as _;
+use serde::{Deserialize, Deserializer};
+use serde_json::{Map, Value};
+use tribune_api::schema::is_same_field;
+
+use super::decoder::join;
+use super::{Decoder, DurationForm, Expected, Field, Opaque, Shape, Visitor};
+
+/// Declares structs. After its type, each field has its key in JSON, and then its [`Mark`]s. The
+/// fields are written in this order.
+macro_rules! objects {
+    ($(
+        $(#[$attribute:meta])*
+        pub struct $name:ident {$(
+            $(#[$field_attribute:meta])*
+            pub $field:ident: $type:ty = $key:literal $([$($mark:ident),+])?,
+        )+}
+    )+) => {$(
+        $(#[$attribute])*
+        #[derive(Clone, Debug, Default, PartialEq)]
+        pub struct $name {
+            $($(#[$field_attribute])* pub $field: $type,)+
+        }
+
+        impl $crate::codec::Object for $name {
+            fn keys(&self) -> &'static [$crate::codec::Key] {
+                &[$($crate::codec::Key {
+                    name: $key,
+                    marks: &[$($($crate::codec::Mark::$mark),+)?],
+                }),+]
+            }
+
+            fn fields(&self) -> Vec<&dyn $crate::codec::Field> {
+                vec![$(&self.$field),+]
+            }
+
+            fn fields_mut(&mut self) -> Vec<&mut dyn $crate::codec::Field> {
+                vec![$(&mut self.$field),+]
+            }
+        }
+
+        impl serde::Serialize for $name {
+            fn serialize<S: serde::Serializer>(&self, out: S) -> Result<S::Ok, S::Error> {
+                $crate::codec::encode(self).serialize(out)
+            }
+        }
+
+        impl<'de> serde::Deserialize<'de> for $name {
+            fn deserialize<D: serde::Deserializer<'de>>(input: D) -> Result<$name, D::Error> {
+                $crate::codec::deserialize(input)
+            }
+        }
+    )+};
+}
+pub(crate) use objects;
+
+/// A struct that `objects!` has declared. All three lists have the same order.
+pub trait Object {
+    fn keys(&self) -> &'static [Key];
+    fn fields(&self) -> Vec<&dyn Field>;
+    fn fields_mut(&mut self) -> Vec<&mut dyn Field>;
+}
+
+#[derive(Clone, Copy, Debug)]
+pub struct Key {
+    pub name: &'static str,
+    pub marks: &'static [Mark],
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Mark {
+    /// It is written even if it is zero.
+    Always,
+    /// It is stored, but no proxy obeys it. Its writer gets a warning.
+    NoEffect,
+    /// The built-in proxy does not obey it. Its writer gets a warning.
+    OnlyEnvoy,
+}
+
+/// A client may send an entry back as it has read it.
+const COMPUTED_KEYS: [&str; 3] = ["Hash", "CreateIndex", "ModifyIndex"];
+
+impl<T: Object> Field for T {
+    fn decode(&mut self, value: &Value, decoder: &mut Decoder) {
+        decode_object(self, value, decoder);
+    }
+
+    fn encode(&self, durations: DurationForm) -> Value {
+        encode_object(self, durations)
+    }
+
+    fn is_set(&self) -> bool {
+        has_set_field(self)
+    }
+
+    fn is_shown(&self) -> bool {
+        true
+    }
+
+    fn visit_fields(&self, path: &str, visit: Visitor<'_>) {
+        visit_object(self, path, visit);
+    }
+
+    fn shape(&self) -> Shape {
+        shape_of(self)
+    }
+}
+
+fn decode_object(object: &mut dyn Object, value: &Value, decoder: &mut Decoder) {
+    let members = decoder.members(value);
+    let keys = object.keys();
+    for (name, value) in &members {
+        check_key(keys, name, value, decoder);
+    }
+    for (key, field) in keys.iter().zip(object.fields_mut()) {
+        let given = || members.iter().filter(|(name, _)| is_same_field(name, key.name));
+        let exact = given().find(|(name, _)| *name == key.name);
+        let Some((_, value)) = exact.or(given().next()) else { continue };
+        decoder.in_field(key.name, &mut |decoder| {
+            if given().count() > 1 {
+                decoder.expected(Expected::OneValue);
+            }
+            field.decode(value, decoder);
+        });
+    }
+}
+
+fn check_key(keys: &[Key], name: &str, value: &Value, decoder: &mut Decoder) {
+    let is_name = |known: &&str| is_same_field(known, name);
+    let tenancy = ["namespace", "partition"].into_iter().find(is_name);
+    if let Some(tenancy) = tenancy.filter(|_| decoder.is_entry) {
+        let is_default = !Opaque::is_set_in(value) || *value == "default";
+        // The consumers of an export are other partitions by their nature.
+        let is_consumer = tenancy == "partition" && decoder.is_below("Consumers");
+        if !is_default && !is_consumer {
+            decoder.unknown(name, Some(tenancy));
+        }
+        return;
+    }
+    let is_computed = decoder.is_entry && COMPUTED_KEYS.iter().any(is_name);
+    if !is_computed && !keys.iter().any(|key| is_name(&key.name)) {
+        decoder.unknown(name, None);
+    }
+}
+
+fn encode_object(object: &dyn Object, durations: DurationForm) -> Value {
+    let mut members = Map::new();
+    for (key, field) in object.keys().iter().zip(object.fields()) {
+        if field.is_shown() || key.marks.contains(&Mark::Always) {
+            members.insert(key.name.to_owned(), field.encode(durations));
+        }
+    }
+    members.into()
+}
+
+fn has_set_field(object: &dyn Object) -> bool {
+    object.fields().into_iter().any(Field::is_set)
+}
+
+fn visit_object(object: &dyn Object, path: &str, visit: Visitor<'_>) {
+    for (key, field) in object.keys().iter().zip(object.fields()) {
+        if field.is_set() {
+            let path = join(path, key.name);
+            field.visit_fields(&path, visit);
+            visit(&path, *key, field);
+        }
+    }
+}
+
+fn shape_of(object: &dyn Object) -> Shape {
+    let shapes = object.fields().into_iter().map(Field::shape);
+    Shape::Object(object.keys().iter().copied().zip(shapes).collect())
+}
+
+/// The paths of the fields that are set and have a mark. They begin with `path`.
+pub fn marked_paths(root: &dyn Field, path: &str, mark: Mark) -> Vec<String> {
+    let mut paths = Vec::new();
+    root.visit_fields(path, &mut |path, key, _| {
+        if key.marks.contains(&mark) {
+            paths.push(path.to_owned());
+        }
+    });
+    paths
+}
+
+/// Refuses an unknown key: it may be one that restricts access.
+pub(crate) fn deserialize<'de, T, D>(input: D) -> Result<T, D::Error>
+where
+    T: Field + Default,
+    D: Deserializer<'de>,
+{
+    let mut decoder = Decoder::for_entry();
+    let decoded = super::decode(&Value::deserialize(input)?, &mut decoder);
+    match (decoder.mistakes.first(), decoder.unknown_keys.first()) {
+        (Some(mistake), _) => Err(D::Error::custom(mistake)),
+        (None, Some(key)) => Err(D::Error::custom(key)),
+        (None, None) => Ok(decoded),
+    }
+}

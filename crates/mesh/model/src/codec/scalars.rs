@@ -1,0 +1,222 @@
+//! Strings, numbers and durations. Each may be written as any of the others.
+
+use std::str::FromStr;
+
+use serde::{Deserialize, Serialize};
+use serde_json::{Number, Value};
+use tribune_api::duration::GoDuration;
+use tribune_api::flags::parse_bool;
+
+use super::{Decoder, DurationForm, Expected, Field, Shape, decode};
+
+/// None for a list or an object.
+fn text_of(value: &Value) -> Option<String> {
+    match value {
+        Value::Array(_) | Value::Object(_) => None,
+        Value::Null => Some(String::new()),
+        Value::String(text) => Some(text.clone()),
+        Value::Bool(_) | Value::Number(_) => Some(value.to_string()),
+    }
+}
+
+/// HCL and Go's JSON may write a whole number with a point.
+fn digits_of(value: &Value) -> Option<String> {
+    let text = text_of(value)?;
+    let digits = text.strip_suffix(".0").unwrap_or(&text);
+    Some(if digits.is_empty() { "0" } else { digits }.to_owned())
+}
+
+fn number_of<T: FromStr>(value: &Value) -> Option<T> {
+    digits_of(value)?.parse().ok()
+}
+
+fn store<T>(field: &mut T, read: Option<T>, expected: Expected, decoder: &mut Decoder) {
+    match read {
+        Some(read) => *field = read,
+        None => decoder.expected(expected),
+    }
+}
+
+impl Field for String {
+    fn decode(&mut self, value: &Value, decoder: &mut Decoder) {
+        store(self, text_of(value), Expected::String, decoder);
+    }
+
+    fn encode(&self, _: DurationForm) -> Value {
+        self.as_str().into()
+    }
+
+    fn is_set(&self) -> bool {
+        !self.is_empty()
+    }
+
+    fn shape(&self) -> Shape {
+        Shape::String
+    }
+}
+
+impl Field for bool {
+    fn decode(&mut self, value: &Value, decoder: &mut Decoder) {
+        store(self, digits_of(value).as_deref().and_then(parse_bool), Expected::Bool, decoder);
+    }
+
+    fn encode(&self, _: DurationForm) -> Value {
+        (*self).into()
+    }
+
+    fn is_set(&self) -> bool {
+        *self
+    }
+
+    fn shape(&self) -> Shape {
+        Shape::Bool
+    }
+}
+
+macro_rules! integers {
+    ($($type:ty => $expected:ident),+) => {$(
+        impl Field for $type {
+            fn decode(&mut self, value: &Value, decoder: &mut Decoder) {
+                store(self, number_of(value), Expected::$expected, decoder);
+            }
+
+            fn encode(&self, _: DurationForm) -> Value {
+                (*self).into()
+            }
+
+            fn is_set(&self) -> bool {
+                *self != 0
+            }
+
+            fn shape(&self) -> Shape {
+                Shape::Number
+            }
+        }
+    )+};
+}
+integers!(i64 => Integer, u16 => Unsigned, u32 => Unsigned, u64 => Unsigned);
+
+/// A bare number counts nanoseconds.
+impl Field for GoDuration {
+    fn decode(&mut self, value: &Value, decoder: &mut Decoder) {
+        let read =
+            if value.is_number() { number_of(value).map(GoDuration) } else { number_of(value) };
+        store(self, read, Expected::Duration, decoder);
+    }
+
+    fn encode(&self, durations: DurationForm) -> Value {
+        match durations {
+            DurationForm::Text => self.to_string().into(),
+            DurationForm::Nanos => self.0.into(),
+        }
+    }
+
+    fn is_set(&self) -> bool {
+        self.0 != 0
+    }
+
+    fn shape(&self) -> Shape {
+        Shape::Duration
+    }
+}
+
+/// A duration that the API shows as a number.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Nanos(pub GoDuration);
+
+impl Field for Nanos {
+    fn decode(&mut self, value: &Value, decoder: &mut Decoder) {
+        self.0 = decode(value, decoder);
+    }
+
+    fn encode(&self, _: DurationForm) -> Value {
+        self.0.encode(DurationForm::Nanos)
+    }
+
+    fn is_set(&self) -> bool {
+        self.0.is_set()
+    }
+
+    fn shape(&self) -> Shape {
+        Shape::Duration
+    }
+}
+
+/// A share of the traffic. A whole one is written without a point.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Percent(Number);
+
+impl Percent {
+    pub fn from_hundredths(hundredths: u32) -> Percent {
+        let fraction = Number::from_f64(f64::from(hundredths) / 100.0);
+        let fraction = fraction.filter(|_| !hundredths.is_multiple_of(100));
+        Percent(fraction.unwrap_or((hundredths / 100).into()))
+    }
+
+    pub fn as_f64(&self) -> f64 {
+        self.0.as_f64().unwrap_or_default()
+    }
+}
+
+impl Default for Percent {
+    fn default() -> Percent {
+        Percent(0.into())
+    }
+}
+
+impl Field for Percent {
+    fn decode(&mut self, value: &Value, decoder: &mut Decoder) {
+        store(&mut self.0, number_of(value), Expected::Float, decoder);
+    }
+
+    fn encode(&self, _: DurationForm) -> Value {
+        self.0.clone().into()
+    }
+
+    fn is_set(&self) -> bool {
+        self.as_f64() != 0.0
+    }
+
+    fn shape(&self) -> Shape {
+        Shape::Number
+    }
+}
+
+/// JSON of any form, which Tribune stores and returns but does not interpret.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Opaque(pub Value);
+
+impl Opaque {
+    pub(super) fn is_set_in(value: &Value) -> bool {
+        match value {
+            Value::Null => false,
+            Value::Bool(is_set) => *is_set,
+            Value::Number(number) => number.as_f64() != Some(0.0),
+            Value::String(text) => !text.is_empty(),
+            Value::Array(items) => !items.is_empty(),
+            Value::Object(members) => members.values().any(Opaque::is_set_in),
+        }
+    }
+}
+
+impl Field for Opaque {
+    fn decode(&mut self, value: &Value, _: &mut Decoder) {
+        self.0 = value.clone();
+    }
+
+    fn encode(&self, _: DurationForm) -> Value {
+        self.0.clone()
+    }
+
+    fn is_set(&self) -> bool {
+        Opaque::is_set_in(&self.0)
+    }
+
+    fn is_shown(&self) -> bool {
+        self.0.is_object() || self.is_set()
+    }
+
+    fn shape(&self) -> Shape {
+        Shape::Opaque
+    }
+}

@@ -1,0 +1,126 @@
+//! `service-intentions`: all intentions of one destination.
+
+use super::{KindOf, StringMap};
+use crate::WILDCARD;
+use crate::codec::{Field as _, Keyword, NullableList, keywords, objects};
+
+objects! {
+    pub struct ServiceIntentions {
+        pub kind: KindOf<ServiceIntentions> = "Kind",
+        pub name: String = "Name",
+        pub sources: NullableList<IntentionSource> = "Sources" [Always],
+        pub jwt: Option<JwtRequirement> = "JWT",
+        pub meta: StringMap = "Meta",
+    }
+
+    /// It has either an action or permissions.
+    pub struct IntentionSource {
+        pub name: String = "Name" [Always],
+        pub action: Keyword<Action> = "Action",
+        pub permissions: Vec<Permission> = "Permissions",
+        /// The highest one decides. The servers compute it.
+        pub precedence: i64 = "Precedence" [Always],
+        pub legacy_id: String = "LegacyID",
+        pub source_type: Keyword<SourceType> = "Type" [Always],
+        pub description: String = "Description",
+        pub legacy_meta: StringMap = "LegacyMeta",
+        pub legacy_create_time: String = "LegacyCreateTime",
+        pub legacy_update_time: String = "LegacyUpdateTime",
+        pub peer: String = "Peer" [NoEffect],
+        pub sameness_group: String = "SamenessGroup",
+    }
+
+    pub struct Permission {
+        pub action: Keyword<Action> = "Action" [Always],
+        pub http: Option<HttpPermission> = "HTTP",
+        pub jwt: Option<JwtRequirement> = "JWT",
+    }
+
+    pub struct HttpPermission {
+        pub path_exact: String = "PathExact",
+        pub path_prefix: String = "PathPrefix",
+        pub path_regex: String = "PathRegex",
+        pub headers: Vec<HeaderPermission> = "Header",
+        pub methods: Vec<String> = "Methods",
+    }
+
+    pub struct HeaderPermission {
+        pub name: String = "Name" [Always],
+        pub present: bool = "Present",
+        pub exact: String = "Exact",
+        pub prefix: String = "Prefix",
+        pub suffix: String = "Suffix",
+        pub contains: String = "Contains",
+        pub regex: String = "Regex",
+        pub invert: bool = "Invert",
+        pub ignore_case: bool = "IgnoreCase",
+    }
+
+    pub struct JwtRequirement {
+        pub providers: Vec<RequiredJwt> = "Providers",
+    }
+
+    pub struct RequiredJwt {
+        pub name: String = "Name",
+        pub verify_claims: Vec<JwtClaim> = "VerifyClaims",
+    }
+
+    pub struct JwtClaim {
+        pub path: Vec<String> = "Path",
+        pub value: String = "Value",
+    }
+}
+
+keywords! {
+    pub enum Action {
+        Allow = "allow",
+        Deny = "deny",
+    }
+
+    pub enum SourceType {
+        Consul = "consul",
+    }
+}
+
+impl Action {
+    pub fn of(allows: bool) -> Action {
+        if allows { Action::Allow } else { Action::Deny }
+    }
+}
+
+impl ServiceIntentions {
+    pub fn new(destination: &str, sources: Vec<IntentionSource>) -> ServiceIntentions {
+        ServiceIntentions {
+            name: destination.to_owned(),
+            sources: sources.into(),
+            ..ServiceIntentions::default()
+        }
+    }
+
+    /// True if the calls of one of its sources need a JWT.
+    pub fn needs_jwt(&self, source: &IntentionSource) -> bool {
+        self.jwt.is_set() || source.permissions.iter().any(|permission| permission.jwt.is_set())
+    }
+
+    pub(super) fn fill_defaults(&mut self) {
+        for source in self.sources.iter_mut() {
+            source.precedence = precedence(&source.name, &self.name);
+            source.source_type = source.source_type.or(SourceType::Consul.into());
+            let rules = source.permissions.iter_mut().filter_map(|rule| rule.http.as_mut());
+            for method in rules.flat_map(|http| &mut http.methods) {
+                *method = method.to_uppercase();
+            }
+        }
+        self.sources.sort_by_key(|source| source.name == WILDCARD);
+    }
+}
+
+/// Source: Consul 2.1 documentation, "Service mesh intentions".
+fn precedence(source: &str, destination: &str) -> i64 {
+    match (source == WILDCARD, destination == WILDCARD) {
+        (false, false) => 9,
+        (true, false) => 8,
+        (false, true) => 6,
+        (true, true) => 5,
+    }
+}

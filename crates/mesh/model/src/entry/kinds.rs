@@ -1,0 +1,137 @@
+//! The table of all kinds of entries.
+
+use std::marker::PhantomData;
+
+use serde_json::Value;
+
+use super::*;
+use crate::codec::{Decoder, DurationForm, Field, Shape};
+use crate::kind;
+
+/// The struct of one kind.
+pub trait EntryKind: Field + Default {
+    const KIND: &'static str;
+}
+
+macro_rules! entry_kinds {
+    (
+        $($regular:ident = $regular_kind:expr,)+;
+        $($special:ident = $special_kind:expr,)+
+    ) => {
+        entry_kinds!(@all $($regular = $regular_kind,)+ $($special = $special_kind,)+);
+
+        impl Entry {
+            pub fn name(&self) -> &str {
+                match self {
+                    $(Entry::$regular(entry) => &entry.name,)+
+                    Entry::Mesh(_) => kind::MESH,
+                    Entry::ExportResource(entry) => &entry.name,
+                }
+            }
+
+            /// None for a kind without such a field.
+            pub fn meta(&self) -> Option<&StringMap> {
+                match self {
+                    $(Entry::$regular(entry) => Some(&entry.meta),)+
+                    Entry::Mesh(entry) => Some(&entry.meta),
+                    Entry::ExportResource(_) => None,
+                }
+            }
+        }
+    };
+    (@all $($name:ident = $kind:expr,)+) => {
+        /// An entry of any kind that the API accepts.
+        #[derive(Clone, Debug, PartialEq)]
+        pub enum Entry {
+            $($name(Box<$name>),)+
+        }
+
+        impl Entry {
+            pub const KINDS: &[&str] = &[$($kind),+];
+
+            /// # Errors
+            /// If the kind is unknown.
+            pub fn empty(kind: &str) -> Result<Entry, DecodeError> {
+                $(if kind == $kind {
+                    return Ok(Entry::$name(Box::default()));
+                })+
+                Err(DecodeError::UnknownKind(kind.to_owned()))
+            }
+
+            pub fn kind(&self) -> &'static str {
+                match self {
+                    $(Entry::$name(_) => $kind,)+
+                }
+            }
+
+            pub fn as_field(&self) -> &dyn Field {
+                match self {
+                    $(Entry::$name(entry) => &**entry,)+
+                }
+            }
+
+            pub(super) fn as_field_mut(&mut self) -> &mut dyn Field {
+                match self {
+                    $(Entry::$name(entry) => &mut **entry,)+
+                }
+            }
+        }
+
+        $(
+            impl EntryKind for $name {
+                const KIND: &'static str = $kind;
+            }
+
+            impl From<$name> for Entry {
+                fn from(entry: $name) -> Entry {
+                    Entry::$name(entry.into())
+                }
+            }
+        )+
+    };
+}
+
+entry_kinds! {
+    ServiceDefaults = kind::DEFAULTS,
+    ProxyDefaults = kind::PROXY_DEFAULTS,
+    ServiceIntentions = kind::INTENTIONS,
+    ServiceResolver = kind::RESOLVER,
+    ServiceSplitter = kind::SPLITTER,
+    ServiceRouter = kind::ROUTER,
+    IngressGateway = kind::INGRESS,
+    TerminatingGateway = kind::TERMINATING,
+    ExportedServices = kind::EXPORTS,
+    SamenessGroup = "sameness-group",
+    ApiGateway = "api-gateway",
+    BoundApiGateway = "bound-api-gateway",
+    HttpRoute = "http-route",
+    TcpRoute = "tcp-route",
+    InlineCertificate = "inline-certificate",
+    FileSystemCertificate = "file-system-certificate",
+    JwtProvider = "jwt-provider",
+    InferenceGateway = "inference-gateway",
+    RateLimit = "rate-limit",;
+    // The first has no `Name`, and the second no `Meta`.
+    Mesh = kind::MESH,
+    ExportResource = kind::EXPORT_RESOURCE,
+}
+
+/// The field `Kind`, whose value follows from the type of its entry.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct KindOf<T>(PhantomData<T>);
+
+impl<T: EntryKind> Field for KindOf<T> {
+    fn decode(&mut self, _: &Value, _: &mut Decoder) {}
+
+    fn encode(&self, _: DurationForm) -> Value {
+        T::KIND.into()
+    }
+
+    fn is_set(&self) -> bool {
+        true
+    }
+
+    fn shape(&self) -> Shape {
+        Shape::Keyword(vec![T::KIND])
+    }
+}

@@ -1,0 +1,137 @@
+//! An entry as a row of the state, and as responses and snapshots show that row.
+
+use serde::Serialize;
+use serde_json::Value;
+use sha2::{Digest, Sha256};
+use tribune_state::{Index, Secret};
+
+use super::{DecodeError, Entry, EntryKind, ManualAddresses, Mesh, ProxyDefaults};
+use crate::codec::{self, DurationForm, Field};
+use crate::{EntryRow, EntryTables, kind};
+
+/// Reads typed entries from rows.
+pub trait StoredEntries {
+    fn find<T: EntryKind>(&self, name: &str) -> Option<T>;
+
+    /// An empty entry stands in for one that does not exist.
+    fn find_or_empty<T: EntryKind>(&self, name: &str) -> T {
+        self.find(name).unwrap_or_default()
+    }
+
+    fn proxy_defaults(&self) -> ProxyDefaults {
+        self.find_or_empty(kind::GLOBAL)
+    }
+
+    fn mesh(&self) -> Mesh {
+        self.find_or_empty(kind::MESH)
+    }
+}
+
+impl StoredEntries for EntryTables {
+    fn find<T: EntryKind>(&self, name: &str) -> Option<T> {
+        self.get(T::KIND, name).map(|row| read_row(row))
+    }
+}
+
+/// The caller knows the kind of the row. Fields of later versions are left out.
+pub fn read_row<T: EntryKind>(row: &EntryRow) -> T {
+    codec::decode_checked(&stored_json(row))
+}
+
+fn stored_json(row: &EntryRow) -> Value {
+    serde_json::from_str(row.json.expose()).unwrap_or_default()
+}
+
+impl Entry {
+    /// Its indexes are zero until it is stored.
+    pub fn to_row(&self) -> EntryRow {
+        let mut links = Vec::from_iter(self.linked_services().into_iter().cloned());
+        links.sort();
+        links.dedup();
+        EntryRow { links, ..new_row(self.kind(), self.name(), self.as_field()) }
+    }
+
+    fn linked_services(&self) -> Vec<&String> {
+        let named = |name: &&String| !name.is_empty();
+        match self {
+            Entry::ServiceIntentions(entry) => {
+                entry.sources.iter().map(|source| &source.name).collect()
+            }
+            Entry::IngressGateway(entry) => entry.services().map(|service| &service.name).collect(),
+            Entry::TerminatingGateway(entry) => {
+                entry.services.iter().map(|service| &service.name).filter(named).collect()
+            }
+            Entry::ServiceRouter(entry) => {
+                entry.destinations().map(|destination| &destination.service).filter(named).collect()
+            }
+            Entry::ServiceSplitter(entry) => {
+                entry.splits.iter().map(|split| &split.service).filter(named).collect()
+            }
+            Entry::ServiceResolver(entry) => {
+                let failovers = entry.failover.values();
+                let targets = failovers.clone().flat_map(|failover| &failover.targets);
+                let redirects = entry.redirect.iter().chain(targets).map(|to| &to.service);
+                redirects.chain(failovers.map(|failover| &failover.service)).filter(named).collect()
+            }
+            _ => Vec::new(),
+        }
+    }
+}
+
+impl ManualAddresses {
+    pub fn to_row(&self) -> EntryRow {
+        new_row(ManualAddresses::KIND, &self.name, self)
+    }
+}
+
+fn new_row(kind: &str, name: &str, entry: &dyn Field) -> EntryRow {
+    EntryRow {
+        kind: kind.to_owned(),
+        name: name.to_owned(),
+        json: Secret::new(codec::encode(entry).to_string()),
+        links: Vec::new(),
+        addresses: Vec::new(),
+        create_index: Index(0),
+        modify_index: Index(0),
+    }
+}
+
+/// The fields of an entry, and what the servers add to them.
+#[derive(Debug, Serialize)]
+#[serde(rename_all = "PascalCase")]
+pub struct StoredEntry {
+    /// They are not decoded, so that a response has the fields of later versions too.
+    #[serde(flatten)]
+    fields: Value,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    hash: Option<u64>,
+    create_index: u64,
+    modify_index: u64,
+}
+
+impl StoredEntry {
+    fn new(row: &EntryRow, fields: Value, hash: Option<u64>) -> StoredEntry {
+        StoredEntry {
+            fields,
+            hash,
+            create_index: row.create_index.0,
+            modify_index: row.modify_index.0,
+        }
+    }
+}
+
+/// An entry as the API returns it.
+pub fn shown(row: &EntryRow) -> StoredEntry {
+    let digest = Sha256::digest(row.json.expose());
+    let hash = u64::from_be_bytes(digest.first_chunk().copied().unwrap_or_default());
+    StoredEntry::new(row, stored_json(row), Some(hash))
+}
+
+/// An entry as Consul's snapshots have it.
+///
+/// # Errors
+/// If Consul has no such kind.
+pub fn archived(row: &EntryRow) -> Result<StoredEntry, DecodeError> {
+    let (entry, _) = Entry::decode_as(&row.kind, &stored_json(row))?;
+    Ok(StoredEntry::new(row, entry.as_field().encode(DurationForm::Nanos), None))
+}

@@ -1,0 +1,59 @@
+//! The SPIFFE id in the certificate of a service.
+
+use std::fmt;
+
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_decode_str, utf8_percent_encode};
+
+const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
+
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct ServiceIdentity {
+    pub trust_domain: String,
+    pub datacenter: String,
+    pub service: String,
+}
+
+impl ServiceIdentity {
+    /// None for any other URI, such as that of an agent.
+    pub fn parse(uri: &str) -> Option<ServiceIdentity> {
+        let parts = Vec::from_iter(uri.strip_prefix("spiffe://")?.splitn(8, '/'));
+        let [domain, "ns", _, "dc", datacenter, "svc", service] = *parts.as_slice() else {
+            return None;
+        };
+        let service =
+            percent_decode_str(service).decode_utf8().ok().filter(|name| !name.is_empty())?;
+        Some(ServiceIdentity {
+            trust_domain: domain.to_lowercase(),
+            datacenter: datacenter.to_owned(),
+            service: service.into(),
+        })
+    }
+}
+
+impl fmt::Display for ServiceIdentity {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let ServiceIdentity { trust_domain, datacenter, service } = self;
+        let service = escaped_service(service);
+        write!(out, "spiffe://{trust_domain}/ns/default/dc/{datacenter}/svc/{service}")
+    }
+}
+
+/// The name of a service as the last segment of its id.
+pub fn escaped_service(name: &str) -> String {
+    utf8_percent_encode(name, ESCAPED).to_string()
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+
+    proptest! {
+        #[test]
+        fn an_identity_keeps_any_name(service in ".{1,12}") {
+            let identity = ServiceIdentity { service, ..ServiceIdentity::default() };
+            prop_assert_eq!(ServiceIdentity::parse(&identity.to_string()), Some(identity));
+        }
+    }
+}

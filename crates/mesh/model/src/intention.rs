@@ -1,0 +1,131 @@
+//! One intention as `/v1/connect/intentions` has it, and the calls that it decides on.
+//!
+//! Source: recording intention/basic.
+
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+
+use crate::codec::{self, Decoder, Keyword, Opaque, objects};
+use crate::entry::{Action, DecodeError, IntentionSource, Permission, SourceType, StringMap};
+
+objects! {
+    /// Its `id` is empty if it was written by its names.
+    pub struct ApiIntention {
+        pub created_at: String = "CreatedAt",
+        pub updated_at: String = "UpdatedAt",
+        pub id: String = "ID",
+        pub description: String = "Description",
+        pub source_namespace: String = "SourceNS",
+        pub source_name: String = "SourceName",
+        pub destination_namespace: String = "DestinationNS",
+        pub destination_name: String = "DestinationName",
+        pub source_partition: String = "SourcePartition",
+        pub destination_partition: String = "DestinationPartition",
+        pub source_peer: String = "SourcePeer",
+        pub source_sameness_group: String = "SourceSamenessGroup",
+        pub source_type: Keyword<SourceType> = "SourceType",
+        pub action: Keyword<Action> = "Action",
+        pub permissions: Vec<Permission> = "Permissions",
+        /// Consul accepts this and the next from old clients, and has never used them.
+        pub default_address: Opaque = "DefaultAddr",
+        pub default_port: Opaque = "DefaultPort",
+        pub meta: StringMap = "Meta",
+        pub precedence: i64 = "Precedence",
+        pub hash: Opaque = "Hash",
+        pub create_index: u64 = "CreateIndex",
+        pub modify_index: u64 = "ModifyIndex",
+    }
+}
+
+impl ApiIntention {
+    /// Reads one that another agent or a snapshot has. Only within a permission can an unknown key
+    /// restrict access, so others are left out.
+    ///
+    /// # Errors
+    /// If it cannot be read whole.
+    pub fn decode(json: &Value) -> Result<ApiIntention, DecodeError> {
+        let mut decoder = Decoder::for_entry();
+        let intention = codec::decode(json, &mut decoder);
+        decoder.unknown_keys.retain(|key| key.path.starts_with("Permissions"));
+        DecodeError::check(decoder).map(|()| intention)
+    }
+
+    /// The same for a text.
+    ///
+    /// # Errors
+    /// As for [`ApiIntention::decode`], or if the text is not JSON.
+    pub fn parse(json: &str) -> Result<ApiIntention, DecodeError> {
+        ApiIntention::decode(&serde_json::from_str(json)?)
+    }
+
+    /// The intention as a part of its destination's entry.
+    pub fn into_source(self) -> IntentionSource {
+        IntentionSource {
+            name: self.source_name,
+            action: self.action,
+            permissions: self.permissions,
+            precedence: 0,
+            legacy_id: self.id,
+            source_type: self.source_type,
+            description: self.description,
+            legacy_meta: self.meta,
+            legacy_create_time: self.created_at,
+            legacy_update_time: self.updated_at,
+            peer: self.source_peer,
+            sameness_group: self.source_sameness_group,
+        }
+    }
+
+    /// As the command line names it.
+    pub fn label(&self) -> String {
+        let action = match self.permissions.len() {
+            0 => self.action.to_string(),
+            1 => "1 permission".to_owned(),
+            count => format!("{count} permissions"),
+        };
+        format!("{} => {} ({action})", self.source_name, self.destination_name)
+    }
+}
+
+/// The response of `/v1/connect/traffic`.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub struct Traffic {
+    pub default_action: Verdict,
+    pub pairs: Vec<TrafficPair>,
+}
+
+/// The calls from one service to another.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub struct TrafficPair {
+    pub source: String,
+    pub destination: String,
+    /// True if the plan of one of the source's proxies leads to the destination.
+    #[serde(rename = "Declared")]
+    pub is_declared: bool,
+    #[serde(rename = "Observed")]
+    pub is_observed: bool,
+    pub requests: u64,
+    pub errors: u64,
+    pub denied: u64,
+    pub action: Verdict,
+    /// The name of the one that decides; empty for the default policy.
+    pub intention: String,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Verdict {
+    Allow,
+    Deny,
+    /// Permissions decide on each request.
+    #[serde(rename = "http")]
+    ByRequest,
+}
+
+impl Verdict {
+    pub fn of(allows: bool) -> Verdict {
+        if allows { Verdict::Allow } else { Verdict::Deny }
+    }
+}

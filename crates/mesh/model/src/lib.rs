@@ -1,0 +1,25 @@
+//! The types of the service mesh: configuration entries, the settings of proxies, intentions,
+//! discovery chains and plans. What they mean is decided in `tribune-mesh-rules`. See ADR 30.
+//!
+//! Invariant: JSON is decoded here, once. Other crates see it only where Consul leaves its form to
+//! the user.
+
+#![forbid(unsafe_code)]
+#![deny(clippy::indexing_slicing, clippy::string_slice)]
+
+pub mod chain;
+pub mod codec;
+pub mod condition;
+pub mod entry;
+pub mod identity;
+pub mod intention;
+pub mod plan;
+mod protocol;
+mod registration;
+pub mod settings;
+pub mod stream;
+
+pub use tribune_state::config_entry::{EntryRow, EntryTables, WILDCARD, kind};
+
+pub use self::protocol::{Protocol, ProxyKind};
+pub use self::registration::{NotAProxy, Registration};

@@ -1,0 +1,271 @@
+//! Follows the entries of a service to all of its targets.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use tribune_api::duration::GoDuration;
+use tribune_mesh_model::codec::{Field as _, Keyword};
+use tribune_mesh_model::entry::{
+    Failover, HttpMatch, Redirect, RouteDestination, RouteMatch, ServiceDefaults, ServiceResolver,
+    ServiceRoute, ServiceRouter, ServiceSplitter, StoredEntries as _,
+};
+use tribune_mesh_model::{EntryTables, Protocol, WILDCARD};
+
+use super::{Chain, ChainError, ChainRequest, ChainRoute, ChainSplit, ChainTarget};
+use crate::or;
+
+const CONNECT_TIMEOUT: GoDuration = GoDuration::from_secs(5);
+/// The most redirects or splitters in a row.
+const DEPTH_MAX: usize = 32;
+/// The most routes, splits and redirects of one chain. Splitters of splitters multiply them.
+pub(super) const STEPS_MAX: usize = 4096;
+
+/// # Errors
+/// If the entries contradict each other.
+pub fn compile(entries: &EntryTables, request: &ChainRequest<'_>) -> Result<Chain, ChainError> {
+    let ChainRequest { service, subset, datacenter, .. } = *request;
+    let mut compiler = Compiler::new(entries, request);
+    let start = ChainTarget {
+        service: service.to_owned(),
+        subset: subset.to_owned(),
+        datacenter: datacenter.to_owned(),
+        ..ChainTarget::default()
+    };
+    let router = entries.find::<ServiceRouter>(service);
+    let router = router.filter(|_| subset.is_empty() && compiler.reads_requests());
+    if router.is_some() {
+        compiler.note_protocol(service)?;
+    }
+    let mut routes = Vec::new();
+    let definitions = router.iter().flat_map(|router| router.routes.iter().cloned());
+    for definition in definitions.chain([default_route(service)]) {
+        let target = match &definition.destination {
+            Some(destination) => moved(&start, &destination.service, &destination.subset),
+            None => start.clone(),
+        };
+        let splitter = compiler.splitter_of(&target, &[]).map(|_| target.service.clone());
+        routes.push(ChainRoute { definition, splitter, splits: compiler.splits(target, &[])? });
+    }
+    let protocol = compiler.protocol.unwrap_or_default();
+    let needs_http = router.is_some() || routes.iter().any(|route| route.splitter.is_some());
+    if needs_http && !protocol.is_http() {
+        return Err(ChainError::NeedsHttp { chain: service.to_owned(), protocol });
+    }
+    Ok(Chain {
+        protocol: request.overrides.protocol.or(protocol.into()).known().unwrap_or_default(),
+        has_router: router.is_some(),
+        routes,
+        targets: compiler.targets,
+    })
+}
+
+fn default_route(service: &str) -> ServiceRoute {
+    let http = HttpMatch { path_prefix: "/".to_owned(), ..HttpMatch::default() };
+    let destination = RouteDestination {
+        service: service.to_owned(),
+        namespace: "default".to_owned(),
+        partition: "default".to_owned(),
+        ..RouteDestination::default()
+    };
+    ServiceRoute { matcher: Some(RouteMatch { http: Some(http) }), destination: Some(destination) }
+}
+
+struct Compiler<'a> {
+    entries: &'a EntryTables,
+    request: &'a ChainRequest<'a>,
+    global_protocol: Keyword<Protocol>,
+    /// By service, so that each entry is decoded once.
+    decoded: BTreeMap<String, Arc<ServiceEntries>>,
+    /// That of all services so far.
+    protocol: Option<Protocol>,
+    targets: BTreeMap<String, ChainTarget>,
+    steps: usize,
+}
+
+struct ServiceEntries {
+    defaults: Option<ServiceDefaults>,
+    splitter: Option<Arc<ServiceSplitter>>,
+    resolver: Arc<ServiceResolver>,
+}
+
+impl<'a> Compiler<'a> {
+    fn new(entries: &'a EntryTables, request: &'a ChainRequest<'a>) -> Compiler<'a> {
+        Compiler {
+            entries,
+            request,
+            global_protocol: entries.proxy_defaults().protocol().to_lowercase(),
+            decoded: BTreeMap::new(),
+            protocol: None,
+            targets: BTreeMap::new(),
+            steps: 0,
+        }
+    }
+
+    fn entries_of(&mut self, service: &str) -> Arc<ServiceEntries> {
+        let decode = || ServiceEntries {
+            defaults: self.entries.find(service),
+            splitter: self.entries.find(service).map(Arc::new),
+            resolver: Arc::new(self.entries.find_or_empty(service)),
+        };
+        self.decoded.entry(service.to_owned()).or_insert_with(|| decode().into()).clone()
+    }
+
+    /// A caller that speaks only TCP passes routers and splitters by.
+    fn reads_requests(&self) -> bool {
+        let given = &self.request.overrides.protocol;
+        !given.is_set() || given.known().is_some_and(Protocol::is_http)
+    }
+
+    fn note_protocol(&mut self, service: &str) -> Result<(), ChainError> {
+        // In a chain, an entry without a protocol hides the global one.
+        let own = self.entries_of(service);
+        let given = own.defaults.as_ref().map_or(&self.global_protocol, |own| &own.protocol);
+        let found = given.known().unwrap_or_default();
+        let chain = self.request.service;
+        let wanted = *self.protocol.get_or_insert(found);
+        if found != wanted {
+            let (chain, service) = (chain.to_owned(), service.to_owned());
+            return Err(ChainError::MixedProtocols { chain, service, found, wanted });
+        }
+        self.steps += 1;
+        if self.steps > STEPS_MAX { Err(ChainError::TooLong(chain.to_owned())) } else { Ok(()) }
+    }
+
+    /// `outer` has the services of the splitters that lead here. A split to the splitter's own
+    /// service goes to its resolver.
+    fn splitter_of(
+        &mut self,
+        target: &ChainTarget,
+        outer: &[&str],
+    ) -> Option<Arc<ServiceSplitter>> {
+        let applies = self.reads_requests()
+            && target.subset.is_empty()
+            && outer.last() != Some(&&*target.service);
+        self.entries_of(&target.service).splitter.clone().filter(|_| applies)
+    }
+
+    fn splits(
+        &mut self,
+        target: ChainTarget,
+        outer: &[&str],
+    ) -> Result<Vec<ChainSplit>, ChainError> {
+        let Some(splitter) = self.splitter_of(&target, outer) else {
+            let targets = self.with_failover(target)?;
+            return Ok(vec![ChainSplit { definitions: Vec::new(), percent: 100.0, targets }]);
+        };
+        let path = [outer, &[&target.service]].concat();
+        if outer.contains(&&*target.service) || outer.len() >= DEPTH_MAX {
+            return Err(ChainError::SplitterCycle(path.into_iter().map(str::to_owned).collect()));
+        }
+        let mut splits = Vec::new();
+        for definition in splitter.splits.iter() {
+            let next = moved(&target, &definition.service, &definition.subset);
+            for mut split in self.splits(next, &path)? {
+                split.percent *= definition.weight.as_f64() / 100.0;
+                split.definitions.insert(0, definition.clone());
+                splits.push(split);
+            }
+        }
+        Ok(splits)
+    }
+
+    /// The ids of a target, and of the ones that it fails over to.
+    fn with_failover(&mut self, target: ChainTarget) -> Result<Vec<String>, ChainError> {
+        let target = self.resolve(target)?;
+        let mut ids = vec![target.id()];
+        let failovers = &target.resolver.failover;
+        if let Some(failover) = failovers.get(&target.subset).or(failovers.get(WILDCARD)) {
+            for other in failover_targets(&target, failover) {
+                let id = self.resolve(other)?.id();
+                if !ids.contains(&id) {
+                    ids.push(id);
+                }
+            }
+        }
+        Ok(ids)
+    }
+
+    /// Follows redirects and default subsets, and adds the target at their end to the chain.
+    fn resolve(&mut self, target: ChainTarget) -> Result<ChainTarget, ChainError> {
+        let mut target = self.follow_redirects(target)?;
+        let own = self.entries_of(&target.service);
+        check_target(&target, own.defaults.as_ref())?;
+        let times = [self.request.overrides.connect_timeout, target.resolver.connect_timeout];
+        target.connect_timeout =
+            times.into_iter().find(|time| time.0 > 0).unwrap_or(CONNECT_TIMEOUT);
+        self.targets.insert(target.id(), target.clone());
+        Ok(target)
+    }
+
+    fn follow_redirects(&mut self, mut target: ChainTarget) -> Result<ChainTarget, ChainError> {
+        let mut path = Vec::new();
+        while target.peer.is_empty() {
+            self.note_protocol(&target.service)?;
+            let is_cycle = path.contains(&target.id()) || path.len() >= DEPTH_MAX;
+            path.push(target.id());
+            if is_cycle {
+                return Err(ChainError::RedirectCycle(path));
+            }
+            let resolver = self.entries_of(&target.service).resolver.clone();
+            let next = resolver.redirect.as_ref().map(|to| redirected(&target, to));
+            match next.filter(|next| next.id() != target.id()) {
+                Some(next) => target = next,
+                None => {
+                    let subset = or(&target.subset, &resolver.default_subset).to_owned();
+                    return Ok(ChainTarget { subset, resolver, ..target });
+                }
+            }
+        }
+        Ok(target)
+    }
+}
+
+fn check_target(
+    target: &ChainTarget,
+    defaults: Option<&ServiceDefaults>,
+) -> Result<(), ChainError> {
+    let ChainTarget { service, subset, resolver, .. } = target;
+    if !subset.is_empty() && !resolver.subsets.contains_key(subset) {
+        return Err(ChainError::UnknownSubset { service: service.clone(), subset: subset.clone() });
+    }
+    let what = if defaults.is_none_or(|defaults| defaults.external_sni.is_empty()) {
+        return Ok(());
+    } else if resolver.redirect.is_some() {
+        "redirects"
+    } else if !resolver.subsets.is_empty() {
+        "subsets"
+    } else if !resolver.failover.is_empty() {
+        "failover"
+    } else {
+        return Ok(());
+    };
+    Err(ChainError::External { service: service.clone(), what })
+}
+
+fn failover_targets(target: &ChainTarget, failover: &Failover) -> Vec<ChainTarget> {
+    let named = moved(target, &failover.service, &failover.subset);
+    let listed = failover.targets.iter().map(|to| redirected(target, to));
+    let in_datacenter = |name: &String| ChainTarget { datacenter: name.clone(), ..named.clone() };
+    let all = Vec::from_iter(listed.chain(failover.datacenters.iter().map(in_datacenter)));
+    if all.is_empty() { vec![named] } else { all }
+}
+
+/// The target that a route or a split makes of another one. An empty name keeps what that has.
+fn moved(from: &ChainTarget, service: &str, subset: &str) -> ChainTarget {
+    let service = or(service, &from.service);
+    let own_subset = if service == from.service { &*from.subset } else { "" };
+    ChainTarget {
+        service: service.to_owned(),
+        subset: or(subset, own_subset).to_owned(),
+        datacenter: from.datacenter.clone(),
+        ..ChainTarget::default()
+    }
+}
+
+fn redirected(from: &ChainTarget, to: &Redirect) -> ChainTarget {
+    ChainTarget {
+        datacenter: or(&to.datacenter, &from.datacenter).to_owned(),
+        peer: to.peer.clone(),
+        ..moved(from, &to.service, &to.subset)
+    }
+}

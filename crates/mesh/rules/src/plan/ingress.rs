@@ -1,0 +1,135 @@
+//! The listeners of an ingress gateway, which calls services for clients outside the mesh.
+
+use std::cmp::Reverse;
+
+use tribune_mesh_model::chain::ChainOverrides;
+use tribune_mesh_model::codec::Field as _;
+use tribune_mesh_model::entry::{
+    GatewayTls, IngressDefaults, IngressGateway, IngressListener, IngressService,
+    StoredEntries as _, UpstreamLimits,
+};
+use tribune_mesh_model::plan::{HeaderRules, Listener, Role, Route, Site, SourceKind};
+use tribune_mesh_model::settings::UpstreamConfig;
+use tribune_mesh_model::{Protocol, kind};
+
+use super::builder::{Builder, millis, needs_tls13};
+use crate::chain::{self, ChainError, ChainRequest};
+use crate::gateway;
+
+pub(super) fn add_listeners(builder: &mut Builder<'_>) {
+    let name = &builder.registration.service;
+    let entry = builder.inputs.entries.find::<IngressGateway>(name).unwrap_or_else(|| {
+        builder.warn(format!("there is no {} entry named {name:?} yet", kind::INGRESS));
+        IngressGateway::default()
+    });
+    builder.plan.identities.push(name.clone());
+    if builder.restriction(name).is_some() {
+        return;
+    }
+    // The check of the gateway connects to the port of its registration.
+    let own_port = i64::from(builder.registration.port);
+    if own_port > 0 && entry.listeners.iter().all(|listener| listener.port != own_port) {
+        let site = Site { service: name.clone(), protocol: Protocol::Http, ..Site::default() };
+        builder.plan.listeners.push(Listener {
+            address: builder.public_address(own_port),
+            role: Role::Ingress,
+            sites: vec![site],
+            ..Listener::default()
+        });
+    }
+    for listener in entry.listeners.iter() {
+        add_listener(builder, &entry, listener);
+    }
+}
+
+fn add_listener(builder: &mut Builder<'_>, entry: &IngressGateway, listener: &IngressListener) {
+    let layers: Vec<&GatewayTls> = listener.tls.iter().chain([&entry.tls]).collect();
+    if layers.iter().any(|tls| tls.sds.is_set())
+        || listener.services.iter().any(|service| service.tls.is_set())
+    {
+        let port = listener.port;
+        return builder.warn(format!("port {port} is closed: it needs a certificate from SDS"));
+    }
+    let protocol = listener.protocol.known().unwrap_or_default();
+    let defaults = entry.defaults.clone().unwrap_or_default();
+    let mut routes = Vec::new();
+    for (service, item) in gateway::expand(&listener.services, builder.inputs.wildcard) {
+        match routes_to(builder, service, protocol, &upstream_config(&defaults, item)) {
+            Ok(found) => routes.extend(for_hosts(found, service, item)),
+            Err(why) => builder.warn(why.to_string()),
+        }
+    }
+    // The most specific host wins.
+    routes.sort_by_key(|route: &Route| {
+        (route.host.ends_with('*'), route.host.starts_with('*'), Reverse(route.host.len()))
+    });
+    let has_tls = layers.iter().any(|tls| tls.enabled);
+    if has_tls {
+        let datacenter = builder.inputs.datacenter;
+        let domain = builder.inputs.domain.trim_matches('.');
+        builder.plan.host_names = gateway::host_names(entry);
+        builder.plan.host_names.push(format!("*.ingress.{domain}"));
+        builder.plan.host_names.push(format!("*.ingress.{datacenter}.{domain}"));
+    }
+    let service = builder.registration.service.clone();
+    builder.plan.listeners.push(Listener {
+        address: builder.public_address(listener.port),
+        role: if has_tls { Role::TlsIngress } else { Role::Ingress },
+        needs_tls13: layers.iter().any(|tls| needs_tls13(&tls.min_version, &tls.cipher_suites)),
+        sites: vec![Site { service, protocol, routes, ..Site::default() }],
+        ..Listener::default()
+    });
+}
+
+fn upstream_config(defaults: &IngressDefaults, own: &IngressService) -> UpstreamConfig {
+    let limit =
+        |own: u32, default: u32| [own, default].into_iter().find(|max| *max > 0).map(i64::from);
+    let check = own.passive_health_check.as_ref().or(defaults.passive_health_check.as_ref());
+    UpstreamConfig {
+        limits: UpstreamLimits {
+            max_connections: limit(own.max_connections, defaults.max_connections),
+            max_pending_requests: limit(own.max_pending_requests, defaults.max_pending_requests),
+            max_concurrent_requests: limit(
+                own.max_concurrent_requests,
+                defaults.max_concurrent_requests,
+            ),
+            passive_health_check: None,
+        },
+        passive_health_check: check.cloned().unwrap_or_default(),
+        ..UpstreamConfig::default()
+    }
+}
+
+/// A service with another protocol than the listener gets none. Only a wildcard can name one.
+fn routes_to(
+    builder: &mut Builder<'_>,
+    service: &str,
+    protocol: Protocol,
+    config: &UpstreamConfig,
+) -> Result<Vec<Route>, ChainError> {
+    let connect_timeout = millis(builder.config.connect_timeout_ms);
+    let request = ChainRequest {
+        service,
+        subset: "",
+        datacenter: builder.inputs.datacenter,
+        overrides: ChainOverrides { connect_timeout, ..ChainOverrides::default() },
+    };
+    if chain::compile(builder.inputs.entries, &request)?.protocol != protocol {
+        return Ok(Vec::new());
+    }
+    Ok(builder.routing.site(&request, SourceKind::Mesh, config)?.routes)
+}
+
+/// A copy of the routes for each host of a service, with its changes of headers.
+fn for_hosts(mut routes: Vec<Route>, service: &str, item: &IngressService) -> Vec<Route> {
+    let headers = HeaderRules::new(&item.request_headers, &item.response_headers);
+    for split in routes.iter_mut().flat_map(|route| &mut route.splits) {
+        split.headers.extend(headers.clone());
+    }
+    let default = [format!("{service}.ingress.*")];
+    let hosts = if item.hosts.is_empty() { &default[..] } else { &item.hosts };
+    let copies = hosts.iter().flat_map(|host| {
+        routes.iter().map(|route| Route { host: host.to_lowercase(), ..route.clone() })
+    });
+    copies.collect()
+}

@@ -1,0 +1,76 @@
+//! The listener of a terminating gateway, which takes the calls for services outside the mesh.
+
+use std::sync::Arc;
+
+use tribune_mesh_model::codec::Field as _;
+use tribune_mesh_model::entry::{
+    LinkedService, ServiceResolver, StoredEntries as _, TerminatingGateway,
+};
+use tribune_mesh_model::kind;
+use tribune_mesh_model::plan::{Site, Target, TlsFiles};
+
+use super::builder::{Builder, millis};
+use super::routes::{in_catalog, target};
+use crate::chain::{ChainTarget, protocol_of};
+use crate::{gateway, or};
+
+pub(super) fn add_listener(builder: &mut Builder<'_>) {
+    let inputs = builder.inputs;
+    let name = &builder.registration.service;
+    let entry = inputs.entries.find::<TerminatingGateway>(name).unwrap_or_else(|| {
+        builder.warn(format!("there is no {} entry named {name:?} yet", kind::TERMINATING));
+        TerminatingGateway::default()
+    });
+    let mut sites = Vec::new();
+    for (service, item) in gateway::expand(&entry.services, inputs.wildcard) {
+        if inputs.forbidden.iter().all(|forbidden| forbidden != service) {
+            builder.plan.identities.push(service.to_owned());
+            sites.extend(sites_of(builder, service, item));
+        }
+    }
+    builder.add_inbound(sites);
+}
+
+/// One for the service, and one for each of its subsets.
+fn sites_of(builder: &mut Builder<'_>, service: &str, item: &LinkedService) -> Vec<Site> {
+    let inputs = builder.inputs;
+    let resolver = Arc::new(inputs.entries.find_or_empty::<ServiceResolver>(service));
+    let whole = ChainTarget {
+        service: service.to_owned(),
+        datacenter: inputs.datacenter.to_owned(),
+        connect_timeout: if resolver.connect_timeout.is_set() {
+            resolver.connect_timeout
+        } else {
+            millis(builder.config.connect_timeout_ms)
+        },
+        resolver: resolver.clone(),
+        ..ChainTarget::default()
+    };
+    let protocol = protocol_of(inputs.entries, service);
+    let intentions = builder.intentions(service);
+    let given = |path: &String| path.is_set().then(|| path.clone());
+    let files = TlsFiles {
+        ca: given(&item.ca_file),
+        cert: given(&item.cert_file),
+        key: given(&item.key_file),
+    };
+    let site = |subset: &str| {
+        let with_subset = |name: &str| ChainTarget { subset: name.to_owned(), ..whole.clone() };
+        let instances = with_subset(or(subset, &resolver.default_subset));
+        let route = builder.routing.route_to(Target {
+            server_name: item.sni.clone(),
+            files: files.clone(),
+            rewrites_host: !item.disable_auto_host_rewrite,
+            ..target(&instances, protocol, in_catalog())
+        });
+        Site {
+            service: service.to_owned(),
+            datacenter: inputs.datacenter.to_owned(),
+            server_name: with_subset(subset).server_name().to_lowercase(),
+            protocol,
+            intentions: intentions.clone(),
+            routes: vec![route],
+        }
+    };
+    [""].into_iter().chain(resolver.subsets.keys().map(String::as_str)).map(site).collect()
+}

@@ -1,0 +1,107 @@
+//! Plans for small registrations.
+
+use serde_json::{Value, json};
+use tribune_api::service::NodeService;
+use tribune_mesh_model::Protocol;
+use tribune_mesh_model::plan::Role;
+
+use super::*;
+use crate::test_entries::with_http;
+
+fn plan_of(service: Value, entries: &[Value]) -> Plan {
+    let service: NodeService = serde_json::from_value(service).unwrap();
+    let inputs = PlanInputs {
+        entries: &with_http(entries),
+        datacenter: "dc1",
+        domain: "consul.",
+        allows_by_default: true,
+        wildcard: &[],
+        forbidden: &[],
+    };
+    build(&service.try_into().unwrap(), inputs)
+}
+
+fn sidecar(mut proxy: Value) -> Value {
+    proxy["DestinationServiceName"] = "web".into();
+    proxy["LocalServicePort"] = 80.into();
+    json!({ "Kind": "connect-proxy", "Port": 21000, "Proxy": proxy })
+}
+
+#[test]
+fn a_specific_setting_replaces_a_default_in_another_spelling() {
+    let plan = plan_of(sidecar(json!({ "Config": { "PROTOCOL": "grpc" } })), &[]);
+    assert_eq!(plan.listeners[0].sites[0].protocol, Protocol::Grpc);
+    assert_eq!(plan.warnings, [""; 0]);
+    let plan = plan_of(sidecar(json!({})), &[]);
+    assert_eq!(plan.listeners[0].sites[0].protocol, Protocol::Http);
+}
+
+#[test]
+fn a_setting_for_another_kind_of_proxy_is_named() {
+    let plan = plan_of(sidecar(json!({ "Config": { "trusted_proxies": "::1", "x": 1 } })), &[]);
+    let expected =
+        "these settings have no effect in this release: Config.trusted_proxies, Config.x";
+    assert_eq!(plan.warnings, [expected]);
+}
+
+#[test]
+fn an_exposed_path_opens_no_other_whatever_its_protocol() {
+    for protocol in ["tcp", "https", "HTTP"] {
+        let path =
+            json!({ "ListenerPort": 1, "Path": "/a", "LocalPathPort": 2, "Protocol": protocol });
+        let plan = plan_of(sidecar(json!({ "Expose": { "Paths": [path] } })), &[]);
+        let exposed = &plan.listeners[1];
+        assert_eq!((exposed.role, exposed.sites[0].protocol), (Role::ExposedPath, Protocol::Http));
+    }
+}
+
+#[test]
+fn the_callees_are_where_routers_and_failovers_lead() {
+    let route = json!({ "Match": { "HTTP": { "PathPrefix": "/bills" } }, "Destination": { "Service": "billing" } });
+    let entries = [
+        json!({ "Kind": "service-router", "Name": "api", "Routes": [route] }),
+        json!({ "Kind": "service-resolver", "Name": "api", "Failover": { "*": { "Service": "spare" } } }),
+    ];
+    let upstream = |protocol| json!({ "DestinationName": "api", "LocalBindPort": 1, "Config": { "protocol": protocol } });
+    for (protocol, expected) in
+        [("http", &["api", "billing", "spare"][..]), ("tcp", &["api", "spare"])]
+    {
+        let plan = plan_of(sidecar(json!({ "Upstreams": [upstream(protocol)] })), &entries);
+        assert_eq!(Vec::from_iter(callees(&plan)), expected);
+    }
+}
+
+#[test]
+fn the_most_specific_host_of_a_gateway_comes_first() {
+    let services = json!([
+        { "Name": "a", "Hosts": ["*", "*.example"] },
+        { "Name": "b" },
+        { "Name": "c", "Hosts": ["c.example", "C.example:81"] },
+    ]);
+    let listener = json!({ "Port": 80, "Protocol": "http", "Services": services });
+    let entry = json!({ "Kind": "ingress-gateway", "Name": "edge", "Listeners": [listener] });
+    let plan = plan_of(json!({ "Kind": "ingress-gateway", "Service": "edge" }), &[entry]);
+    let hosts = Vec::from_iter(plan.listeners[0].sites[0].routes.iter().map(|route| &route.host));
+    assert_eq!(hosts, ["c.example:81", "c.example", "*.example", "b.ingress.*", "*"]);
+}
+
+#[test]
+fn the_way_to_a_service_may_lead_through_one_without_instances() {
+    let route =
+        json!({ "Match": { "HTTP": { "PathPrefix": "/" } }, "Destination": { "Service": "shop" } });
+    let listener = json!({ "Port": 80, "Protocol": "http", "Services": [{ "Name": "site" }] });
+    let plan = plan_of(
+        json!({ "Kind": "ingress-gateway", "Service": "edge" }),
+        &[
+            json!({ "Kind": "service-router", "Name": "site", "Routes": [route] }),
+            json!({ "Kind": "ingress-gateway", "Name": "edge", "Listeners": [listener] }),
+        ],
+    );
+    for (service, through) in [("site", None), ("shop", Some("site"))] {
+        let way = Way::find(&plan, service).unwrap();
+        let names = Vec::from_iter(way.choices.iter().flatten().map(|target| &target.source.name));
+        assert_eq!((way.port, way.through.as_deref()), (80, through));
+        assert_eq!(names, ["shop"]);
+    }
+    assert_eq!(Way::find(&plan, "other"), None);
+}

@@ -1,0 +1,79 @@
+//! Checks `service-defaults`, `proxy-defaults` and `mesh`.
+
+use tribune_mesh_model::codec::{Field as _, Keyword, Word};
+use tribune_mesh_model::entry::{LogSinkType, Mesh, ProxyDefaults, ServiceDefaults, TlsVersion};
+use tribune_mesh_model::{Protocol, WILDCARD, kind};
+
+use super::{InvalidEntry, is_port, require};
+
+pub(super) fn service_defaults(entry: &ServiceDefaults) -> Result<(), InvalidEntry> {
+    require!(
+        entry.name != WILDCARD,
+        "service-defaults name must be the name of a service, and not a wildcard"
+    );
+    let upstreams = entry.upstream_config.clone().unwrap_or_default();
+    let protocols = (upstreams.overrides.iter().map(|upstream| &upstream.protocol))
+        .chain([&entry.protocol])
+        .chain(upstreams.defaults.iter().map(|upstream| &upstream.protocol));
+    let mut errors = Vec::from_iter(protocols.filter_map(|name| Some(protocol(name).err()?.0)));
+    if upstreams.overrides.iter().any(|upstream| ["", WILDCARD].contains(&&*upstream.name)) {
+        errors.push("each of UpstreamConfig.Overrides needs the Name of one service".to_owned());
+    }
+    if let Keyword::Unknown(balance) = &entry.balance_inbound {
+        errors.push(format!("invalid value for balance_inbound_connections: {balance}"));
+    }
+    if let Some(destination) = &entry.destination
+        && destination.is_set()
+        && !is_port(destination.port)
+    {
+        errors.push(format!("Invalid Port number {}", destination.port));
+    }
+    InvalidEntry::unless_empty(&errors)
+}
+
+fn protocol(name: &Keyword<Protocol>) -> Result<(), InvalidEntry> {
+    require!(!name.to_lowercase().is_unknown(), "invalid value for protocol: {name}");
+    Ok(())
+}
+
+pub(super) fn proxy_defaults(entry: &ProxyDefaults) -> Result<(), InvalidEntry> {
+    let ProxyDefaults { name, access_logs, .. } = entry;
+    require!(name == kind::GLOBAL, "invalid name ({name:?}), only \"global\" is supported");
+    require!(!access_logs.sink.is_unknown(), "invalid access log type: {}", access_logs.sink);
+    require!(
+        (access_logs.sink == LogSinkType::File) == access_logs.path.is_set(),
+        "AccessLogs needs a Path if its Type is \"file\", and only then"
+    );
+    protocol(&entry.protocol())
+}
+
+pub(super) fn mesh(entry: &Mesh) -> Result<(), InvalidEntry> {
+    let tls = entry.tls.clone().unwrap_or_default();
+    for (settings, direction) in [(tls.incoming, "incoming"), (tls.outgoing, "outgoing")] {
+        let settings = settings.unwrap_or_default();
+        tls_versions(&settings.min_version, &settings.max_version)
+            .map_err(|why| why.after(&format!("error in {direction} TLS configuration: ")))?;
+    }
+    let normalization = entry.http.clone().unwrap_or_default().normalization();
+    one_of("HeadersWithUnderscoresAction", &normalization.underscores)?;
+    one_of("PathWithEscapedSlashesAction", &normalization.escaped_slashes)
+}
+
+fn one_of<T: Word>(name: &str, given: &Keyword<T>) -> Result<(), InvalidEntry> {
+    require!(!given.is_unknown(), "{name} must be one of {}", T::listed());
+    Ok(())
+}
+
+pub(super) fn tls_versions(
+    min: &Keyword<TlsVersion>,
+    max: &Keyword<TlsVersion>,
+) -> Result<(), InvalidEntry> {
+    for version in [min, max] {
+        require!(
+            !version.is_unknown(),
+            "no matching TLS version found for {version}, please specify one of [{}]",
+            TlsVersion::listed()
+        );
+    }
+    Ok(())
+}

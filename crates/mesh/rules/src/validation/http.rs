@@ -1,0 +1,136 @@
+//! Checks the conditions on requests, and the changes of their headers.
+
+use std::collections::BTreeSet;
+
+use tribune_mesh_model::codec::Field;
+use tribune_mesh_model::condition::RequestCondition;
+use tribune_mesh_model::entry::{HeaderEdits, HttpMatch, HttpPermission};
+
+use super::{InvalidEntry, require};
+use crate::request::RequestMatch;
+
+const METHODS: [&str; 9] =
+    ["GET", "HEAD", "POST", "PUT", "PATCH", "DELETE", "CONNECT", "OPTIONS", "TRACE"];
+/// A change of these could make two requests out of one.
+const FRAMING_HEADERS: [&str; 4] = ["content-length", "transfer-encoding", "connection", "upgrade"];
+
+const HEADER_TESTS: &str = "Present, Exact, Prefix, Suffix, or Regex";
+const PARAMETER_TESTS: &str = "Present, Exact, or Regex";
+
+pub(super) fn route_match(http: &HttpMatch, place: String) -> Result<(), InvalidEntry> {
+    let place = Place { field_prefix: format!("{place} "), whole: place };
+    place.paths(&http.path_exact, &http.path_prefix, &http.path_regex)?;
+    for (at, header) in http.headers.iter().enumerate() {
+        let tests: [&dyn Field; 5] =
+            [&header.present, &header.exact, &header.prefix, &header.suffix, &header.regex];
+        place.named(&format!("Header[{at}]"), &header.name, &tests, HEADER_TESTS)?;
+    }
+    for (at, parameter) in http.parameters.iter().enumerate() {
+        let tests: [&dyn Field; 3] = [&parameter.present, &parameter.exact, &parameter.regex];
+        place.named(&format!("QueryParam[{at}]"), &parameter.name, &tests, PARAMETER_TESTS)?;
+    }
+    place.methods_and_patterns(&http.condition())
+}
+
+pub(super) fn permission(http: &HttpPermission, place: String) -> Result<(), InvalidEntry> {
+    let place = Place { field_prefix: format!("{place}."), whole: place };
+    place.paths(&http.path_exact, &http.path_prefix, &http.path_regex)?;
+    for (at, header) in http.headers.iter().enumerate() {
+        let tests: [&dyn Field; 6] = [
+            &header.present,
+            &header.exact,
+            &header.prefix,
+            &header.suffix,
+            &header.contains,
+            &header.regex,
+        ];
+        place.named(&format!("Header[{at}]"), &header.name, &tests, HEADER_TESTS)?;
+    }
+    place.methods_and_patterns(&http.condition())
+}
+
+/// How messages name a condition, and one of its fields.
+struct Place {
+    whole: String,
+    field_prefix: String,
+}
+
+impl Place {
+    fn paths(&self, exact: &str, prefix: &str, regex: &str) -> Result<(), InvalidEntry> {
+        let Place { whole, field_prefix } = self;
+        for (name, path) in [("PathExact", exact), ("PathPrefix", prefix)] {
+            require!(
+                path.is_empty() || path.starts_with('/'),
+                "{field_prefix}{name} doesn't start with '/': {path:?}"
+            );
+        }
+        require!(
+            [exact, prefix, regex].iter().filter(|path| !path.is_empty()).count() <= 1,
+            "{whole} should only contain at most one of PathExact, PathPrefix, or PathRegex"
+        );
+        Ok(())
+    }
+
+    /// A header or a parameter needs a name, and one of its tests.
+    fn named(
+        &self,
+        item: &str,
+        name: &str,
+        tests: &[&dyn Field],
+        test_names: &str,
+    ) -> Result<(), InvalidEntry> {
+        let prefix = &self.field_prefix;
+        require!(!name.is_empty(), "{prefix}{item} missing required Name field");
+        require!(
+            tests.iter().filter(|test| test.is_set()).count() == 1,
+            "{prefix}{item} should only contain one of {test_names}"
+        );
+        Ok(())
+    }
+
+    fn methods_and_patterns(&self, condition: &RequestCondition) -> Result<(), InvalidEntry> {
+        let Place { whole, field_prefix } = self;
+        let mut seen = BTreeSet::new();
+        for method in &condition.methods {
+            require!(
+                METHODS.contains(&method.as_str()),
+                "{field_prefix}Methods contains an invalid method {method:?}"
+            );
+            require!(
+                seen.insert(method),
+                "{field_prefix}Methods contains {method:?} more than once"
+            );
+        }
+        RequestMatch::new(condition)
+            .map(drop)
+            .map_err(|why| InvalidEntry(format!("{whole}: {why}")))
+    }
+}
+
+/// Those of requests, and of responses.
+pub(super) fn header_edits(both: [&Option<HeaderEdits>; 2]) -> Result<(), InvalidEntry> {
+    for edits in both.into_iter().flatten() {
+        for (name, value) in edits.add.iter().chain(&edits.set) {
+            header_name(name)?;
+            require!(
+                !value.contains(char::is_control),
+                "the header {name} contains a control character"
+            );
+        }
+        edits.remove.iter().try_for_each(|name| header_name(name))?;
+    }
+    Ok(())
+}
+
+fn header_name(name: &str) -> Result<(), InvalidEntry> {
+    let is_of_token = |byte: u8| byte.is_ascii_alphanumeric() || b"!#$%&'*+-.^_`|~".contains(&byte);
+    require!(
+        !name.is_empty() && name.bytes().all(is_of_token),
+        "{name:?} is not the name of a header"
+    );
+    require!(
+        !FRAMING_HEADERS.contains(&&*name.to_lowercase()),
+        "the header {name} cannot be changed"
+    );
+    Ok(())
+}

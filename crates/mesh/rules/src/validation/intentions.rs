@@ -1,0 +1,63 @@
+//! Checks `service-intentions`.
+
+use std::collections::BTreeSet;
+
+use tribune_mesh_model::WILDCARD;
+use tribune_mesh_model::codec::{Field as _, Keyword};
+use tribune_mesh_model::entry::{Action, IntentionSource, ServiceIntentions, SourceType};
+
+use super::{InvalidEntry, NO_SAMENESS, http, require};
+
+pub(super) fn validate(entry: &ServiceIntentions) -> Result<(), InvalidEntry> {
+    whole_name(&entry.name)?;
+    require!(!entry.sources.is_empty(), "At least one source is required");
+    let mut seen = BTreeSet::new();
+    for (at, source) in entry.sources.iter().enumerate() {
+        validate_source(source, &entry.name)
+            .map_err(|why| why.after(&format!("Sources[{at}].")))?;
+        require!(
+            seen.insert((&source.peer, &source.name)),
+            "Sources[{at}] defines {:?} more than once",
+            source.name
+        );
+    }
+    Ok(())
+}
+
+fn whole_name(name: &str) -> Result<(), InvalidEntry> {
+    require!(!name.is_empty(), "Name is required");
+    require!(
+        name == WILDCARD || !name.contains('*'),
+        "Name: wildcard character '*' cannot be used with partial values"
+    );
+    Ok(())
+}
+
+fn validate_source(source: &IntentionSource, destination: &str) -> Result<(), InvalidEntry> {
+    whole_name(&source.name)?;
+    require!(source.source_type == SourceType::Consul, "Type must be set to 'consul'");
+    require!(source.sameness_group.is_empty(), "SamenessGroup: {NO_SAMENESS}");
+    if source.permissions.is_empty() {
+        return action(&source.action);
+    }
+    require!(!source.action.is_set(), "Action must be omitted if Permissions are specified");
+    require!(destination != WILDCARD, "Permissions need a destination that is not a wildcard");
+    for (at, permission) in source.permissions.iter().enumerate() {
+        let place = format!("Permissions[{at}].");
+        action(&permission.action).map_err(|why| why.after(&place))?;
+        match permission.http.as_ref().filter(|condition| condition.is_set()) {
+            Some(condition) => http::permission(condition, format!("{place}HTTP"))?,
+            None => {
+                return Err(InvalidEntry(format!(
+                    "{place}HTTP needs a path, a header or a method"
+                )));
+            }
+        }
+    }
+    Ok(())
+}
+
+fn action(action: &Keyword<Action>) -> Result<(), InvalidEntry> {
+    require!(action.known().is_some(), "Action must be set to 'allow' or 'deny'");
+    Ok(())
+}

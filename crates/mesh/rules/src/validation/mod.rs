@@ -1,0 +1,97 @@
+//! Checks an entry by itself. `write` then checks it together with the others.
+//!
+//! Source of the messages: recordings config_entry/, random/config_entry*.
+
+mod defaults;
+mod gateways;
+mod http;
+mod intentions;
+mod routing;
+mod stored_only;
+
+use tribune_mesh_model::EntryRow;
+use tribune_mesh_model::entry::{Entry, error_list};
+
+use crate::warnings::Restriction;
+
+/// Room for the intentions of several thousand callers, in one entry of the log.
+const ENTRY_BYTES_MAX: usize = 480 << 10;
+/// Source: Consul 2.1 documentation, "Service defaults configuration reference".
+const META_PAIRS_MAX: usize = 64;
+const NAME_BYTES_MAX: usize = 256;
+
+const NO_SAMENESS: &str = "sameness-groups are an enterprise-only feature";
+
+/// The rule that an entry breaks. Its writer can only show it, so one variant is enough.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{0}")]
+pub struct InvalidEntry(pub(crate) String);
+
+impl InvalidEntry {
+    /// Fails with a list of these errors, if there are any.
+    pub(crate) fn unless_empty(errors: &[String]) -> Result<(), InvalidEntry> {
+        if errors.is_empty() { Ok(()) } else { Err(InvalidEntry(error_list(errors))) }
+    }
+
+    /// Says which part of the entry is meant.
+    fn after(self, place: &str) -> InvalidEntry {
+        InvalidEntry(format!("{place}{self}"))
+    }
+}
+
+/// Returns an [`InvalidEntry`] with this message, unless the condition holds.
+macro_rules! require {
+    ($condition:expr, $($message:tt)+) => {
+        if !$condition {
+            return Err($crate::validation::InvalidEntry(format!($($message)+)).into());
+        }
+    };
+}
+pub(crate) use require;
+
+/// Checks an entry by itself.
+///
+/// # Errors
+/// With the first rule that it breaks.
+pub fn validate(entry: &Entry, row: &EntryRow) -> Result<(), InvalidEntry> {
+    sizes(entry, row)?;
+    if let Some(restriction) = Restriction::of_entry(entry) {
+        return Err(InvalidEntry(restriction.to_string()));
+    }
+    match entry {
+        Entry::ServiceDefaults(entry) => defaults::service_defaults(entry),
+        Entry::ProxyDefaults(entry) => defaults::proxy_defaults(entry),
+        Entry::Mesh(entry) => defaults::mesh(entry),
+        Entry::ServiceIntentions(entry) => intentions::validate(entry),
+        Entry::ServiceResolver(entry) => routing::resolver(entry),
+        Entry::ServiceSplitter(entry) => routing::splitter(entry),
+        Entry::ServiceRouter(entry) => routing::router(entry),
+        Entry::IngressGateway(entry) => gateways::ingress(entry),
+        Entry::TerminatingGateway(entry) => gateways::terminating(entry),
+        other => stored_only::validate(other),
+    }
+}
+
+fn sizes(entry: &Entry, row: &EntryRow) -> Result<(), InvalidEntry> {
+    require!(
+        row.json.expose().len() <= ENTRY_BYTES_MAX,
+        "the entry is larger than {ENTRY_BYTES_MAX} bytes"
+    );
+    require!(!row.name.is_empty(), "Name is required");
+    for name in row.links.iter().chain([&row.name]) {
+        require!(name.len() <= NAME_BYTES_MAX, "a name is longer than {NAME_BYTES_MAX} bytes");
+        require!(
+            !name.contains(char::is_control),
+            "the name {name:?} contains a control character"
+        );
+    }
+    require!(
+        entry.meta().is_none_or(|meta| meta.len() <= META_PAIRS_MAX),
+        "Meta exceeds maximum element count {META_PAIRS_MAX}"
+    );
+    Ok(())
+}
+
+fn is_port(number: i64) -> bool {
+    (1..=65535).contains(&number)
+}

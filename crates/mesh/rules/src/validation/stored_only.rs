@@ -1,0 +1,67 @@
+//! Checks the kinds that no proxy uses, as far as Consul's clients expect it.
+
+use tribune_mesh_model::codec::Field as _;
+use tribune_mesh_model::entry::{Entry, ExportedServices, HttpRoute, PathMatch, PathTest};
+
+use super::{InvalidEntry, NO_SAMENESS, require};
+
+pub(super) fn validate(entry: &Entry) -> Result<(), InvalidEntry> {
+    match entry {
+        Entry::ExportedServices(entry) => exports(entry)?,
+        Entry::SamenessGroup(_) => return Err(InvalidEntry(NO_SAMENESS.to_owned())),
+        Entry::RateLimit(_) => {
+            let why = "Tribune cannot enforce this entry: set limits.request_limits on the servers";
+            return Err(InvalidEntry(why.to_owned()));
+        }
+        Entry::ApiGateway(entry) => {
+            for listener in entry.listeners.iter() {
+                require!(
+                    !listener.protocol.is_unknown(),
+                    "unsupported listener protocol {:?}, must be one of 'tcp', or 'http'",
+                    listener.protocol.as_str()
+                );
+            }
+        }
+        Entry::HttpRoute(entry) => http_route(entry)?,
+        Entry::TcpRoute(entry) => {
+            require!(entry.services.len() <= 1, "tcp-route currently only supports one service");
+        }
+        Entry::JwtProvider(entry) => require!(entry.key_set.is_set(), "JSONWebKeySet is required"),
+        Entry::InlineCertificate(entry) => {
+            require!(
+                entry.private_key.contains("PRIVATE KEY-----"),
+                "failed to parse private key PEM"
+            );
+            require!(
+                entry.certificate.contains("CERTIFICATE-----"),
+                "failed to parse certificate PEM"
+            );
+        }
+        _ => {}
+    }
+    Ok(())
+}
+
+fn exports(entry: &ExportedServices) -> Result<(), InvalidEntry> {
+    require!(entry.name == "default", "exported-services Name must be \"default\"");
+    for (at, service) in entry.services.iter().enumerate() {
+        require!(!service.name.is_empty(), "Services[{at}]: service name cannot be empty");
+        require!(!service.consumers.is_empty(), "Services[{at}]: must have at least one consumer");
+    }
+    Ok(())
+}
+
+fn http_route(entry: &HttpRoute) -> Result<(), InvalidEntry> {
+    for (rule_at, rule) in entry.rules.iter().enumerate() {
+        for (at, condition) in rule.matches.iter().enumerate() {
+            let PathMatch { test, value } = &condition.path;
+            let is_literal = matches!(test.known(), Some(PathTest::Exact | PathTest::Prefix));
+            require!(
+                !is_literal || value.starts_with('/'),
+                "Rule[{rule_at}], Match[{at}], Path, {test} type match doesn't start with '/': \
+                 {value:?}"
+            );
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,294 @@
+//! What an entry or a registration asks for that Tribune does not do.
+//!
+//! Invariant: none of it is ignored in silence. A test in `tribune-xds` tries every field.
+
+use std::collections::BTreeSet;
+
+use tribune_api::proxy::{ConnectProxy, Upstream};
+use tribune_mesh_model::ProxyKind;
+use tribune_mesh_model::codec::{Field as _, Keyword};
+use tribune_mesh_model::entry::{
+    BalancingPolicy, Entry, EnvoyExtension, GatewayMode, HeaderEdits, MutualTlsMode, ProxyDefaults,
+    ProxyMode, ServiceDefaults, ServiceIntentions,
+};
+use tribune_mesh_model::settings::{Findings, ProxyConfig, ProxySettings};
+
+use crate::request::template::{self, Part};
+
+/// The start of a warning that does not concern Envoy.
+pub const ONLY_ENVOY: &str = "Envoy obeys these settings, but Tribune's own proxy does not";
+
+/// What the writer of an entry should know.
+pub fn of_entry(entry: &Entry) -> Vec<String> {
+    if let Some(feature) = missing_feature(entry) {
+        return vec![format!("this entry is stored, but has no effect: Tribune has no {feature}")];
+    }
+    let mut findings = Findings::default();
+    findings.add_marked(entry.as_field(), "");
+    add_by_value(entry, &mut findings);
+    let mut unknown_variables = BTreeSet::new();
+    for part in header_values(entry).flat_map(|value| template::parse(value)) {
+        match part {
+            Part::OfEnvoy(variable) => findings.only_for_envoy.push(variable),
+            Part::Unknown(variable) => drop(unknown_variables.insert(variable)),
+            Part::Text(_) | Part::Variable(..) => {}
+        }
+    }
+    let mut warnings = sentences(&findings);
+    warnings.extend(unknown_variables.iter().map(|variable| {
+        format!("{variable} is not a known variable, so the header gets this text as it is")
+    }));
+    if findings.without_effect.iter().any(|path| path.ends_with("SDS")) {
+        warnings.push("a listener that needs a certificate from SDS stays closed".to_owned());
+    }
+    if let Entry::ServiceIntentions(entry) = entry {
+        warnings.extend(of_intentions(entry).map(str::to_owned));
+    }
+    warnings
+}
+
+fn missing_feature(entry: &Entry) -> Option<&'static str> {
+    match entry {
+        Entry::ExportedServices(_) | Entry::ExportResource(_) => Some("cluster peering"),
+        Entry::JwtProvider(_) => Some("JWT authorization in the mesh"),
+        Entry::InferenceGateway(_) => Some("inference gateway"),
+        Entry::ApiGateway(_)
+        | Entry::BoundApiGateway(_)
+        | Entry::HttpRoute(_)
+        | Entry::TcpRoute(_)
+        | Entry::InlineCertificate(_)
+        | Entry::FileSystemCertificate(_) => Some("API gateway"),
+        _ => None,
+    }
+}
+
+/// Adds the fields that have an effect with some values, and none with others.
+fn add_by_value(entry: &Entry, findings: &mut Findings) {
+    match entry {
+        Entry::ServiceDefaults(entry) => {
+            add_modes(&entry.mode, &entry.mesh_gateway.mode, findings);
+            add_tls_mode(&entry.mutual_tls_mode, findings);
+            let defaults = entry.upstream_config.as_ref().and_then(|all| all.defaults.as_ref());
+            if defaults.is_some_and(|defaults| defaults.name.is_set()) {
+                findings.without_effect.push("UpstreamConfig.Defaults.Name".to_owned());
+            }
+        }
+        Entry::ProxyDefaults(entry) => {
+            add_modes(&entry.mode, &entry.mesh_gateway.mode, findings);
+            add_tls_mode(&entry.mutual_tls_mode, findings);
+            ProxySettings::read(&entry.raw_config(), findings);
+        }
+        Entry::ServiceResolver(entry) => {
+            let balancing = entry.load_balancer.as_ref();
+            if balancing.is_some_and(|balancing| balancing.policy == BalancingPolicy::Random) {
+                findings.only_for_envoy.push("LoadBalancer.Policy".to_owned());
+            }
+        }
+        _ => {}
+    }
+}
+
+fn add_modes(proxy: &Keyword<ProxyMode>, gateway: &Keyword<GatewayMode>, findings: &mut Findings) {
+    if proxy.is_set() && *proxy != ProxyMode::Direct {
+        findings.without_effect.push("Mode".to_owned());
+    }
+    if needs_mesh_gateway(gateway) {
+        findings.without_effect.push("MeshGateway.Mode".to_owned());
+    }
+}
+
+fn add_tls_mode(mode: &Keyword<MutualTlsMode>, findings: &mut Findings) {
+    if mode.is_set() && *mode != MutualTlsMode::Strict {
+        findings.without_effect.push("MutualTLSMode".to_owned());
+    }
+}
+
+pub(crate) fn needs_mesh_gateway(mode: &Keyword<GatewayMode>) -> bool {
+    mode.is_set() && *mode != GatewayMode::None
+}
+
+/// The values that an entry gives to headers.
+fn header_values(entry: &Entry) -> impl Iterator<Item = &String> {
+    let edits: Vec<[&Option<HeaderEdits>; 2]> = match entry {
+        Entry::ServiceRouter(entry) => {
+            entry.destinations().map(|to| [&to.request_headers, &to.response_headers]).collect()
+        }
+        Entry::ServiceSplitter(entry) => {
+            entry.splits.iter().map(|to| [&to.request_headers, &to.response_headers]).collect()
+        }
+        Entry::IngressGateway(entry) => {
+            entry.services().map(|to| [&to.request_headers, &to.response_headers]).collect()
+        }
+        _ => Vec::new(),
+    };
+    let edits = edits.into_iter().flatten().flatten();
+    edits.flat_map(|edits| edits.set.values().chain(edits.add.values()))
+}
+
+fn of_intentions(entry: &ServiceIntentions) -> impl Iterator<Item = &'static str> {
+    let permissions = entry.sources.iter().flat_map(|source| &source.permissions);
+    let has_query = permissions
+        .filter_map(|permission| permission.http.as_ref())
+        .any(|http| http.path_exact.contains('?') || http.path_prefix.contains('?'));
+    let needs_jwt = entry.sources.iter().any(|source| entry.needs_jwt(source));
+    let query = has_query.then_some("a path with `?` matches no request: paths have no query");
+    let jwt = "Tribune cannot verify a JWT here, so intentions that need one deny all traffic";
+    query.into_iter().chain(needs_jwt.then_some(jwt))
+}
+
+/// What the operator of a proxy should know of its registration, which has its defaults.
+/// `findings` has what its `Config` and that of its upstreams have shown.
+pub(crate) fn of_registration(proxy: &ConnectProxy, mut findings: Findings) -> Vec<String> {
+    let gateway_mode = Keyword::parse(&proxy.mesh_gateway.mode);
+    add_modes(&Keyword::parse(&proxy.mode), &gateway_mode, &mut findings);
+    let others = [
+        ("EnvoyExtensions", proxy.envoy_extensions.iter().flatten().next().is_some()),
+        ("LocalServicePorts", proxy.local_service_ports.iter().flatten().next().is_some()),
+        ("TransparentProxy", proxy.transparent_proxy != Default::default()),
+    ];
+    let others = others.into_iter().chain(proxy.upstreams.iter().flatten().flat_map(idle_fields));
+    let given = others.filter(|(_, is_set)| *is_set);
+    findings.without_effect.extend(given.map(|(path, _)| path.to_owned()));
+    // Nomad sets this for every job.
+    findings.only_for_envoy.retain(|path| path != "Config.envoy_stats_tags");
+    for paths in [&mut findings.without_effect, &mut findings.only_for_envoy, &mut findings.invalid]
+    {
+        paths.sort();
+        paths.dedup();
+    }
+    sentences(&findings)
+}
+
+/// The fields of an upstream that may have no effect, and whether each is set.
+fn idle_fields(upstream: &Upstream) -> [(&'static str, bool); 5] {
+    let is_foreign = |name: &str| !["", "default"].contains(&name);
+    let gateway_mode = Keyword::parse(&upstream.mesh_gateway.mode);
+    [
+        ("Upstreams.DestinationNamespace", is_foreign(&upstream.destination_namespace)),
+        ("Upstreams.DestinationPartition", is_foreign(&upstream.destination_partition)),
+        ("Upstreams.LocalBindSocketPath", upstream.local_bind_socket_path.is_set()),
+        ("Upstreams.LocalBindSocketMode", upstream.local_bind_socket_mode.is_set()),
+        ("Upstreams.MeshGateway.Mode", needs_mesh_gateway(&gateway_mode)),
+    ]
+}
+
+/// The paths of the settings that only another kind of proxy has.
+pub(crate) fn of_other_kinds(kind: ProxyKind, config: &ProxyConfig) -> Vec<String> {
+    use ProxyKind::{IngressGateway, Sidecar, TerminatingGateway};
+    let kinds_of = |key| match key {
+        "protocol" | "local_connect_timeout_ms" | "local_request_timeout_ms" => {
+            Some(&[Sidecar][..])
+        }
+        "bind_port" | "max_inbound_connections" | "local_idle_timeout_ms" => {
+            Some(&[Sidecar, TerminatingGateway][..])
+        }
+        "connect_timeout_ms" | "envoy_gateway_bind_addresses" | "envoy_gateway_no_default_bind" => {
+            Some(&[IngressGateway, TerminatingGateway][..])
+        }
+        "trusted_proxies" => Some(&[IngressGateway][..]),
+        _ => None,
+    };
+    let mut paths = Vec::new();
+    config.visit_fields("Config", &mut |path, key, _| {
+        if kinds_of(key.name).is_some_and(|kinds| !kinds.contains(&kind)) {
+            paths.push(path.to_owned());
+        }
+    });
+    paths
+}
+
+fn sentences(findings: &Findings) -> Vec<String> {
+    let lists = [
+        ("these settings have no effect in this release", &findings.without_effect),
+        (ONLY_ENVOY, &findings.only_for_envoy),
+    ];
+    let lists = lists.into_iter().filter(|(_, paths)| !paths.is_empty());
+    let lists = lists.map(|(start, paths)| format!("{start}: {}", paths.join(", ")));
+    lists.chain(findings.invalid.iter().map(|why| format!("a setting is ignored: {why}"))).collect()
+}
+
+/// A setting that may restrict access, and that no proxy can obey.
+#[derive(Clone, Debug, PartialEq, Eq, derive_more::Display)]
+#[display("{_variant} may restrict access, and Tribune cannot enforce it")]
+pub(crate) enum Restriction {
+    #[display("the Envoy extension {_0:?}")]
+    Extension(String),
+    #[display("RateLimits")]
+    RateLimits,
+    #[display("Config.envoy_public_listener_json")]
+    PublicListener,
+}
+
+impl Restriction {
+    pub fn of_entry(entry: &Entry) -> Option<Restriction> {
+        match entry {
+            Entry::ServiceDefaults(entry) => Restriction::of_service_defaults(entry),
+            Entry::ProxyDefaults(entry) => Restriction::of_proxy_defaults(entry),
+            _ => None,
+        }
+    }
+
+    pub fn of_service_defaults(entry: &ServiceDefaults) -> Option<Restriction> {
+        Restriction::of_extensions(&entry.envoy_extensions)
+            .or(entry.rate_limits.is_set().then_some(Restriction::RateLimits))
+    }
+
+    pub fn of_proxy_defaults(entry: &ProxyDefaults) -> Option<Restriction> {
+        let settings = ProxySettings::read(&entry.raw_config(), &mut Findings::default());
+        Restriction::of_extensions(&entry.envoy_extensions)
+            .or(Restriction::of_config(&settings.config))
+    }
+
+    pub fn of_registration(proxy: &ConnectProxy, config: &ProxyConfig) -> Option<Restriction> {
+        let mut extensions = proxy.envoy_extensions.iter().flatten();
+        extensions
+            .find_map(|extension| Restriction::of_extension(&extension.name, extension.required))
+            .or(Restriction::of_config(config))
+    }
+
+    fn of_config(config: &ProxyConfig) -> Option<Restriction> {
+        config.public_listener_json.is_set().then_some(Restriction::PublicListener)
+    }
+
+    fn of_extensions(extensions: &[EnvoyExtension]) -> Option<Restriction> {
+        let mut all = extensions.iter();
+        all.find_map(|extension| Restriction::of_extension(&extension.name, extension.required))
+    }
+
+    fn of_extension(name: &str, is_required: bool) -> Option<Restriction> {
+        (is_required || name == "builtin/ext-authz")
+            .then(|| Restriction::Extension(name.to_owned()))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{Value, json};
+
+    use super::*;
+    use crate::test_entries::{with_http, write};
+
+    fn warnings(sent: &Value) -> Vec<String> {
+        of_entry(&Entry::decode(sent).unwrap())
+    }
+
+    #[test]
+    fn a_variable_that_a_proxy_does_not_fill_in_gets_a_warning() {
+        let values = json!({ "a": "%HOSTNAME% 5%", "b": "%UPSTREAM_HOST%", "c": "to %CLIENT_IP%" });
+        let routes = json!([{ "Destination": { "ResponseHeaders": { "Add": values } } }]);
+        let found = warnings(&json!({ "Kind": "service-router", "Name": "db", "Routes": routes }));
+        let [of_envoy, unknown] = &*found else { panic!("{found:?}") };
+        assert!(of_envoy.ends_with("does not: %UPSTREAM_HOST%"));
+        assert!(unknown.starts_with("%CLIENT_IP% "));
+    }
+
+    #[test]
+    fn a_setting_without_effect_is_named_and_one_that_restricts_is_refused() {
+        let mut sent = json!({ "Kind": "service-defaults", "Name": "db", "Mode": "transparent" });
+        assert!(warnings(&sent)[0].ends_with(": Mode"));
+        sent["EnvoyExtensions"] = json!([{ "Name": "builtin/ext-authz" }]);
+        let expected = "the Envoy extension \"builtin/ext-authz\" may restrict access, and \
+                        Tribune cannot enforce it";
+        assert_eq!(write(&mut with_http(&[]), &sent).unwrap_err().to_string(), expected);
+    }
+}

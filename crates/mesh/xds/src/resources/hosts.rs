@@ -1,0 +1,84 @@
+//! Sorts the routes of a table by their hosts, so that Envoy matches them as the built-in proxy
+//! does: in any case, with or without a port and a last dot.
+
+use regex_syntax::escape;
+
+use crate::messages::{Route, VirtualHost, message, regex};
+
+const ANY_HOST: &str = "*";
+
+/// Each route comes with the pattern of its host, the most specific first. The table must ignore
+/// ports.
+pub(super) fn virtual_hosts(routes: Vec<(&str, Route)>) -> Vec<VirtualHost> {
+    // Envoy's own lookup knows only one wildcard in a name, and a port would need another.
+    if routes.iter().any(|(pattern, _)| pattern.contains(':')) {
+        let routes = Vec::from_iter(routes.into_iter().map(with_host_condition));
+        return vec![message!(VirtualHost {
+            name: ANY_HOST,
+            domains: [ANY_HOST.to_owned()],
+            routes
+        })];
+    }
+    let mut hosts = Vec::<VirtualHost>::new();
+    for (pattern, route) in routes {
+        let name = if pattern.is_empty() { ANY_HOST } else { pattern };
+        match hosts.iter_mut().find(|host| host.name == name) {
+            Some(host) => host.routes.push(route),
+            None => hosts.push(message!(VirtualHost {
+                name,
+                domains: [name.to_owned()],
+                routes: [route]
+            })),
+        }
+    }
+    let names = Vec::from_iter(hosts.iter().map(|host| host.name.clone()));
+    for host in hosts.iter_mut().filter(|host| !host.name.ends_with(['*', '.'])) {
+        // Envoy rejects a table that has a name twice.
+        let with_dot = format!("{}.", host.name);
+        host.domains.extend((!names.contains(&with_dot)).then_some(with_dot));
+    }
+    hosts
+}
+
+fn with_host_condition((pattern, mut route): (&str, Route)) -> Route {
+    let literal = Vec::from_iter(pattern.splitn(2, '*').map(escape)).join(".*");
+    let string_match = regex(format!(r"(?i:{literal})\.*(?::[0-9]*)?"));
+    if let Some(condition) = route.r#match.as_mut().filter(|_| !pattern.is_empty()) {
+        condition.headers.push(message!(HeaderMatcher { name: ":authority", string_match }));
+    }
+    route
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::messages::RouteMatch;
+
+    fn hosts_of(patterns: &[&str]) -> Vec<VirtualHost> {
+        let route = message!(Route { r#match: RouteMatch::default() });
+        virtual_hosts(patterns.iter().map(|pattern| (*pattern, route.clone())).collect())
+    }
+
+    #[test]
+    fn a_name_also_stands_for_the_one_with_a_last_dot() {
+        let hosts = hosts_of(&["a.b", "*.b", "*.b", "c", "c.", "a.ingress.*"]);
+        let domains = Vec::from_iter(hosts.iter().map(|host| host.domains.join(" ")));
+        assert_eq!(domains, ["a.b a.b.", "*.b *.b.", "c", "c.", "a.ingress.*"]);
+    }
+
+    #[test]
+    fn with_a_port_in_one_pattern_all_match_as_in_the_built_in_proxy() {
+        let patterns = ["a.b:81", "a.b", "*.b", "*.b:81", "a.ingress.*", "*"];
+        for (pattern, route) in patterns.iter().zip(&hosts_of(&patterns)[0].routes) {
+            let matcher = route.r#match.as_ref().unwrap().headers[0].string_match.as_ref().unwrap();
+            let text = &matcher.safe_regex.as_ref().unwrap().regex;
+            let whole = regex::Regex::new(&format!("^(?:{text})$")).unwrap();
+            for host in
+                ["a.b", "A.B.:81", "a.b:81", "x.b:80", "x.b:81", "b", "a.ingress.c:1", "axb"]
+            {
+                let expected = tribune_balancer::matcher::host::matches(pattern, host);
+                assert_eq!(whole.is_match(host), expected, "{pattern} {host}");
+            }
+        }
+    }
+}
