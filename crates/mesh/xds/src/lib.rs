@@ -7,6 +7,8 @@
 #![deny(clippy::indexing_slicing, clippy::string_slice)]
 
 pub mod bootstrap;
+#[cfg(test)]
+mod every_field;
 mod inputs;
 mod messages;
 mod resources;

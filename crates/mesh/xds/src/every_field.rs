@@ -1,0 +1,262 @@
+//! Sets each field of each entry, and of a proxy's registration, in a small mesh. The field must
+//! change what both proxies are sent, or cause a warning. `testdata/idle-fields.txt` lists the others.
+
+use std::time::Duration;
+
+use serde::Deserialize;
+use serde_json::{Map, Value, json};
+use tribune_api::proxy::ConnectProxy;
+use tribune_api::schema::{Schema, Type};
+use tribune_api::service::NodeService;
+use tribune_balancer::limits::Limits;
+use tribune_mesh_model::codec::{Field as _, Shape};
+use tribune_mesh_model::entry::Entry;
+use tribune_mesh_model::settings::{Findings, ProxyConfig, UpstreamConfig};
+use tribune_mesh_model::stream::Update;
+use tribune_mesh_model::{EntryTables, Registration};
+use tribune_mesh_rules::plan::{self, PlanInputs};
+use tribune_mesh_rules::{validation, warnings};
+
+use crate::bootstrap::{self, AgentLink, ProxyOptions};
+use crate::{Inputs, ResourceType, of_proxy};
+
+#[derive(Deserialize)]
+struct Fixture {
+    mesh: Value,
+    /// Each sets values at some pointers.
+    changes: Vec<Map<String, Value>>,
+}
+
+/// A field, as a pointer into the mesh, with the values to try.
+type Case = (String, Vec<Value>);
+
+fn values_of(shape: &Shape) -> Vec<Value> {
+    let values = match shape {
+        Shape::Keyword(words) => json!(words),
+        Shape::Bool => json!([true, false]),
+        Shape::Number => json!([7, 503, 100]),
+        Shape::Duration => json!(["7s", "8s"]),
+        Shape::Opaque => json!([{ "x": 1 }]),
+        _ => json!([
+            "v2",
+            "/x",
+            "127.0.0.9:9",
+            "GET",
+            "PUT",
+            "{}",
+            "::1",
+            "Service.ID == a",
+            "default"
+        ]),
+    };
+    values.as_array().unwrap().clone()
+}
+
+fn add_cases(shape: &Shape, pointer: String, cases: &mut Vec<Case>) {
+    match shape {
+        Shape::List(item) => add_cases(item, pointer + "/0", cases),
+        Shape::Map(item) => add_cases(item, pointer + "/v1", cases),
+        Shape::Object(fields) => {
+            for (key, shape) in fields.iter().filter(|(key, _)| key.name != "Kind") {
+                add_cases(shape, format!("{pointer}/{}", key.name), cases);
+            }
+        }
+        _ => cases.push((pointer, values_of(shape))),
+    }
+}
+
+fn add_api_cases(schema: &Schema, holds: &Type, pointer: String, cases: &mut Vec<Case>) {
+    let texts = json!(["v2", "/x", "transparent", "local", "http2", "prepared_query", "stderr"]);
+    match holds {
+        Type::List(item) => add_api_cases(schema, item, pointer + "/0", cases),
+        Type::Object(name) => {
+            for field in schema.fields(name) {
+                add_api_cases(schema, &field.holds, format!("{pointer}/{}", field.names[0]), cases);
+            }
+        }
+        Type::Text => cases.push((pointer, texts.as_array().unwrap().clone())),
+        Type::Bool => add_cases(&Shape::Bool, pointer, cases),
+        Type::Whole(..) | Type::Float => add_cases(&Shape::Number, pointer, cases),
+        Type::Map(_) | Type::Custom => add_cases(&Shape::Opaque, pointer, cases),
+    }
+}
+
+fn set(at: &mut Value, pointer: &str, value: &Value) {
+    let place = pointer.split('/').skip(1).fold(at, |at, step| {
+        if step == "0" {
+            if at.is_null() {
+                *at = json!([null]);
+            }
+            &mut at[0]
+        } else {
+            &mut at[step]
+        }
+    });
+    *place = value.clone();
+}
+
+/// What the operator is told, and what each proxy is sent.
+#[derive(Default)]
+struct Outcome {
+    warnings: Vec<String>,
+    for_own_proxy: String,
+    for_envoy: String,
+}
+
+/// None if an entry is refused.
+fn outcome(mesh: &Value) -> Option<Outcome> {
+    let mut outcome = Outcome::default();
+    let mut entries = EntryTables::default();
+    for (kind, fields) in mesh["entries"].as_object().unwrap() {
+        let (entry, unknown_keys) = Entry::decode_as(kind, fields).ok()?;
+        let row = entry.to_row();
+        validation::validate(&entry, &row).ok().filter(|()| unknown_keys.is_empty())?;
+        outcome.warnings.extend(warnings::of_entry(&entry));
+        entries.put(row);
+    }
+    for service in mesh["proxies"].as_object().unwrap().values() {
+        let service: NodeService = serde_json::from_value(service.clone()).unwrap();
+        add_proxy(service.try_into().unwrap(), &entries, &mut outcome);
+    }
+    Some(outcome)
+}
+
+fn add_proxy(mut proxy: Registration, entries: &EntryTables, outcome: &mut Outcome) {
+    let (datacenter, domain) = ("dc1", "consul.");
+    let inputs = PlanInputs {
+        entries,
+        datacenter,
+        domain,
+        allows_by_default: true,
+        wildcard: &[],
+        forbidden: &[],
+    };
+    let plan = Update::Plan(plan::build(&proxy, inputs).into());
+    outcome.for_own_proxy += &plan.to_line();
+    let mut inputs = Inputs::new(false);
+    inputs.take(Update::Revoked { trust_domain: "test.consul".into() }, Duration::ZERO);
+    inputs.take(plan, Duration::ZERO);
+    outcome.warnings.extend(inputs.plan.iter().flat_map(|plan| plan.warnings.clone()));
+    let snapshot = of_proxy(&inputs);
+    let resources = ResourceType::ALL.into_iter().flat_map(|kind| snapshot.of(kind).values());
+    outcome.for_envoy.extend(resources.map(|resource| resource.version.as_str()));
+    proxy.proxy = plan::with_defaults(&proxy.proxy, entries);
+    let link = AgentLink { address: "127.0.0.1:8502".into(), token: String::new(), tls: None };
+    let options = ProxyOptions {
+        datacenter,
+        admin: "19000",
+        admin_log: "",
+        ready_address: "",
+        metrics_backend_port: "",
+        metrics_path: "/metrics",
+        has_deprecated_tags: false,
+        variable: &|_| None,
+    };
+    let file = bootstrap::for_proxy(&link, &proxy, &options, &mut Findings::default());
+    outcome.for_envoy += &file.map_or_else(|why| why.to_string(), |file| json!(file).to_string());
+}
+
+/// Some fields have an effect only next to others, and some exclude each other. So a field is tried
+/// in the mesh with each change of its own entry or proxy, and without each of its neighbours.
+fn surroundings(Fixture { mesh, changes }: &Fixture, pointer: &str) -> Vec<Value> {
+    let owner = String::from_iter(pointer.split_inclusive('/').take(3));
+    let changed = changes.iter().filter(|change| change.keys().any(|key| key.starts_with(&owner)));
+    let changed = changed.map(|change| {
+        let mut mesh = mesh.clone();
+        change.iter().for_each(|(pointer, value)| set(&mut mesh, pointer, value));
+        mesh
+    });
+    let parent = pointer.trim_end_matches("/0").rsplit_once('/').unwrap().0;
+    let neighbours = mesh.pointer(parent).and_then(Value::as_object).into_iter().flatten();
+    let without = neighbours.map(|(key, _)| {
+        let mut mesh = mesh.clone();
+        mesh.pointer_mut(parent).unwrap().as_object_mut().unwrap().remove(key);
+        mesh
+    });
+    [mesh.clone()].into_iter().chain(changed).chain(without).collect()
+}
+
+/// Who ignores the field in silence, if anybody does.
+fn verdict(fixture: &Fixture, plain: &Outcome, (pointer, values): &Case) -> Option<&'static str> {
+    let (mut is_accepted, mut moves_own_proxy, mut moves_envoy) = (false, false, false);
+    for (position, mut mesh) in surroundings(fixture, pointer).into_iter().enumerate() {
+        let before = if position == 0 { None } else { outcome(&mesh) };
+        // A mesh that is valid only with the field is compared with the plain one.
+        let old = before.as_ref().unwrap_or(plain);
+        for value in values {
+            set(&mut mesh, pointer, value);
+            let Some(new) = outcome(&mesh) else { continue };
+            is_accepted = true;
+            let added = || new.warnings.iter().filter(|why| !old.warnings.contains(why));
+            moves_own_proxy |= new.for_own_proxy != old.for_own_proxy || added().count() > 0;
+            moves_envoy |= new.for_envoy != old.for_envoy
+                || added().any(|why| !why.starts_with(warnings::ONLY_ENVOY));
+            if moves_own_proxy && moves_envoy {
+                return None;
+            }
+        }
+    }
+    Some(match (is_accepted, moves_own_proxy, moves_envoy) {
+        (false, ..) => "refused",
+        (_, false, false) => "both",
+        (_, false, true) => "own-proxy",
+        (_, true, _) => "envoy",
+    })
+}
+
+fn fixture() -> Fixture {
+    serde_json::from_str(include_str!("../testdata/mesh.json")).unwrap()
+}
+
+fn check(cases: &[Case]) {
+    let fixture = fixture();
+    let plain = outcome(&fixture.mesh).unwrap();
+    assert_eq!(plain.warnings, [""; 0]);
+    let listed = Vec::from_iter(include_str!("../testdata/idle-fields.txt").lines());
+    let mut differences = Vec::new();
+    for case in cases.iter().filter(|(pointer, _)| !pointer.contains("Meta/")) {
+        let expected = listed.iter().find_map(|line| line.strip_suffix(&format!(" {}", case.0)));
+        let found = verdict(&fixture, &plain, case);
+        if found != expected {
+            differences.push(format!("{} {}", found.unwrap_or("has an effect:"), case.0));
+        }
+    }
+    assert!(differences.is_empty(), "{differences:#?}");
+}
+
+#[test]
+fn no_field_of_an_entry_is_ignored_in_silence() {
+    let mut cases = Vec::new();
+    for kind in Entry::KINDS {
+        let empty = Entry::empty(kind).unwrap();
+        if fixture().mesh["entries"].get(kind).is_some() {
+            add_cases(&empty.as_field().shape(), format!("/entries/{kind}"), &mut cases);
+        } else {
+            let is_refused = ["sameness-group", "rate-limit"].contains(kind);
+            assert!(is_refused || warnings::of_entry(&empty)[0].contains("no effect"), "{kind}");
+        }
+    }
+    check(&cases);
+}
+
+#[test]
+fn no_setting_of_a_proxy_is_ignored_in_silence() {
+    let mut cases = Vec::new();
+    let proxy = "/proxies/sidecar/Proxy";
+    let schema = Schema::of::<ConnectProxy>();
+    add_api_cases(&schema, &schema.root, proxy.to_owned(), &mut cases);
+    add_cases(
+        &UpstreamConfig::default().shape(),
+        format!("{proxy}/Upstreams/0/Config"),
+        &mut cases,
+    );
+    for name in ["sidecar", "ingress", "terminating"] {
+        let config = format!("/proxies/{name}/Proxy/Config");
+        add_cases(&ProxyConfig::default().shape(), config, &mut cases);
+    }
+    let times = Limits::time_names().map(|name| format!("{name}_ms"));
+    for limit in times.chain(Limits::count_names().map(str::to_owned)) {
+        add_cases(&Shape::Number, format!("{proxy}/Config/{limit}"), &mut cases);
+    }
+    check(&cases);
+}
