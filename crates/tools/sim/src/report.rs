@@ -46,6 +46,7 @@ pub fn summary(world: WorldName, stats: &Stats, violations: u64) -> String {
             "during a snapshot"
         }
         WorldName::Agent | WorldName::Feed | WorldName::Federation => "during a write",
+        WorldName::Mesh => "during a change",
         WorldName::Push => "during a rollout",
     };
     line(format_args!("faults with an effect                     in all  {middle}"));

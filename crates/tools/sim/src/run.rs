@@ -7,7 +7,7 @@ use crate::simulated::Simulated;
 use crate::stats::Stats;
 use crate::violation::Violation;
 use crate::workload::{Scale, WorldName};
-use crate::{agent, federation, feed, pool, push, server};
+use crate::{agent, federation, feed, mesh, pool, push, server};
 
 /// The result of a world.
 #[derive(Clone, Debug)]
@@ -48,6 +48,7 @@ pub fn run(world: WorldName, seed: u64, scale: Scale, print_from: Option<Duratio
         WorldName::Feed => finish(feed::world::World::new(seed, scale), seed, print_from),
         WorldName::Push => finish(push::world::World::new(seed, scale), seed, print_from),
         WorldName::Federation => finish(federation::setup::world(seed, scale), seed, print_from),
+        WorldName::Mesh => finish(mesh::world::World::new(seed, scale), seed, print_from),
         WorldName::Agent => {
             let setup = agent::setup::Setup::new(seed, scale);
             finish(agent::world::World::new(setup), seed, print_from)

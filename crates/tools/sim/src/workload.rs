@@ -23,10 +23,12 @@ pub enum WorldName {
     Push,
     /// Three datacenters that pass writes on, and copy tokens and keys.
     Federation,
+    /// An agent that keeps sidecars up to date.
+    Mesh,
 }
 
 /// Every kind of world.
-pub const WORLDS: [WorldName; 8] = [
+pub const WORLDS: [WorldName; 9] = [
     WorldName::Server,
     WorldName::Datacenter,
     WorldName::Restore,
@@ -35,6 +37,7 @@ pub const WORLDS: [WorldName; 8] = [
     WorldName::Feed,
     WorldName::Push,
     WorldName::Federation,
+    WorldName::Mesh,
 ];
 
 /// The size of one world.
@@ -71,6 +74,7 @@ impl WorldName {
             WorldName::Feed => "feed",
             WorldName::Push => "push",
             WorldName::Federation => "federation",
+            WorldName::Mesh => "mesh",
         }
     }
 
@@ -90,6 +94,7 @@ impl WorldName {
             WorldName::Feed => (40, 5, 400_000),
             WorldName::Push => (12, 1, 60_000),
             WorldName::Federation => (24, 2, 100_000),
+            WorldName::Mesh => (24, 6, 200_000),
         };
         let duration = Duration::from_secs(hours * 3600);
         Workload { worlds, duration, operations, scenario: Scenario::default() }

@@ -97,7 +97,8 @@ fn plant(options: &Options) -> Result<()> {
 /// Checks that the edits change no event while their bugs are off, in one world of each kind.
 fn compare_with_unedited(planted: &Path) -> Result<()> {
     let unedited = workspace::program("tribune-sim")?;
-    for world in ["server", "datacenter", "restore", "pool", "agent", "feed", "push", "federation"]
+    for world in
+        ["server", "datacenter", "restore", "pool", "agent", "feed", "push", "federation", "mesh"]
     {
         let trace = |simulator: &Path| {
             let size = ["--seed=1", "--seeds=1", "--hours=0.02", "--ops=300", "--servers=3"];
