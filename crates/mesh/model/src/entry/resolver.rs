@@ -36,7 +36,7 @@ objects! {
         pub partition: String = "Partition",
         pub datacenter: String = "Datacenter",
         pub peer: String = "Peer" [NoEffect],
-        pub sameness_group: String = "SamenessGroup",
+        pub sameness_group: String = "SamenessGroup" [NoEffect],
     }
 
     pub struct Failover {
