@@ -1,7 +1,7 @@
 //! Where a scheduled backup goes: into a directory, or to a command.
 //!
 //! Invariants: a file has its name only when it is complete and durable. Old backups are deleted
-//! only after a new one, and only those of this cluster.
+//! only after a new one.
 
 use std::fs::{self, File};
 use std::io;
@@ -9,7 +9,6 @@ use std::path::Path;
 use std::time::Duration;
 
 use futures_util::TryStreamExt as _;
-use jiff::Timestamp;
 use tokio::io::AsyncWriteExt as _;
 use tokio::net::unix::pipe;
 use tokio::process::Command;
@@ -17,33 +16,11 @@ use tribune_base::task::spawn_blocking;
 use tribune_config::runtime::BackupConfig;
 
 use super::ArchiveParts;
+use super::retention::{BackupName, delete_old, files};
 
 /// So much of the output of a command that fails is in the log.
 const OUTPUT_BYTES_MAX: usize = 1024;
-const COMPLETE: &str = ".snap";
 const INCOMPLETE: &str = ".incomplete";
-
-#[derive(Clone)]
-pub(super) struct BackupName {
-    /// What the names of all backups of this cluster begin with.
-    prefix: String,
-    pub file: String,
-}
-
-impl BackupName {
-    pub fn new(cluster: uuid::Uuid, index: u64) -> BackupName {
-        let prefix = format!("tribune-{:08x}-", cluster.as_fields().0);
-        let time = Timestamp::now().strftime("%Y%m%dT%H%M%SZ");
-        BackupName { file: format!("{prefix}{time}-{index}{COMPLETE}"), prefix }
-    }
-
-    /// The index in the name of another backup of this cluster.
-    fn index_of(&self, file: &str) -> Option<u64> {
-        let (_, index) =
-            file.strip_prefix(&self.prefix)?.strip_suffix(COMPLETE)?.split_once('-')?;
-        index.parse().ok()
-    }
-}
 
 /// Creates the directory. If it disappears later, its disk may be gone: that is an error.
 pub(super) async fn prepare(config: &BackupConfig) {
@@ -113,26 +90,6 @@ async fn to_directory(
         Ok(())
     };
     spawn_blocking(finish).await?
-}
-
-fn files(directory: &Path) -> io::Result<Vec<String>> {
-    let name = |entry: fs::DirEntry| entry.file_name().to_string_lossy().into_owned();
-    fs::read_dir(directory)?.map(|entry| entry.map(name)).collect()
-}
-
-fn delete_old(directory: &Path, config: &BackupConfig, newest: &BackupName) -> io::Result<()> {
-    let others = files(directory)?.into_iter().filter(|file| *file != newest.file);
-    let mut others: Vec<_> =
-        others.filter_map(|file| Some((newest.index_of(&file)?, directory.join(file)))).collect();
-    others.sort();
-    for (newer, (_, path)) in (1..).zip(others.iter().rev()) {
-        let age = path.metadata()?.modified()?.elapsed().unwrap_or_default();
-        let is_old = !config.keep_for.is_zero() && age > config.keep_for;
-        if is_old || (config.keep > 0 && newer >= config.keep) {
-            fs::remove_file(path)?;
-        }
-    }
-    Ok(())
 }
 
 async fn to_command(command: Command, mut parts: ArchiveParts) -> io::Result<()> {

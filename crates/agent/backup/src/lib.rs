@@ -7,6 +7,7 @@ pub mod before_restore;
 mod destination;
 pub mod restore;
 pub mod resync;
+mod retention;
 pub mod schedule;
 pub mod tokens;
 
@@ -23,7 +24,7 @@ use tribune_config::runtime::BackupConfig;
 use tribune_server::Server;
 use tribune_state::{Caller, Source};
 
-use self::destination::BackupName;
+use self::retention::BackupName;
 
 /// The bytes of an archive. After an error it is incomplete.
 type ArchiveParts = BoxStream<'static, io::Result<Bytes>>;

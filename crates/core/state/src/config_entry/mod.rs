@@ -1,4 +1,4 @@
-//! Stores the configuration entries of the mesh, which include its intentions. The crate `mesh`
+//! Stores the configuration entries of the mesh, which include its intentions. `mesh/rules`
 //! knows what they mean, and checks them before they enter the log. See ADR 30.
 
 pub(crate) mod gateways;

@@ -3,15 +3,15 @@
 //! Source: Consul 2.1 documentation of sessions; transcripts session/*.
 
 mod at_risk;
-mod lock_delays;
 mod read;
 mod rows;
+mod saved_delays;
 mod write;
 
 pub use self::at_risk::at_risk;
-pub(crate) use self::lock_delays::SavedDelay;
 pub use self::read::SessionQuery;
 pub(crate) use self::read::answer;
 pub use self::rows::{Behavior, SessionRow, SessionTables};
+pub(crate) use self::saved_delays::SavedDelay;
 pub use self::write::{SessionCommand, SessionCreate};
 pub(crate) use self::write::{apply, begun, end_for_check, end_for_node, ended};

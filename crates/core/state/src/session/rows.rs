@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use super::lock_delays::SavedDelays;
+use super::saved_delays::SavedDelays;
 use crate::ids::{CheckId, Index, NodeName, SessionId};
 use crate::table::{Set, Table, seconds_of};
 
