@@ -9,8 +9,10 @@ use std::collections::BTreeSet;
 
 use granit_parser::{ErrorKind, Event, Parser, ScanError, StrInput, StructureStyle, options};
 
-/// The text is parsed again after each repair.
-const REPAIRS_MAX: usize = 256;
+/// The text is parsed again after each repair. It may have this many, or one for each line as long
+/// as the parser reads no more than so many bytes in all.
+const REPAIRS_MIN: usize = 256;
+const PARSED_BYTES_MAX: usize = 128 << 20;
 /// Bounds the parser's memory.
 const NESTING_MAX: usize = 10_000;
 /// The last 256 code points are for private use. They stand in for characters that the parser
@@ -19,31 +21,43 @@ const MASK_START: u32 = 0x10_ff00;
 
 /// A text that the parser reads without an error.
 #[derive(Debug)]
-pub(super) struct ValidYaml<'a>(Cow<'a, str>);
+pub(super) struct ValidYaml<'a> {
+    text: Cow<'a, str>,
+    /// The stand-ins that repairs have put into it.
+    masks: BTreeSet<char>,
+}
 
 impl ValidYaml<'_> {
-    pub fn new(text: &str) -> Result<ValidYaml<'_>, ScanError> {
-        let mut text = Cow::Borrowed(text);
-        let mut repairs = 0;
+    pub fn new(original: &str) -> Result<ValidYaml<'_>, ScanError> {
+        let affordable = PARSED_BYTES_MAX / original.len().max(1);
+        let mut repairs_left = original.lines().count().min(affordable).max(REPAIRS_MIN);
+        let mut text = Cow::Borrowed(original);
         while let Some(error) = parser(&text).find_map(Result::err) {
-            if repairs == REPAIRS_MAX {
+            if repairs_left == 0 {
                 return Err(error);
             }
             text = Cow::Owned(repair(&text, &error).ok_or(error)?);
-            repairs += 1;
+            repairs_left -= 1;
         }
-        Ok(ValidYaml(text))
+        let masks = &private_characters(&text) - &private_characters(original);
+        Ok(ValidYaml { text, masks })
     }
 
     pub fn events(&self) -> impl Iterator<Item = Event<'_>> {
-        let is_repaired = matches!(self.0, Cow::Owned(_));
-        parser(&self.0).flatten().map(move |(mut event, _span)| {
-            if is_repaired && let Event::Scalar { value, .. } = &mut event {
-                *value = value.chars().map(unmask).collect();
+        let restore = |found| if self.masks.contains(&found) { unmask(found) } else { found };
+        parser(&self.text).flatten().map(move |(mut event, _span)| {
+            if let Event::Scalar { value, .. } = &mut event
+                && !self.masks.is_empty()
+            {
+                *value = value.chars().map(restore).collect();
             }
             event
         })
     }
+}
+
+fn private_characters(text: &str) -> BTreeSet<char> {
+    text.chars().filter(|character| u32::from(*character) >= MASK_START).collect()
 }
 
 fn parser(text: &str) -> Parser<'_, StrInput<'_>> {
@@ -71,13 +85,18 @@ fn repair(text: &str, error: &ScanError) -> Option<String> {
         }
         // Such as the escape character of a terminal's colours.
         ErrorKind::UnexpectedCharacter { character, .. }
-            if character.is_control() && !character.is_whitespace() =>
+            if character.is_control() && !"\t\n\r\u{85}".contains(*character) =>
         {
             Some(text.replace(*character, &mask(*character).to_string()))
         }
         // The `|` of a block is on a line of its own, and is not indented more than its key.
         ErrorKind::SimpleKeyExpected if after.starts_with(['|', '>']) => {
             Some(format!("{before} {after}"))
+        }
+        // `*name: 1`, where YAML 1.2 takes the colon for a part of the name.
+        _ if after.starts_with('*') => {
+            let (name, rest) = after.split_at(after.find([':', ' ', '\t', '\r', '\n'])?);
+            rest.starts_with(':').then(|| format!("{before}{name} {rest}"))
         }
         // JSON that is indented with tabs, as the value of a key.
         ErrorKind::TabInBlockIndentation => {
@@ -119,7 +138,7 @@ fn lines_in_brackets(yaml: &ValidYaml<'_>) -> BTreeSet<usize> {
     let mut lines = BTreeSet::new();
     let mut depth = 0_usize;
     let mut first_line = 0;
-    for (event, span) in parser(&yaml.0).flatten() {
+    for (event, span) in parser(&yaml.text).flatten() {
         match event {
             Event::SequenceStart { style, .. } | Event::MappingStart { style, .. } => {
                 if depth > 0 {
@@ -164,6 +183,9 @@ mod tests {
             ("a: [>=1.0, b]", &["a", ">=1.0", "b"]),
             ("a: \x1b[1mb\x1b[0m\nc: '\x1b'", &["a", "\x1b[1mb\x1b[0m", "c", "\x1b"]),
             ("a:\n|\n b\n", &["a", "b\n"]),
+            ("a: b\x0cc\x0bd", &["a", "b\x0cc\x0bd"]),
+            ("a: &k k\n*k: 1\nb:\n  *k: 2", &["a", "k", "1", "b", "2"]),
+            ("a: ['\u{10ff41}', -]", &["a", "\u{10ff41}", "-"]),
             ("a:\n  b: [\n  c\n  ]", &["a", "b", "c"]),
             ("a:\n  b: {\n\t\"c\": \"d\te\"#f\n\t}", &["a", "b", "c", "d\te"]),
             ("a: [\n\t'b'\n]\nc: |\n  d\n  \te\n", &["a", "b", "c", "d\n\te\n"]),
@@ -182,7 +204,8 @@ mod tests {
 
     #[test]
     fn the_number_of_repairs_is_limited() {
-        assert!(ValidYaml::new(&format!("[{}]", "-,".repeat(REPAIRS_MAX + 1))).is_err());
+        assert!(ValidYaml::new(&format!("[{}]", "-,".repeat(REPAIRS_MIN + 1))).is_err());
+        assert!(ValidYaml::new(&"- ''#\n".repeat(REPAIRS_MIN + 1)).is_ok());
     }
 
     proptest! {
@@ -191,7 +214,7 @@ mod tests {
             text in r#"([\[\]{},:?!&*|>%<'"\\#aé1 \n\t\u{85}-]|: |\n  |---){0,24}"#
         ) {
             let Ok(yaml) = ValidYaml::new(&text) else { return Ok(()) };
-            prop_assert_eq!(yaml.0.lines().count(), text.lines().count());
+            prop_assert_eq!(yaml.text.lines().count(), text.lines().count());
             let depth_changes = yaml.events().map(|event| match event {
                 Event::MappingStart { .. } | Event::SequenceStart { .. } => 1,
                 Event::MappingEnd { .. } | Event::SequenceEnd { .. } => -1,
