@@ -17,6 +17,8 @@ use super::TlsError;
 const DIRECTORIES_VARIABLE: &str = "SSL_CERT_DIR";
 /// What Debian and Red Hat call the bundle in their directory of certificates.
 const BUNDLE_NAMES: [&str; 2] = ["ca-certificates.crt", "ca-bundle.crt"];
+/// macOS and the BSDs have this file, which the probe does not know there.
+const BSD_BUNDLE: &str = "/etc/ssl/cert.pem";
 
 /// The roots of the system; none if it has no bundle and no directory.
 pub(super) fn load() -> Result<RootCertStore, TlsError> {
@@ -36,14 +38,11 @@ pub(super) fn load() -> Result<RootCertStore, TlsError> {
 
 /// The file that `SSL_CERT_FILE` names, or else the bundle of the distribution.
 fn find_bundle() -> Option<PathBuf> {
-    let probed = openssl_probe::probe().cert_file?;
-    if probed.is_file() {
-        return Some(probed);
-    }
-    // The variable names a directory or a device, and the probe has looked no further.
-    candidate_cert_dirs()
-        .flat_map(|directory| BUNDLE_NAMES.map(|name| directory.join(name)))
-        .find(|path| path.is_file())
+    let probed = openssl_probe::probe().cert_file;
+    // If the variable names a directory or a device, the probe has looked no further.
+    let usual =
+        candidate_cert_dirs().flat_map(|directory| BUNDLE_NAMES.map(|name| directory.join(name)));
+    probed.into_iter().chain(usual).chain([BSD_BUNDLE.into()]).find(|path| path.is_file())
 }
 
 /// A root that cannot be read is not trusted. That is an error only if there is a bundle, and no

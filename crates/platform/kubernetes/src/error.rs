@@ -2,6 +2,7 @@
 
 use std::error::Error;
 use std::io;
+use std::path::PathBuf;
 use std::process::ExitStatus;
 use std::time::Duration;
 
@@ -50,6 +51,8 @@ pub enum ConfigError {
     TooComplex,
     #[error(transparent)]
     WrongType(#[from] DecodeError),
+    #[error("a field of {path:?} has the wrong type: {why}")]
+    WrongTypeIn { path: PathBuf, why: DecodeError },
     #[error("no file in KUBECONFIG={0} exists")]
     NoFile(String),
     #[error("this is not a pod, and there is no ~/.kube/config: set KUBECONFIG")]

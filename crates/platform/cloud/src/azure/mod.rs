@@ -8,6 +8,7 @@ mod account;
 use std::collections::BTreeMap;
 
 use serde::Deserialize;
+use serde::de::IgnoredAny;
 use tribune_client::outside::encoded;
 use tribune_config::CloudJoin;
 
@@ -66,10 +67,10 @@ impl Search<'_> {
     /// Azure ignores the case of a tag's name, but not of its value.
     fn matches(&self, interface: &NetworkInterface) -> bool {
         match self {
-            Search::Tag { name, value } => interface
-                .tags
-                .iter()
-                .any(|(key, tag_value)| key.eq_ignore_ascii_case(name) && tag_value == value),
+            Search::Tag { name, value } => interface.tags.iter().any(|(key, tag_value)| {
+                key.eq_ignore_ascii_case(name)
+                    && matches!(tag_value, TagValue::Text(text) if text == value)
+            }),
             Search::ScaleSet { .. } => true,
         }
     }
@@ -123,8 +124,16 @@ struct Page {
 #[derive(Default, Deserialize)]
 #[serde(default)]
 struct NetworkInterface {
-    tags: BTreeMap<String, String>,
+    tags: BTreeMap<String, TagValue>,
     properties: InterfaceProperties,
+}
+
+/// The list has the interfaces of others too, so no tag may fail the search.
+#[derive(Deserialize)]
+#[serde(untagged)]
+enum TagValue {
+    Text(String),
+    Other(IgnoredAny),
 }
 
 impl NetworkInterface {
@@ -187,7 +196,7 @@ mod tests {
         ]});
         let only = json!([{ "properties": { "privateIPAddress": "10.0.0.2" } }]);
         let second = json!({ "nextLink": null, "value": [
-            { "tags": { "role": "server" }, "properties": { "ipConfigurations": only } },
+            { "tags": { "role": "server", "n": 4 }, "properties": { "ipConfigurations": only } },
         ]});
         let api = api(&cloud);
         let pages = [&*first.to_string(), &*second.to_string()];

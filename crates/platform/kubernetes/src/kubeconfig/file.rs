@@ -5,6 +5,7 @@
 use std::path::{Path, PathBuf};
 
 use serde::Deserialize;
+use serde::de::IgnoredAny;
 use serde_json::Value;
 
 use super::yaml::{self, YamlBool};
@@ -148,7 +149,7 @@ struct UserSection {
     client_key: String,
     client_key_data: String,
     exec: Plugin,
-    auth_provider: AuthProvider,
+    auth_provider: Option<IgnoredAny>,
     username: String,
     #[serde(rename = "as")]
     impersonated_user: String,
@@ -176,7 +177,7 @@ impl UserSection {
 
     /// Ignoring one of these keys would log in as somebody else.
     fn unsupported_key(&self) -> Option<&'static str> {
-        if !self.auth_provider.name.is_empty() {
+        if self.auth_provider.is_some() {
             Some("auth-provider")
         } else if !self.username.is_empty() {
             Some("username")
@@ -186,12 +187,6 @@ impl UserSection {
             None
         }
     }
-}
-
-#[derive(Default, Deserialize)]
-#[serde(default)]
-struct AuthProvider {
-    name: String,
 }
 
 fn inline(key: &'static str, data: String) -> Option<Content> {

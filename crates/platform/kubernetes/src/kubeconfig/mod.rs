@@ -51,7 +51,13 @@ impl Context {
         let mut merged = Kubeconfig::default();
         for path in paths {
             let text = read_text(path).map_err(ConfigError::Unreadable)?;
-            merged.append(Kubeconfig::parse(&text, &path.with_file_name(""))?);
+            match Kubeconfig::parse(&text, &path.with_file_name("")) {
+                Ok(file) => merged.append(file),
+                Err(ConfigError::WrongType(why)) => {
+                    return Err(ConfigError::WrongTypeIn { path: path.clone(), why });
+                }
+                Err(error) => return Err(error),
+            }
         }
         merged.into_current_context()
     }

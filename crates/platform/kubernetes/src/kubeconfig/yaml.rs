@@ -17,7 +17,30 @@ const TRUE_SPELLINGS: [&str; 11] =
 
 /// Decodes the first document. Unknown keys are ignored.
 pub(super) fn decode<T: DeserializeOwned + Default>(text: &str) -> Result<T, ConfigError> {
-    Ok(decode::from_value(parse(text)?, Unknown::Ignore)?)
+    let mut tree = parse(text)?;
+    drop_empty_fields(&mut tree);
+    Ok(decode::from_value(tree, Unknown::Ignore)?)
+}
+
+/// An empty value of any type leaves the default: tools write `env: {}` for an empty list.
+fn drop_empty_fields(node: &mut Value) {
+    match node {
+        Value::Array(items) => items.iter_mut().for_each(drop_empty_fields),
+        Value::Object(fields) => fields.retain(|key, value| {
+            // An extension goes to its plugin as it is.
+            if key == "extension" {
+                return true;
+            }
+            drop_empty_fields(value);
+            match value {
+                Value::String(text) => !text.is_empty(),
+                Value::Array(items) => !items.is_empty(),
+                Value::Object(fields) => !fields.is_empty(),
+                _ => !value.is_null(),
+            }
+        }),
+        _ => {}
+    }
 }
 
 #[derive(Default, PartialEq, Deserialize)]
@@ -38,7 +61,8 @@ fn parse(text: &str) -> Result<Value, ConfigError> {
         let (event, _) = step.map_err(syntax_error)?;
         let node = match event {
             Event::Scalar { value, style, .. } => {
-                let is_null = style.is_plain() && ["", "~", "null"].contains(&&*value);
+                let is_null =
+                    style.is_plain() && ["", "~", "null", "Null", "NULL"].contains(&&*value);
                 if is_null { Value::Null } else { Value::String(value.into_owned()) }
             }
             Event::SequenceStart { .. } | Event::MappingStart { .. } => {
@@ -86,6 +110,15 @@ mod tests {
         let tree = parse("a: 007\nb: [1e3, true, 'null', '']\nc:\nd: ~\ne: null\n").unwrap();
         let list = ["1e3", "true", "null", ""];
         assert_eq!(tree, json!({ "a": "007", "b": list, "c": null, "d": null, "e": null }));
+    }
+
+    #[test]
+    fn an_empty_value_of_any_type_leaves_the_default() {
+        for empty in ["{}", "[]", "''", "Null", "NULL"] {
+            let plugin: crate::plugin::Plugin =
+                decode(&format!("env: {empty}\nargs: ['']")).unwrap();
+            assert!(plugin.env.is_empty() && plugin.args == [""], "{empty}");
+        }
     }
 
     #[test]
