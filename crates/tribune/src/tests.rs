@@ -1,5 +1,6 @@
 //! The command line without an agent: dispatch, usage texts and refusals that need no server.
 
+use std::collections::BTreeSet;
 use std::io::{BufRead as _, BufReader, Cursor, Write};
 use std::net::{TcpListener, TcpStream};
 use std::sync::{Arc, Mutex};
@@ -9,6 +10,7 @@ use tribune_cli_base::Console;
 use tribune_cli_base::output::{json, table};
 
 use crate::command_table::COMMANDS;
+use crate::unsupported::MISSING;
 
 #[derive(Clone, Default)]
 struct Stream(Arc<Mutex<Vec<u8>>>);
@@ -373,4 +375,18 @@ fn commands_and_flags_are_named_once() {
             assert!(!twice, "{} -{}", command.name, flag.name);
         }
     }
+}
+
+#[test]
+fn the_table_in_the_docs_has_the_commands_of_the_program() {
+    let page = include_str!("../../../docs/compat.md");
+    let listed = |statuses: [&str; 2]| {
+        let rows = statuses.map(|status| page.split_once(&format!("\n| {status} |")).unwrap().1);
+        let cells = rows.map(|row| row.split([',', '|']).map_while(|cell| cell.split('`').nth(1)));
+        BTreeSet::from_iter(cells.into_iter().flatten())
+    };
+    let names = COMMANDS.iter().map(|command| command.name).filter(|name| *name != "operator");
+    let tops = names.filter(|name| !name.trim_start_matches("operator ").contains(' '));
+    assert_eq!(listed(["present", "added by Tribune"]), tops.collect());
+    assert_eq!(listed(["missing", "left out"]), MISSING.iter().copied().collect());
 }

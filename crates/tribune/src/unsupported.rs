@@ -7,7 +7,7 @@ use tribune_client::api::suggestions::nearest;
 use crate::command_table::COMMANDS;
 
 /// Commands of Consul that this program does not have.
-const MISSING: &[&str] = &[
+pub(crate) const MISSING: &[&str] = &[
     "connect redirect-traffic",
     "exec",
     "operator utilization",

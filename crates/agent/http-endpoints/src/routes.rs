@@ -367,11 +367,19 @@ mod tests {
     }
 
     #[test]
-    fn every_route_is_in_the_compatibility_table() {
-        let listed = include_str!("../../../../docs/compat.md");
-        for route in ROUTES {
-            assert!(listed.contains(&format!("| `{}` |", route.pattern)), "{}", route.pattern);
-        }
+    fn the_compatibility_table_has_each_route_with_its_methods() {
+        let rows =
+            include_str!("../../../../docs/compat.md").split_once("\n## Endpoints").unwrap().1;
+        let rows = rows.lines().filter_map(|line| line.strip_prefix("| `")?.split_once("` | "));
+        let methods =
+            |list: &str| BTreeSet::from_iter(list.split(',').map(|name| name.trim().to_owned()));
+        let listed =
+            rows.map(|(pattern, rest)| (pattern, methods(rest.split('|').next().unwrap())));
+        let served = ROUTES
+            .iter()
+            .map(|route| (route.pattern, methods(route.allow().trim_start_matches("OPTIONS,"))));
+        let (listed, served) = (BTreeSet::from_iter(listed), BTreeSet::from_iter(served));
+        assert_eq!(Vec::from_iter(listed.symmetric_difference(&served)), Vec::<&(_, _)>::new());
     }
 
     #[test]

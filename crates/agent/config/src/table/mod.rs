@@ -129,6 +129,22 @@ mod tests {
     }
 
     #[test]
+    fn the_docs_list_what_a_reload_applies() {
+        let page = include_str!("../../../../../docs/user/operating.md");
+        let (_, after) = page.split_once("A reload applies changes to:\n\n").unwrap();
+        let (list, _) = after.split_once("\n\n").unwrap();
+        let names = list.split('`').skip(1).step_by(2).filter(|name| *name != "limits");
+        let names = Vec::from_iter(names);
+        for row in rows().filter(|row| row.used && row.key != "acl.tokens.initial_management") {
+            let key = row.key.trim_start_matches("limits.");
+            let covers = |name: &&str| {
+                format!("{key}.").starts_with(&format!("{name}.")) || format!("{key}s") == *name
+            };
+            assert_eq!(names.iter().any(covers), row.reloadable, "{}", row.key);
+        }
+    }
+
+    #[test]
     fn the_whole_table() {
         let lines: Vec<String> = rows()
             .map(|row| {

@@ -2,5 +2,6 @@
 
 mod ci;
 mod limits;
+mod paths;
 mod release;
 mod suites;
