@@ -30,7 +30,10 @@ pub async fn run(server: Server, handle: Arc<ApiHandle>) {
             match Entry::decode(sent) {
                 Ok(entry) => entries.push(entry),
                 Err(why) => {
-                    tracing::error!(number, %why, "an entry of config_entries.bootstrap is invalid");
+                    tracing::error!(
+                        number, %why,
+                        "an entry of config_entries.bootstrap is invalid"
+                    );
                     entries.extend(denial_for(sent));
                 }
             }

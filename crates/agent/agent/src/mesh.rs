@@ -14,8 +14,8 @@ use tribune_config::runtime::ListenAddress;
 use tribune_http_api::Api;
 use tribune_http_endpoints::mesh::proxy::accept;
 use tribune_local_services::Local;
-use tribune_mesh_control::feed::{self, RegisteredProxy};
-use tribune_mesh_control::roster;
+use tribune_mesh_control::feed::{self, CurrentToken, ProxyRequest};
+use tribune_mesh_control::{ControlError, roster};
 use tribune_mesh_model::stream::{Report, Update};
 use tribune_pki::built_in::Lifetimes;
 use tribune_server::mesh::{MeshSettings, MeshState};
@@ -54,28 +54,20 @@ pub async fn run_sidecars(api: Arc<Api>, local: Local) {
     let mut running = BTreeMap::<String, Sidecar>::new();
     let mut proxies = JoinSet::new();
     while !api.lifecycle.ending.is_cancelled() {
-        let mut earlier = std::mem::take(&mut running);
+        running.retain(|_, sidecar| !sidecar.updates.is_finished());
         for registration in local.registrations().await {
             let Some(row) = registration.service.filter(|row| row.kind == "connect-proxy") else {
                 continue;
             };
             let id = row.id.to_string();
-            running.entry(id.clone()).or_insert_with(|| {
-                let sidecar = earlier.remove(&id).unwrap_or_else(|| {
-                    Sidecar::start(&api, id, &registration.caller, &mut proxies)
-                });
-                sidecar.token.send_if_modified(|token| {
-                    std::mem::replace(token, registration.caller) != *token
-                });
-                sidecar
-            });
+            let start = || Sidecar::start(&api, id.clone(), &registration.caller, &mut proxies);
+            running.entry(id.clone()).or_insert_with(start).token.send_replace(registration.caller);
         }
-        drop(earlier);
-        while proxies.try_join_next().is_some() {}
         sleep(SCAN_PAUSE).await;
         tokio::select! {
             Ok(()) = changes.changed() => {}
             Ok(()) = tokens.changed() => {}
+            Some(_) = proxies.join_next() => {}
             // A registration with another token changes no row.
             () = sleep(RETRY_PAUSE * 10) => {}
             () = api.lifecycle.ending.cancelled() => {}
@@ -85,15 +77,15 @@ pub async fn run_sidecars(api: Arc<Api>, local: Local) {
     let _ = tokio::time::timeout(DRAIN_TIME_MAX, proxies.join_all()).await;
 }
 
-/// The proxy ends when this is dropped.
+/// The proxy ends when this is dropped. Without its service, it ends by itself.
 struct Sidecar {
     token: tokio::sync::watch::Sender<Caller>,
-    _updates: AbortOnDropHandle<()>,
+    updates: AbortOnDropHandle<()>,
 }
 
 impl Sidecar {
     fn start(api: &Arc<Api>, id: String, caller: &Caller, proxies: &mut JoinSet<()>) -> Sidecar {
-        let (token, mut tokens) = tokio::sync::watch::channel(caller.clone());
+        let (token, tokens) = tokio::sync::watch::channel(caller.clone());
         let (sender, updates) = mpsc::channel(1);
         let api = api.clone();
         let report = {
@@ -109,24 +101,33 @@ impl Sidecar {
             Box::new(report),
         ));
         let follow = boxed(async move {
-            loop {
-                let caller = tokens.borrow_and_update().clone();
-                tokio::select! {
-                    () = pass_updates(&api, caller, &id, &sender) => {}
-                    Ok(()) = tokens.changed() => {}
-                }
+            tokio::select! {
+                () = pass_updates(api, id, Arc::new(move || tokens.borrow().clone()), &sender) => {}
+                () = sender.closed() => {}
             }
         });
-        Sidecar { token, _updates: AbortOnDropHandle::new(tokio::spawn(follow)) }
+        Sidecar { token, updates: AbortOnDropHandle::new(tokio::spawn(follow)) }
     }
 }
 
-async fn pass_updates(api: &Arc<Api>, caller: Caller, id: &str, sender: &mpsc::Sender<Update>) {
+async fn pass_updates(
+    api: Arc<Api>,
+    id: String,
+    token: CurrentToken,
+    sender: &mpsc::Sender<Update>,
+) {
     let mut last_error = None;
+    let mut is_running = false;
     loop {
-        let proxy = RegisteredProxy { id: id.to_owned(), is_running: false, confirms_plans: true };
-        match feed::of_registered(api.mesh(), caller.clone(), proxy).await {
+        let request = ProxyRequest {
+            caller: token(),
+            next_caller: Some(token.clone()),
+            is_running,
+            confirms_plans: true,
+        };
+        match feed::of_registered(api.mesh(), id.clone(), request).await {
             Ok(mut updates) => {
+                is_running = true;
                 while let Some(mut update) = updates.recv().await {
                     if let Update::Plan(plan) = &mut update {
                         plan.close_routes_to(&api_ports(&api.config));
@@ -134,6 +135,7 @@ async fn pass_updates(api: &Arc<Api>, caller: Caller, id: &str, sender: &mpsc::S
                     let _ = sender.send(update).await;
                 }
             }
+            Err(ControlError::UnknownProxy(_)) => return,
             Err(error) if last_error.as_ref() == Some(&error) => {}
             Err(error) => {
                 drop(sender.send(Update::Problem(last_error.insert(error).to_string())).await)

@@ -23,6 +23,7 @@ pub(crate) fn module_name(target: &str) -> String {
 
 /// Crates and modules that log under one name each. The first match counts.
 const FIXED_NAMES: &[(&str, &str)] = &[
+    ("agent::bootstrap_entries", "mesh"),
     ("agent::cluster_role", "participant"),
     ("agent::data_dir", "data"),
     ("auth::login", "login"),
@@ -56,6 +57,7 @@ mod tests {
             ("tribune_agent", "agent"),
             ("tribune_agent::run", "agent"),
             ("tribune_agent::reload", "agent.reload"),
+            ("tribune_agent::bootstrap_entries", "agent.mesh"),
             ("tribune_agent::cluster_role", "agent.participant"),
             ("tribune_agent::data_dir", "agent.data"),
             ("tribune_auth::login::oidc", "agent.login"),

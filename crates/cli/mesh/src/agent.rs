@@ -1,8 +1,8 @@
 //! Requests to the agent that block until they have their response.
 
-use serde::Serialize;
 use serde::de::DeserializeOwned;
-use serde_json::{Value, json};
+use serde::{Deserialize as _, Serialize};
+use serde_json::json;
 use tribune_cli_base::console::{Runtime, runtime};
 use tribune_cli_base::{Console, Failure, Parsed};
 use tribune_client::{Client, raw};
@@ -72,16 +72,9 @@ impl Agent {
         params: Params<'_>,
         body: &impl Serialize,
     ) -> Result<bool, RequestError> {
-        Ok(self.send(method, path, params, &json!(body))? != false)
-    }
-
-    fn send(
-        &self,
-        method: &'static str,
-        path: (&str, &str),
-        params: Params<'_>,
-        body: &Value,
-    ) -> Result<Value, RequestError> {
-        Ok(self.runtime.block_on(raw::send_with(&self.client, method, path, params, body))?)
+        let body = json!(body);
+        let response =
+            self.runtime.block_on(raw::send_with(&self.client, method, path, params, &body))?;
+        Ok(bool::deserialize(response).unwrap_or(true))
     }
 }

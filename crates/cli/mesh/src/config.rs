@@ -4,7 +4,7 @@ use serde::Deserialize;
 use tribune_cli_base::output::indented;
 use tribune_cli_base::{Command, Console, Failure, Flag, Parsed, Run};
 use tribune_config::{hcl, json};
-use tribune_mesh_model::codec;
+use tribune_mesh_model::codec::{self, Opaque};
 use tribune_mesh_model::entry::Entry;
 use tribune_mesh_rules::warnings;
 
@@ -78,13 +78,17 @@ fn write(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     let name = format!("{}/{}", entry.kind(), entry.name());
     let params = index.as_deref().map(|index| ("cas", index));
     let json = codec::encode(entry.as_field());
-    let done =
-        Agent::new(console, flags)?.write("PUT", ("/v1/config", ""), params.as_slice(), &json);
+    let agent = Agent::new(console, flags)?;
+    let done = agent.write("PUT", ("/v1/config", ""), params.as_slice(), &json);
     if !done.map_err(failed(&format!("Error writing config entry {name}")))? {
         return Err(Failure::text(format!("Config entry not updated: {name}")));
     }
     console.line(&format!("Config entry written: {name}"));
-    for why in warnings::of_entry(&entry) {
+    let list = |kind| agent.get::<Vec<Opaque>>(ROUTE, kind, &[]).ok();
+    let listed = warnings::related_kind(&entry).and_then(list).unwrap_or_default();
+    let related = Vec::from_iter(listed.iter().filter_map(|Opaque(json)| Entry::decode(json).ok()));
+    let hidden = warnings::of_hidden_protocols(&entry, &related);
+    for why in warnings::of_entry(&entry).into_iter().chain(hidden) {
         console.error(&format!("Warning: {why}"));
     }
     Ok(())

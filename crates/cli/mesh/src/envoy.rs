@@ -6,8 +6,7 @@ use std::io::{self, Seek as _, Write as _};
 use std::os::fd::AsRawFd as _;
 use std::os::unix::process::CommandExt as _;
 
-use tribune_api::agent::AgentService;
-use tribune_api::json::recode;
+use serde::Deserialize;
 use tribune_api::service::NodeService;
 use tribune_cli_base::{Command, Console, Failure, Flag, Parsed, Run};
 use tribune_mesh_model::Registration;
@@ -66,6 +65,15 @@ Runs Envoy, which gets its configuration from the agent's gRPC port. With
     ..Command::FOR_AGENT
 };
 
+/// A service as its agent shows it.
+#[derive(Deserialize)]
+struct LocalService {
+    #[serde(flatten)]
+    service: NodeService,
+    #[serde(default, rename = "Datacenter")]
+    datacenter: String,
+}
+
 fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     if flags.words.first().is_some_and(|word| !word.starts_with('-')) {
         flags.no_words()?;
@@ -73,14 +81,12 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     let agent = Agent::new(console, flags)?;
     let link = link::find(console, &agent, flags)?;
     let id = identify(console, &agent, flags)?;
-    let service: AgentService = agent
+    let LocalService { service, datacenter } = agent
         .get("/v1/agent/service/", &id, &[])
         .map_err(failed("Error reading the proxy's registration"))?;
-    let mut proxy = Registration::try_from(recode::<NodeService>(&service)).map_err(|_| {
-        match &*service.kind {
-            "" => Failure::text(format!("{id:?} is not a proxy: use -sidecar-for for its sidecar")),
-            kind => registration::unknown_gateway(kind.trim_end_matches("-gateway")),
-        }
+    let mut proxy = Registration::try_from(service.clone()).map_err(|_| match &*service.kind {
+        "" => Failure::text(format!("{id:?} is not a proxy: use -sidecar-for for its sidecar")),
+        kind => registration::unknown_gateway(kind.trim_end_matches("-gateway")),
     })?;
     if flags.bool("no-central-config") {
         proxy.proxy.config = None;
@@ -88,7 +94,7 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     let ready = flags.uint("envoy-ready-bind-port").filter(|port| *port > 0);
     let ready = ready.map(|port| link::joined(flags.text_or("envoy-ready-bind-address", ""), port));
     let options = ProxyOptions {
-        datacenter: &service.datacenter,
+        datacenter: &datacenter,
         admin: flags.text_or("admin-bind", "localhost:19000"),
         admin_log: flags.text_or("admin-access-log-path", ""),
         ready_address: &ready.unwrap_or_default(),

@@ -60,10 +60,10 @@ fn expose(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     change(&agent, gateway, |entry: &mut IngressGateway| {
         entry.name = gateway.to_owned();
         let new = IngressListener { port, ..IngressListener::default() };
-        let listener = item(entry.listeners.to_mut(), new, |own| own.port == port);
+        let listener = item(entry.listeners.to_mut(), new, |listener| listener.port == port);
         listener.protocol = Keyword::parse(flags.text_or("protocol", "tcp"));
         let new = IngressService { name: service.to_owned(), ..IngressService::default() };
-        item(listener.services.to_mut(), new, |own| own.name == service).hosts =
+        item(listener.services.to_mut(), new, |listed| listed.name == service).hosts =
             flags.list("host").to_vec().into();
     })?;
     console.line(&format!("Added {service:?} to the ingress gateway {gateway:?}"));
@@ -87,10 +87,10 @@ fn export(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     change(&Agent::new(console, flags)?, "default", |entry: &mut ExportedServices| {
         entry.name = "default".to_owned();
         let new = ExportedService { name: name.to_owned(), ..ExportedService::default() };
-        let service = item(&mut entry.services, new, |own| own.name == name);
+        let service = item(&mut entry.services, new, |service| service.name == name);
         for peer in peers.split(',') {
             let new = Consumer { peer: peer.to_owned(), ..Consumer::default() };
-            item(&mut service.consumers, new, |own| own.peer == peer);
+            item(&mut service.consumers, new, |consumer| consumer.peer == peer);
         }
     })?;
     console.line(&format!("Successfully exported service {name:?} to cluster peers {peers:?}"));
@@ -107,7 +107,9 @@ fn list(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     let exports = Vec::from_iter(found.into_iter().map(|Lenient(export)| export));
     let mut rows = vec![vec!["Service".to_owned(), "Consumer Peers".to_owned()]];
     rows.extend(
-        exports.iter().map(|own| vec![own.service.clone(), own.consumers.peers.join(", ")]),
+        exports
+            .iter()
+            .map(|export| vec![export.service.clone(), export.consumers.peers.join(", ")]),
     );
     console.print(&if wants_json(flags)? {
         indented(&exports, "    ")? + "\n"

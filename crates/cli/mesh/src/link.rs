@@ -36,12 +36,16 @@ pub(super) fn find(
             .or(console.variable(variable))
             .filter(|value| !value.is_empty())
     };
-    let mut cas =
-        [setting(&CA_FILE, "CONSUL_GRPC_CACERT"), setting(&CA_PATH, "CONSUL_GRPC_CAPATH")]
-            .map(|path| path.map(PathBuf::from));
-    let has_own_ca = cas.iter().any(Option::is_some);
+    let mut cas = CaFiles {
+        file: setting(&CA_FILE, "CONSUL_GRPC_CACERT").map(PathBuf::from),
+        folder: setting(&CA_PATH, "CONSUL_GRPC_CAPATH").map(PathBuf::from),
+    };
+    let has_own_ca = cas.file.is_some() || cas.folder.is_some();
     if !has_own_ca {
-        cas = [config.tls_files.ca_file.clone(), config.tls_files.ca_path.clone()];
+        cas = CaFiles {
+            file: config.tls_files.ca_file.clone(),
+            folder: config.tls_files.ca_path.clone(),
+        };
     }
     let given = match setting(&ADDRESS, "CONSUL_GRPC_ADDR") {
         Some(address) => address,
@@ -118,7 +122,7 @@ fn ask_agent(console: &mut Console, agent: &Agent, prefers_tls: bool) -> Result<
     let ports = about.xds.unwrap_or_default().ports;
     let open = |port: Option<i64>| u64::try_from(port?).ok();
     let socket =
-        about.config.addresses.into_iter().flatten().find(|own| own.starts_with("unix://"));
+        about.config.addresses.into_iter().flatten().find(|address| address.starts_with("unix://"));
     match (open(ports.plain), open(ports.tls)) {
         (Some(_), Some(port)) if prefers_tls => Ok(format!("https://{}", joined(&host, port))),
         (Some(port), _) => Ok(format!("http://{}", joined(&host, port))),
@@ -133,8 +137,13 @@ fn ask_agent(console: &mut Console, agent: &Agent, prefers_tls: bool) -> Result<
     }
 }
 
+struct CaFiles {
+    file: Option<PathBuf>,
+    folder: Option<PathBuf>,
+}
+
 fn read_tls(
-    [ca_file, ca_path]: [Option<PathBuf>; 2],
+    CaFiles { file: ca_file, folder: ca_path }: CaFiles,
     flags: &Parsed,
     server_name: String,
 ) -> Result<LinkTls, Failure> {

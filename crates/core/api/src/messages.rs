@@ -1,5 +1,5 @@
 //! Texts that clients match, each with the transcript that fixes it. Texts with a value in them
-//! are functions. Statuses are not here; http/src/error.rs decides those.
+//! are functions. Statuses are not here; http-api/src/error.rs decides those.
 //! Invariant: a text here differs from its transcript only by a row in docs/compat.md.
 
 // transcripts/status/paths.txt, kv/errors.txt

@@ -5,12 +5,12 @@
 //! permission, it gets nothing else.
 
 use tribune_mesh_model::Registration;
-use tribune_mesh_model::plan::{Plan, Role, SourceKind};
+use tribune_mesh_model::plan::{Listener, Plan, Role, SourceKind};
 use tribune_mesh_model::stream::Update;
 use tribune_state::Rights;
 use tribune_state::acl::Resource;
 
-use crate::planner::{AgentFacts, Planner, renew_intentions};
+use crate::planner::{AgentFacts, Planned, Planner};
 use crate::subscriptions::{
     ReadError, Reader, Reading, Subscription, SubscriptionId, Subscriptions, Topic,
 };
@@ -23,6 +23,7 @@ pub struct Feed {
     plan: Option<Plan>,
     /// Without its version.
     sent_plan: Option<Plan>,
+    is_token_withdrawn: bool,
     has_announced_revocation: bool,
     has_announced_deregistration: bool,
     status: FeedStatus,
@@ -47,6 +48,10 @@ pub struct FeedStatus {
     pub problem: Option<String>,
     /// When the last of the proxy's certificates expires; 0 if it has none.
     pub certificate_end_s: u64,
+    /// The services that it has acted for while its token had the permission.
+    pub services: Vec<String>,
+    /// The services of its plan that its token may not use.
+    pub forbidden: Vec<String>,
 }
 
 #[derive(Debug)]
@@ -54,6 +59,8 @@ pub enum Input {
     /// None if the proxy has been deregistered.
     Registration(Option<Box<Registration>>),
     Read(SubscriptionId, Result<Reading, ReadError>),
+    /// True while the token is no longer meant for this proxy, whatever it may do.
+    TokenWithdrawn(bool),
     /// The feed begins, or the time of [`Feed::deadline_s`] has come.
     Wake,
 }
@@ -82,6 +89,7 @@ impl Feed {
             subscriptions: Subscriptions::default(),
             plan: None,
             sent_plan: None,
+            is_token_withdrawn: false,
             has_announced_revocation: false,
             has_announced_deregistration: false,
             status,
@@ -115,6 +123,11 @@ impl Feed {
             }
             Input::Read(id, Ok(reading)) => self.take_reading(id, reading, &mut updates),
             Input::Read(id, Err(error)) => self.take_error(id, error, &mut updates),
+            Input::TokenWithdrawn(is_withdrawn) => {
+                let has_changed = self.is_token_withdrawn != is_withdrawn;
+                self.is_token_withdrawn = is_withdrawn;
+                has_changed
+            }
             Input::Wake => true,
         };
         let mut effects = Vec::new();
@@ -192,23 +205,25 @@ impl Feed {
 
     fn plan_again(&mut self, updates: &mut Vec<Update>) {
         match self.standing() {
-            Standing::Unknown if self.status.is_revoked => self.plan_as_agent(updates),
             Standing::Unknown => {}
             Standing::Permitted(rights) => {
                 self.status.is_revoked = false;
                 self.has_announced_revocation = false;
                 self.plan_as_proxy(&rights);
             }
-            Standing::Revoked => {
-                self.status.is_revoked = true;
-                self.plan_as_agent(updates);
-            }
+            Standing::Revoked => self.status.is_revoked = true,
         }
+        let unreadable = if self.status.is_revoked { self.plan_as_agent(updates) } else { None };
         self.send_plan(updates);
         if !self.status.is_revoked {
             self.want_parts();
         }
-        let problem = self.subscriptions.plan_error().map(|error| error.text.clone());
+        let lack = unreadable
+            .iter()
+            .flatten()
+            .next()
+            .map(|name| format!("it lacks service:read on {name:?}"));
+        let problem = self.subscriptions.plan_error().map(|error| error.text.clone()).or(lack);
         if let Some(why) = problem.as_ref().filter(|_| problem != self.status.problem) {
             updates.push(Update::Problem(format!("cannot get the configuration: {why}")));
         }
@@ -216,6 +231,9 @@ impl Feed {
     }
 
     fn standing(&mut self) -> Standing {
+        if self.is_token_withdrawn {
+            return Standing::Revoked;
+        }
         let slot = self.subscriptions.want(Reader::Proxy, Topic::Rights);
         let may_run = |rights: &Rights| match &self.subject {
             Subject::Proxy(proxy) => rights.allows(Resource::Service.write(&proxy.service)),
@@ -237,16 +255,22 @@ impl Feed {
             reader: Reader::Proxy,
         };
         let plan = match &self.subject {
-            Subject::Proxy(proxy) => planner.of_proxy(proxy, rights).map(|planned| planned.plan),
+            Subject::Proxy(proxy) => planner.of_proxy(proxy, rights).map(|planned| {
+                self.status.forbidden = planned.forbidden;
+                planned.plan
+            }),
             Subject::Direct(name) => planner.of_service(name, rights),
         };
-        self.plan = plan.or(self.plan.take());
+        if let Some(plan) = plan {
+            self.status.services.clone_from(&plan.identities);
+            self.plan = Some(plan);
+        }
     }
 
-    /// Reads with the agent's own token, and takes only the intentions. After a restart of the
-    /// agent there is no earlier plan, so it takes all.
-    fn plan_as_agent(&mut self, updates: &mut Vec<Update>) {
-        let Subject::Proxy(proxy) = &self.subject else { return };
+    /// Reads with the agent's own token, and takes only the intentions. Returns the services whose
+    /// intentions that token may not read.
+    fn plan_as_agent(&mut self, updates: &mut Vec<Update>) -> Option<Vec<String>> {
+        let Subject::Proxy(proxy) = &self.subject else { return None };
         let mut planner = Planner {
             subscriptions: &mut self.subscriptions,
             facts: &self.facts,
@@ -258,17 +282,22 @@ impl Feed {
             self.has_announced_revocation = true;
             updates.push(Update::Revoked { trust_domain });
         }
-        let takes_calls = |plan: &Plan| plan.listeners.iter().any(|own| own.role == Role::Inbound);
-        if !self.plan.as_ref().is_none_or(takes_calls) {
-            return;
+        let is_inbound = |listener: &Listener| listener.role == Role::Inbound;
+        if self.plan.as_ref().is_some_and(|plan| !plan.listeners.iter().any(is_inbound)) {
+            return None;
         }
-        let Some(Reading::Rights(rights)) = planner.read(Topic::Rights) else { return };
-        match (planner.of_proxy(proxy, &rights), &mut self.plan) {
-            (Some(planned), Some(plan)) => renew_intentions(plan, &planned),
-            // Any other would take away what works.
-            (Some(planned), None) if planned.forbidden.is_empty() => self.plan = Some(planned.plan),
-            _ => {}
+        let Reading::Rights(rights) = planner.read(Topic::Rights)? else { return None };
+        let Planned { plan: new, forbidden } =
+            planner.of_callers(proxy, &self.status.services, &rights)?;
+        match &mut self.plan {
+            Some(plan) if !plan.is_partial || !forbidden.is_empty() => {
+                plan.take_intentions(&new, &forbidden)
+            }
+            // The proxy would deny all callers of a service that the plan lacks.
+            None if !forbidden.is_empty() => {}
+            _ => self.plan = Some(new),
         }
+        Some(forbidden)
     }
 
     fn send_plan(&mut self, updates: &mut Vec<Update>) {
@@ -280,9 +309,7 @@ impl Feed {
             }
             return;
         };
-        if self.status.is_deregistered {
-            plan.drain();
-        }
+        plan.set_draining(self.status.is_deregistered);
         if self.sent_plan.as_ref() != Some(&plan) {
             self.sent_plan = Some(plan.clone());
             self.status.version += 1;
@@ -291,7 +318,7 @@ impl Feed {
     }
 
     fn want_parts(&mut self) {
-        let Some(plan) = &self.plan else { return };
+        let Some(plan) = self.plan.as_ref().filter(|plan| !plan.is_partial) else { return };
         for service in &plan.identities {
             let host_names = plan.host_names.clone();
             self.subscriptions

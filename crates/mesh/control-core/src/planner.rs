@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use tribune_mesh_model::plan::{Plan, Role, Rule};
+use tribune_mesh_model::plan::{Plan, Role};
 use tribune_mesh_model::{EntryRow, EntryTables, ProxyKind, Registration, WILDCARD};
 use tribune_mesh_rules::plan::{self, DirectName, PlanInputs};
 use tribune_state::Rights;
@@ -43,15 +43,42 @@ struct Scope {
 
 impl Planner<'_> {
     pub fn of_proxy(&mut self, proxy: &Registration, rights: &Rights) -> Option<Planned> {
+        // A terminating gateway has the certificates of its services.
+        let is_gateway = proxy.kind == ProxyKind::TerminatingGateway;
+        let access = if is_gateway { Access::Write } else { Access::Read };
+        let may_use = |name: &str| rights.allows(Resource::Service.need(access, name));
+        self.plan(proxy, &may_use)
+    }
+
+    /// A partial plan for a proxy that has had the certificates of these services. It reveals
+    /// nothing of any other, although the reader may know more than the proxy's token ever did.
+    pub fn of_callers(
+        &mut self,
+        proxy: &Registration,
+        services: &[String],
+        rights: &Rights,
+    ) -> Option<Planned> {
+        if proxy.kind == ProxyKind::IngressGateway {
+            let plan = Plan { is_partial: true, ..Plan::default() };
+            return Some(Planned { plan, forbidden: Vec::new() });
+        }
+        let mut proxy = proxy.clone();
+        proxy.proxy.upstreams = None;
+        let is_own = |name: &str| services.iter().any(|service| service == name);
+        let may_use = |name: &str| is_own(name) && rights.allows(Resource::Service.read(name));
+        let Planned { mut plan, mut forbidden } = self.plan(&proxy, &may_use)?;
+        plan.is_partial = true;
+        plan.listeners.retain(|listener| listener.role == Role::Inbound);
+        plan.warnings.clear();
+        forbidden.retain(|name| is_own(name));
+        Some(Planned { plan, forbidden })
+    }
+
+    fn plan(&mut self, proxy: &Registration, may_use: &dyn Fn(&str) -> bool) -> Option<Planned> {
         let policy = self.read(Topic::DefaultPolicy);
         let Scope { services, gateway_entry, wildcard } = self.scope(proxy)?;
-        // A terminating gateway has the certificates of its services, which the agent never gets.
-        let acts_for_them =
-            proxy.kind == ProxyKind::TerminatingGateway && self.reader == Reader::Proxy;
-        let access = if acts_for_them { Access::Write } else { Access::Read };
-        let (chains, forbidden): (Vec<_>, Vec<_>) = services
-            .into_iter()
-            .partition(|name| rights.allows(Resource::Service.need(access, name)));
+        let (chains, forbidden): (Vec<_>, Vec<_>) =
+            services.into_iter().partition(|name| may_use(name));
         let destinations = match proxy.kind {
             ProxyKind::Sidecar => vec![proxy.service.clone()],
             ProxyKind::IngressGateway => Vec::new(),
@@ -124,19 +151,5 @@ impl Planner<'_> {
 
     pub fn read(&mut self, topic: Topic) -> Option<Reading> {
         self.subscriptions.want(self.reader, topic).reading.clone()
-    }
-}
-
-/// Gives an old plan the intentions of a new one, and changes nothing else.
-pub(crate) fn renew_intentions(old: &mut Plan, new: &Planned) {
-    let inbound = old.listeners.iter_mut().filter(|listener| listener.role == Role::Inbound);
-    for site in inbound.flat_map(|listener| &mut listener.sites) {
-        let listeners = new.plan.listeners.iter().filter(|listener| listener.role == Role::Inbound);
-        let mut sites = listeners.flat_map(|listener| &listener.sites);
-        match sites.find(|current| current.service == site.service) {
-            Some(current) => site.intentions.clone_from(&current.intentions),
-            None if new.forbidden.contains(&site.service) => {}
-            None => site.intentions = vec![Rule::for_all("the proxy has lost this service", false)],
-        }
     }
 }

@@ -25,6 +25,10 @@ const RETURN_S_MAX: u64 = 10;
 const RETURN_AFTER_START_S_MAX: u64 = 60;
 /// A proxy confirms a plan within this time.
 const CONFIRMATION_S_MAX: u64 = 5;
+/// A proxy that is refused asks again within this time.
+const REFUSAL_S_MAX: u64 = 60;
+/// Room for a path and an error.
+const FAULT_CHARS_MAX: usize = 512;
 /// A deregistered proxy that stays away this long has ended.
 const ABSENCE_S_MAX: u64 = 600;
 
@@ -32,6 +36,8 @@ const ABSENCE_S_MAX: u64 = 600;
 pub struct Roster {
     /// By the id of the proxy.
     members: BTreeMap<String, Member>,
+    /// The registered proxies whose tokens were refused, each with the last time.
+    refused_at_s: BTreeMap<String, u64>,
     last_connection: u64,
 }
 
@@ -39,8 +45,16 @@ pub struct Roster {
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Record {
     registration: Registration,
-    /// The digests of the tokens that have got certificates, each with the end of its last one.
-    tokens: Vec<([u8; 32], u64)>,
+    /// The newest first.
+    tokens: Vec<UsedToken>,
+}
+
+/// A token that has got certificates for a proxy.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+struct UsedToken {
+    digest: [u8; 32],
+    certificate_end_s: u64,
+    services: Vec<String>,
 }
 
 #[derive(Debug)]
@@ -51,6 +65,8 @@ struct Member {
     left_s: u64,
     /// Until then, it is expected back.
     expected_until_s: u64,
+    /// True if it had an old configuration when it left.
+    has_left_behind: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -64,6 +80,8 @@ struct Connection {
     status: FeedStatus,
     /// Since when a plan waits for its confirmation.
     unconfirmed_since_s: Option<u64>,
+    /// In the proxy's own words, what it cannot use of the last plan that it has confirmed.
+    fault: Option<String>,
 }
 
 /// A proxy that asks for its updates.
@@ -101,9 +119,18 @@ impl Roster {
         let member = |record: Record| {
             let expected_until_s = now_s + RETURN_AFTER_START_S_MAX;
             let id = record.registration.id.clone();
-            (id, Member { record, connections: BTreeMap::new(), left_s: now_s, expected_until_s })
+            (
+                id,
+                Member {
+                    record,
+                    connections: BTreeMap::new(),
+                    left_s: now_s,
+                    expected_until_s,
+                    has_left_behind: false,
+                },
+            )
         };
-        Roster { members: records.into_iter().map(member).collect(), last_connection: 0 }
+        Roster { members: records.into_iter().map(member).collect(), ..Roster::default() }
     }
 
     pub fn records(&self) -> Vec<Record> {
@@ -127,20 +154,32 @@ impl Roster {
             registration.or_else(|| record.map(|record| record.registration.clone()));
         let registration = registration.ok_or_else(|| Refusal::Unknown(id.clone()))?;
         let record = record.filter(|record| record.registration.service == registration.service);
-        let certificate_end_s = record.map_or(0, |record| record.certificate_end_s(&token));
-        let permitted =
-            rights.and_then(|own| own.require(Resource::Service.write(&registration.service)));
+        let UsedToken { certificate_end_s, services, .. } =
+            record.and_then(|record| record.find(&token)).cloned().unwrap_or_default();
+        let permitted = rights
+            .and_then(|rights| rights.require(Resource::Service.write(&registration.service)));
         let is_revoked = match permitted {
             Ok(()) => false,
             Err(_) if now_s < certificate_end_s => true,
-            Err(denial) => return Err(Refusal::Denied(denial)),
+            Err(denial) => {
+                // Anybody can ask with a wrong token, which says nothing of a connected proxy.
+                let is_away =
+                    self.members.get(&id).is_none_or(|member| member.connections.is_empty());
+                if is_away && self.refused_at_s.len() < MEMBERS_MAX {
+                    self.refused_at_s.insert(id, now_s);
+                }
+                return Err(Refusal::Denied(denial));
+            }
         };
+        self.refused_at_s.remove(&id);
         let status = FeedStatus {
             version: random >> 1,
             is_deregistered,
             is_revoked,
             problem: None,
+            forbidden: Vec::new(),
             certificate_end_s,
+            services,
         };
         self.last_connection += 1;
         let connection = ConnectionId(self.last_connection);
@@ -149,9 +188,15 @@ impl Roster {
             connections: BTreeMap::new(),
             left_s: now_s,
             expected_until_s: now_s,
+            has_left_behind: false,
         });
-        let new =
-            Connection { token, confirms_plans, status: status.clone(), unconfirmed_since_s: None };
+        let new = Connection {
+            token,
+            confirms_plans,
+            status: status.clone(),
+            unconfirmed_since_s: None,
+            fault: None,
+        };
         member.connections.insert(connection, new);
         Ok(Admission { connection, registration, status })
     }
@@ -176,23 +221,32 @@ impl Roster {
         }
         connection.status = status.clone();
         if !status.is_revoked {
-            record.renew(proxy, connection.token, status.certificate_end_s);
+            record.renew(proxy, connection.token, status);
         }
         true
     }
 
-    /// A proxy says that the plan with this version is in effect.
-    pub fn confirm(&mut self, version: u64) {
+    /// A proxy says that the plan with this version is in effect, except for a `fault`.
+    pub fn confirm(&mut self, version: u64, fault: Option<&str>) {
+        let shown = |fault: &str| {
+            fault
+                .chars()
+                .filter(|character| !character.is_control())
+                .take(FAULT_CHARS_MAX)
+                .collect()
+        };
         let connections =
             self.members.values_mut().flat_map(|member| member.connections.values_mut());
         for connection in connections.filter(|connection| connection.status.version == version) {
             connection.unconfirmed_since_s = None;
+            connection.fault = fault.map(shown);
         }
     }
 
     pub fn disconnect(&mut self, proxy: &str, id: ConnectionId, now_s: u64) {
         if let Some(member) = self.members.get_mut(proxy) {
-            member.connections.remove(&id);
+            let ended = member.connections.remove(&id);
+            member.has_left_behind = ended.is_some_and(|ended| ended.why_outdated(now_s).is_some());
             member.left_s = now_s;
             member.expected_until_s = now_s + RETURN_S_MAX;
         }
@@ -200,8 +254,10 @@ impl Roster {
 
     /// Forgets the proxies that have ended, or that can take no call any more.
     pub fn prune(&mut self, is_registered: &dyn Fn(&str) -> bool, now_s: u64) {
+        self.refused_at_s.retain(|id, at_s| is_registered(id) && now_s < *at_s + REFUSAL_S_MAX);
         self.members.retain(|id, member| {
-            let has_certificate = member.record.tokens.iter().any(|(_, end_s)| now_s < *end_s);
+            let has_certificate =
+                member.record.tokens.iter().any(|token| now_s < token.certificate_end_s);
             let may_return = is_registered(id) || now_s < member.left_s + ABSENCE_S_MAX;
             member.is_expected(now_s) || has_certificate && may_return
         });
@@ -223,16 +279,26 @@ impl Roster {
     pub fn faults(&self, now_s: u64) -> BTreeMap<String, ProxyState> {
         let states = self.members.iter().map(|(id, member)| (id, member.state(now_s)));
         let faults = states.filter(|(_, state)| *state != ProxyState::default());
-        faults.map(|(id, state)| (id.clone(), state)).collect()
+        let mut faults = BTreeMap::from_iter(faults.map(|(id, state)| (id.clone(), state)));
+        for id in self.refused_at_s.keys() {
+            let outdated = &mut faults.entry(id.clone()).or_default().outdated;
+            let why = outdated.get_or_insert_with(|| "it is not connected to its agent".to_owned());
+            why.push_str(", and the agent has refused a request in its name: check its token");
+        }
+        faults
     }
 
     /// False if the passing of a few seconds alone may change the ports or the faults.
     pub fn is_settled(&self, now_s: u64) -> bool {
-        self.members.values().all(|member| {
-            let mut waits = member.connections.values().filter_map(|own| own.unconfirmed_since_s);
-            member.expected_until_s <= now_s
-                && waits.all(|since_s| since_s + CONFIRMATION_S_MAX <= now_s)
-        })
+        self.refused_at_s.is_empty()
+            && self.members.values().all(|member| {
+                let mut waits = member
+                    .connections
+                    .values()
+                    .filter_map(|connection| connection.unconfirmed_since_s);
+                member.expected_until_s <= now_s
+                    && waits.all(|since_s| since_s + CONFIRMATION_S_MAX <= now_s)
+            })
     }
 }
 
@@ -242,14 +308,23 @@ impl Member {
     }
 
     fn state(&self, now_s: u64) -> ProxyState {
-        if self.connections.is_empty() && self.left_s + RETURN_S_MAX <= now_s {
+        let is_overdue = self.has_left_behind || self.left_s + RETURN_S_MAX <= now_s;
+        if self.connections.is_empty() && is_overdue {
             let why =
                 format!("it has not been connected to its agent since {}", shown(self.left_s));
-            return ProxyState { outdated: Some(why), is_revoked: false };
+            return ProxyState { outdated: Some(why), ..ProxyState::default() };
         }
         ProxyState {
-            outdated: self.connections.values().find_map(|own| own.why_outdated(now_s)),
-            is_revoked: self.connections.values().any(|own| own.status.is_revoked),
+            outdated: self
+                .connections
+                .values()
+                .find_map(|connection| connection.why_outdated(now_s)),
+            is_revoked: self.connections.values().any(|connection| connection.status.is_revoked),
+            forbidden: self
+                .connections
+                .values()
+                .flat_map(|connection| connection.status.forbidden.clone())
+                .collect(),
         }
     }
 }
@@ -260,6 +335,9 @@ impl Connection {
             let whose = if self.status.is_revoked { " with its own token" } else { "" };
             return Some(format!("its agent cannot read the current one{whose}: {why}"));
         }
+        if let Some(why) = &self.fault {
+            return Some(format!("it cannot use a part of the current one: {why}"));
+        }
         let since_s =
             self.unconfirmed_since_s.filter(|since_s| since_s + CONFIRMATION_S_MAX <= now_s)?;
         Some(format!("it has not accepted the one of {}", shown(since_s)))
@@ -267,20 +345,23 @@ impl Connection {
 }
 
 impl Record {
-    fn certificate_end_s(&self, token: &[u8; 32]) -> u64 {
-        self.tokens.iter().find(|(known, _)| known == token).map_or(0, |(_, end_s)| *end_s)
+    fn find(&self, digest: &[u8; 32]) -> Option<&UsedToken> {
+        self.tokens.iter().find(|token| token.digest == *digest)
     }
 
-    fn renew(&mut self, registration: &Registration, token: [u8; 32], certificate_end_s: u64) {
+    fn renew(&mut self, registration: &Registration, digest: [u8; 32], status: &FeedStatus) {
         if self.registration != *registration {
             if self.registration.service != registration.service {
                 self.tokens.clear();
             }
             self.registration = registration.clone();
         }
-        if certificate_end_s > self.certificate_end_s(&token) {
-            self.tokens.retain(|(known, _)| *known != token);
-            self.tokens.insert(0, (token, certificate_end_s));
+        let known_end_s = self.find(&digest).map_or(0, |token| token.certificate_end_s);
+        let certificate_end_s = status.certificate_end_s.max(known_end_s);
+        let used = UsedToken { digest, certificate_end_s, services: status.services.clone() };
+        if certificate_end_s > 0 && self.find(&digest) != Some(&used) {
+            self.tokens.retain(|token| token.digest != digest);
+            self.tokens.insert(0, used);
             self.tokens.truncate(TOKENS_MAX);
         }
     }

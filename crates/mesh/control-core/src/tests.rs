@@ -82,10 +82,32 @@ fn a_proxy_that_is_silent_or_away_has_an_old_configuration() {
     let (mut roster, connection, status) = with_proxy();
     let why = |roster: &Roster, now_s| roster.faults(now_s).remove("proxy")?.outdated;
     assert_eq!(why(&roster, 4), None);
-    roster.confirm(status.version - 1);
+    roster.confirm(status.version - 1, None);
     assert_eq!(why(&roster, 5).unwrap(), "it has not accepted the one of 1970-01-01T00:00:00Z");
-    roster.confirm(status.version);
+    roster.confirm(status.version, Some("db:\n no file"));
+    assert!(why(&roster, 5).unwrap().ends_with("of the current one: db: no file"));
+    roster.confirm(status.version, None);
     assert_eq!(why(&roster, 5), None);
     roster.disconnect("proxy", connection, 60);
     assert!(why(&roster, 70).unwrap().ends_with("to its agent since 1970-01-01T00:01:00Z"));
+}
+
+#[test]
+fn a_proxy_whose_token_is_refused_is_named_unless_it_is_connected() {
+    let refused = || Applicant { rights: Err(Denial::UnknownToken), token: [2; 32], ..applicant() };
+    let (mut connected, ..) = with_proxy();
+    let mut forgetful = Roster::default();
+    for (roster, count) in [(&mut connected, 0), (&mut forgetful, 1)] {
+        roster.admit(refused(), 1, 0).unwrap_err();
+        assert_eq!(roster.faults(1).len(), count);
+    }
+    forgetful.prune(&|_| true, 61);
+    assert!(forgetful.faults(61).is_empty() && forgetful.is_settled(61));
+}
+
+#[test]
+fn a_proxy_that_leaves_with_an_old_configuration_stays_named() {
+    let (mut roster, connection, _) = with_proxy();
+    roster.disconnect("proxy", connection, 60);
+    assert!(roster.faults(60)["proxy"].outdated.is_some());
 }

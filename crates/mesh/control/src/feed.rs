@@ -3,11 +3,13 @@
 
 use std::collections::BTreeMap;
 use std::future::pending;
+use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::sync::mpsc;
-use tokio::time::sleep;
+use tokio::time::{MissedTickBehavior, interval, sleep};
 use tokio_util::task::AbortOnDropHandle;
+use tribune_api::proxy::ConnectProxy;
 use tribune_api::service::NodeService;
 use tribune_base::task::{Task, boxed};
 use tribune_cluster::ClusterError;
@@ -15,65 +17,64 @@ use tribune_local_services::Local;
 use tribune_mesh_control_core::{Applicant, Effect, Feed, FeedStatus, Input, Subject};
 use tribune_mesh_model::stream::{REVOKED_WARNING, Update};
 use tribune_mesh_model::{NotAProxy, Registration};
-use tribune_state::Caller;
 use tribune_state::acl::Resource;
+use tribune_state::{Caller, Rights};
 
+use crate::control::RETRY_PAUSE;
 use crate::roster::{Attendance, now_s};
 use crate::{ControlError, MeshControl, topics};
 
-/// So many updates wait for a slow proxy. Then the feed waits, and its subscriptions with it.
+/// The updates that wait for a slow proxy. Then the feed waits, and its subscriptions with it.
 const UPDATES_MAX: usize = 4;
+/// In the roster, this keeps the proxies without a registration apart from all others.
+const DESCRIBED_ID_START: char = '\0';
 
 pub type Updates = mpsc::Receiver<Update>;
 
-/// A proxy that has a registration at this agent, or had one.
-#[derive(Clone, Debug)]
-pub struct RegisteredProxy {
-    pub id: String,
+/// Returns a token that may be replaced at any time.
+pub type CurrentToken = Arc<dyn Fn() -> Caller + Send + Sync>;
+
+/// How a proxy asks for its updates.
+#[derive(Clone)]
+pub struct ProxyRequest {
+    pub caller: Caller,
+    /// If the agent chooses its token: the one that its next request would have. The updates end
+    /// when that is another one, which may run the proxy too. If it may not, they have only
+    /// intentions.
+    pub next_caller: Option<CurrentToken>,
     /// True if it has had an earlier stream.
     pub is_running: bool,
     /// True if it will confirm its plans to the roster.
     pub confirms_plans: bool,
 }
 
-/// The updates of a proxy. They end with the agent, or once both its token and its certificate
-/// have.
+/// The updates of a proxy that has a registration at this agent, or had one. They end with the
+/// agent, or once both its token and its certificate have.
 ///
 /// # Errors
 /// If there is no such proxy, or the caller may not run it.
 pub fn of_registered(
     control: MeshControl,
-    caller: Caller,
-    RegisteredProxy { id, is_running, confirms_plans }: RegisteredProxy,
+    id: String,
+    request: ProxyRequest,
 ) -> Task<Result<Updates, ControlError>> {
     boxed(async move {
         control.require_enabled()?;
-        let local = control.local.clone().ok_or_else(|| ControlError::UnknownProxy(id.clone()))?;
-        let rights = match control.rights(&caller).await {
-            Ok(rights) => Ok(rights),
-            Err(ClusterError::Denied(denial)) => Err(denial),
-            Err(error) => return Err(error.into()),
-        };
-        let registration = match registration(&local, &id).await.transpose() {
+        let local = control.local.clone().filter(|_| !id.starts_with(DESCRIBED_ID_START));
+        let local = local.ok_or_else(|| ControlError::UnknownProxy(id.clone()))?;
+        let known = match registration(&local, &id).await.transpose() {
             Ok(registration) => registration,
             Err(not_a_proxy) => {
                 // Only a token that may see the service learns of its kind.
                 let name =
                     local.service(&id).map(|row| row.service.to_string()).unwrap_or_default();
-                rights?.require(Resource::Service.write(&name))?;
+                control.rights(&request.caller).await?.require(Resource::Service.write(&name))?;
                 return Err(not_a_proxy.into());
             }
         };
-        let known = registration.clone();
-        let token = caller.digest();
-        let applicant =
-            Applicant { id: id.clone(), registration, rights, token, is_running, confirms_plans };
-        let (admission, attendance) = Attendance::begin(&control, applicant).await?;
-        let subject = Subject::Proxy(admission.registration.into());
-        let (mut driver, updates) = Driver::new(control, caller, subject, admission.status);
+        let (mut driver, updates) = admit(control, id.clone(), known.clone(), request).await?;
         let watching = follow_registration(local, id, known, driver.input_sender.clone());
-        driver.attendance =
-            Some((attendance, AbortOnDropHandle::new(tokio::spawn(boxed(watching)))));
+        driver.registration_task = Some(AbortOnDropHandle::new(tokio::spawn(boxed(watching))));
         driver.spawn();
         Ok(updates)
     })
@@ -85,15 +86,47 @@ pub fn of_registered(
 /// If the caller may not run it.
 pub async fn of_described(
     control: MeshControl,
-    caller: Caller,
     proxy: Registration,
+    request: ProxyRequest,
 ) -> Result<Updates, ControlError> {
     control.require_enabled()?;
-    control.rights(&caller).await?.require(Resource::Service.write(&proxy.service))?;
-    let (driver, updates) =
-        Driver::new(control, caller, Subject::Proxy(proxy.into()), FeedStatus::default());
+    // The caller chooses all of the description, so the roster gets little of it, and no port.
+    let id = format!("{DESCRIBED_ID_START}{} {}", proxy.port, proxy.service);
+    let brief = Registration {
+        id: id.clone(),
+        kind: proxy.kind,
+        service: proxy.service.clone(),
+        address: String::new(),
+        port: 0,
+        proxy: ConnectProxy::default(),
+        exposed_checks: Vec::new(),
+    };
+    let (mut driver, updates) = admit(control, id, Some(brief.clone()), request).await?;
+    let status = driver.feed.status().clone();
+    driver.feed =
+        Feed::new(Subject::Proxy(proxy.into()), driver.control.settings.facts.clone(), status);
+    driver.described = Some(brief);
     driver.spawn();
     Ok(updates)
+}
+
+async fn admit(
+    control: MeshControl,
+    id: String,
+    registration: Option<Registration>,
+    ProxyRequest { caller, next_caller, is_running, confirms_plans }: ProxyRequest,
+) -> Result<(Driver, Updates), ControlError> {
+    let rights = match control.rights(&caller).await {
+        Ok(rights) => Ok(rights),
+        Err(ClusterError::Denied(denial)) => Err(denial),
+        Err(error) => return Err(error.into()),
+    };
+    let token = caller.digest();
+    let applicant = Applicant { id, registration, rights, token, is_running, confirms_plans };
+    let (admission, attendance) = Attendance::begin(&control, applicant).await?;
+    let subject = Subject::Proxy(admission.registration.into());
+    let (driver, updates) = Driver::new(control, caller, subject, admission.status);
+    Ok((Driver { attendance: Some(attendance), next_caller, ..driver }, updates))
 }
 
 /// The updates of one service, for a client without a sidecar. They end with its token or the
@@ -129,10 +162,8 @@ async fn follow_registration(
         changes.mark_unchanged();
         let row = local.service(&id);
         let exposes_checks = known.as_ref().is_some_and(|known| known.proxy.expose.checks);
-        let is_same_row = row
-            .as_ref()
-            .zip(compared.as_ref())
-            .is_some_and(|(new, old)| std::sync::Arc::ptr_eq(new, old));
+        let is_same_row =
+            row.as_ref().zip(compared.as_ref()).is_some_and(|(new, old)| Arc::ptr_eq(new, old));
         compared = row;
         if exposes_checks || !is_same_row {
             let new = registration(&local, &id).await.and_then(Result::ok);
@@ -159,8 +190,14 @@ struct Driver {
     input_sender: mpsc::Sender<Input>,
     inputs: mpsc::Receiver<Input>,
     updates: mpsc::Sender<Update>,
-    /// For a registered proxy, with the task that follows its registration.
-    attendance: Option<(Attendance, AbortOnDropHandle<()>)>,
+    next_caller: Option<CurrentToken>,
+    /// True once the id of the proxy belongs to another service.
+    has_other_service: bool,
+    /// What the roster keeps of a proxy without a registration.
+    described: Option<Registration>,
+    /// None for a client without a sidecar.
+    attendance: Option<Attendance>,
+    registration_task: Option<AbortOnDropHandle<()>>,
 }
 
 impl Driver {
@@ -173,10 +210,20 @@ impl Driver {
         let (updates, receiver) = mpsc::channel(UPDATES_MAX);
         let (input_sender, inputs) = mpsc::channel(1);
         let feed = Feed::new(subject, control.settings.facts.clone(), status);
-        (
-            Driver { control, caller, feed, input_sender, inputs, updates, attendance: None },
-            receiver,
-        )
+        let driver = Driver {
+            control,
+            caller,
+            feed,
+            input_sender,
+            inputs,
+            updates,
+            next_caller: None,
+            has_other_service: false,
+            described: None,
+            attendance: None,
+            registration_task: None,
+        };
+        (driver, receiver)
     }
 
     /// The task ends with the receiver, the feed or the agent.
@@ -192,7 +239,26 @@ impl Driver {
         }));
     }
 
+    /// The token that the agent has chosen for the proxy, if this stream no longer has it.
+    fn other_token(&self) -> Option<Caller> {
+        let next = self.next_caller.as_ref()?();
+        (self.has_other_service || next != self.caller).then_some(next)
+    }
+
+    /// None if the proxy should connect again. With a token that would be refused, it stays, and
+    /// gets only intentions.
+    async fn check_token(&self) -> Option<Input> {
+        let (Some(next), Some(proxy)) = (self.other_token(), self.feed.registration()) else {
+            return Some(Input::TokenWithdrawn(false));
+        };
+        let may_run = |rights: Rights| rights.allows(Resource::Service.write(&proxy.service));
+        let is_usable = self.control.rights(&next).await.is_ok_and(may_run);
+        (!is_usable).then_some(Input::TokenWithdrawn(true))
+    }
+
     async fn run(mut self) {
+        let mut token_checks = interval(RETRY_PAUSE);
+        token_checks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let mut subscriptions = BTreeMap::new();
         let mut input = Input::Wake;
         loop {
@@ -217,19 +283,32 @@ impl Driver {
             input = tokio::select! {
                 Some(input) = self.inputs.recv() => input,
                 () = until(self.feed.deadline_s()) => Input::Wake,
+                _ = token_checks.tick(), if self.next_caller.is_some() => {
+                    let Some(input) = self.check_token().await else { return };
+                    input
+                }
             };
         }
     }
 
     fn step(&mut self, input: Input) -> Vec<Effect> {
         let was_revoked = self.feed.status().is_revoked;
-        let effects = self.feed.step(input, now_s());
+        let mut effects = Vec::new();
+        // The token of one service must not run the proxy of another, even for a moment.
+        if let (Input::Registration(Some(new)), Some(old)) = (&input, self.feed.registration())
+            && new.service != old.service
+            && self.next_caller.is_some()
+        {
+            self.has_other_service = true;
+            effects = self.feed.step(Input::TokenWithdrawn(true), now_s());
+        }
+        effects.append(&mut self.feed.step(input, now_s()));
         let Some(proxy) = self.feed.registration() else { return effects };
         if self.feed.status().is_revoked && !was_revoked {
             tracing::warn!(proxy = proxy.id, why = REVOKED_WARNING, "a proxy needs a new token");
         }
-        if let Some((attendance, _)) = &self.attendance {
-            attendance.update(proxy, self.feed.status());
+        if let Some(attendance) = &self.attendance {
+            attendance.update(self.described.as_ref().unwrap_or(proxy), self.feed.status());
         }
         effects
     }

@@ -59,7 +59,8 @@ pub(crate) async fn read(
     let rows = Vec::from_iter(instances.iter().map(health_row));
     let rows = serde_json::to_string(&rows).map_err(ControlError::failed)?;
     let pause = (began.elapsed() * PAUSE_FACTOR).min(Duration::from_secs(1));
-    *earlier_nodes = instances.iter().take(LOOKUPS_MAX).map(|own| own.node.node.clone()).collect();
+    *earlier_nodes =
+        instances.iter().take(LOOKUPS_MAX).map(|instance| instance.node.node.clone()).collect();
     let instances = Instances { source: source.clone(), service, rows, left };
     let change = boxed(async move {
         sleep(pause).await;

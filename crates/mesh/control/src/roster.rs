@@ -2,7 +2,7 @@
 //! ports and the faults of proxies on to the agent's own services.
 
 use std::collections::BTreeMap;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -18,7 +18,7 @@ use tribune_mesh_control_core::{
     Admission, Applicant, ConnectionId, FeedStatus, Record, Refusal, Roster,
 };
 use tribune_mesh_model::Registration;
-use tribune_mesh_model::stream::ProxyState;
+use tribune_mesh_model::stream::{NOTE_START, ProxyState};
 
 use crate::{MeshControl, MeshMemory};
 
@@ -30,6 +30,7 @@ const BATCH_TIME: Duration = Duration::from_millis(200);
 /// The roster is checked this often while time alone may change it, and else that often.
 const SHORT_PAUSE: Duration = Duration::from_secs(1);
 const LONG_PAUSE: Duration = Duration::from_secs(600);
+const WRITE_RETRY_PAUSE: Duration = Duration::from_secs(30);
 
 #[derive(Default)]
 pub struct SharedRoster {
@@ -51,9 +52,9 @@ impl SharedRoster {
         self.roster.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// A proxy says that the plan with this version is in effect.
-    pub fn confirm(&self, version: u64) {
-        self.lock().confirm(version);
+    /// A proxy says that the plan with this version is in effect, except for a `fault`.
+    pub fn confirm(&self, version: u64, fault: Option<&str>) {
+        self.lock().confirm(version, fault);
         self.changed.notify_one();
     }
 
@@ -71,7 +72,7 @@ impl SharedRoster {
             ProxyFacts {
                 ports: ports.map(|(port, id)| (id.into(), port)).collect::<BTreeMap<_, _>>(),
                 notes: faults
-                    .map(|(id, state)| (id.into(), format!("The proxy {state}.")))
+                    .map(|(id, state)| (id.into(), format!("{NOTE_START}{state}.")))
                     .collect(),
             }
         };
@@ -98,13 +99,16 @@ pub async fn restore(
         loop {
             shared.lock().prune(&|id| local.service(id).is_some(), now_s());
             let is_settled = shared.lock().is_settled(now_s());
+            let mut pause = if is_settled { LONG_PAUSE } else { SHORT_PAUSE };
             shared.publish(&local).await;
             let records = shared.lock().records();
             if let Some(path) = path.clone().filter(|_| records != saved) {
-                saved.clone_from(&records);
-                let _ = spawn_blocking(move || write(path, &records)).await;
+                if let Ok(Some(written)) = spawn_blocking(move || write(&path, records)).await {
+                    saved = written;
+                } else {
+                    pause = pause.min(WRITE_RETRY_PAUSE);
+                }
             }
-            let pause = if is_settled { LONG_PAUSE } else { SHORT_PAUSE };
             let _ = timeout(pause, shared.changed.notified()).await;
             sleep(BATCH_TIME).await;
         }
@@ -124,11 +128,14 @@ fn read(path: &Path) -> Vec<Record> {
     .unwrap_or_default()
 }
 
-fn write(path: PathBuf, records: &[Record]) {
-    let bytes = serde_json::to_vec(records).map_err(std::io::Error::from);
-    if let Err(error) = bytes.and_then(|bytes| private_file::write(&path, &bytes)) {
+/// Returns the records if they are saved.
+fn write(path: &Path, records: Vec<Record>) -> Option<Vec<Record>> {
+    let bytes = serde_json::to_vec(&records).map_err(std::io::Error::from);
+    if let Err(error) = bytes.and_then(|bytes| private_file::write(path, &bytes)) {
         tracing::warn!(%error, "cannot save the list of proxies: check the agent's disk");
+        return None;
     }
+    Some(records)
 }
 
 impl Attendance {
@@ -139,7 +146,9 @@ impl Attendance {
     ) -> Result<(Admission, Attendance), Refusal> {
         let memory = control.memory.clone();
         let proxy = applicant.id.clone();
-        let admission = memory.roster.lock().admit(applicant, now_s(), random_u64())?;
+        let admission = memory.roster.lock().admit(applicant, now_s(), random_u64());
+        memory.roster.changed.notify_one();
+        let admission = admission?;
         let attendance = Attendance { memory, proxy, connection: admission.connection };
         if let Some(local) = &control.local {
             attendance.memory.roster.publish(local).await;

@@ -16,8 +16,8 @@ use crate::entry::{
 };
 use crate::{Protocol, WILDCARD};
 
-/// The newest format of a plan. 2 has added `limits` and `trusted_proxies`, and 3 `version` and
-/// `is_draining`.
+/// The newest format of a plan. 2 has added `limits` and `trusted_proxies`, and 3 `version`,
+/// `is_partial`, `is_draining` and `is_probe`.
 pub const FORMAT: u32 = 3;
 
 /// More retries would multiply the load on a service that is failing already.
@@ -32,6 +32,13 @@ pub struct Plan {
     /// The proxy reports this number once the plan is in effect; 0 if nobody waits for that.
     #[serde(default, skip_serializing_if = "is_default")]
     pub version: u64,
+    /// True if it has only the listener for callers. A proxy whose token is revoked takes the
+    /// intentions from that, and keeps the rest of what it has.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub is_partial: bool,
+    /// True while the proxy is not registered.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub is_draining: bool,
     pub listeners: Vec<Listener>,
     pub targets: Vec<Target>,
     /// The services whose certificates the proxy shows.
@@ -149,6 +156,9 @@ pub struct Route {
     pub retries: u64,
     pub retry_statuses: Vec<u64>,
     pub splits: Vec<Split>,
+    /// True if the proxy itself answers with 200, for the health check of a balancer before it.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub is_probe: bool,
     /// The service that the client has asked for, whose chain has this route.
     #[serde(skip)]
     pub service: String,
@@ -242,7 +252,11 @@ impl Plan {
     pub(crate) fn adapt_to(&mut self, format: u32) {
         if format < 3 {
             self.version = 0;
-            self.listeners.retain(|listener| !listener.is_draining);
+            // Its ports stay open: the connections of a closed one would get no new intentions.
+            self.set_draining(false);
+            for site in self.listeners.iter_mut().flat_map(|listener| &mut listener.sites) {
+                site.routes.retain(|route| !route.is_probe);
+            }
         }
         if format < 2 && !(self.limits.is_default() && self.trusted_proxies.is_empty()) {
             self.limits = Limits::default();
@@ -253,11 +267,50 @@ impl Plan {
         }
     }
 
-    /// Closes the ports that others call. The application can still reach its upstreams.
-    pub fn drain(&mut self) {
+    /// Closes or opens the ports that others call. The application can always reach its upstreams.
+    pub fn set_draining(&mut self, is_draining: bool) {
+        self.is_draining = is_draining;
         for listener in &mut self.listeners {
-            listener.is_draining = !matches!(listener.role, Role::Upstream | Role::Metrics);
+            listener.is_draining =
+                is_draining && !matches!(listener.role, Role::Upstream | Role::Metrics);
         }
+    }
+
+    /// Takes the intentions of a new plan, with the protocols that they need. A service that the
+    /// new one lacks denies all callers, unless its intentions are `unknown`.
+    pub fn take_intentions(&mut self, new: &Plan, unknown: &[String]) {
+        let inbound = self.listeners.iter_mut().filter(|listener| listener.role == Role::Inbound);
+        for site in inbound.flat_map(|listener| &mut listener.sites) {
+            let listeners = new.listeners.iter().filter(|listener| listener.role == Role::Inbound);
+            let mut sites = listeners.flat_map(|listener| &listener.sites);
+            match sites.find(|current| current.service == site.service) {
+                Some(current) => {
+                    site.intentions.clone_from(&current.intentions);
+                    site.protocol = current.protocol;
+                    let splits = site.routes.iter().flat_map(|route| &route.splits);
+                    for position in splits.flat_map(|split| &split.targets) {
+                        if let Some(target) = self.targets.get_mut(*position) {
+                            target.is_http2 = current.protocol.is_http2();
+                        }
+                    }
+                }
+                None if unknown.contains(&site.service) => {}
+                None => {
+                    site.intentions = vec![Rule::for_all("the proxy has lost this service", false)]
+                }
+            }
+        }
+    }
+
+    /// What a proxy that has this plan does after it is sent a new one.
+    pub fn followed_by(&self, new: Plan) -> Plan {
+        if !new.is_partial {
+            return new;
+        }
+        let mut merged = Plan { version: new.version, ..self.clone() };
+        merged.take_intentions(&new, &[]);
+        merged.set_draining(new.is_draining);
+        merged
     }
 
     /// Drops the listeners that would give others a way to these ports of the agent.
@@ -381,14 +434,43 @@ mod tests {
             trusted_proxies: vec!["::1/128".parse().unwrap()],
             ..Plan::default()
         };
-        plan.drain();
+        plan.set_draining(true);
         plan.adapt_to(1);
-        assert_eq!(plan.listeners, [upstream]);
+        assert_eq!(plan.listeners, [Listener::default(), upstream]);
         let line = Update::Plan(plan.into()).to_line();
         for field in ["limits", "trusted_proxies", "version", "is_draining"] {
             assert!(!line.contains(&format!("{field:?}")), "{line}");
         }
         assert!(line.contains("upgrade") && Update::from_line(line.as_bytes()).is_ok());
+    }
+
+    #[test]
+    fn a_partial_plan_changes_only_intentions_and_the_protocol_that_they_need() {
+        let plan = |protocol, allows, roles: &[Role]| {
+            let splits = vec![Split { targets: vec![0], ..Split::default() }];
+            let routes = vec![Route { splits, ..Route::default() }];
+            let site = Site {
+                protocol,
+                intentions: vec![Rule::for_all("", allows)],
+                routes,
+                ..Site::default()
+            };
+            let listener = |role: &Role| Listener {
+                role: *role,
+                sites: vec![site.clone()],
+                ..Listener::default()
+            };
+            Plan {
+                listeners: roles.iter().map(listener).collect(),
+                targets: vec![Target::default()],
+                ..Plan::default()
+            }
+        };
+        let old = plan(Protocol::Tcp, true, &[Role::Inbound, Role::Upstream]);
+        let new = plan(Protocol::Grpc, false, &[Role::Inbound]);
+        let merged = old.followed_by(Plan { is_partial: true, ..new.clone() });
+        assert_eq!(merged.listeners, [new.listeners[0].clone(), old.listeners[1].clone()]);
+        assert!(merged.targets[0].is_http2 && !merged.is_partial);
     }
 
     #[test]

@@ -101,6 +101,10 @@ impl ProxySettings {
         });
         let mut config: ProxyConfig = findings.decode(others, "Config");
         config.protocol = findings.protocol(&config.protocol, "Config.protocol");
+        // Zero has a meaning here, but counts as unset for the marks.
+        if config.local_idle_timeout_ms == Some(0) {
+            findings.only_for_envoy.push("Config.local_idle_timeout_ms".to_owned());
+        }
         let mut trusted_networks = Vec::new();
         for text in &config.trusted_proxies {
             match parse_network(text) {
@@ -222,6 +226,12 @@ mod tests {
             let (_, findings) = read(json!({ key: value }));
             assert!(matches!(&*findings.invalid, [why] if why.contains(key)), "{findings:?}");
         }
+    }
+
+    #[test]
+    fn a_zero_that_only_envoy_obeys_is_named() {
+        let (_, findings) = read(json!({ "local_idle_timeout_ms": 0 }));
+        assert_eq!(findings.only_for_envoy, ["Config.local_idle_timeout_ms"]);
     }
 
     #[test]

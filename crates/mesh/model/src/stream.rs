@@ -14,7 +14,10 @@ use crate::plan::{Plan, Source};
 pub const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(5);
 
 pub const REVOKED_WARNING: &str = "its token has expired, was deleted, or has lost its permission, \
-    so it gets new intentions, but no new instances or certificates";
+    so it gets new intentions, but no new routes, instances or certificates";
+
+/// In the output of a proxy's check, this begins the line with its [`ProxyState`].
+pub const NOTE_START: &str = "The proxy ";
 
 /// One line of the stream from an agent to a proxy.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -38,6 +41,9 @@ impl Update {
     /// The update for a proxy that knows only this format.
     pub fn adapted_to(mut self, format: u32) -> Update {
         match &mut self {
+            Update::Plan(plan) if plan.is_partial && format < 3 => {
+                return Update::Problem(REVOKED_WARNING.into());
+            }
             Update::Plan(plan) => plan.adapt_to(format),
             Update::Revoked { .. } if format < 3 => return Update::Problem(REVOKED_WARNING.into()),
             Update::Unregistered if format < 3 => {
@@ -68,6 +74,8 @@ pub enum Report {
     Calls(String, Vec<(String, Calls)>),
     /// The plan with this version is in effect.
     Applied(u64),
+    /// The same, but a part of it does not work, for this reason.
+    AppliedInPart(u64, String),
 }
 
 /// The certificate of a service, and what it trusts, in PEM form.
@@ -101,6 +109,9 @@ pub struct ProxyState {
     /// True if its token has lost its permission.
     #[serde(rename = "Revoked", skip_serializing_if = "tribune_api::json::is_default")]
     pub is_revoked: bool,
+    /// The services that it should call or serve, but its token may not.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub forbidden: Vec<String>,
 }
 
 /// It follows the name of the proxy in a sentence.
@@ -112,7 +123,15 @@ impl fmt::Display for ProxyState {
                 write!(out, "needs a new token, and may have an old configuration: {why}")
             }
             (None, true) => write!(out, "needs a new token: {REVOKED_WARNING}"),
-            (None, false) => out.write_str("has the current configuration"),
+            (None, false) => match &*self.forbidden {
+                [] => out.write_str("has the current configuration"),
+                [name] => write!(out, "has a token without the permission for {name:?}"),
+                [name, others @ ..] => write!(
+                    out,
+                    "has a token without the permission for {name:?} and {} more",
+                    others.len()
+                ),
+            },
         }
     }
 }

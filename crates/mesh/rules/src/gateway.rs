@@ -35,7 +35,8 @@ pub(crate) fn expand<'a, T: Listed>(
     let mut services = Vec::new();
     for item in items {
         if item.name() == WILDCARD {
-            let others = wildcard.iter().filter(|name| items.iter().all(|own| own.name() != *name));
+            let others =
+                wildcard.iter().filter(|name| items.iter().all(|item| item.name() != *name));
             services.extend(others.map(|name| (name.as_str(), item)));
         } else {
             services.push((item.name(), item));

@@ -5,13 +5,13 @@
 use std::collections::BTreeSet;
 
 use tribune_api::proxy::{ConnectProxy, Upstream};
-use tribune_mesh_model::ProxyKind;
-use tribune_mesh_model::codec::{Field as _, Keyword};
+use tribune_mesh_model::codec::{DurationForm, Field as _, Keyword, Shape};
 use tribune_mesh_model::entry::{
     BalancingPolicy, Entry, EnvoyExtension, GatewayMode, HeaderEdits, MutualTlsMode, ProxyDefaults,
     ProxyMode, ServiceDefaults, ServiceIntentions,
 };
 use tribune_mesh_model::settings::{Findings, ProxyConfig, ProxySettings};
+use tribune_mesh_model::{ProxyKind, kind};
 
 use crate::request::template::{self, Part};
 
@@ -35,6 +35,7 @@ pub fn of_entry(entry: &Entry) -> Vec<String> {
         }
     }
     let mut warnings = sentences(&findings);
+    warnings.extend(tiny_durations(entry));
     warnings.extend(unknown_variables.iter().map(|variable| {
         format!("{variable} is not a known variable, so the header gets this text as it is")
     }));
@@ -44,6 +45,49 @@ pub fn of_entry(entry: &Entry) -> Vec<String> {
     if let Entry::ServiceIntentions(entry) = entry {
         warnings.extend(of_intentions(entry).map(str::to_owned));
     }
+    warnings
+}
+
+/// The kind of the entries that [`of_hidden_protocols`] needs next to this one, if any.
+pub fn related_kind(entry: &Entry) -> Option<&'static str> {
+    match entry {
+        Entry::ServiceDefaults(entry) if !entry.protocol.is_set() => Some(kind::PROXY_DEFAULTS),
+        Entry::ProxyDefaults(entry) if entry.protocol().is_set() => Some(kind::DEFAULTS),
+        _ => None,
+    }
+}
+
+/// Names the `service-defaults` without a protocol, if that hides HTTP in `proxy-defaults`.
+pub fn of_hidden_protocols(entry: &Entry, related: &[Entry]) -> Option<String> {
+    let (mut global, mut names) = (None, Vec::new());
+    for entry in related.iter().chain([entry]) {
+        match entry {
+            Entry::ProxyDefaults(entry) => global = entry.protocol().to_lowercase().known(),
+            Entry::ServiceDefaults(entry) if !entry.protocol.is_set() => names.push(&entry.name),
+            _ => {}
+        }
+    }
+    let protocol = global.filter(|known| known.is_http())?;
+    let (first, others) = names.split_first()?;
+    let more =
+        if others.is_empty() { String::new() } else { format!(" and {} more", others.len()) };
+    Some(format!(
+        "the service-defaults of {first:?}{more} have no Protocol, so routers, gateways and HTTP \
+         intentions assume TCP, as in Consul: set Protocol = \"{protocol}\" there"
+    ))
+}
+
+/// Nobody means these, but a number without a unit counts nanoseconds.
+fn tiny_durations(entry: &Entry) -> Vec<String> {
+    let mut warnings = Vec::new();
+    entry.as_field().visit_fields("", &mut |path, _, field| {
+        let is_tiny =
+            || field.encode(DurationForm::Nanos).as_u64().is_some_and(|nanos| nanos < 1_000_000);
+        if matches!(field.shape(), Shape::Duration) && is_tiny() {
+            warnings
+                .push(format!("{path} is less than a millisecond: give it a unit, as in \"10s\""));
+        }
+    });
     warnings
 }
 
@@ -280,6 +324,29 @@ mod tests {
         let [of_envoy, unknown] = &*found else { panic!("{found:?}") };
         assert!(of_envoy.ends_with("does not: %UPSTREAM_HOST%"));
         assert!(unknown.starts_with("%CLIENT_IP% "));
+    }
+
+    #[test]
+    fn a_duration_without_a_unit_gets_a_warning() {
+        let sent =
+            json!({ "Kind": "service-resolver", "ConnectTimeout": 5, "RequestTimeout": "1ms" });
+        let found = warnings(&sent);
+        assert!(matches!(&*found, [why] if why.starts_with("ConnectTimeout is less")), "{found:?}");
+    }
+
+    #[test]
+    fn defaults_that_hide_the_global_protocol_get_a_warning() {
+        let entry = |sent: Value| Entry::decode(&sent).unwrap();
+        let global = entry(json!({ "Kind": "proxy-defaults", "Config": { "protocol": "http" } }));
+        let of_db = |protocol| {
+            entry(json!({ "Kind": "service-defaults", "Name": "db", "Protocol": protocol }))
+        };
+        for (written, related) in [(global.clone(), of_db("")), (of_db(""), global.clone())] {
+            assert_eq!(related_kind(&written), Some(related.kind()));
+            assert!(of_hidden_protocols(&written, &[related]).unwrap().contains("of \"db\" have"));
+        }
+        assert_eq!(of_hidden_protocols(&global, &[of_db("tcp")]), None);
+        assert_eq!(of_hidden_protocols(&of_db(""), &[]), None);
     }
 
     #[test]

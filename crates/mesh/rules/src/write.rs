@@ -178,7 +178,8 @@ fn assign(entries: &EntryTables, service: &str, addresses: &[String]) -> EntryCo
     };
     for other in entries.list(kind::MANUAL_ADDRESSES) {
         let held = read_row::<ManualAddresses>(other).addresses;
-        let (lost, kept): (Vec<_>, _) = held.into_iter().partition(|own| addresses.contains(own));
+        let (lost, kept): (Vec<_>, _) =
+            held.into_iter().partition(|address| addresses.contains(address));
         if !lost.is_empty() && !other.name.eq_ignore_ascii_case(service) {
             store(&other.name, kept);
         }
@@ -213,7 +214,8 @@ pub fn check_graph(
         for listener in gateways.iter().flat_map(|gateway| gateway.listeners.iter()) {
             let wanted = &listener.protocol;
             require!(
-                *wanted == protocol || listener.services.iter().all(|own| own.name != *service),
+                *wanted == protocol
+                    || listener.services.iter().all(|listed| listed.name != *service),
                 "service {service:?} has protocol \"{protocol}\", which does not match defined \
                  listener protocol \"{wanted}\""
             );

@@ -81,7 +81,8 @@ fn write_lines(sink: &LogSink, waiting: &mpsc::Receiver<String>) {
         if let Err(error) = &written
             && !is_failing
         {
-            tracing::warn!(path = String::from(sink.clone()), %error, "cannot write the access log");
+            let path = String::from(sink.clone());
+            tracing::warn!(path, %error, "cannot write the access log");
         }
         is_failing = written.is_err();
     }

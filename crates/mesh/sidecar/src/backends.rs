@@ -31,6 +31,8 @@ pub(crate) struct Backends {
     pub all: Vec<Arc<Planned>>,
     /// The newest of each source, for a backend that a later plan adds.
     instances: Vec<Instances>,
+    /// Why a target of the last plan has no current backend.
+    pub fault: Option<String>,
 }
 
 pub(crate) struct Planned {
@@ -73,6 +75,7 @@ impl Backends {
         monitor: &Monitor,
     ) -> Vec<Option<Arc<Planned>>> {
         self.instances.retain(|known| targets.iter().any(|target| target.source == known.source));
+        let mut fault = None;
         let backend = |target: &Target| {
             let is_same = |known: &&Arc<Planned>| {
                 (&known.target, &known.limits) == (target, limits)
@@ -95,11 +98,13 @@ impl Backends {
                         None => "the proxy cannot call a service",
                     };
                     monitor.warn(what, &target.source.name, &why.to_string());
+                    fault = Some(format!("{}: {why}", target.source.name));
                     known
                 }
             }
         };
         let all = Vec::from_iter(targets.iter().map(backend));
+        self.fault = fault;
         self.all = all.iter().flatten().cloned().collect();
         all
     }
@@ -271,6 +276,8 @@ mod tests {
         let (Some(first), false) = load(Some(root())) else { panic!() };
         let (Some(kept), true) = load(Some("half".into())) else { panic!() };
         let (Some(new), false) = load(Some(root() + &root())) else { panic!() };
+        assert!(matches!(load(Some(String::new())), (Some(_), true)));
+        assert!(backends.fault.unwrap().ends_with("contains no certificate"));
         assert!(Arc::ptr_eq(&first, &kept) && !Arc::ptr_eq(&first, &new));
     }
 }

@@ -36,8 +36,9 @@ use self::tls::Identity;
 
 /// How often the proxy retries a port, and looks for something to report.
 const TICK: Duration = Duration::from_secs(1);
-/// The files of a gateway are checked, and the version of the plan is reported again, after so many.
+/// How often a gateway checks its files.
 const FILE_CHECK_TICKS: u64 = 3;
+/// How often the version of the plan is reported again.
 const REMINDER_TICKS: u64 = 60;
 /// Reports that wait for the agent: one for each service of a large gateway. Others are dropped.
 const REPORTS_MAX: usize = 1024;
@@ -51,7 +52,8 @@ pub struct Options {
     pub is_in_agent: bool,
 }
 
-/// Serves until `updates` ends, and then completes its requests. `report` reaches the agent.
+/// Serves until `updates` ends, and then completes its requests. Within an agent, it also ends
+/// with the last connection after its service is deregistered. `report` reaches the agent.
 pub fn run(
     options: Options,
     mut updates: mpsc::Receiver<Update>,
@@ -79,7 +81,7 @@ pub fn run(
         let mut reporting = reporting;
         let mut ticks = interval(TICK);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        loop {
+        while !sidecar.has_ended() {
             tokio::select! {
                 update = updates.recv() => match update {
                     Some(update) => sidecar.take(update),
@@ -121,7 +123,7 @@ impl Sidecar {
     fn take(&mut self, update: Update) {
         let proxy = &self.options.id;
         match update {
-            Update::Plan(plan) => self.take_plan(*plan),
+            Update::Plan(plan) => self.take_plan(self.plan.followed_by(*plan)),
             Update::Certificate(new) => self.take_certificate(new),
             Update::Instances(instances) => self.backends.follow(instances),
             Update::Unavailable(source) => self.backends.give_up(source),
@@ -138,10 +140,16 @@ impl Sidecar {
                 );
             }
             Update::Unregistered => {
-                self.plan.drain();
+                self.plan.set_draining(true);
                 self.apply();
             }
         }
+    }
+
+    fn has_ended(&self) -> bool {
+        self.options.is_in_agent
+            && self.plan.is_draining
+            && self.ports.iter().all(Port::has_drained)
     }
 
     fn take_plan(&mut self, plan: Plan) {
@@ -176,11 +184,19 @@ impl Sidecar {
 
     /// No port opens before the first certificate. Connections stay, unless they are now denied.
     fn apply(&mut self) {
+        if self.options.is_in_agent && self.plan.is_draining {
+            // Nobody else would ever end this proxy.
+            self.plan.listeners.iter_mut().for_each(|listener| listener.is_draining = true);
+        }
         let own = self.identities.values().next();
         if own.is_none() && self.ports.is_empty() {
             return;
         }
+        let earlier_fault = self.backends.fault.take();
         let backends = self.backends.replace(&self.plan, own, &self.monitor);
+        if self.backends.fault != earlier_fault {
+            self.report_version();
+        }
         self.monitor.show(self.backends.all.clone(), self.identities.values().cloned().collect());
         let mut earlier = std::mem::take(&mut self.ports);
         earlier.retain(|port| !port.has_drained());
@@ -232,9 +248,12 @@ impl Sidecar {
     }
 
     fn report_version(&self) {
-        if self.plan.version != 0 {
-            let _ = self.reports.try_send(Report::Applied(self.plan.version));
-        }
+        let report = match (self.plan.version, &self.backends.fault) {
+            (0, _) => return,
+            (version, None) => Report::Applied(version),
+            (version, Some(why)) => Report::AppliedInPart(version, why.clone()),
+        };
+        let _ = self.reports.try_send(report);
     }
 
     fn tick(&mut self) {

@@ -60,7 +60,7 @@ impl Sites {
         let site = |site: &plan::Site| {
             let mut tls = identities
                 .get(&site.service)
-                .and_then(|own| own.server(is_mutual, needs_tls13).ok());
+                .and_then(|identity| identity.server(is_mutual, needs_tls13).ok());
             if let Some(tls) = tls.as_mut().filter(|_| site.offers_http2(role)) {
                 tls.alpn_protocols = vec![b"h2".to_vec(), b"http/1.1".to_vec()];
             }

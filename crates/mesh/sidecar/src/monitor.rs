@@ -17,9 +17,9 @@ use crate::tls::Identity;
 
 /// Further callers are served, but not counted.
 const PAIRS_MAX: usize = 4096;
-/// New counts are reported, and a warning is repeated, after so many seconds.
+/// How often new counts are reported, and a warning is repeated, in seconds.
 const PERIOD_S: u64 = 10;
-/// Quiet callers are reported after so many, for a new leader.
+/// How often quiet callers are reported, for a new leader.
 const REMINDER_S: u64 = 60;
 /// The most warnings of each kind in a period.
 const WARNINGS_MAX: usize = 20;
@@ -277,6 +277,6 @@ mod tests {
         monitor.counters(Role::Inbound, "db", "a\"\n\\").add_request(false);
         let line =
             r#"tribune_proxy_denied_total{listener="inbound",source="a\"\n\\",destination="db"} 1"#;
-        assert!(monitor.metrics().lines().any(|own| own == line));
+        assert!(monitor.metrics().lines().any(|shown| shown == line));
     }
 }

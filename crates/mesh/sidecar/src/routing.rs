@@ -23,6 +23,7 @@ pub(crate) struct Route {
     prefix_rewrite: String,
     retries: Option<Arc<RetryPolicy>>,
     splits: Vec<Split>,
+    is_probe: bool,
 }
 
 struct Split {
@@ -62,6 +63,7 @@ impl Route {
             prefix_rewrite: route.prefix_rewrite.clone(),
             retries: (route.retries > 0 || !retries.statuses.is_empty()).then(|| retries.into()),
             splits: route.splits.iter().map(split).collect(),
+            is_probe: route.is_probe,
         })
     }
 
@@ -101,6 +103,9 @@ pub(crate) fn choose(
     let route = routes.iter().find(matches).ok_or_else(|| {
         Refusal::new(StatusCode::NOT_FOUND, "no route matches this host and path")
     })?;
+    if route.is_probe {
+        return Err(Refusal::new(StatusCode::OK, "LIVE"));
+    }
     let unusable = || {
         Refusal::new(
             StatusCode::SERVICE_UNAVAILABLE,

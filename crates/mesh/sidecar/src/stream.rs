@@ -6,6 +6,7 @@ use std::time::Duration;
 use serde_json::json;
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep, timeout};
+use tribune_api::messages::unknown_local_service;
 use tribune_base::task::{Task, boxed};
 use tribune_client::{Client, Download, Error, raw};
 use tribune_mesh_model::plan::FORMAT;
@@ -72,9 +73,12 @@ async fn open(client: &Client, name: &ProxyName, is_running: bool) -> Result<Dow
     let format = FORMAT.to_string();
     let mut params = vec![proxy, ("format", &format)];
     params.extend(is_running.then_some(("running", "true")));
+    let is_unknown = |error: &Error| error.to_string().contains(&unknown_local_service(proxy.1));
     match raw::stream(client, ROUTE, &params).await {
         // The gRPC port of an agent that knows only the first format refuses the others.
-        Err(error) if error.status() == Some(404) => raw::stream(client, ROUTE, &[proxy]).await,
+        Err(error) if error.status() == Some(404) && !is_unknown(&error) => {
+            raw::stream(client, ROUTE, &[proxy]).await
+        }
         opened => opened,
     }
 }

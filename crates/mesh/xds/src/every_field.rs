@@ -1,5 +1,6 @@
 //! Sets each field of each entry, and of a proxy's registration, in a small mesh. The field must
-//! change what both proxies are sent, or cause a warning. `testdata/idle-fields.txt` lists the others.
+//! change what both proxies are sent, or cause a warning. `testdata/idle-fields.txt` lists the
+//! others.
 
 use std::time::Duration;
 

@@ -24,6 +24,7 @@ pub struct Inputs {
     trust_domain: Option<String>,
     pools: Vec<Pool>,
     is_grpc: bool,
+    is_revoked: bool,
 }
 
 /// The instances of one source.
@@ -58,10 +59,12 @@ impl Inputs {
             }
             Update::Certificate(new) => {
                 self.certificates.retain(|known| known.service != new.service);
+                self.is_revoked = false;
                 self.trust_domain = Some(new.trust_domain.clone());
                 self.certificates.push(new);
             }
             Update::Revoked { trust_domain } => {
+                self.is_revoked = true;
                 self.trust_domain.get_or_insert(trust_domain);
                 return vec![REVOKED_WARNING.to_owned()];
             }
@@ -82,14 +85,17 @@ impl Inputs {
             .flat_map(|plan| &plan.warnings)
             .filter(|why| !why.starts_with(ONLY_ENVOY));
         let empty = self.pools.iter().filter(|pool| pool.selection.targets().next().is_none());
-        of_plan.cloned().chain(empty.map(|Pool { source, selection, .. }| {
-            let what = if selection.is_known {
-                "has no healthy instance that the token may read"
-            } else {
-                "cannot be read"
-            };
-            format!("{:?} in {} {what}", source.name, source.datacenter)
-        }))
+        let of_token = self.is_revoked.then(|| REVOKED_WARNING.to_owned());
+        of_token.into_iter().chain(of_plan.cloned()).chain(empty.map(
+            |Pool { source, selection, .. }| {
+                let what = if selection.is_known {
+                    "has no healthy instance that the token may read"
+                } else {
+                    "cannot be read"
+                };
+                format!("{:?} in {} {what}", source.name, source.datacenter)
+            },
+        ))
     }
 
     /// 0 without a plan.
@@ -107,7 +113,8 @@ impl Inputs {
         let is_due = self.deadline().is_some_and(|at| at <= now);
         for pool in self.pools.iter_mut().filter(|pool| pool.deadline().is_some_and(|at| at <= now))
         {
-            (pool.selection, pool.doubtful_until) = (pool.selection.update(Vec::new(), now), None);
+            pool.selection = pool.selection.update(Vec::new(), now);
+            pool.doubtful_until = None;
         }
         is_due
     }
@@ -149,6 +156,7 @@ impl Pool {
         let is_doubtful = self.is_doubtful() && may_return && selection.targets().next().is_none();
         self.doubtful_until =
             self.doubtful_until.or(Some(now + RESTART_TIME_MAX)).filter(|_| is_doubtful);
-        (self.service, self.selection) = (service, selection);
+        self.service = service;
+        self.selection = selection;
     }
 }

@@ -15,6 +15,10 @@ pub struct Snapshot {
     resources: BTreeMap<ResourceType, BTreeMap<String, Arc<Resource>>>,
     /// True while a missing resource may still come. Nothing is removed from a client then.
     pub is_loading: bool,
+    /// True if the client must keep the resources that this lacks.
+    pub(crate) is_partial: bool,
+    /// The exceptions: it has all listeners whose names begin with one of these.
+    pub(crate) listener_prefixes: Vec<String>,
 }
 
 impl Snapshot {
@@ -30,9 +34,16 @@ impl Snapshot {
 
     pub fn extend(&mut self, other: &Snapshot) {
         self.is_loading |= other.is_loading;
+        self.is_partial |= other.is_partial;
+        self.listener_prefixes.extend_from_slice(&other.listener_prefixes);
         for (kind, resources) in &other.resources {
             self.resources.entry(*kind).or_default().extend(resources.clone());
         }
+    }
+
+    /// True if a resource that it lacks does not exist.
+    pub(crate) fn is_whole(&self) -> bool {
+        !self.is_loading && !self.is_partial
     }
 
     pub fn keep_clusters(&mut self, names: &BTreeSet<String>) {
@@ -63,6 +74,9 @@ pub(crate) struct Resource {
     pub needs_endpoints: bool,
     /// A simpler version for a client that rejects this one, so that a deny still arrives.
     pub fallback: Option<Arc<Resource>>,
+    /// The same version in other bytes, for every second try. Envoy accepts the bytes of a secret
+    /// that it has just rejected, without another look at its files.
+    pub respelled: Option<Arc<Resource>>,
 }
 
 impl From<Any> for Resource {
@@ -75,6 +89,7 @@ impl From<Any> for Resource {
             is_placeholder: false,
             needs_endpoints: false,
             fallback: None,
+            respelled: None,
         }
     }
 }

@@ -68,18 +68,19 @@ impl Protocol {
         let (type_url, resources) = (kind.url(), resources.into_iter());
         let body = match self {
             Protocol::Delta => {
-                let resources = Vec::from_iter(resources.map(|(name, it)| {
+                let resources = Vec::from_iter(resources.map(|(name, resource)| {
                     message!(DeltaResource {
                         name,
-                        version: &it.version,
-                        resource: it.body.clone()
+                        version: &resource.version,
+                        resource: resource.body.clone()
                     })
                 }));
                 message!(DeltaResponse { type_url, nonce, resources, removed_resources: removed })
                     .encode_to_vec()
             }
             Protocol::StateOfTheWorld => {
-                let resources = Vec::from_iter(resources.map(|(_, it)| it.body.clone()));
+                let resources =
+                    Vec::from_iter(resources.map(|(_, resource)| resource.body.clone()));
                 message!(DiscoveryResponse { type_url, version_info: &nonce, nonce, resources })
                     .encode_to_vec()
             }

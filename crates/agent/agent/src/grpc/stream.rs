@@ -14,7 +14,9 @@ use tokio::time::{Instant, timeout};
 use tribune_base::task::{Task, boxed};
 use tribune_http_api::api::xds::Presence;
 use tribune_http_api::{ApiHandle, access};
+use tribune_http_endpoints::mesh::proxy::default_token;
 use tribune_http_server::params::Params;
+use tribune_mesh_control::feed::ProxyRequest;
 use tribune_mesh_model::stream::XdsClient;
 use tribune_metrics::Counter;
 use tribune_state::Caller;
@@ -132,22 +134,19 @@ impl Streams {
             [caller, Caller::from(&*node.token)].into_iter().find(|given| !given.is_anonymous());
         let uses_default = given.is_none();
         let caller = given.unwrap_or_else(|| api.security.access.default_token());
-        let (access, used) = (api.security.access.clone(), caller.clone());
+        let mut tokens = api.security.access.tokens.subscribe();
+        let used = caller.clone();
         let replaced = boxed(async move {
-            let mut tokens = access.tokens.subscribe();
-            while (!uses_default || access.default_token() == used)
-                && tokens.changed().await.is_ok()
-            {}
+            drop(tokens.wait_for(|tokens| uses_default && tokens.default != used).await);
         });
         let program = node.program.clone();
-        let started = Subject::start(
-            api.clone(),
-            caller.clone(),
-            node,
-            first.resumes(),
-            self.services.clone(),
-        )
-        .await;
+        let request = ProxyRequest {
+            caller: caller.clone(),
+            next_caller: uses_default.then(|| default_token(&api)),
+            is_running: first.resumes(),
+            confirms_plans: true,
+        };
+        let started = Subject::start(api.clone(), request, node, self.services.clone()).await;
         tribune_http_api::audit_xds(
             &api,
             (caller, address),
@@ -175,6 +174,7 @@ impl Streams {
             session,
             subject,
             replaced,
+            is_token_replaced: false,
             presence,
             retry_at: None,
             listens_at: None,
@@ -190,6 +190,7 @@ struct Stream<'a> {
     presence: Presence,
     /// Ends if the stream uses the agent's default token, and that is replaced.
     replaced: Task,
+    is_token_replaced: bool,
     retry_at: Option<Instant>,
     listens_at: Option<Instant>,
 }
@@ -210,7 +211,7 @@ impl Stream<'_> {
                 self.shared.updates.incr();
                 self.presence.lock().updates += 1;
             }
-            if self.session.is_settled() && !self.subject.snapshot().is_loading {
+            if self.session.has_accepted(self.subject.snapshot()) {
                 self.subject.confirm();
             }
             if oldest.0 != self.session.unanswered() {
@@ -218,9 +219,16 @@ impl Stream<'_> {
             }
             tokio::select! {
                 request = self.requests.next() => self.receive(request?)?,
-                changed = self.subject.changed() => changed?,
-                () = &mut self.replaced => {
-                    return Err(Status::new(Code::Ok, "the default token has changed"));
+                changed = self.subject.changed() => match changed {
+                    Err(_) if self.is_token_replaced => return Err(token_replaced()),
+                    changed => changed?,
+                },
+                () = &mut self.replaced, if !self.is_token_replaced => {
+                    // The updates of a proxy end once it is clear that the new token may run it.
+                    if !self.subject.is_proxy() {
+                        return Err(token_replaced());
+                    }
+                    self.is_token_replaced = true;
                 }
                 () = until(oldest.0.map(|_| oldest.1)) => {
                     return Err(Status::new(Code::DeadlineExceeded, "the client does not answer"));
@@ -313,6 +321,10 @@ async fn send(sender: &mut SendStream<Bytes>, mut frame: Bytes) -> Result<(), St
         sender.send_data(frame.split_to(sender.capacity().min(frame.len())), false)?;
     }
     Ok(())
+}
+
+fn token_replaced() -> Status {
+    Status::new(Code::Ok, "the default token has changed")
 }
 
 fn response_head() -> hyper::Response<()> {

@@ -12,7 +12,7 @@ use tribune_http_api::{Api, HttpError, access};
 use tribune_http_endpoints::mesh::proxy::accept;
 use tribune_mesh_control::ControlError;
 use tribune_mesh_control::direct::{self, Readable};
-use tribune_mesh_control::feed::{self, RegisteredProxy};
+use tribune_mesh_control::feed::{self, ProxyRequest};
 use tribune_mesh_model::stream::{Report, Update};
 use tribune_state::Caller;
 use tribune_xds::wire::Node;
@@ -62,20 +62,19 @@ struct Feed {
 impl Subject {
     pub async fn start(
         api: Arc<Api>,
-        caller: Caller,
+        request: ProxyRequest,
         node: Node,
-        is_running: bool,
         slots: Arc<Semaphore>,
     ) -> Result<Subject, HttpError> {
         let registered = api.local.as_ref().and_then(|local| local.service(&node.id));
         let is_registered = registered.is_some_and(|row| !row.kind.is_empty());
         let is_grpc = node.is_grpc();
+        let caller = request.caller.clone();
         let mut feeds = BTreeMap::new();
         let mut direct = None;
         if !is_grpc && (node.is_proxy || is_registered) {
             access::refuse_blocked(&api, "/v1/agent/connect/ca/leaf/")?;
-            let proxy = RegisteredProxy { id: node.id.clone(), is_running, confirms_plans: true };
-            let updates = feed::of_registered(api.mesh(), caller.clone(), proxy).await?;
+            let updates = feed::of_registered(api.mesh(), node.id.clone(), request).await?;
             feeds.insert(node.id.clone(), Feed::new(updates, false, None));
         } else {
             access::refuse_blocked(&api, "/v1/health/service/")?;
@@ -141,10 +140,8 @@ impl Subject {
             direct.readable.require(name).map_err(HttpError::from)?;
         }
         let kinds = ResourceType::ALL.into_iter().filter(|kind| *kind != ResourceType::Secrets);
-        let (mut wanted, mut clusters) = (
-            BTreeSet::from_iter(kinds.flat_map(|kind| session.names(kind)).cloned()),
-            BTreeSet::new(),
-        );
+        let mut wanted = BTreeSet::from_iter(kinds.flat_map(|kind| session.names(kind)).cloned());
+        let mut clusters = BTreeSet::new();
         if session.wants_all(ResourceType::Clusters) {
             if direct.chosen.is_empty() && !std::mem::replace(&mut direct.lists_services, true) {
                 direct.next_readable = direct::readable(self.api.mesh(), self.caller.clone(), true);
@@ -164,7 +161,8 @@ impl Subject {
             return Err(Status::new(Code::ResourceExhausted, why));
         }
         if !wanted.iter().eq(self.feeds.keys()) || clusters != direct.clusters {
-            (direct.clusters, self.snapshot) = (clusters, None);
+            direct.clusters = clusters;
+            self.snapshot = None;
             self.feeds.retain(|name, _| wanted.remove(name));
             for name in wanted {
                 let full = |_| {
@@ -198,7 +196,8 @@ impl Subject {
             && let Poll::Ready(readable) = direct.next_readable.as_mut().poll(context)
         {
             direct.readable = readable.map_err(HttpError::from)?;
-            (direct.next_readable, self.snapshot) = (direct.readable.take_next(), None);
+            direct.next_readable = direct.readable.take_next();
+            self.snapshot = None;
         }
         let now = self.started.elapsed();
         for (name, feed) in &mut self.feeds {
@@ -231,7 +230,7 @@ impl Subject {
     /// To be called when the client has accepted all that it was sent.
     pub fn confirm(&self) {
         if let Some(feed) = self.feeds.get(&self.id).filter(|_| self.is_proxy()) {
-            self.api.caches.mesh.roster.confirm(feed.inputs.plan_version());
+            self.api.caches.mesh.roster.confirm(feed.inputs.plan_version(), None);
         }
     }
 

@@ -18,14 +18,14 @@ impl XdsClients {
     }
 
     pub fn status(&self) -> Vec<XdsClient> {
-        lock(&self.0).iter().filter_map(Weak::upgrade).map(|it| lock(&it).clone()).collect()
+        lock(&self.0).iter().filter_map(Weak::upgrade).map(|client| lock(&client).clone()).collect()
     }
 
     pub(super) fn register(&self, registry: &Registry) {
         let clients = self.clone();
         registry.compute(move |gauges| {
             let all = clients.status();
-            let rejecting = all.iter().filter(|it| !it.rejections.is_empty()).count();
+            let rejecting = all.iter().filter(|client| !client.rejections.is_empty()).count();
             for (name, count) in
                 [("xds.server.streams", all.len()), ("xds.server.rejecting", rejecting)]
             {

@@ -59,9 +59,22 @@ pub async fn put(api: Arc<Api>, mut call: Call) -> Result<Reply, HttpError> {
     }
     let is_written =
         write(&api, &call, EntryWrite::Put { json: entry.to_row().json, cas: cas(&call)? }).await?;
-    let warnings = if is_written { warnings::of_entry(&entry) } else { Vec::new() };
+    let warnings = if is_written { warnings_of(&api, &call, &entry).await } else { Vec::new() };
     let name = format!("{}/{}", entry.kind(), entry.name());
     Ok(warn(reply(&api, &call, &is_written), &name, &warnings.join("; ")))
+}
+
+async fn warnings_of(api: &Api, call: &Call, entry: &Entry) -> Vec<String> {
+    let mut found = warnings::of_entry(entry);
+    let Some(kind) = warnings::related_kind(entry) else { return found };
+    let list = query::entries(EntryQuery::List(kind.to_owned()));
+    // The entry is written, so a failure here costs only the warning.
+    if let Ok(rows) = lookup::ask(api, &call.caller, list).await {
+        let related =
+            Vec::from_iter(rows.iter().filter_map(|row| Entry::parse(row.json.expose()).ok()));
+        found.extend(warnings::of_hidden_protocols(entry, &related));
+    }
+    found
 }
 
 pub(super) fn warn(reply: Reply, entry: &str, why: &str) -> Reply {

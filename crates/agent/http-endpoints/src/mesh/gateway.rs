@@ -3,7 +3,8 @@
 
 use std::sync::Arc;
 
-use serde_json::json;
+use serde::Serialize;
+use tribune_api::internal::ServiceSummary;
 use tribune_api::messages;
 use tribune_http_api::options::Options;
 use tribune_http_api::{Api, Call, HttpError, access, lookup};
@@ -25,6 +26,52 @@ pub async fn services(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     Ok(found.reply(&api, &call, &links))
 }
 
+/// Consul's summary has other fields here than in the list of services.
+#[derive(Serialize)]
+#[serde(rename_all = "PascalCase")]
+struct LinkedSummary {
+    #[serde(skip_serializing_if = "String::is_empty")]
+    kind: String,
+    name: String,
+    datacenter: String,
+    tags: Option<Vec<String>>,
+    nodes: Vec<String>,
+    external_sources: Option<Vec<String>>,
+    instance_count: usize,
+    checks_passing: usize,
+    checks_warning: usize,
+    checks_critical: usize,
+    gateway_config: GatewayAddresses,
+    transparent_proxy: bool,
+    connect_native: bool,
+}
+
+#[derive(Serialize)]
+#[serde(rename_all = "PascalCase")]
+struct GatewayAddresses {
+    addresses: Vec<String>,
+}
+
+impl LinkedSummary {
+    fn new(summary: ServiceSummary, addresses: Vec<String>) -> LinkedSummary {
+        LinkedSummary {
+            kind: summary.kind,
+            name: summary.name,
+            datacenter: summary.datacenter,
+            tags: summary.tags,
+            nodes: summary.nodes,
+            external_sources: summary.external_sources,
+            instance_count: summary.instance_count,
+            checks_passing: summary.checks_passing,
+            checks_warning: summary.checks_warning,
+            checks_critical: summary.checks_critical,
+            gateway_config: GatewayAddresses { addresses },
+            transparent_proxy: summary.transparent_proxy,
+            connect_native: summary.connect_native,
+        }
+    }
+}
+
 pub async fn summary(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     let (found, links) = links_for_ui(&api, &call).await?;
     let datacenter = &api.config.node.datacenter;
@@ -37,11 +84,8 @@ pub async fn summary(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
             format!("{}.ingress.{datacenter}.{domain}:{}", summary.name, link.port)
         };
         let addresses = Vec::from_iter(own.iter().filter(|link| link.port != 0).map(address));
-        // Consul's summary has other fields here than in the list of services.
-        if let (Some(_), serde_json::Value::Object(mut fields)) = (own.first(), json!(summary)) {
-            fields.insert("GatewayConfig".to_owned(), json!({ "Addresses": addresses }));
-            fields.retain(|name, _| !name.starts_with("ConnectedWith"));
-            shown.push(fields);
+        if !own.is_empty() {
+            shown.push(LinkedSummary::new(summary, addresses));
         }
     }
     Ok(found.reply(&api, &call, &shown))

@@ -60,7 +60,7 @@ pub async fn list(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     let filter =
         require_enabled(&api).and_then(|()| filter(&call, &MODEL)).map_err(HttpError::with_meta)?;
     let found = Entries::read(&api, &call, EntryQuery::List(kind::INTENTIONS.to_owned())).await?;
-    let all = Intention::all(&found.rows).into_iter().map(|own| own.shown());
+    let all = Intention::all(&found.rows).into_iter().map(|intention| intention.shown());
     let matches: Vec<_> = matching(filter, all, recode::<Selectors>)?;
     Ok(found.reply(&api, &call, &matches))
 }
@@ -77,7 +77,7 @@ pub async fn by_id(api: Arc<Api>, mut call: Call) -> Result<Reply, HttpError> {
     let id = &call.rest_text().to_lowercase();
     match call.method {
         Method::GET if is_uuid(id) => {
-            one(&api, &call, id, &|own| own.source.legacy_id == *id).await
+            one(&api, &call, id, &|intention| intention.source.legacy_id == *id).await
         }
         Method::GET => Err(HttpError::bad(NOT_AN_ID)),
         _ if !is_uuid(id) => {

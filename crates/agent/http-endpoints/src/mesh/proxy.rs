@@ -17,7 +17,7 @@ use tribune_base::task::{Task, boxed};
 use tribune_cluster::Signal;
 use tribune_http_api::{Api, Call, HttpError, access, lookup};
 use tribune_http_server::Reply;
-use tribune_mesh_control::feed::{self, RegisteredProxy};
+use tribune_mesh_control::feed::{self, CurrentToken, ProxyRequest};
 use tribune_mesh_model::stream::{HEARTBEAT_INTERVAL, Report};
 use tribune_mesh_model::{EntryTables, ProxyKind, Registration};
 use tribune_mesh_rules::plan;
@@ -37,16 +37,16 @@ const DEFAULTS_WAIT_MAX: Duration = Duration::from_secs(2);
 pub async fn updates(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     access::refuse_blocked(&api, "/v1/agent/connect/ca/leaf/")?;
     let format = call.params.get("format").parse().unwrap_or(1);
+    let is_default = call.caller == api.security.access.default_token();
+    let request = ProxyRequest {
+        caller: call.caller,
+        next_caller: is_default.then(|| default_token(&api)),
+        is_running: call.params.has("running"),
+        confirms_plans: format >= 3,
+    };
     let updates = match call.params.find("service") {
-        Some(json) => feed::of_described(api.mesh(), call.caller.clone(), described(json)?).await?,
-        None => {
-            let proxy = RegisteredProxy {
-                id: call.params.get("id").to_owned(),
-                is_running: call.params.has("running"),
-                confirms_plans: format >= 3,
-            };
-            feed::of_registered(api.mesh(), call.caller, proxy).await?
-        }
+        Some(json) => feed::of_described(api.mesh(), described(json)?, request).await?,
+        None => feed::of_registered(api.mesh(), call.params.get("id").to_owned(), request).await?,
     };
     let lines = stream::unfold(updates, move |mut updates| async move {
         let line = match timeout(HEARTBEAT_INTERVAL, updates.recv()).await {
@@ -56,6 +56,12 @@ pub async fn updates(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
         Some((Bytes::from(line), updates))
     });
     Ok(Reply::streaming(TYPE_LINES, lines))
+}
+
+/// For a proxy that has no token of its own.
+pub fn default_token(api: &Api) -> CurrentToken {
+    let access = api.security.access.clone();
+    Arc::new(move || access.default_token())
 }
 
 fn described(json: &str) -> Result<Registration, HttpError> {
@@ -96,7 +102,10 @@ pub fn accept(api: Arc<Api>, caller: Caller, report: Report) -> Task<Result<(), 
             (Report::Calls(service, sources), _) => {
                 drop(api.cluster.signal(Signal::ReportTraffic(service, sources), caller).await?)
             }
-            (Report::Applied(version), _) => api.caches.mesh.roster.confirm(version),
+            (Report::Applied(version), _) => api.caches.mesh.roster.confirm(version, None),
+            (Report::AppliedInPart(version, why), _) => {
+                api.caches.mesh.roster.confirm(version, Some(&why))
+            }
             (Report::Listening(_), None) => {}
         }
         Ok(())

@@ -1,10 +1,12 @@
 //! What `why connection` reads of the cluster: entries, instances, and the state of their proxies.
 
+use std::fmt::Display;
+
 use serde::de::DeserializeOwned;
 use tribune_api::health::{CheckServiceNode, HealthCheck};
 use tribune_mesh_model::codec::Opaque;
 use tribune_mesh_model::entry::Entry;
-use tribune_mesh_model::stream::XdsClient;
+use tribune_mesh_model::stream::{NOTE_START, XdsClient};
 use tribune_mesh_model::{EntryTables, kind};
 use tribune_mesh_rules::plan::PlanInputs;
 
@@ -81,12 +83,19 @@ impl Catalog {
     ///
     /// # Errors
     /// With the first proxy that has not.
-    pub fn check_configuration(&self, proxies: &[CheckServiceNode]) -> Result<Vec<String>, Stop> {
+    pub fn check_configuration(
+        &self,
+        proxies: &[CheckServiceNode],
+        service: &str,
+    ) -> Result<Vec<String>, Stop> {
         let mut notes = Vec::new();
         for (name, row) in self.states(proxies) {
             match (row.fault(), row.state) {
                 (Some(why), _) => return Err(Stop::Broken(format!("the Envoy {name} {why}"))),
-                (None, Some(state)) if state.outdated.is_some() => {
+                (None, Some(state))
+                    if state.outdated.is_some()
+                        || state.forbidden.iter().any(|name| name == service) =>
+                {
                     return Err(Stop::Broken(format!("{name} {state}")));
                 }
                 (None, state) => notes.extend(state.map(|state| format!("{name} {state}"))),
@@ -101,24 +110,38 @@ impl Catalog {
             .find_map(|(name, row)| Some(format!("the Envoy {name} {}", row.fault()?)))
     }
 
-    /// An agent that cannot be asked, for example without `agent:read`, is skipped.
+    /// The ones whose checks show a fault come first. An agent that cannot be asked,
+    /// for example without `agent:read`, is skipped.
     fn states(&self, proxies: &[CheckServiceNode]) -> impl Iterator<Item = (String, XdsClient)> {
-        proxies.iter().take(PROBES_MAX).flat_map(|CheckServiceNode { node, service, .. }| {
-            let params = [("service-id", &*service.id), ("datacenter", &node.datacenter)];
-            let rows =
-                self.agent.get::<Vec<XdsClient>>("/v1/node/load-balancers/", &node.node, &params);
-            let name = format!("{} on {}", service.id, node.node);
-            rows.unwrap_or_default().into_iter().map(move |row| (name.clone(), row))
-        })
+        let has_note = |proxy: &&CheckServiceNode| {
+            let mut lines = proxy.checks.iter().flat_map(|check| check.output.lines());
+            lines.any(|line| line.starts_with(NOTE_START))
+        };
+        let (noted, others): (Vec<_>, Vec<_>) = proxies.iter().partition(has_note);
+        noted.into_iter().chain(others).take(PROBES_MAX).flat_map(
+            |CheckServiceNode { node, service, .. }| {
+                let params = [("service-id", &*service.id), ("datacenter", &node.datacenter)];
+                let rows = self.agent.get::<Vec<XdsClient>>(
+                    "/v1/node/load-balancers/",
+                    &node.node,
+                    &params,
+                );
+                let name = format!("{} on {}", service.id, node.node);
+                rows.unwrap_or_default().into_iter().map(move |row| (name.clone(), row))
+            },
+        )
     }
 }
 
-pub(super) fn unknown<E: std::fmt::Display>(route: &str, name: &str) -> impl Fn(E) -> Stop {
+pub(super) fn unknown<E: Display>(route: &str, name: &str) -> impl Fn(E) -> Stop {
     move |error| Stop::Unknown(failed(&format!("Error reading {route}{name}"))(error))
 }
 
-pub(super) fn no_sidecar(service: &str) -> String {
-    format!("{service} has no sidecar that your token may read: add connect.sidecar_service")
+pub(super) fn no_sidecar(shown: impl Display, service: &str) -> String {
+    format!(
+        "{shown} has no sidecar that your token may read: add connect.sidecar_service, or see \
+ `why service {service}`"
+    )
 }
 
 pub(super) fn failing_check(

@@ -42,7 +42,8 @@ pub(super) fn find<'a>(catalog: &Catalog, way: &'a Way) -> Result<Passed<Vec<Cal
             callee.healthy.len(),
             target_name(callee.target)
         ));
-        notes.append(&mut catalog.check_configuration(&callee.healthy)?);
+        notes
+            .append(&mut catalog.check_configuration(&callee.healthy, &callee.target.source.name)?);
         callees.push(callee);
     }
     Ok(Passed { result: callees, detail: [vec![counts.join(", ")], notes].concat().join("; ") })
@@ -64,7 +65,7 @@ fn healthy(catalog: &Catalog, target: &Target) -> Result<Vec<CheckServiceNode>, 
         Some(first) => catalog
             .rejection(&failing)
             .unwrap_or(format!("{name} has no healthy sidecar: {}", fault(first))),
-        None if source.filter.is_empty() => no_sidecar(&name),
+        None if source.filter.is_empty() => no_sidecar(&name, &source.name),
         None => format!("no sidecar of {name} matches {}", source.filter),
     }))
 }

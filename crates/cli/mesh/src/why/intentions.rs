@@ -68,7 +68,8 @@ fn decide_one(catalog: &Catalog, source: &str, callee: &Callee<'_>) -> Result<St
     }
     Ok(match verdict {
         Verdict::ByRequest => format!(
-            "{note} decides on each request; see `tribune config read -kind=service-intentions -name={service}`"
+            "{note} decides on each request; see `tribune config read \
+             -kind=service-intentions -name={service}`"
         ),
         _ => note,
     })

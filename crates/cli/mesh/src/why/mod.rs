@@ -32,7 +32,7 @@ thing that fails, and then exits with 2.
     ..Command::FOR_SERVERS
 };
 
-/// So many proxies of each service are asked for their certificate and their state.
+/// The number of proxies of each service that are asked for their certificate and their state.
 const PROBES_MAX: usize = 3;
 
 enum Stop {

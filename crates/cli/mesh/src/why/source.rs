@@ -65,7 +65,7 @@ fn with_sidecars(
             way = Some(way_of_sidecar(catalog, service, &node.node, destination)?);
         }
     }
-    let way = way.ok_or_else(|| Stop::Broken(no_sidecar(source)))?;
+    let way = way.ok_or_else(|| Stop::Broken(no_sidecar(source, source)))?;
     // A failing application can still call others.
     let is_running = |own: &CheckServiceNode| {
         failing_check(own, false).is_none_or(|check| check.kind == "alias")
@@ -82,7 +82,7 @@ fn with_sidecars(
         way.port,
         through(&way)
     )];
-    notes.append(&mut catalog.check_configuration(&proxies)?);
+    notes.append(&mut catalog.check_configuration(&proxies, destination)?);
     Ok(Passed { result: Caller { proxies, way }, detail: notes.join("; ") })
 }
 
@@ -100,7 +100,10 @@ fn way_of_sidecar(
     }
     let mut upstreams = sidecar.proxy.upstreams.iter().flatten();
     Err(Stop::Broken(
-        match upstreams.find(|own| own.destination_name == destination).map(check_upstream) {
+        match upstreams
+            .find(|upstream| upstream.destination_name == destination)
+            .map(check_upstream)
+        {
             None => format!(
                 "{} on {node} has no upstream {destination}: add it to proxy.upstreams",
                 sidecar.id
@@ -116,7 +119,7 @@ fn ingress(
     Call { source, destination }: Call<'_>,
 ) -> Result<Passed<Caller>, Stop> {
     if catalog.entries.get(kind::INGRESS, source).is_none() {
-        return Err(Stop::Broken(no_sidecar(source)));
+        return Err(Stop::Broken(no_sidecar(source, source)));
     }
     let links: Vec<GatewayService> = catalog.get("/v1/catalog/gateway-services/", source, &[])?;
     let wildcard =
@@ -135,15 +138,23 @@ fn ingress(
         Registration::try_from(gateway).map_err(|why| Stop::Broken(why.to_string()))?;
     let plan = plan::build(&registration, catalog.inputs(&wildcard));
     let Some(way) = Way::find(&plan, destination) else {
-        let why = format!("no listener of the gateway {source} has {destination}");
+        let mut why = format!("no listener of the gateway {source} has {destination}");
+        if wildcard.iter().any(|name| name == destination) {
+            why.push_str(": its protocol is not that of the listener with the wildcard");
+        }
         return Err(Stop::Broken([vec![why], plan.warnings].concat().join("; ")));
     };
+    if running.is_empty() {
+        return Err(Stop::Broken(format!(
+            "no healthy instance of the gateway {source} is running"
+        )));
+    }
     let mut notes = vec![format!(
         "the gateway {source} has {destination} at port {}{}",
         way.port,
         through(&way)
     )];
-    notes.append(&mut catalog.check_configuration(&running)?);
+    notes.append(&mut catalog.check_configuration(&running, destination)?);
     Ok(Passed { result: Caller { proxies: Vec::new(), way }, detail: notes.join("; ") })
 }
 

@@ -23,6 +23,8 @@ pub(crate) struct History {
     pub transitions: u64,
     /// For an alias of another node: the indexes of the last read.
     pub seen: SeenIndexes,
+    /// True if the output of the last probe ended with a note about its proxy.
+    pub had_note: bool,
 }
 
 /// Whether a check runs.

@@ -175,12 +175,20 @@ pub(crate) fn on_result(state: &mut State, result: ProbeResult) {
     let status = judged.unwrap_or_else(|| check.judged.clone());
     let limit = check.plan.output_bytes_max + PROBE_TEXT_BYTES;
     let mut output = cut(result.output, limit);
-    if let Some(note) = state.proxies.notes.get(&check.row.service_id) {
+    let note = state.proxies.notes.get(&check.row.service_id);
+    let has_other_note =
+        note.map_or(check.history.had_note, |note| !check.row.output.ends_with(note));
+    check.history.had_note = note.is_some();
+    if let Some(note) = note {
         output = format!("{output}\n{note}");
     }
     let is_critical = status == CheckStatus::Critical;
     state.schedule.timers.set(Timer::Run(id.clone()), next);
     on_judged(state, &id, &result.status, status, output);
+    // Other changes of the output wait before they go to the catalog.
+    if has_other_note {
+        state.check_changed(&id);
+    }
     if last && has_failed && is_critical {
         remove_service(state, &id);
     } else if has_failed && is_critical && stage == Stage::Steady {

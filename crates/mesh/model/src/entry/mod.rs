@@ -15,6 +15,7 @@ mod router;
 mod row;
 #[cfg(test)]
 mod tests;
+mod to_registration;
 
 use std::collections::BTreeMap;
 

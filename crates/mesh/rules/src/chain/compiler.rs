@@ -119,7 +119,8 @@ impl<'a> Compiler<'a> {
     fn note_protocol(&mut self, service: &str) -> Result<(), ChainError> {
         // In a chain, an entry without a protocol hides the global one.
         let own = self.entries_of(service);
-        let given = own.defaults.as_ref().map_or(&self.global_protocol, |own| &own.protocol);
+        let given =
+            own.defaults.as_ref().map_or(&self.global_protocol, |defaults| &defaults.protocol);
         let found = given.known().unwrap_or_default();
         let chain = self.request.service;
         let wanted = *self.protocol.get_or_insert(found);

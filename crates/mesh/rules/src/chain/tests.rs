@@ -75,8 +75,14 @@ fn service() -> impl Strategy<Value = Service> {
 }
 
 fn entries_of(name: &str, service: &Service) -> Vec<Value> {
-    let to = |(at, subset): &Place| json!({ "Service": NAMES[*at], "ServiceSubset": subset.then_some("v") });
-    let route = |(at, place)| json!({ "Match": { "HTTP": { "PathExact": format!("/{at}") } }, "Destination": to(place) });
+    let to = |(at, has_subset): &Place| {
+        let subset = has_subset.then_some("v");
+        json!({ "Service": NAMES[*at], "ServiceSubset": subset })
+    };
+    let route = |(at, place)| {
+        let condition = json!({ "HTTP": { "PathExact": format!("/{at}") } });
+        json!({ "Match": condition, "Destination": to(place) })
+    };
     let routes = Value::from_iter(service.routes.iter().enumerate().map(route));
     let targets = Value::from_iter(service.failover.iter().map(to));
     let mut all = vec![

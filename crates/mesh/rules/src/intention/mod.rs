@@ -42,7 +42,9 @@ impl Intention {
                 needs_jwt: entry.needs_jwt(source),
             }));
         }
-        all.sort_by_cached_key(|own| (Reverse(own.source.precedence), own.source.name.clone()));
+        all.sort_by_cached_key(|intention| {
+            (Reverse(intention.source.precedence), intention.source.name.clone())
+        });
         all
     }
 

@@ -135,7 +135,8 @@ proptest! {
             Some((_, all)) => (all.iter().find(fits).map_or(default, |rule| rule.allows), false),
         };
         let path = format!("/z/..{}", sent.path);
-        prop_assert_eq!(allows(&entries, default, sent.method, &path, sent.role.as_slice()), request);
+        let is_allowed = allows(&entries, default, sent.method, &path, sent.role.as_slice());
+        prop_assert_eq!(is_allowed, request);
         let decision = Policy::new(&rules(&entries, "db", default)).of("web");
         prop_assert_eq!(decision.allows_connection(false), connection);
         let found = Intention::find(&entries, Call { source: "web", destination: "db" });

@@ -11,7 +11,10 @@ use crate::write::{IntentionWrite, WriteError};
 pub(crate) fn destination_of(entries: &EntryTables, id: &str) -> Option<String> {
     let has_id = |row: &EntryRow| {
         row.json.expose().contains(id)
-            && read_row::<ServiceIntentions>(row).sources.iter().any(|own| own.legacy_id == id)
+            && read_row::<ServiceIntentions>(row)
+                .sources
+                .iter()
+                .any(|source| source.legacy_id == id)
     };
     entries.list(kind::INTENTIONS).into_iter().find(|row| has_id(row)).map(|row| row.name.clone())
 }

@@ -138,6 +138,14 @@ impl<'a> Builder<'a> {
                 let port = if has_port { binding.port } else { own_port.unwrap_or(0) };
                 addresses.insert(host_and_port(or(&binding.address, ALL_INTERFACES), port));
             }
+            // The port cannot be opened for one address and for all.
+            let for_all =
+                |address: &str| Some(format!("{ALL_INTERFACES}:{}", address.rsplit_once(':')?.1));
+            let all = addresses.clone();
+            addresses.retain(|address| {
+                address.starts_with('[')
+                    || for_all(address).is_none_or(|wide| wide == *address || !all.contains(&wide))
+            });
             let copies =
                 addresses.into_iter().map(|address| Listener { address, ..listener.clone() });
             self.plan.listeners.extend(copies);

@@ -1,7 +1,6 @@
 //! Merges `proxy-defaults` and `service-defaults` into the registration of a proxy. The more
 //! specific setting wins.
 
-use tribune_api::json::recode;
 use tribune_api::proxy::{ConnectProxy, Upstream};
 use tribune_api::schema::is_same_field;
 use tribune_mesh_model::codec::{self, Field, Keyword};
@@ -26,14 +25,18 @@ pub fn with_defaults(proxy: &ConnectProxy, entries: &EntryTables) -> ConnectProx
     let global = entries.proxy_defaults();
     let own = entries.find_or_empty::<ServiceDefaults>(&proxy.destination_service_name);
     let mut merged = proxy.clone();
-    inherit(&mut merged.mode, &[&own.mode, &global.mode]);
-    inherit(&mut merged.mesh_gateway, &[&own.mesh_gateway, &global.mesh_gateway]);
+    inherit(&mut merged.mode, &[&own.mode, &global.mode], ToString::to_string);
+    inherit(&mut merged.mesh_gateway, &[&own.mesh_gateway, &global.mesh_gateway], Into::into);
     merged.expose.paths.take_if(|paths| paths.is_empty());
-    inherit(&mut merged.expose, &[&own.expose, &global.expose]);
-    inherit(&mut merged.transparent_proxy, &[&own.transparent_proxy, &global.transparent_proxy]);
-    inherit(&mut merged.access_logs, &[&global.access_logs]);
+    inherit(&mut merged.expose, &[&own.expose, &global.expose], Into::into);
+    let transparent = [&own.transparent_proxy, &global.transparent_proxy];
+    inherit(&mut merged.transparent_proxy, &transparent, Into::into);
+    inherit(&mut merged.access_logs, &[&global.access_logs], Into::into);
     merged.envoy_extensions.take_if(|extensions| extensions.is_empty());
-    inherit(&mut merged.envoy_extensions, &[&own.envoy_extensions, &global.envoy_extensions]);
+    let extensions = [&own.envoy_extensions, &global.envoy_extensions];
+    inherit(&mut merged.envoy_extensions, &extensions, |all| {
+        Some(all.iter().map(Into::into).collect())
+    });
     let of_service = config_of(&[
         ("protocol", &own.protocol),
         ("max_inbound_connections", &own.max_inbound_connections),
@@ -49,15 +52,16 @@ pub fn with_defaults(proxy: &ConnectProxy, entries: &EntryTables) -> ConnectProx
     merged
 }
 
-/// Gives an empty field the first of these that is set. An entry and the API spell them alike.
-fn inherit<T>(field: &mut T, layers: &[&dyn Field])
+/// Gives an empty field the first of these layers that is set.
+fn inherit<'a, T, L>(field: &mut T, layers: &[&'a L], convert: impl Fn(&'a L) -> T)
 where
-    T: Default + PartialEq + serde::de::DeserializeOwned,
+    T: Default + PartialEq,
+    L: Field,
 {
     if *field == T::default()
         && let Some(layer) = layers.iter().find(|layer| layer.is_set())
     {
-        *field = recode(&codec::encode(*layer));
+        *field = convert(layer);
     }
 }
 
@@ -77,8 +81,8 @@ fn upstream_config(
     let given = caller.upstream_config.as_ref();
     let general = given.and_then(|given| given.defaults.as_ref());
     let mut overrides = given.into_iter().flat_map(|given| &given.overrides);
-    let special =
-        overrides.find(|own| own.name == upstream.destination_name && own.peer.is_empty());
+    let special = overrides
+        .find(|settings| settings.name == upstream.destination_name && settings.peer.is_empty());
     layered([
         config_of(&[("protocol", protocol)]),
         general.map(of_override).unwrap_or_default(),

@@ -5,7 +5,7 @@ use std::cmp::Reverse;
 use tribune_mesh_model::chain::ChainOverrides;
 use tribune_mesh_model::codec::Field as _;
 use tribune_mesh_model::entry::{
-    GatewayTls, IngressDefaults, IngressGateway, IngressListener, IngressService,
+    GatewayTls, HttpMatch, IngressDefaults, IngressGateway, IngressListener, IngressService,
     StoredEntries as _, UpstreamLimits,
 };
 use tribune_mesh_model::plan::{HeaderRules, Listener, Role, Route, Site, SourceKind};
@@ -29,7 +29,10 @@ pub(super) fn add_listeners(builder: &mut Builder<'_>) {
     // The check of the gateway connects to the port of its registration.
     let own_port = i64::from(builder.registration.port);
     if own_port > 0 && entry.listeners.iter().all(|listener| listener.port != own_port) {
-        let site = Site { service: name.clone(), protocol: Protocol::Http, ..Site::default() };
+        let condition = HttpMatch { path_exact: "/ready".to_owned(), ..HttpMatch::default() };
+        let routes = vec![Route { condition, is_probe: true, ..Route::default() }];
+        let site =
+            Site { service: name.clone(), protocol: Protocol::Http, routes, ..Site::default() };
         builder.plan.listeners.push(Listener {
             address: builder.public_address(own_port),
             role: Role::Ingress,
@@ -55,7 +58,14 @@ fn add_listener(builder: &mut Builder<'_>, entry: &IngressGateway, listener: &In
     let mut routes = Vec::new();
     for (service, item) in gateway::expand(&listener.services, builder.inputs.wildcard) {
         match routes_to(builder, service, protocol, &upstream_config(&defaults, item)) {
-            Ok(found) => routes.extend(for_hosts(found, service, item)),
+            Ok(Some(found)) => routes.extend(for_hosts(found, service, item)),
+            // A wildcard stands only for the services with the protocol of its listener.
+            Ok(None) if item.name != service => {}
+            Ok(None) => builder.warn(format!(
+                "port {} does not serve {service:?}, whose protocol is not {protocol}: change the \
+                 listener or the service's defaults",
+                listener.port
+            )),
             Err(why) => builder.warn(why.to_string()),
         }
     }
@@ -100,13 +110,13 @@ fn upstream_config(defaults: &IngressDefaults, own: &IngressService) -> Upstream
     }
 }
 
-/// A service with another protocol than the listener gets none. Only a wildcard can name one.
+/// None for a service with another protocol than the listener.
 fn routes_to(
     builder: &mut Builder<'_>,
     service: &str,
     protocol: Protocol,
     config: &UpstreamConfig,
-) -> Result<Vec<Route>, ChainError> {
+) -> Result<Option<Vec<Route>>, ChainError> {
     let connect_timeout = millis(builder.config.connect_timeout_ms);
     let request = ChainRequest {
         service,
@@ -115,9 +125,9 @@ fn routes_to(
         overrides: ChainOverrides { connect_timeout, ..ChainOverrides::default() },
     };
     if chain::compile(builder.inputs.entries, &request)?.protocol != protocol {
-        return Ok(Vec::new());
+        return Ok(None);
     }
-    Ok(builder.routing.site(&request, SourceKind::Mesh, config)?.routes)
+    Ok(Some(builder.routing.site(&request, SourceKind::Mesh, config)?.routes))
 }
 
 /// A copy of the routes for each host of a service, with its changes of headers.

@@ -87,7 +87,7 @@ impl<'a> Routing<'a> {
                 targets.push(self.add(target));
             }
             let of_splitters = (split.definitions.iter().rev())
-                .filter_map(|own| HeaderRules::new(&own.request_headers, &own.response_headers));
+                .filter_map(|step| HeaderRules::new(&step.request_headers, &step.response_headers));
             let headers = of_splitters.chain(of_route.clone()).collect();
             splits.push(Split { weight: hundredths(split.percent).into(), targets, headers });
         }

@@ -3,15 +3,20 @@
 use serde_json::{Value, json};
 use tribune_api::service::NodeService;
 use tribune_mesh_model::Protocol;
+use tribune_mesh_model::entry::Entry;
 use tribune_mesh_model::plan::Role;
 
 use super::*;
 use crate::test_entries::with_http;
 
 fn plan_of(service: Value, entries: &[Value]) -> Plan {
+    plan_with(service, &with_http(entries))
+}
+
+fn plan_with(service: Value, entries: &EntryTables) -> Plan {
     let service: NodeService = serde_json::from_value(service).unwrap();
     let inputs = PlanInputs {
-        entries: &with_http(entries),
+        entries,
         datacenter: "dc1",
         domain: "consul.",
         allows_by_default: true,
@@ -57,12 +62,17 @@ fn an_exposed_path_opens_no_other_whatever_its_protocol() {
 
 #[test]
 fn the_callees_are_where_routers_and_failovers_lead() {
-    let route = json!({ "Match": { "HTTP": { "PathPrefix": "/bills" } }, "Destination": { "Service": "billing" } });
+    let condition = json!({ "HTTP": { "PathPrefix": "/bills" } });
+    let failover = json!({ "*": { "Service": "spare" } });
+    let route = json!({ "Match": condition, "Destination": { "Service": "billing" } });
     let entries = [
         json!({ "Kind": "service-router", "Name": "api", "Routes": [route] }),
-        json!({ "Kind": "service-resolver", "Name": "api", "Failover": { "*": { "Service": "spare" } } }),
+        json!({ "Kind": "service-resolver", "Name": "api", "Failover": failover }),
     ];
-    let upstream = |protocol| json!({ "DestinationName": "api", "LocalBindPort": 1, "Config": { "protocol": protocol } });
+    let upstream = |protocol| {
+        let config = json!({ "protocol": protocol });
+        json!({ "DestinationName": "api", "LocalBindPort": 1, "Config": config })
+    };
     for (protocol, expected) in
         [("http", &["api", "billing", "spare"][..]), ("tcp", &["api", "spare"])]
     {
@@ -104,4 +114,25 @@ fn the_way_to_a_service_may_lead_through_one_without_instances() {
         assert_eq!(names, ["shop"]);
     }
     assert_eq!(Way::find(&plan, "other"), None);
+}
+
+/// Such entries are refused now, but an earlier version has ignored a protocol in another spelling.
+#[test]
+fn a_service_with_another_protocol_than_its_listener_is_named() {
+    let listener = json!({ "Port": 80, "Protocol": "tcp", "Services": [{ "Name": "api" }] });
+    let sent = json!({ "Kind": "ingress-gateway", "Name": "edge", "Listeners": [listener] });
+    let mut entries = with_http(&[]);
+    entries.put(Entry::decode(&sent).unwrap().to_row());
+    let plan = plan_with(json!({ "Kind": "ingress-gateway", "Service": "edge" }), &entries);
+    assert!(plan.warnings[0].starts_with("port 80 does not serve \"api\""), "{:?}", plan.warnings);
+}
+
+#[test]
+fn a_gateway_that_binds_all_addresses_binds_no_single_one_and_says_that_it_is_ready() {
+    let config = json!({ "envoy_gateway_bind_addresses": { "all": { "Address": "0.0.0.0" } } });
+    let mut gateway = json!({ "Kind": "ingress-gateway", "Address": "10.0.0.1", "Port": 80 });
+    gateway["Proxy"] = json!({ "Config": config });
+    let plan = plan_of(gateway, &[]);
+    let [listener] = &*plan.listeners else { panic!("{plan:?}") };
+    assert_eq!((&*listener.address, listener.sites[0].routes[0].is_probe), ("0.0.0.0:80", true));
 }

@@ -45,7 +45,7 @@ impl Way {
             None => all.flatten().filter(ends_there).map(|target| vec![target.clone()]).collect(),
         };
         let names = |failover: &Vec<Target>| {
-            Vec::from_iter(failover.iter().map(|own| own.server_name.clone()))
+            Vec::from_iter(failover.iter().map(|target| target.server_name.clone()))
         };
         choices.sort_by_cached_key(names);
         choices.dedup_by_key(|failover| names(failover));

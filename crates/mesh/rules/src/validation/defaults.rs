@@ -4,7 +4,7 @@ use tribune_mesh_model::codec::{Field as _, Keyword, Word};
 use tribune_mesh_model::entry::{LogSinkType, Mesh, ProxyDefaults, ServiceDefaults, TlsVersion};
 use tribune_mesh_model::{Protocol, WILDCARD, kind};
 
-use super::{InvalidEntry, is_port, require};
+use super::error::{InvalidEntry, is_port, require};
 
 pub(super) fn service_defaults(entry: &ServiceDefaults) -> Result<(), InvalidEntry> {
     require!(

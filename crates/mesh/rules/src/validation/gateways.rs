@@ -9,8 +9,8 @@ use tribune_mesh_model::entry::{
 };
 
 use super::defaults::tls_versions;
+use super::error::{InvalidEntry, is_port, require};
 use super::http::header_edits;
-use super::{InvalidEntry, is_port, require};
 
 pub(super) fn ingress(entry: &IngressGateway) -> Result<(), InvalidEntry> {
     tls_versions(&entry.tls.min_version, &entry.tls.max_version)?;
@@ -54,7 +54,8 @@ fn ingress_services(services: &[IngressService], is_http: bool) -> Result<(), In
             require!(is_host_pattern(host), "Host {host:?} is not a host name");
             require!(seen.insert(host.to_lowercase()), "Host {host:?} is listed more than once");
         }
-        header_edits([request_headers, response_headers])?;
+        header_edits(request_headers)?;
+        header_edits(response_headers)?;
     }
     Ok(())
 }

@@ -6,7 +6,7 @@ use tribune_mesh_model::codec::Field;
 use tribune_mesh_model::condition::RequestCondition;
 use tribune_mesh_model::entry::{HeaderEdits, HttpMatch, HttpPermission};
 
-use super::{InvalidEntry, require};
+use super::error::{InvalidEntry, require};
 use crate::request::RequestMatch;
 
 const METHODS: [&str; 9] =
@@ -107,9 +107,8 @@ impl Place {
     }
 }
 
-/// Those of requests, and of responses.
-pub(super) fn header_edits(both: [&Option<HeaderEdits>; 2]) -> Result<(), InvalidEntry> {
-    for edits in both.into_iter().flatten() {
+pub(super) fn header_edits(given: &Option<HeaderEdits>) -> Result<(), InvalidEntry> {
+    if let Some(edits) = given {
         for (name, value) in edits.add.iter().chain(&edits.set) {
             header_name(name)?;
             require!(

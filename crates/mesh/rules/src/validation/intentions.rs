@@ -6,7 +6,8 @@ use tribune_mesh_model::WILDCARD;
 use tribune_mesh_model::codec::{Field as _, Keyword};
 use tribune_mesh_model::entry::{Action, IntentionSource, ServiceIntentions, SourceType};
 
-use super::{InvalidEntry, NO_SAMENESS, http, require};
+use super::error::{InvalidEntry, NO_SAMENESS, require};
+use super::http;
 
 pub(super) fn validate(entry: &ServiceIntentions) -> Result<(), InvalidEntry> {
     whole_name(&entry.name)?;

@@ -3,6 +3,7 @@
 //! Source of the messages: recordings config_entry/, random/config_entry*.
 
 mod defaults;
+mod error;
 mod gateways;
 mod http;
 mod intentions;
@@ -10,8 +11,10 @@ mod routing;
 mod stored_only;
 
 use tribune_mesh_model::EntryRow;
-use tribune_mesh_model::entry::{Entry, error_list};
+use tribune_mesh_model::entry::Entry;
 
+pub use self::error::InvalidEntry;
+pub(crate) use self::error::require;
 use crate::warnings::Restriction;
 
 /// Room for the intentions of several thousand callers, in one entry of the log.
@@ -19,35 +22,6 @@ const ENTRY_BYTES_MAX: usize = 480 << 10;
 /// Source: Consul 2.1 documentation, "Service defaults configuration reference".
 const META_PAIRS_MAX: usize = 64;
 const NAME_BYTES_MAX: usize = 256;
-
-const NO_SAMENESS: &str = "sameness-groups are an enterprise-only feature";
-
-/// The rule that an entry breaks. Its writer can only show it, so one variant is enough.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("{0}")]
-pub struct InvalidEntry(pub(crate) String);
-
-impl InvalidEntry {
-    /// Fails with a list of these errors, if there are any.
-    pub(crate) fn unless_empty(errors: &[String]) -> Result<(), InvalidEntry> {
-        if errors.is_empty() { Ok(()) } else { Err(InvalidEntry(error_list(errors))) }
-    }
-
-    /// Says which part of the entry is meant.
-    fn after(self, place: &str) -> InvalidEntry {
-        InvalidEntry(format!("{place}{self}"))
-    }
-}
-
-/// Returns an [`InvalidEntry`] with this message, unless the condition holds.
-macro_rules! require {
-    ($condition:expr, $($message:tt)+) => {
-        if !$condition {
-            return Err($crate::validation::InvalidEntry(format!($($message)+)).into());
-        }
-    };
-}
-pub(crate) use require;
 
 /// Checks an entry by itself.
 ///
@@ -90,8 +64,4 @@ fn sizes(entry: &Entry, row: &EntryRow) -> Result<(), InvalidEntry> {
         "Meta exceeds maximum element count {META_PAIRS_MAX}"
     );
     Ok(())
-}
-
-fn is_port(number: i64) -> bool {
-    (1..=65535).contains(&number)
 }

@@ -9,8 +9,8 @@ use tribune_mesh_model::entry::{
 };
 use tribune_state::filter::{Filter, INSTANCE};
 
+use super::error::{InvalidEntry, NO_SAMENESS, require};
 use super::http::{header_edits, route_match};
-use super::{InvalidEntry, NO_SAMENESS, require};
 use crate::chain::hundredths;
 use crate::or;
 
@@ -108,7 +108,8 @@ pub(super) fn splitter(entry: &ServiceSplitter) -> Result<(), InvalidEntry> {
         let weight = split.weight.as_f64();
         require!(weight.is_sign_positive(), "the weight of a split cannot be negative");
         sum = sum.saturating_add(hundredths(weight));
-        header_edits([&split.request_headers, &split.response_headers])?;
+        header_edits(&split.request_headers)?;
+        header_edits(&split.response_headers)?;
     }
     require!(
         sum == hundredths(100.0),
@@ -134,7 +135,8 @@ pub(super) fn router(entry: &ServiceRouter) -> Result<(), InvalidEntry> {
                 condition.as_str()
             );
         }
-        header_edits([&to.request_headers, &to.response_headers])?;
+        header_edits(&to.request_headers)?;
+        header_edits(&to.response_headers)?;
     }
     Ok(())
 }

@@ -3,7 +3,7 @@
 use tribune_mesh_model::codec::Field as _;
 use tribune_mesh_model::entry::{Entry, ExportedServices, HttpRoute, PathMatch, PathTest};
 
-use super::{InvalidEntry, NO_SAMENESS, require};
+use super::error::{InvalidEntry, NO_SAMENESS, require};
 
 pub(super) fn validate(entry: &Entry) -> Result<(), InvalidEntry> {
     match entry {

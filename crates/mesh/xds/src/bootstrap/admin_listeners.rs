@@ -33,7 +33,8 @@ pub(super) fn add(
     if !options.metrics_backend_port.is_empty() {
         add_cluster(BACKEND_CLUSTER, format!("127.0.0.1:{}", options.metrics_backend_port));
     }
-    let wanted = openings(config, options).into_iter().filter(|own| !own.address.is_empty());
+    let wanted =
+        openings(config, options).into_iter().filter(|opening| !opening.address.is_empty());
     let listeners = wanted.map(listener).collect::<Result<Vec<_>, _>>()?;
     if admin.ip().is_unspecified() {
         admin.set_ip([127, 0, 0, 1].into());

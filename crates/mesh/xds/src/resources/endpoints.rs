@@ -59,9 +59,9 @@ impl Endpoints {
         }
         all.sort_by_key(|(rank, _)| *rank);
         // Clients reject the whole list if an address is incomplete, or is in it twice.
-        all.retain(|(_, it)| {
-            let (host, port) = split_address(&it.address);
-            !host.is_empty() && port > 0 && addresses.insert(it.address.clone())
+        all.retain(|(_, endpoint)| {
+            let (host, port) = split_address(&endpoint.address);
+            !host.is_empty() && port > 0 && addresses.insert(endpoint.address.clone())
         });
         Endpoints(all)
     }

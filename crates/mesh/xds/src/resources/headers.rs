@@ -21,7 +21,8 @@ impl HeaderChanges {
         for edits in layers {
             let removed = edits.set.keys().chain(&edits.remove).map(|name| name.to_lowercase());
             for name in removed.filter(|name| is_plain(name)) {
-                all.added.retain(|added| added.header.as_ref().is_some_and(|own| own.key != name));
+                all.added
+                    .retain(|added| added.header.as_ref().is_some_and(|header| header.key != name));
                 all.removed.push(name);
             }
             for (name, value) in edits.set.iter().chain(&edits.add) {

@@ -18,6 +18,7 @@ use crate::messages::{
 use crate::snapshot::{INBOUND, Resource, Snapshot};
 
 const HTTP_RBAC: &str = "envoy.filters.http.rbac";
+const EXPOSED: &str = "exposed_path_";
 /// An instance may have died a moment ago.
 const CONNECT_ATTEMPTS: u32 = 3;
 
@@ -34,6 +35,10 @@ impl Listeners<'_> {
     pub fn add(&self, planned: &Listener, snapshot: &mut Snapshot, add_split: AddSplit<'_>) {
         let name = format!("{}:{}", label(planned), planned.address);
         let mut listener = self.build(&name, planned, snapshot, add_split);
+        // Its open connections still need their routes and clusters.
+        if planned.is_draining {
+            return;
+        }
         if !self.access_log.is_empty() {
             // Envoy may be unable to open the file.
             let without_log = Listeners { access_log: &[], ..*self };
@@ -65,13 +70,16 @@ impl Listeners<'_> {
         let mut clusters = Vec::new();
         let mut of_trusted = None;
         for site in &planned.sites {
-            let filters = if site.protocol.is_http() {
-                let routes = site.server_name.clone()
-                    + if planned.role == Role::Inbound { INBOUND } else { name };
+            let is_inbound = planned.role == Role::Inbound;
+            let routes = site.server_name.clone() + if is_inbound { INBOUND } else { name };
+            // After a change from HTTP to TCP, the open connections still ask for their routes.
+            if site.protocol.is_http() || is_inbound {
                 let table = self.routes(&routes, (planned.role, site), &mut |split| {
                     add_split(site, split, snapshot)
                 });
                 snapshot.add(&routes, table);
+            }
+            let filters = if site.protocol.is_http() {
                 let manager = self.manager(planned, site, &routes);
                 of_trusted = self.trusted_chain(planned, site, &manager);
                 vec![filter("http_connection_manager", manager.packed())]
@@ -282,6 +290,18 @@ fn is_terminating(listener: &Listener) -> bool {
 }
 
 /// The start of a listener's name.
+/// The starts of the names of the listeners that a partial plan replaces, or closes. One at an
+/// earlier port would miss every later deny.
+pub(super) fn replaced_by(plan: &Plan) -> Vec<String> {
+    let labels = plan.listeners.iter().map(label).chain([INBOUND.to_owned()]);
+    let mut prefixes = Vec::from_iter(labels.map(|label| label + ":"));
+    if plan.is_draining {
+        // Only a sidecar has listeners that stay open, and it has an identity in such a plan.
+        prefixes.push(if plan.identities.is_empty() { String::new() } else { EXPOSED.to_owned() });
+    }
+    prefixes
+}
+
 fn label(listener: &Listener) -> String {
     match (listener.role, listener.sites.first().filter(|_| !is_terminating(listener))) {
         (_, None) => "default".to_owned(),
@@ -290,7 +310,7 @@ fn label(listener: &Listener) -> String {
         (Role::Ingress | Role::TlsIngress, Some(site)) => site.protocol.to_string(),
         (_, Some(site)) => {
             let path = site.routes.first().map_or("", |route| &route.condition.path_exact);
-            format!("exposed_path_{}", path.replace(|sign: char| !sign.is_ascii_alphanumeric(), ""))
+            format!("{EXPOSED}{}", path.replace(|sign: char| !sign.is_ascii_alphanumeric(), ""))
         }
     }
 }

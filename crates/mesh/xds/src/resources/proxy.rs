@@ -1,9 +1,9 @@
 //! The resources of a sidecar or a gateway. Clusters have Consul's names, which dashboards rely on.
 
-use tribune_mesh_model::plan::{Listener, Plan, Role, SourceKind, Split, Target};
+use tribune_mesh_model::plan::{Plan, Role, SourceKind, Split, Target};
 
 use super::endpoints::Endpoints;
-use super::listener::Listeners;
+use super::listener::{self, Listeners};
 use super::{access_log, cluster, tls};
 use crate::inputs::{Inputs, Pool};
 use crate::messages::{Cluster, split_address};
@@ -14,17 +14,20 @@ pub fn of_proxy(inputs: &Inputs) -> Snapshot {
         return Snapshot::loading();
     };
     let mut snapshot = Snapshot::default();
+    if plan.is_partial {
+        snapshot.is_partial = true;
+        snapshot.listener_prefixes = listener::replaced_by(plan);
+    }
     for secret in inputs.certificates.iter().flat_map(tls::secrets) {
         snapshot.add(&secret.name, secret.packed().into());
     }
-    for secret in plan.targets.iter().flat_map(|target| tls::file_secrets(&target.files)) {
-        snapshot.add(&secret.name, secret.packed().into());
+    for target in &plan.targets {
+        tls::add_file_secrets(target, &mut snapshot);
     }
     let clusters = Clusters { inputs, plan, trust_domain };
     let listeners = Listeners { plan, trust_domain, access_log: &access_log::of(plan) };
     // The bootstrap has the listener for metrics, so that it works without the agent.
-    let is_open = |listener: &&Listener| listener.role != Role::Metrics && !listener.is_draining;
-    for listener in plan.listeners.iter().filter(is_open) {
+    for listener in plan.listeners.iter().filter(|listener| listener.role != Role::Metrics) {
         listeners.add(listener, &mut snapshot, &|site, split, snapshot| {
             clusters.add_split(split, listener.role, &site.server_name, snapshot)
         });

@@ -36,9 +36,10 @@ pub(super) fn table(
         used.extend(clusters.iter().map(|cluster| cluster.name.clone()));
         let targets = route.splits.iter().filter_map(|split| plan.targets_of(split).next());
         let targets = Vec::from_iter(targets);
+        let status = if route.is_probe { 200 } else { 503 };
         let for_envoy = message!(Route {
             r#match: route_match(&route.condition.condition()),
-            direct_response: clusters.is_empty().then_some(DirectResponse { status: 503 }),
+            direct_response: clusters.is_empty().then_some(DirectResponse { status }),
             route: (!clusters.is_empty()).then(|| action(route, &targets, clusters)),
         });
         built.push((route.host.as_str(), for_envoy));

@@ -123,7 +123,9 @@ impl ast::Visitor for Rewriter<'_> {
         use AssertionKind::{EndLine, EndText, StartLine, StartText};
         let (start, end) = (node.span().start.offset, node.span().end.offset);
         let new = match node {
-            Ast::Assertion(it) if matches!(it.kind, StartLine | EndLine | StartText | EndText) => {
+            Ast::Assertion(anchor)
+                if matches!(anchor.kind, StartLine | EndLine | StartText | EndText) =>
+            {
                 "(?:)".to_owned()
             }
             Ast::Literal(_)

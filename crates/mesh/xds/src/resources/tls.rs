@@ -2,7 +2,7 @@
 
 use regex_syntax::escape;
 use tribune_mesh_model::identity::escaped_service;
-use tribune_mesh_model::plan::{Listener, Role, Site, SourceKind, Target, TlsFiles};
+use tribune_mesh_model::plan::{Listener, Role, Site, SourceKind, Target};
 use tribune_mesh_model::stream::Certificate;
 
 use super::endpoints::{Endpoints, is_ip};
@@ -10,6 +10,7 @@ use crate::messages::{
     Any, CombinedValidation, CommonTls, SanType, Secret, StringMatcher, TlsProtocol,
     TransportSocket, ads, message, regex,
 };
+use crate::snapshot::{Resource, Snapshot};
 
 const ROOTS: &str = "roots";
 /// Envoy rejects a longer name. Only a gateway needs one.
@@ -28,18 +29,35 @@ pub(super) fn secrets(own: &Certificate) -> [Secret; 2] {
     ]
 }
 
-/// The files of a terminating gateway. Envoy watches the files of a secret, but reads the ones that a
-/// cluster names only once.
-pub(super) fn file_secrets(files: &TlsFiles) -> impl Iterator<Item = Secret> {
-    let file = |filename: &String| message!(DataSource { filename });
+/// The files of a terminating gateway. Envoy watches the files of a secret, but reads the ones that
+/// a cluster names only once. A secret has the name of its service, so Envoy keeps the old version
+/// if it cannot read a new path.
+pub(super) fn add_file_secrets(target: &Target, snapshot: &mut Snapshot) {
+    let with_dot = |path: &str| {
+        path.rsplit_once('/')
+            .map_or(format!("./{path}"), |(folder, name)| format!("{folder}/./{name}"))
+    };
+    for (secret, other) in file_secrets(target, &str::to_owned).zip(file_secrets(target, &with_dot))
+    {
+        let resource = Resource::from(secret.packed());
+        let respelled = Resource { version: resource.version.clone(), ..other.packed().into() };
+        snapshot.add(&secret.name, Resource { respelled: Some(respelled.into()), ..resource });
+    }
+}
+
+fn file_secrets(
+    Target { files, source, .. }: &Target,
+    spelled: &dyn Fn(&str) -> String,
+) -> impl Iterator<Item = Secret> + use<> {
+    let file = |path: &String| message!(DataSource { filename: spelled(path) });
     let roots = files.ca.as_ref().map(|ca| {
         let validation_context = message!(Validation { trusted_ca: file(ca) });
-        message!(Secret { name: format!("ca-file:{ca}"), validation_context })
+        message!(Secret { name: format!("ca-file:{}", source.name), validation_context })
     });
     let own = files.cert.as_ref().zip(files.key.as_ref()).map(|(cert, key)| {
         let tls_certificate =
             message!(TlsCertificate { certificate_chain: file(cert), private_key: file(key) });
-        message!(Secret { name: format!("cert-file:{cert}:{key}"), tls_certificate })
+        message!(Secret { name: format!("cert-file:{}", source.name), tls_certificate })
     });
     roots.into_iter().chain(own)
 }
@@ -98,7 +116,7 @@ pub(super) fn to_mesh(
 /// To the instances behind a terminating gateway; none without a CA.
 pub(super) fn to_outside(target: &Target, endpoints: &Endpoints) -> Option<TransportSocket> {
     target.files.ca.as_ref()?;
-    let mut secrets = file_secrets(&target.files)
+    let mut secrets = file_secrets(target, &str::to_owned)
         .map(|secret| message!(SdsConfig { name: secret.name, sds_config: ads() }));
     let names = match &*target.server_name {
         "" => Vec::from_iter(endpoints.hosts()),

@@ -40,7 +40,7 @@ pub fn warning(plan: &Plan, is_grpc: bool) -> Option<String> {
         add(to.retry_on_status_codes.is_set(), "RetryOnStatusCodes");
         for condition in &to.retry_on {
             add(
-                RETRY_CONDITIONS.iter().all(|own| condition != own),
+                RETRY_CONDITIONS.iter().all(|obeyed| condition != obeyed),
                 &format!("RetryOn {condition}"),
             );
         }

@@ -17,7 +17,7 @@ use std::time::Duration;
 
 use self::subscription::{Delivery, Held, Subscription, WILDCARD};
 use crate::messages::message;
-use crate::snapshot::ResourceType::{Clusters, Endpoints, Listeners, Routes};
+use crate::snapshot::ResourceType::{Clusters, Endpoints, Listeners, Routes, Secrets};
 use crate::snapshot::{INBOUND, Resource, ResourceType, Snapshot};
 use crate::wire::{Protocol, Request, RequestError, Response};
 
@@ -91,6 +91,11 @@ impl Session {
     /// The responses that bring the client closer to a snapshot.
     pub fn respond(&mut self, snapshot: &Snapshot, now: Duration) -> Vec<Response> {
         self.note_unused_clusters(snapshot, now);
+        // A cluster that waits for its removal still asks for its secrets.
+        if let Some(secrets) = self.subscriptions.get_mut(&Secrets).filter(|_| snapshot.is_whole())
+        {
+            secrets.forget_rejections_except(snapshot.of(Secrets));
+        }
         let mut responses = Vec::new();
         for kind in ResourceType::ALL {
             responses.extend(self.fallback(kind));
@@ -114,7 +119,7 @@ impl Session {
     }
 
     fn note_unused_clusters(&mut self, snapshot: &Snapshot, now: Duration) {
-        let is_settled = !snapshot.is_loading && self.has_current_routes(snapshot);
+        let is_settled = snapshot.is_whole() && self.has_current_routes(snapshot);
         let Some(clusters) = self.subscriptions.get(&Clusters) else { return };
         let is_gone = |name: &&String| !snapshot.of(Clusters).contains_key(*name);
         self.unused_clusters.retain(|name, _| is_gone(&name) && clusters.held.contains_key(name));
@@ -128,32 +133,42 @@ impl Session {
 
     /// The names that the client asks for, apart from the wildcard.
     pub fn names(&self, kind: ResourceType) -> impl Iterator<Item = &String> {
-        let names = self.subscriptions.get(&kind).into_iter().flat_map(|own| &own.names);
+        let names =
+            self.subscriptions.get(&kind).into_iter().flat_map(|subscription| &subscription.names);
         names.filter(|name| *name != WILDCARD)
     }
 
     pub fn wants_all(&self, kind: ResourceType) -> bool {
-        self.subscriptions.get(&kind).is_some_and(|own| own.names.contains(WILDCARD))
+        self.subscriptions
+            .get(&kind)
+            .is_some_and(|subscription| subscription.names.contains(WILDCARD))
     }
 
     /// Why the client has rejected its last response of a type.
     pub fn rejections(&self) -> impl Iterator<Item = (ResourceType, &String)> {
-        self.subscriptions.iter().filter_map(|(kind, it)| Some((*kind, it.rejection.as_ref()?)))
+        let all = self.subscriptions.iter();
+        all.filter_map(|(kind, subscription)| Some((*kind, subscription.rejection.as_ref()?)))
     }
 
     /// The nonce of the oldest response that the client has not answered.
     pub fn unanswered(&self) -> Option<u64> {
-        self.subscriptions.values().filter_map(|own| own.unanswered.as_ref()?.parse().ok()).min()
+        self.subscriptions
+            .values()
+            .filter_map(|subscription| subscription.unanswered.as_ref()?.parse().ok())
+            .min()
     }
 
-    /// True if the client has accepted all that it was sent.
-    pub fn is_settled(&self) -> bool {
-        self.unanswered().is_none() && self.rejections().next().is_none()
+    /// True if the client has accepted all that it was sent, and that is all of a snapshot.
+    pub fn has_accepted(&self, snapshot: &Snapshot) -> bool {
+        let is_sent =
+            !snapshot.is_loading && (!snapshot.is_partial || self.protocol == Protocol::Delta);
+        is_sent && self.unanswered().is_none() && self.rejections().next().is_none()
     }
 
     /// Offers the rejected resources again: a busy port may be free by now.
     pub fn retry_rejected(&mut self) {
-        let held = self.subscriptions.values_mut().flat_map(|own| own.held.values_mut());
+        let held =
+            self.subscriptions.values_mut().flat_map(|subscription| subscription.held.values_mut());
         held.filter(|held| held.status == Delivery::Rejected).for_each(|held| held.version.clear());
     }
 
@@ -167,22 +182,33 @@ impl Session {
     }
 
     fn response(&self, kind: ResourceType, snapshot: &Snapshot, now: Duration) -> Option<Response> {
-        let subscription = self.subscriptions.get(&kind).filter(|own| own.unanswered.is_none())?;
+        let subscription = self
+            .subscriptions
+            .get(&kind)
+            .filter(|subscription| subscription.unanswered.is_none())?;
         let is_first = kind.is_root() && !subscription.has_responded;
         let (mut resources, is_complete) = self.due(kind, subscription, snapshot);
         // A client that has reconnected may not have named its routes yet.
         let may_remove = kind.is_root()
-            && !snapshot.is_loading
+            && snapshot.is_whole()
             && is_complete
             && (kind == Listeners || !is_first && self.has_current_routes(snapshot));
         let is_obsolete = |name: &String| match kind {
             Clusters => may_remove && self.unused_clusters.get(name).is_some_and(|at| *at <= now),
+            Listeners if snapshot.is_partial => {
+                let mut prefixes = snapshot.listener_prefixes.iter();
+                is_complete
+                    && prefixes.any(|prefix| name.starts_with(prefix))
+                    && !snapshot.of(kind).contains_key(name)
+            }
             _ => may_remove && !snapshot.of(kind).contains_key(name),
         };
         let removed =
             Vec::from_iter(subscription.held.keys().filter(|name| is_obsolete(name)).cloned());
         let has_news = !resources.is_empty() || !removed.is_empty() || is_first && is_complete;
-        if !has_news || is_first && snapshot.is_loading {
+        // A list of all resources would delete the ones that a partial snapshot lacks.
+        let would_delete = snapshot.is_partial && self.protocol.lists_all(kind);
+        if !has_news || would_delete || is_first && snapshot.is_loading {
             return None;
         }
         if self.protocol.lists_all(kind) {
@@ -198,9 +224,8 @@ impl Session {
                 resources.extend(suspects.into_iter().next());
             }
         }
-        let (nonce, resources) =
-            ((self.last_nonce + 1).to_string(), resources.into_iter().collect());
-        Some(Response { kind, nonce, resources, removed })
+        let nonce = (self.last_nonce + 1).to_string();
+        Some(Response { kind, nonce, resources: resources.into_iter().collect(), removed })
     }
 
     /// The resources that can be sent now, and false if others wait for their clusters.
@@ -221,7 +246,7 @@ impl Session {
                 || asks_by_name && (is_new || !self.needs_preview)
                 || resource.clusters.iter().all(|cluster| self.is_ready(cluster, snapshot))
             {
-                due.insert(name.clone(), resource.clone());
+                due.insert(name.clone(), subscription.next_spelling(name, resource));
             } else if asks_by_name {
                 due.extend(
                     subscription.preview(name, resource).map(|preview| (name.clone(), preview)),
@@ -232,7 +257,7 @@ impl Session {
         }
         let gone = self
             .names(kind)
-            .filter(|name| !snapshot.is_loading && !snapshot.of(kind).contains_key(*name));
+            .filter(|name| snapshot.is_whole() && !snapshot.of(kind).contains_key(*name));
         for name in gone {
             let held = subscription.held.get(name);
             let last = self
@@ -270,7 +295,10 @@ impl Session {
     fn is_ready(&self, cluster: &str, snapshot: &Snapshot) -> bool {
         let Some(clusters) = self.subscriptions.get(&Clusters) else { return true };
         let has = |kind| {
-            let held = self.subscriptions.get(&kind).and_then(|own| own.held.get(cluster));
+            let held = self
+                .subscriptions
+                .get(&kind)
+                .and_then(|subscription| subscription.held.get(cluster));
             held.is_some_and(|held| held.status != Delivery::Sent)
         };
         let is_rejected = clusters.has_rejected(cluster);
@@ -279,7 +307,10 @@ impl Session {
         };
 
         // A cluster that was gone for a moment may have been given an empty list.
-        let held = self.subscriptions.get(&Endpoints).and_then(|own| own.held.get(cluster));
+        let held = self
+            .subscriptions
+            .get(&Endpoints)
+            .and_then(|subscription| subscription.held.get(cluster));
         let stand_in =
             held.and_then(|held| held.resource.as_ref()).filter(|resource| resource.is_placeholder);
         let current = snapshot.of(Endpoints).get(cluster).map(|resource| &resource.version);
@@ -290,9 +321,10 @@ impl Session {
 
     fn has_current_routes(&self, snapshot: &Snapshot) -> bool {
         [Listeners, Routes].into_iter().all(|kind| match self.subscriptions.get(&kind) {
-            Some(it) => {
-                let is_settled = it.unanswered.is_none() && it.rejection.is_none();
-                is_settled && it.lacking(snapshot.of(kind)).next().is_none()
+            Some(subscription) => {
+                let is_settled =
+                    subscription.unanswered.is_none() && subscription.rejection.is_none();
+                is_settled && subscription.lacking(snapshot.of(kind)).next().is_none()
             }
             // A proxy that has reconnected will still say which ones it has.
             None => snapshot.of(Listeners).is_empty() || snapshot.of(kind).is_empty(),

@@ -83,7 +83,11 @@ impl Subscription {
         let isolates = rejection.is_some() && !is_whole && count > 0;
         for (name, held) in sent {
             held.status = rejection.map_or(Delivery::Accepted, |_| Delivery::Rejected);
-            if isolates && count > 1 {
+            // The client may have rejected these bytes on an earlier stream, so the others decide.
+            let is_unproven = held.resource.as_ref().is_some_and(|sent| sent.respelled.is_some());
+            if rejection.is_none() && is_unproven {
+                held.version.clear();
+            } else if isolates && count > 1 {
                 // A rejection does not say which one was at fault, so each goes again alone.
                 held.version.clear();
             } else if isolates {
@@ -100,6 +104,13 @@ impl Subscription {
                 .map(|name| (name, Held::earlier(String::new()))),
         );
         self.rejection = rejection.filter(|_| count > 0).cloned().or(self.rejection.take());
+        self.forget_old_rejection();
+    }
+
+    /// A rejection no longer matters once its resource is gone.
+    pub fn forget_rejections_except(&mut self, current: &BTreeMap<String, Arc<Resource>>) {
+        self.held
+            .retain(|name, held| held.status != Delivery::Rejected || current.contains_key(name));
         self.forget_old_rejection();
     }
 
@@ -123,6 +134,13 @@ impl Subscription {
             Some(held) => held.version != resource.version,
             None => self.wants(name),
         })
+    }
+
+    /// The resource, in other bytes if the client has just been sent these.
+    pub fn next_spelling(&self, name: &str, resource: &Arc<Resource>) -> Arc<Resource> {
+        let last = self.held.get(name).and_then(|held| held.resource.as_ref());
+        let is_repeated = last.is_some_and(|last| last.body == resource.body);
+        resource.respelled.as_ref().filter(|_| is_repeated).unwrap_or(resource).clone()
     }
 
     /// What prepares the client for new routes, unless it has that already.
@@ -149,7 +167,8 @@ impl Subscription {
         }
         response.removed.iter().for_each(|name| drop(self.held.remove(name)));
         self.removing.clone_from(&response.removed);
-        (self.unanswered, self.has_responded) = (Some(response.nonce.clone()), true);
+        self.unanswered = Some(response.nonce.clone());
+        self.has_responded = true;
         changed
     }
 }

@@ -203,3 +203,48 @@ proptest! {
         prop_assert_eq!(read, nonces);
     }
 }
+
+#[test]
+fn a_partial_snapshot_replaces_its_own_resources_and_removes_no_other() {
+    let mut partial = Snapshot::default();
+    partial.is_partial = true;
+    partial.add("in", message!(Listener { name: "in" }).packed().into());
+    let mut session = envoy(true);
+    for expected in ["clusters listeners +in", ""] {
+        assert_eq!(answer_at(&mut session, &partial, None, CLUSTER_REMOVAL_DELAY), expected);
+    }
+    assert!(session.has_accepted(&partial) && session.deadline(Duration::ZERO).is_none());
+    let mut moved = Snapshot::default();
+    moved.is_partial = true;
+    moved.listener_prefixes = vec!["in".to_owned()];
+    moved.add("in:2", message!(Listener { name: "in:2" }).packed().into());
+    assert_eq!(answer(&mut session, &moved, None), "listeners +in:2 -in");
+}
+
+#[test]
+fn the_rejection_of_a_secret_ends_when_nothing_needs_it() {
+    let (mut session, mut snapshot) = (envoy(false), leading_to("a"));
+    snapshot.add("s", message!(Secret { name: "s" }).packed().into());
+    subscribe(&mut session, Secrets, &["s"], &[]);
+    assert_eq!(answer(&mut session, &snapshot, Some("no such file")), "secrets +s");
+    assert!(!session.has_accepted(&snapshot));
+    assert_eq!(answer(&mut session, &leading_to("a"), None), "");
+    assert!(session.has_accepted(&leading_to("a")));
+}
+
+#[test]
+fn a_rejected_secret_never_comes_twice_in_the_same_bytes() {
+    let secret = |name: &str| Resource::from(message!(Secret { name }).packed());
+    let (mut session, mut snapshot) = (envoy(false), leading_to("a"));
+    let respelled = Resource { version: secret("s").version, ..secret("./s") };
+    snapshot.add("s", Resource { respelled: Some(respelled.into()), ..secret("s") });
+    subscribe(&mut session, Secrets, &["s"], &[]);
+    let missing = Some("no such file");
+    for (expected, rejection) in [("s", None), ("./s", missing), ("s", missing), ("./s", None)] {
+        assert_eq!(answer(&mut session, &snapshot, rejection), "secrets +s");
+        let sent = session.subscriptions[&Secrets].held["s"].resource.as_ref().unwrap();
+        assert_eq!(sent.body.value, secret(expected).body.value);
+        session.retry_rejected();
+    }
+    assert_eq!(answer(&mut session, &snapshot, None), "");
+}

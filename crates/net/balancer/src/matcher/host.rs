@@ -22,14 +22,17 @@ pub fn is_valid(host: &[u8]) -> bool {
     }
 }
 
-/// True if a host fits a pattern, with or without its port. A `*` there stands for any text.
+/// True if a host fits a pattern, with or without its port. A `*` there stands for any text,
+/// but as the first or last label it does not stand for none.
 pub fn matches(pattern: &str, host: &str) -> bool {
     let is_same =
         |part: Option<&str>, text| part.is_some_and(|part| part.eq_ignore_ascii_case(text));
     [name(host), host].into_iter().any(|host| match pattern.split_once('*') {
         None => host.eq_ignore_ascii_case(pattern),
         Some((start, end)) => {
-            host.len() >= start.len() + end.len()
+            let is_label =
+                start.is_empty() && end.starts_with('.') || start.ends_with('.') && end.is_empty();
+            host.len() >= start.len() + usize::from(is_label) + end.len()
                 && is_same(host.get(..start.len()), start)
                 && is_same(host.get(host.len() - end.len()..), end)
         }
@@ -71,6 +74,9 @@ mod tests {
             ("shop.example:80", "shop.example:81", false),
             ("*.example", "www.EXAMPLE:80", true),
             ("*.example", "example", false),
+            ("*.example", ".example", false),
+            ("web.ingress.*", "web.ingress.", false),
+            ("*", "", true),
             ("web.ingress.*", "web.ingress.consul", true),
             ("web.*.example", "web.example", false),
             ("[::1]", "[::1]:80", true),

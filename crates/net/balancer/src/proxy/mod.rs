@@ -205,7 +205,10 @@ async fn serve(listener: TcpListener, shared: Arc<Shared>) {
         () = ends => {}
         () = expires => {
             let open = worker.connections.len();
-            tracing::warn!(open, "the load balancer is closing connections: drain_timeout has expired");
+            tracing::warn!(
+                open,
+                "the load balancer is closing connections: drain_timeout has expired"
+            );
         }
     }
 }

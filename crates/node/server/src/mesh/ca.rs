@@ -126,7 +126,8 @@ async fn change(
         }
         // A root that has expired vouches for nothing.
         let signer = signing::authority(old, &old.root_cert).ok();
-        ca.cross_signed = signer.and_then(|it| it.cross_sign(&new.root_cert)).unwrap_or_default();
+        ca.cross_signed =
+            signer.and_then(|signer| signer.cross_sign(&new.root_cert)).unwrap_or_default();
     }
     let end_s = wall_ms() / 1000 + 2 * settings(server, view).lifetimes.leaf.as_secs();
     ca.earlier_leaves_end_s = ca.earlier_leaves_end_s.max(end_s.cast_signed());
@@ -232,7 +233,7 @@ pub(super) async fn sign_leaf(
         datacenter: server.mesh().settings.datacenter.clone(),
         service: service.clone(),
     };
-    let short = service.replace(|it: char| !it.is_ascii_alphanumeric(), "");
+    let short = service.replace(|character: char| !character.is_ascii_alphanumeric(), "");
     let spec = LeafSpec {
         common_name: format!("{short:.36}.svc.default.{:.8}.consul", identity.trust_domain),
         dns_names: host_names.clone(),

@@ -28,7 +28,7 @@ use super::copies::{MOVE_WAIT_MAX, SiteNow};
 const TURN_WAIT_MAX: Duration = Duration::from_secs(10);
 /// A write that has not found the primary is sent again after this time.
 const MOVE_PAUSE: Duration = Duration::from_millis(100);
-/// After a write of another server came first, it pauses for up to so many milliseconds.
+/// The longest pause after a write of another server came first.
 const CONFLICT_PAUSE_MS_MAX: u64 = 20;
 /// What follows its name when a secondary refuses a call for the primary. Servers compare it.
 const NOT_PRIMARY: &str = " is not the primary datacenter";

@@ -85,7 +85,7 @@ async fn with_index_of(
 ) -> Result<EntryWrite, MeshError> {
     let Some((EntryKey { kind, name }, cas)) = write.condition() else { return Ok(write) };
     let view = server.state();
-    if let Some(held) = view.entries().get(&kind, &name).filter(|it| it.modify_index.0 == *cas) {
+    if let Some(held) = view.entries().get(&kind, &name).filter(|row| row.modify_index.0 == *cas) {
         let query = query::entries(EntryQuery::Get { kind, name });
         let theirs = server.link(primary).await?.read(query, Read::of(caller)).await?;
         let same = theirs.first().filter(|theirs| theirs.json == held.json);

@@ -124,7 +124,7 @@ async fn wanted(
     let request = signing::signing_request(rotation::active_root(view)?);
     let call =
         MeshCall::SignIntermediate(request.ok_or("this datacenter's root has no usable key")?);
-    let is_new_primary = view.copies().ownership().is_some_and(|it| it.is_taking_over)
+    let is_new_primary = view.copies().ownership().is_some_and(|owner| owner.is_taking_over)
         && view.mesh_ca().primary.is_none()
         && !now.site().was_primary();
     match ask_primary(server, source, call, token.clone()).await {

@@ -8,7 +8,7 @@ use tribune_mesh_control_core::{
     AgentFacts, Applicant, ConnectionId, Effect, Feed, Input, ReadError, Reader, Reading, Record,
     Renewal, Roster, Subject, Subscription, SubscriptionId, Topic,
 };
-use tribune_mesh_model::stream::{Certificate, Instances, Update};
+use tribune_mesh_model::stream::{Certificate, Instances};
 use tribune_state::acl::{Denial, Resource};
 use tribune_state::{Rights, Secret};
 
@@ -37,7 +37,6 @@ pub struct Stream {
     feed: Feed,
     subscriptions: BTreeMap<SubscriptionId, Subscription>,
     pub opened_at: Duration,
-    pub has_sent_plan: bool,
 }
 
 /// The events of a stream that has ended are dropped.
@@ -101,7 +100,6 @@ pub fn connect(world: &mut World, place: usize) -> RuleResult {
         feed: Feed::new(Subject::Proxy(admission.registration.into()), facts, admission.status),
         subscriptions: BTreeMap::new(),
         opened_at: now,
-        has_sent_plan: false,
     };
     agent.streams.insert(place, stream);
     world.proxies[place].process.is_running = true;
@@ -141,7 +139,6 @@ fn carry_out(world: &mut World, id: StreamId, effect: Effect) -> RuleResult {
         }
         Effect::Unsubscribe(subscription) => drop(stream.subscriptions.remove(&subscription)),
         Effect::Send(update) => {
-            stream.has_sent_plan |= matches!(update, Update::Plan(_));
             world.proxies[id.proxy].process.unread.push(update);
             deliver(world, id.proxy);
         }
@@ -156,7 +153,7 @@ pub fn deliver(world: &mut World, place: usize) {
         && let Some(version) = world.proxies[place].process.read_updates()
         && let Some(agent) = &mut world.agent
     {
-        agent.roster.confirm(version);
+        agent.roster.confirm(version, None);
     }
 }
 

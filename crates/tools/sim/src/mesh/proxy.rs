@@ -83,12 +83,14 @@ impl Process {
             match update {
                 Update::Plan(plan) => {
                     version = Some(plan.version);
-                    self.plan = Some(*plan);
+                    self.plan = Some(self.plan.take().unwrap_or_default().followed_by(*plan));
                 }
                 Update::Certificate(certificate) => {
                     self.certificate_end_s = certificate.chain.parse().unwrap_or_default();
                 }
-                Update::Unregistered => self.plan.iter_mut().for_each(Plan::drain),
+                Update::Unregistered => {
+                    self.plan.iter_mut().for_each(|plan| plan.set_draining(true))
+                }
                 _ => {}
             }
         }

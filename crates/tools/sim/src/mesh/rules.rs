@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use tribune_mesh_model::WILDCARD;
+use tribune_mesh_model::plan::SourceKind;
 use tribune_mesh_model::stream::Update;
 
 use super::proxy::{Proxy, SERVICES};
@@ -149,16 +150,15 @@ pub fn check_ports(world: &World) -> RuleResult {
 
 pub fn check_update(world: &World, place: usize, update: &Update) -> RuleResult {
     let proxy = &world.proxies[place];
-    let Some(stream) = world.agent.as_ref().and_then(|agent| agent.streams.get(&place)) else {
-        return Ok(());
-    };
     let deleted_at =
         proxy.token_deleted_at.filter(|deleted_at| *deleted_at + LAG_MAX <= world.now());
     let is_known = deleted_at.is_some() && world.servers_cut_until + LAG_MAX <= world.now();
     let is_news = match update {
         Update::Certificate(_) | Update::Instances(_) => true,
-        // A stream begins with a whole plan, since the agent may have restarted.
-        Update::Plan(new) if stream.has_sent_plan && proxy.process.unread.is_empty() => {
+        Update::Plan(new) if new.is_partial => {
+            new.targets.iter().any(|target| target.source.kind != SourceKind::Address)
+        }
+        Update::Plan(new) if proxy.process.unread.is_empty() => {
             proxy.process.plan.as_ref().is_some_and(|old| old.targets != new.targets)
         }
         _ => false,

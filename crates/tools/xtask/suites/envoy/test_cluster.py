@@ -32,6 +32,11 @@ def start(cluster, service: str, token: dict | None = None, **options) -> Sideca
     return sidecar.start("envoy", *flags(cluster, token["SecretID"]))
 
 
+def warnings_of(api, service: str) -> str:
+    clients = [row for row in api.get("/v1/agent/xds") if row["ID"].startswith(service)]
+    return json.dumps([row["Warnings"] for row in clients])
+
+
 def is_connected(envoy: Envoy) -> bool:
     return envoy.stats("connected_state")["control_plane.connected_state"] == 1
 
@@ -124,8 +129,7 @@ def test_a_stream_without_its_permission_gets_only_intentions(sandbox, cluster, 
         cluster.server.api.delete(path)
     else:
         cluster.server.api.put(path, {"ServiceIdentities": [{"ServiceName": "other"}]})
-    state = f"/v1/agent/xds?service-id={service}-sidecar-proxy"
-    eventually(lambda: "Revoked" in json.dumps(api.get(state)), "the agent to notice")
+    eventually(lambda: "its permission" in warnings_of(api, service), "the agent to notice")
 
     new_path = change_route(cluster, web)
     guest.wait_for(service, service)

@@ -145,6 +145,8 @@ fn a_request_enters_and_leaves_through_gateways() {
     await_text(at, "", "/v1/health/ingress/legacy?passing", "edge");
     assert!(dig(command.dns(), "legacy.ingress.consul A").unwrap().concat().contains("127.0.0.1"));
     await_output(at, "why connection", "edge legacy", "edge can call legacy");
+    let gateway = &eventually(at, "", "GET", "/v1/catalog/service/edge", "")[0]["ServicePort"];
+    await_text(local(gateway.to_string().parse().unwrap()), "", "/ready", "LIVE");
     cli(at, "intention create", "-replace -deny edge legacy").unwrap();
     await_text(edge, "", "/", "RBAC: access denied");
 }
