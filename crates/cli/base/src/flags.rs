@@ -198,7 +198,7 @@ fn check(flag: &Flag, value: &str) -> Result<(), FlagError> {
     }
 }
 
-/// Why a text is not an unsigned number, in the words of Go's flags.
+/// Why a string is not an unsigned number, in the words of Go's flags.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 enum UintError {
     #[error("parse error")]

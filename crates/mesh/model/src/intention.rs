@@ -50,7 +50,7 @@ impl ApiIntention {
         DecodeError::check(decoder).map(|()| intention)
     }
 
-    /// The same for a text.
+    /// The same for a string.
     ///
     /// # Errors
     /// As for [`ApiIntention::decode`], or if the text is not JSON.

@@ -240,7 +240,7 @@ pub fn parse(kind: KeyType, text: &str) -> Result<Option<Json>, ValueError> {
     }))
 }
 
-/// Why a text is not a value of a key's type.
+/// Why a string is not a value of a key's type.
 #[derive(Debug, thiserror::Error)]
 pub enum ValueError {
     /// It is not a boolean or a number.

@@ -19,7 +19,7 @@ const NESTING_MAX: usize = 10_000;
 /// refuses in a value.
 const MASK_START: u32 = 0x10_ff00;
 
-/// A text that the parser reads without an error.
+/// YAML that the parser reads without an error.
 #[derive(Debug)]
 pub(super) struct ValidYaml<'a> {
     text: Cow<'a, str>,

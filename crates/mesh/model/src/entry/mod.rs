@@ -98,7 +98,7 @@ impl Entry {
         }
     }
 
-    /// The same for a text.
+    /// The same for a string.
     ///
     /// # Errors
     /// As for [`Entry::decode`], or if the text is not JSON.
