@@ -26,6 +26,7 @@ impl Params {
     }
 
     /// The first value of `name`; empty if it is absent.
+    #[inline]
     pub fn get(&self, name: &str) -> &str {
         self.find(name).unwrap_or_default()
     }
@@ -41,11 +42,13 @@ impl Params {
     }
 
     /// True if `name` is present, with or without a value.
+    #[inline]
     pub fn has(&self, name: &str) -> bool {
         self.find(name).is_some()
     }
 
     /// True if a switch is present, and not turned off. Consul's own routes use `has` instead.
+    #[inline]
     pub fn is_on(&self, name: &str) -> bool {
         self.has(name) && !self.is_off(name)
     }
@@ -61,6 +64,7 @@ impl Params {
     }
 
     /// The first value of `name`, if it is present.
+    #[inline]
     pub fn find(&self, name: &str) -> Option<&str> {
         self.0.iter().find(|(key, _)| key == name).map(|(_, value)| value.as_str())
     }
