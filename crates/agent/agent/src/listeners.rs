@@ -221,7 +221,7 @@ impl Listeners {
 }
 
 pub(crate) fn ip(address: &ListenAddress) -> Option<std::net::IpAddr> {
-    if let ListenAddress::Tcp(address) = address { Some(address.ip()) } else { None }
+    address.tcp().map(|address| address.ip())
 }
 
 /// A socket's file; dropping it removes the file.

@@ -201,14 +201,11 @@ impl SidecarMemory {
 }
 
 fn api_ports(config: &RuntimeConfig) -> Vec<u16> {
-    let port = |address: &ListenAddress| match address {
-        ListenAddress::Tcp(address) => Some(address.port()),
-        ListenAddress::Unix(_) => None,
-    };
     let network = &config.network;
     [&network.http, &network.https, &network.grpc, &network.grpc_tls]
         .into_iter()
         .flatten()
-        .filter_map(port)
+        .filter_map(ListenAddress::tcp)
+        .map(|address| address.port())
         .collect()
 }

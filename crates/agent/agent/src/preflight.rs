@@ -3,13 +3,13 @@
 //! The files may be for another machine or user. So what is only missing here gives a warning at
 //! most, and what no start could get past is an error.
 
-use std::net::{IpAddr, SocketAddr, UdpSocket};
+use std::net::{IpAddr, UdpSocket};
 use std::os::unix::fs::FileTypeExt as _;
 use std::path::Path;
 
 use rustix::fs::{Access, access};
 use tribune_config::RuntimeConfig;
-use tribune_config::runtime::ListenAddress;
+use tribune_config::runtime::{ListenAddress, PortClaim};
 use tribune_gossip::{Tags, check_names};
 use tribune_membership::{self_registration, wan_pool};
 use tribune_os::Failure;
@@ -53,19 +53,16 @@ fn gossip_names(config: &RuntimeConfig) -> Result<(), Failure> {
 /// Refuses a load balancer whose port the agent needs for something else.
 fn balancer_ports(config: &RuntimeConfig) -> Result<(), Failure> {
     let network = &config.network;
-    let http = network.http.iter().chain(&network.https).filter_map(|address| match address {
-        ListenAddress::Tcp(address) => Some(*address),
-        ListenAddress::Unix(_) => None,
-    });
+    let http = network.http.iter().chain(&network.https).filter_map(ListenAddress::tcp);
     let server = Some(network.server).filter(|_| config.role.server);
     let own = http.chain(network.dns.iter().copied()).chain(network.serf_lan).chain(server);
-    let mut taken = Vec::from_iter(own.map(|address| (address, true)));
+    let mut taken = Vec::from_iter(own.map(PortClaim::of_agent));
     for balancer in config.load_balancers.iter().filter(|balancer| !balancer.is_optional) {
         let address = balancer.check()?;
-        let new = (address, load_balancers::serves_both_families(address, config));
-        if let Some((other, _)) =
-            taken.iter().find(|old| covers(**old, new.0) || covers(new, old.0))
-        {
+        let has_both_families = load_balancers::serves_both_families(address, config);
+        let new = PortClaim { address, has_both_families };
+        if let Some(other) = taken.iter().find(|old| old.collides_with(new)) {
+            let other = other.address;
             return Err(
                 format!("load_balancer: {address} collides with the agent's {other}").into()
             );
@@ -73,13 +70,6 @@ fn balancer_ports(config: &RuntimeConfig) -> Result<(), Failure> {
         taken.push(new);
     }
     Ok(())
-}
-
-/// Whether a socket gets the connections to an address.
-fn covers((socket, has_both_families): (SocketAddr, bool), address: SocketAddr) -> bool {
-    let has_family = has_both_families || socket.is_ipv6() == address.is_ipv6();
-    let has_ip = socket.ip() == address.ip() || socket.ip().is_unspecified() && has_family;
-    socket.port() != 0 && socket.port() == address.port() && has_ip
 }
 
 /// Tries the certificates of checks and load balancers.

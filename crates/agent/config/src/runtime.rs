@@ -11,7 +11,7 @@ use tribune_client::tls::TlsFiles;
 use tribune_file_sync::SyncSettings;
 use tribune_state::Secret;
 
-pub use super::network::{Host, ListenAddress, NetworkConfig, UnixSockets};
+pub use super::network::{Host, ListenAddress, NetworkConfig, PortClaim, UnixSockets};
 pub use super::rules::adjusted::{KEEPALIVE_TIME_MIN, UDP_ANSWERS_MAX};
 pub use super::rules::audit::{AuditConfig, AuditSink};
 use super::settings::Settings;

@@ -172,8 +172,5 @@ fn grpc_ports(config: &RuntimeConfig) -> impl Iterator<Item = (String, String)> 
 
 /// The port of the first address that has one.
 pub fn first_port(addresses: &[ListenAddress]) -> Option<u16> {
-    addresses.iter().find_map(|address| match address {
-        ListenAddress::Tcp(address) => Some(address.port()),
-        ListenAddress::Unix(_) => None,
-    })
+    addresses.iter().find_map(ListenAddress::tcp).map(|address| address.port())
 }

@@ -49,6 +49,40 @@ pub enum ListenAddress {
     Unix(PathBuf),
 }
 
+impl ListenAddress {
+    pub fn tcp(&self) -> Option<SocketAddr> {
+        match self {
+            ListenAddress::Tcp(address) => Some(*address),
+            ListenAddress::Unix(_) => None,
+        }
+    }
+}
+
+/// The address and port that a listener needs for itself.
+#[derive(Clone, Copy, Debug)]
+pub struct PortClaim {
+    pub address: SocketAddr,
+    /// Whether a wildcard address stands for both IPv4 and IPv6.
+    pub has_both_families: bool,
+}
+
+impl PortClaim {
+    pub fn of_agent(address: SocketAddr) -> PortClaim {
+        PortClaim { address, has_both_families: true }
+    }
+
+    pub fn collides_with(self, other: PortClaim) -> bool {
+        self.covers(other.address) || other.covers(self.address)
+    }
+
+    fn covers(self, other: SocketAddr) -> bool {
+        let own = self.address;
+        let has_family = self.has_both_families || own.is_ipv6() == other.is_ipv6();
+        let has_ip = own.ip() == other.ip() || own.ip().is_unspecified() && has_family;
+        own.port() != 0 && own.port() == other.port() && has_ip
+    }
+}
+
 /// Owner and permissions of unix sockets; None for the defaults of the process.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct UnixSockets {
@@ -468,12 +502,9 @@ fn refuse_shared(network: &NetworkConfig, server: bool, findings: &mut Findings)
 }
 
 fn collide(a: &ListenAddress, b: &ListenAddress) -> bool {
-    match (a, b) {
-        (ListenAddress::Tcp(a), ListenAddress::Tcp(b)) => {
-            let everywhere = a.ip().is_unspecified() || b.ip().is_unspecified();
-            a.port() == b.port() && (a.ip() == b.ip() || everywhere)
-        }
-        (a, b) => a == b,
+    match (a.tcp(), b.tcp()) {
+        (Some(a), Some(b)) => PortClaim::of_agent(a).collides_with(PortClaim::of_agent(b)),
+        _ => a == b,
     }
 }
 

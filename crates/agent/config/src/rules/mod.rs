@@ -362,11 +362,8 @@ fn entrance(config: &RuntimeConfig, settings: &Settings) -> Option<LoadBalancer>
     if port == 0 || (config.role.server && !config.dev) {
         return None;
     }
-    let address = config.network.http.iter().find_map(|address| match address {
-        ListenAddress::Tcp(address) => Some(address.ip()),
-        ListenAddress::Unix(_) => None,
-    });
-    let address = address.unwrap_or(Ipv4Addr::LOCALHOST.into());
+    let http = config.network.http.iter().find_map(ListenAddress::tcp);
+    let address = http.map_or(Ipv4Addr::LOCALHOST.into(), |http| http.ip());
     Some(LoadBalancer::entrance(SocketAddr::new(address, port)))
 }
 
