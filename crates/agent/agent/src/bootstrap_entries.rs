@@ -6,9 +6,11 @@ use std::time::Duration;
 use serde_json::Value;
 use tokio::time::sleep;
 use tribune_cluster::server_call::MeshCall;
+use tribune_config::RuntimeConfig;
 use tribune_http_api::{Api, ApiHandle};
 use tribune_mesh_model::entry::{Action, Entry, IntentionSource, ServiceIntentions};
 use tribune_mesh_model::{WILDCARD, kind};
+use tribune_mesh_rules::validation::validate;
 use tribune_mesh_rules::warnings;
 use tribune_mesh_rules::write::EntryWrite;
 use tribune_server::{Server, copies};
@@ -62,6 +64,22 @@ pub async fn run(server: Server, handle: Arc<ApiHandle>) {
             changed = config.changed() => if changed.is_err() { return },
         }
     }
+}
+
+/// What the agent would log about the entries. None of it stops its start.
+pub fn warnings(config: &RuntimeConfig) -> Vec<String> {
+    let mut all = Vec::new();
+    for (number, sent) in config.bootstrap_entries.expose().iter().enumerate() {
+        let found = match Entry::decode(sent) {
+            Err(why) => vec![format!("it would not be written: {why}")],
+            Ok(entry) => match validate(&entry, &entry.to_row()) {
+                Err(why) => vec![format!("it would not be written: {why}")],
+                Ok(()) => warnings::of_entry(&entry),
+            },
+        };
+        all.extend(found.iter().map(|why| format!("config_entries.bootstrap[{number}]: {why}")));
+    }
+    all
 }
 
 /// What stands in for invalid intentions, which may have been meant to deny.

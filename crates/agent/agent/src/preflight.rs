@@ -15,8 +15,8 @@ use tribune_membership::{self_registration, wan_pool};
 use tribune_os::Failure;
 use tribune_server::{IDENTITY_FILE, Identity};
 
-use crate::load_balancers;
 use crate::local_services::ReloadableProber;
+use crate::{bootstrap_entries, load_balancers};
 
 /// Returns warnings.
 ///
@@ -26,6 +26,7 @@ pub fn preflight(config: &RuntimeConfig) -> Result<Vec<String>, Failure> {
     tribune_auth::initial_file::try_initial_file(config)?;
     let mut warnings = Vec::from_iter(tribune_certificates::try_certificates(config)?);
     warnings.extend(other_certificates(config)?);
+    warnings.extend(bootstrap_entries::warnings(config));
     tribune_log::check_syslog_facility(&config.log)?;
     gossip_names(config)?;
     balancer_ports(config)?;

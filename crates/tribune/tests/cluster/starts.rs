@@ -151,6 +151,11 @@ fn validate_refuses_what_would_stop_the_start() {
     assert!(!dir.path().join("missing").exists());
     let (is_valid, said) = validate(r#"addresses { http = "unix://missing/socket" }"#);
     assert!(is_valid && said.contains("of a socket is missing"), "{said}");
+    for fields in ["", r#"name = "web" protocol = []"#] {
+        let entry = format!(r#"{{ kind = "service-defaults" {fields} }}"#);
+        let (is_valid, said) = validate(&format!("config_entries {{ bootstrap = [{entry}] }}"));
+        assert!(is_valid && said.contains("bootstrap[0]: it would not be written"), "{said}");
+    }
     // The data directory shows that the agent runs on this machine.
     let (is_valid, said) = validate(r#"client_addr = "192.0.2.1""#);
     assert!(is_valid && said.contains("it has no address 192.0.2.1"), "{said}");
