@@ -116,7 +116,7 @@ pub enum CallError {
         "IMDSv2 is required, but the request for its token failed: {0}. In a container, raise the \
          instance's hop limit (HttpPutResponseHopLimit) to 2"
     )]
-    NoSessionToken(String),
+    NoSessionToken(Box<CallError>),
     #[error(transparent)]
     Connection(Box<dyn Error + Send + Sync>),
     #[error("no answer within {0:?}")]

@@ -70,7 +70,11 @@ async fn search(
     };
     let mut without = environment.clone();
     names.iter().for_each(|name| without.set(name, ""));
-    let Ok(found) = search_once(join, &without, log).await else { return Err(error) };
+    let location = log.location.clone();
+    let Ok(found) = search_once(join, &without, log).await else {
+        log.location = location;
+        return Err(error);
+    };
     log.warn(format!("the search finds agents only without {}: {error}", names.join(", ")));
     Ok(found)
 }

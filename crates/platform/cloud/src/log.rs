@@ -16,7 +16,7 @@ pub struct SearchLog {
     /// Without its secrets.
     entry: String,
     /// The latest one that a search has determined.
-    location: Option<String>,
+    pub(crate) location: Option<String>,
     pub(crate) warnings: BTreeSet<String>,
     pub(crate) kubeconfig: KubeconfigLog,
 }

@@ -102,7 +102,7 @@ struct InstanceSession {
     endpoint: String,
     time_max: Duration,
     /// The token for IMDSv2, or why there is none.
-    token: Result<String, String>,
+    token: Result<String, CallError>,
 }
 
 impl InstanceSession {
@@ -119,13 +119,14 @@ impl InstanceSession {
         let call = Call::metadata(action, format!("{endpoint}/latest/api/token"))
             .with_header("x-aws-ec2-metadata-token-ttl-seconds", "60");
         let call = Call { method: Method::PUT, time_max: Some(time_max), ..call };
-        let token = call.text().await.map_err(|error| match error {
-            CloudError::Failed { why, .. } => why.to_string(),
-            other => other.to_string(),
-        });
+        let token = match call.text().await {
+            Ok(token) => Ok(token),
+            Err(CloudError::Failed { why, .. }) => Err(why),
+            Err(other) => Err(CallError::Connection(other.into())),
+        };
         match token {
             Err(why) if settings.is_true("ec2_metadata_v1_disabled") => {
-                Err(call.failed(CallError::NoSessionToken(why)))
+                Err(call.failed(CallError::NoSessionToken(why.into())))
             }
             token => Ok(InstanceSession { action, endpoint, time_max, token }),
         }
@@ -145,12 +146,12 @@ impl InstanceSession {
     }
 
     /// The status 401 only says that the token is missing. The cause is why it is missing.
-    fn explain(&self, error: CloudError) -> CloudError {
-        match (error, &self.token) {
+    fn explain(self, error: CloudError) -> CloudError {
+        match (error, self.token) {
             (CloudError::Failed { action, why: CallError::Refused(refusal) }, Err(why))
                 if refusal.status == 401 =>
             {
-                CloudError::Failed { action, why: CallError::NoSessionToken(why.clone()) }
+                CloudError::Failed { action, why: CallError::NoSessionToken(why.into()) }
             }
             (error, _) => error,
         }

@@ -81,6 +81,17 @@ async fn a_missing_token_points_at_the_hop_limit() {
 }
 
 #[tokio::test]
+async fn the_error_of_the_first_search_keeps_its_region() {
+    let mut machine = Machine::start(ANYWHERE).await;
+    machine.export("AWS_DEFAULT_PROFILE=a");
+    let profiles = format!("[profile a]\nregion = a\n{0}\n[default]\nregion = b\n{0}", keys("ID"));
+    machine.write(".aws/config", &profiles);
+    let attempt = machine.search(&[NOTHING, "404", "404", NOTHING, "404", "404"]).await;
+    attempt.assert_sent(3, "/b/ec2/");
+    assert!(attempt.result.starts_with("in the region a "), "{}", attempt.result);
+}
+
+#[tokio::test]
 async fn an_empty_tag_value_is_sent() {
     let mut machine = Machine::start(r#"provider=aws region=a tag_key=server tag_value="""#).await;
     machine.export(VARIABLES);
