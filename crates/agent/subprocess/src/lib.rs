@@ -36,17 +36,41 @@ pub async fn run_with_stdin(
     stdin: Stdio,
     input: &[u8],
     limit: Duration,
-    mut take: impl FnMut(&[u8]),
+    take: impl FnMut(&[u8]),
 ) -> io::Result<Option<ExitStatus>> {
     let (reader, writer) = io::pipe()?;
     command.stdin(stdin);
     command.stdout(writer.try_clone()?).stderr(writer);
+    run_piped(command, input, reader, limit, take).await
+}
+
+/// The same without input. `take` receives only the standard output.
+///
+/// # Errors
+/// As [`run`].
+pub async fn run_for_stdout(
+    mut command: Command,
+    limit: Duration,
+    take: impl FnMut(&[u8]),
+) -> io::Result<Option<ExitStatus>> {
+    let (reader, writer) = io::pipe()?;
+    command.stdin(Stdio::null()).stdout(writer);
+    run_piped(command, &[], reader, limit, take).await
+}
+
+async fn run_piped(
+    mut command: Command,
+    input: &[u8],
+    output: PipeReader,
+    limit: Duration,
+    mut take: impl FnMut(&[u8]),
+) -> io::Result<Option<ExitStatus>> {
     let child = command.process_group(0).kill_on_drop(true).spawn()?;
     // The command holds the writing end of the pipe, which must close with the program.
     drop(command);
     let id = child.id().and_then(|id| i32::try_from(id).ok()).and_then(Pid::from_raw);
     let mut group = Group { child, id };
-    let ended = timeout(limit, group.finish(input, reader, &mut take)).await;
+    let ended = timeout(limit, group.finish(input, output, &mut take)).await;
     match ended {
         Ok(status) => status.map(Some),
         Err(_) => {

@@ -4,16 +4,13 @@
 
 use std::io;
 use std::path::PathBuf;
-use std::process::Stdio;
 use std::time::Duration;
 
 use base64::prelude::*;
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
-use tokio::io::AsyncReadExt as _;
 use tokio::process::Command;
-use tokio::time::timeout;
 
 use crate::error::{ConfigError, PluginError};
 use crate::json;
@@ -21,7 +18,7 @@ use crate::kubeconfig::{Cluster, OtherKeys, YamlBool};
 
 /// A plugin asks its cloud, which takes a few seconds.
 const PLUGIN_TIME_MAX: Duration = Duration::from_secs(60);
-const PLUGIN_OUTPUT_BYTES_MAX: u64 = 1 << 20;
+const PLUGIN_OUTPUT_BYTES_MAX: usize = 1 << 20;
 /// Covers the time of a request, and clocks that differ.
 const EXPIRY_MARGIN_SECONDS: i64 = 30;
 
@@ -53,10 +50,7 @@ pub(crate) struct Variable {
 impl Plugin {
     pub async fn run(&self, cluster: &Cluster) -> Result<Credential, ConfigError> {
         let input = self.input(cluster)?;
-        let result = match timeout(PLUGIN_TIME_MAX, self.execute(&input)).await {
-            Ok(result) => result,
-            Err(elapsed) => Err(PluginError::Io(elapsed.into())),
-        };
+        let result = self.execute(&input).await;
         result.map_err(|why| ConfigError::Plugin { name: self.command.clone(), why })
     }
 
@@ -68,20 +62,22 @@ impl Plugin {
     }
 
     async fn execute(&self, input: &Input<'_>) -> Result<Credential, PluginError> {
-        let mut child = Command::new(self.program())
+        let mut command = Command::new(self.program());
+        command
             .args(&self.args)
             .envs(self.env.iter().map(|variable| (&variable.name, &variable.value)))
-            .env("KUBERNETES_EXEC_INFO", serde_json::to_string(input).map_err(io::Error::from)?)
-            .stdin(Stdio::null())
-            .stdout(Stdio::piped())
-            .kill_on_drop(true)
-            .spawn()
-            .map_err(|error| self.explain(error))?;
+            .env("KUBERNETES_EXEC_INFO", serde_json::to_string(input).map_err(io::Error::from)?);
         let mut output = Vec::new();
-        if let Some(stdout) = child.stdout.take() {
-            stdout.take(PLUGIN_OUTPUT_BYTES_MAX).read_to_end(&mut output).await?;
-        }
-        let status = child.wait().await?;
+        let take = |part: &[u8]| {
+            if output.len() < PLUGIN_OUTPUT_BYTES_MAX {
+                output.extend_from_slice(part);
+            }
+        };
+        let status = tribune_subprocess::run_for_stdout(command, PLUGIN_TIME_MAX, take).await;
+        let Some(status) = status.map_err(|error| self.explain(error))? else {
+            let why = format!("it did not finish within {PLUGIN_TIME_MAX:?}");
+            return Err(io::Error::other(why).into());
+        };
         if !status.success() {
             return Err(PluginError::Exit(status));
         }
@@ -182,6 +178,9 @@ impl ClusterInfo<'_> {
 #[cfg(test)]
 mod tests {
     use serde_json::json;
+    use tokio::io::AsyncReadExt as _;
+    use tokio::net::unix::pipe;
+    use tokio::time::timeout;
 
     use super::*;
 
@@ -225,6 +224,24 @@ mod tests {
         let plugin: Plugin = serde_json::from_value(section).unwrap();
         let error = plugin.run(&Cluster::default()).await.err().unwrap().to_string();
         assert_eq!(error, "its plugin \"./absent\" failed: it is not installed: Ask the team.");
+    }
+
+    #[tokio::test]
+    async fn a_plugin_is_stopped_with_its_children() {
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("pipe");
+        assert!(Command::new("mkfifo").arg(&path).status().await.unwrap().success());
+        let mut pipe = pipe::OpenOptions::new().open_receiver(&path).unwrap();
+        let script = format!("(echo; exec sleep 600) > {} & wait", path.display());
+        let args = vec!["-c".to_owned(), script];
+        let plugin = Plugin { command: "sh".to_owned(), args, ..Plugin::default() };
+        let cluster = Cluster::default();
+        tokio::select! {
+            _ = plugin.run(&cluster) => panic!("the plugin has ended"),
+            started = pipe.read_u8() => assert_eq!(started.unwrap(), b'\n'),
+        }
+        let mut rest = Vec::new();
+        timeout(PLUGIN_TIME_MAX, pipe.read_to_end(&mut rest)).await.unwrap().unwrap();
     }
 
     #[tokio::test]
