@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::{Duration, SystemTime};
 
 use tribune_api::duration::GoDuration;
-use tribune_api::history::{HistoryLimits, KeyVersion};
+use tribune_api::history::{AGE_MS_DEFAULT, BYTES_DEFAULT, CHANGES_DEFAULT, HistoryLimits, KeyVersion};
 use tribune_api::push::PUSH_KEYS_MAX;
 use tribune_api::time::GoTime;
 use tribune_cli_base::Parsed;
@@ -12,8 +12,6 @@ use tribune_client::raw;
 
 use crate::requests::{KV, Requests, decode};
 
-/// The limits that `-reset` returns to. Source: docs/user/configuration/history.md.
-const DEFAULTS: [(&str, &str); 3] = [("history", "20"), ("age", "2160h"), ("bytes", "67108864")];
 /// A version that expires this soon is gone before anyone can react to a warning.
 const EXPIRY_MARGIN: Duration = Duration::from_secs(60);
 /// The most versions that the servers return at once.
@@ -27,24 +25,45 @@ pub(crate) enum Loss {
     Possible,
 }
 
-/// `old` has the present limits for all keys, and `rules` those of every prefix.
+/// None for a limit that stays as it is.
+struct NewLimits {
+    changes: Option<u64>,
+    age: Option<Duration>,
+    bytes: Option<u64>,
+}
+
+impl NewLimits {
+    fn of(flags: &Parsed) -> NewLimits {
+        if flags.bool("reset") {
+            return NewLimits {
+                changes: Some(CHANGES_DEFAULT.into()),
+                age: Some(Duration::from_millis(AGE_MS_DEFAULT)),
+                bytes: Some(BYTES_DEFAULT),
+            };
+        }
+        let number = |name| flags.text(name)?.parse().ok();
+        let age = flags.text("age").and_then(|text| text.parse::<GoDuration>().ok());
+        NewLimits {
+            changes: number("history"),
+            age: age.map(GoDuration::to_std),
+            bytes: number("bytes"),
+        }
+    }
+}
+
+/// `old` has the present limits for all keys, and `rules` the limits of every prefix.
 pub(crate) fn of_new_limits(
     requests: &Requests,
     flags: &Parsed,
     old: &HistoryLimits,
     rules: &[HistoryLimits],
 ) -> Option<Loss> {
-    let new = |name: &str| match flags.bool("reset") {
-        true => DEFAULTS.iter().find(|(limit, _)| *limit == name).map(|(_, value)| *value),
-        false => flags.text(name),
-    };
-    let number = |name| new(name).and_then(|text| text.parse::<u64>().ok());
-    if number("bytes").is_some_and(|bytes| bytes < old.used_bytes) {
+    let new = NewLimits::of(flags);
+    if new.bytes.is_some_and(|bytes| bytes < old.used_bytes) {
         return Some(Loss::Certain);
     }
-    let changes_max = number("history").filter(|changes| *changes < old.history.into());
-    let age = new("age").and_then(|text| text.parse::<GoDuration>().ok());
-    let age = age.filter(|age| old.age.parse().is_ok_and(|old: GoDuration| *age < old));
+    let changes_max = new.changes.filter(|changes| *changes < old.history.into());
+    let age = new.age.filter(|age| old.age.parse().is_ok_and(|old: GoDuration| *age < old.to_std()));
     // The other two limits do not apply to a prefix that has its own.
     let others = Vec::from_iter(rules.iter().filter(|rule| !rule.prefix.is_empty()));
     let others_bytes: u64 = others.iter().map(|rule| rule.used_bytes).sum();
@@ -52,7 +71,7 @@ pub(crate) fn of_new_limits(
         return None;
     }
     let soon = (SystemTime::now() + EXPIRY_MARGIN).duration_since(SystemTime::UNIX_EPOCH);
-    let expired = age.map(|age| soon.unwrap_or_default().saturating_sub(age.to_std()));
+    let expired = age.map(|age| soon.unwrap_or_default().saturating_sub(age));
     let mut counts = BTreeMap::<String, u64>::new();
     let found = has_version(requests, |version| {
         let Some(time_ms) = version.time.and_then(GoTime::unix_ms) else { return false };

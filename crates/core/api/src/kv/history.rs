@@ -9,6 +9,12 @@ use crate::time::GoTime;
 
 /// The longest reason of a write.
 pub const REASON_BYTES_MAX: usize = 512;
+/// How many changes of each key the history keeps by default.
+pub const CHANGES_DEFAULT: u32 = 20;
+/// How long the history keeps a change by default: 90 days.
+pub const AGE_MS_DEFAULT: u64 = 90 * 24 * 60 * 60 * 1000;
+/// The default size of the history. It suffices to undo three of the largest pushes.
+pub const BYTES_DEFAULT: u64 = 64 << 20;
 
 /// One version of a key.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
+use tribune_api::history::{AGE_MS_DEFAULT, BYTES_DEFAULT, CHANGES_DEFAULT};
 
 use crate::acl::{Access, Need, Resource};
 use crate::authorship::Authorship;
@@ -104,10 +105,9 @@ pub struct Limits {
     pub bytes: u64,
 }
 
-/// The bytes suffice to undo three of the largest pushes.
 impl Default for Limits {
     fn default() -> Limits {
-        Limits { changes: 20, age_ms: 90 * 24 * 60 * 60 * 1000, bytes: 64 << 20 }
+        Limits { changes: CHANGES_DEFAULT, age_ms: AGE_MS_DEFAULT, bytes: BYTES_DEFAULT }
     }
 }
 
