@@ -42,6 +42,8 @@ server:
   drainSeconds: 5
   # Skips the checks that an upgrade stops only one server. Set it for a single upgrade.
   allowUnsafeUpgrade: false
+  # Names of other clusters in this release that this one may replace. Their volumes stay.
+  ignoredClusters: []
   # More agent configuration, which overrides the chart's.
   config: {}
   resources:

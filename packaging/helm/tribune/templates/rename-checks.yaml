@@ -75,7 +75,8 @@ The clusters of the release, as JSON by prefix. Takes $. The rank says how much 
 {{- $dropped := list }}
 {{- range $prefix, $cluster := $clusters }}
 {{- $isRendered := hasKey $.Release (print "tribune/fullnameOverride/" $prefix) }}
-{{- if and (not $isRendered) (gt (int $cluster.rank) $ownRank) }}
+{{- $isIgnored := has $prefix ($.Values.server.ignoredClusters | default list) }}
+{{- if and (not $isRendered) (not $isIgnored) (gt (int $cluster.rank) $ownRank) }}
 {{- $dropped = append $dropped $prefix }}
 {{- /* Of several, name the one that this cluster most likely was. */}}
 {{- $best := dig $replaced "rank" 0 $clusters | int }}
@@ -100,8 +101,8 @@ The clusters of the release, as JSON by prefix. Takes $. The rank says how much 
 {{- $advice = print "give each cluster its own earlier fullnameOverride and nameOverride. They were: " (join "; " $equals) }}
 {{- $replaced = join " or " $dropped }}
 {{- end }}
-{{- if lt (int .rank) 3 }}
-{{- $advice = print $advice ". If you no longer need its data, delete its volumes and Secrets instead" }}
+{{- if or (lt (int .rank) 3) (eq $ownRank 2) }}
+{{- $advice = print $advice ". To leave it behind, or if it is not Tribune, add it to server.ignoredClusters" }}
 {{- end }}
 {{- $new := eq $ownRank 2 | ternary "an earlier" "an empty" }}
 {{- fail (printf "this upgrade would replace the cluster %s with %s one named %s: %s" $replaced $new $name $advice) }}

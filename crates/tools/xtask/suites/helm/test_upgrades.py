@@ -160,6 +160,23 @@ def test_the_volumes_of_another_chart_do_not_count_as_a_cluster(sandbox, kubecon
     release.kubectl("create", "-f", sandbox.write("db.json", json.dumps(other | {"spec": spec})))
     eventually(lambda: release.get("pvc", "data-db-server-0"), "the other chart's volume")
     try_upgrade(release, parent, "--set=a.enabled=true")
+    release.kubectl("delete", "statefulset", "db-server")
+    with pytest.raises(AssertionError, match=r"add it to server\.ignoredClusters"):
+        try_upgrade(release, parent, "--set=a.enabled=true")
+    try_upgrade(release, parent, "--set=a.enabled=true,a.server.ignoredClusters={db}")
+
+
+def test_an_installation_under_a_wrong_name_can_return_to_its_volumes(sandbox, kubeconfig):
+    release, plain = Release(sandbox, kubeconfig, "return"), f"--set={PLAIN}"
+    release.helm("install", "tribune", CHART, plain, "--set=fullnameOverride=right")
+    eventually(lambda: release.get("pvc", "data-right-server-0"), "the first volume")
+    release.helm("uninstall", "tribune")
+    release.helm("install", "tribune", CHART, plain, "--set=fullnameOverride=wrong")
+    back = (CHART, plain, "--set=fullnameOverride=right")
+    with pytest.raises(AssertionError, match=r"an earlier one named right.*ignoredClusters"):
+        try_upgrade(release, *back)
+    try_upgrade(release, *back, "--set=server.ignoredClusters={wrong}")
+    release.helm("uninstall", "tribune")
 
 
 def resolve(sandbox: Sandbox, address: str) -> str:
