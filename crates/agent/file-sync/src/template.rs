@@ -233,6 +233,8 @@ mod tests {
             ("[{'a': 1}, {'rank': 1}] | sort(attribute='rank') | length", "2"),
             ("1 if keys.no is string or keys.no is mapping else 2", "2"),
             ("web | map(attribute='meta.a') | map('default', 1) | sum", "1"),
+            ("[1, keys.no] | max + [2, keys.no] | sum", "3"),
+            ("'a' if 1 in [keys.no, 1]", "a"),
             ("web | map(attribute='meta.a') | first | default(2)", "2"),
             ("web | map(attribute='meta.a', default=3) | join", "3"),
             ("web | groupby('meta.a', default='b') | map('first') | join", "b"),

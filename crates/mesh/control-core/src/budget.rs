@@ -2,7 +2,8 @@
 //!
 //! Invariant: newcomers cannot take the last part of it. That is kept for those that are running,
 //! so that they get their next intention or instance. Large plans cannot take the spare part, in
-//! which a proxy can always connect again and acknowledge an update.
+//! which proxies connect again and acknowledge updates. When that is full too, a proxy that
+//! reconnects is refused, and its check reports it.
 
 use std::sync::Arc;
 use std::sync::atomic::AtomicUsize;

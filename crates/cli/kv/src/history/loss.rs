@@ -4,7 +4,9 @@ use std::collections::BTreeMap;
 use std::time::{Duration, SystemTime};
 
 use tribune_api::duration::GoDuration;
-use tribune_api::history::{AGE_MS_DEFAULT, BYTES_DEFAULT, CHANGES_DEFAULT, HistoryLimits, KeyVersion};
+use tribune_api::history::{
+    AGE_MS_DEFAULT, BYTES_DEFAULT, CHANGES_DEFAULT, HistoryLimits, KeyVersion,
+};
 use tribune_api::push::PUSH_KEYS_MAX;
 use tribune_api::time::GoTime;
 use tribune_cli_base::Parsed;
@@ -63,7 +65,8 @@ pub(crate) fn of_new_limits(
         return Some(Loss::Certain);
     }
     let changes_max = new.changes.filter(|changes| *changes < old.history.into());
-    let age = new.age.filter(|age| old.age.parse().is_ok_and(|old: GoDuration| *age < old.to_std()));
+    let age =
+        new.age.filter(|age| old.age.parse().is_ok_and(|old: GoDuration| *age < old.to_std()));
     // The other two limits do not apply to a prefix that has its own.
     let others = Vec::from_iter(rules.iter().filter(|rule| !rule.prefix.is_empty()));
     let others_bytes: u64 = others.iter().map(|rule| rule.used_bytes).sum();

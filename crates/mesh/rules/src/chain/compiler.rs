@@ -28,7 +28,7 @@ pub fn compile(entries: &EntryTables, request: &ChainRequest<'_>) -> Result<Chai
     compile_within(entries, request, CHAIN_BYTES_MAX)
 }
 
-/// The same with more memory than a write may ask for. An earlier version had no such limit.
+/// The same with more memory than a write may ask for. Stored entries may exceed that limit.
 pub(crate) fn compile_within(
     entries: &EntryTables,
     request: &ChainRequest<'_>,
