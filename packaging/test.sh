@@ -141,7 +141,7 @@ printf '#!/bin/sh\nexec /usr/bin/rpm --nodeps "$@"\n' >"$root/usr/local/bin/rpm"
 chmod +x "$root/usr/local/bin/rpm"
 try_package rpm 'rpm -U --replacepkgs tribune-*.x86_64.rpm'
 
-# The image has no libraries. A program of `dist --program` may need those of this system.
+# The image has no libraries. A program of `dist --program` may need this system's libraries.
 root=$work/image
 mkdir "$root" "$work/oci"
 tar -xf "$dist"/*_amd64.oci.tar -C "$work/oci"

@@ -223,8 +223,8 @@ impl Agent<'_> {
         Write::new(self.0, call, nothing)
     }
 
-    /// The lines that the agent logs from now on: those of this level (`trace` to `error`, or
-    /// empty for `info`) and above it.
+    /// The lines that the agent logs from now on, at this level (`trace` to `error`, or
+    /// empty for `info`) and above.
     ///
     /// ```no_run
     /// # use tribune_client::*; async fn run(client: Client) -> anyhow::Result<()> {

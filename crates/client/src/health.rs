@@ -20,7 +20,7 @@ impl Health<'_> {
         Read::new(self.0, Call::new("GET", "/v1/health/service/", name), list)
     }
 
-    /// The instances whose checks all pass, with those of their nodes.
+    /// The instances whose checks all pass, including their nodes' checks.
     ///
     /// ```no_run
     /// # use tribune_client::*; async fn run(client: Client) -> anyhow::Result<()> {

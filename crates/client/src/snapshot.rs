@@ -58,7 +58,7 @@ impl Snapshots<'_> {
         self.upload(Call::new("PUT", "/v1/snapshot", ""), archive).await
     }
 
-    /// Makes the keys with a prefix equal to those of an archive. Tribune's own route.
+    /// Makes the keys with a prefix match an archive's keys. Tribune's own route.
     ///
     /// ```no_run
     /// # use tribune_client::*; async fn run(client: Client) -> anyhow::Result<()> {

@@ -1,7 +1,7 @@
 //! Finds the command of a command line in the table, and runs it.
 //!
-//! Invariant: the exit code and both streams are those of Consul's program for every command that
-//! it has too. Source: transcripts/cli.
+//! Invariant: the exit code and both streams match what Consul's program gives for every command
+//! that it has too. Source: transcripts/cli.
 
 use std::ffi::OsString;
 use std::path::Path;

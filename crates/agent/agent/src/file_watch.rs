@@ -126,7 +126,7 @@ impl ConfigFiles {
 }
 
 impl FileStamps {
-    /// Adds a file, or those of a folder that count.
+    /// Adds a file, or the files in a folder that `counts` accepts.
     fn add_all(&mut self, path: &Path, counts: impl Fn(&Path) -> bool) {
         match fs::read_dir(path) {
             Ok(entries) => entries

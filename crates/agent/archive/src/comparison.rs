@@ -1,4 +1,4 @@
-//! Compares the rows of a file with those of a running cluster. It keeps only a hash of each row.
+//! Compares the rows of a file with a running cluster's rows. It keeps only a hash of each row.
 //!
 //! Invariant: a changed secret is found, but never shown.
 

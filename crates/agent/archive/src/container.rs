@@ -69,7 +69,7 @@ impl<W: Write> ArchiveWriter<W> {
     /// Writes the end.
     ///
     /// # Errors
-    /// If bytes are missing, and those of the output.
+    /// If bytes are missing, or writing to the output fails.
     pub fn finish(mut self) -> io::Result<W> {
         let (have, want) = (self.state.bytes, self.size);
         if have != want {

@@ -1,4 +1,4 @@
-//! The archives of backups: Tribune's own, and those of Consul. Both have the same container, so
+//! Backup archives, in Tribune's own format and in Consul's. Both have the same container, so
 //! that Consul's tools can save and verify ours. Only the rows in it differ.
 //!
 //! Invariant: any bytes give rows or an error, within bounded memory. Rows count only after the
@@ -39,7 +39,7 @@ const MAGIC: &[u8] = b"TRIBUNE\n";
 /// Begins one of our archives. The caller writes so many bytes of rows, and then finishes it.
 ///
 /// # Errors
-/// If it could not be restored, and those of `out`.
+/// If the archive would exceed the limits for a restore, or writing to `out` fails.
 pub fn begin<W: Write>(out: W, meta: Meta) -> io::Result<ArchiveWriter<W>> {
     let meta = Meta { version: VERSION, size: meta.size + MAGIC.len() as u64, ..meta };
     let mut writer = ArchiveWriter::new(out, &meta)?;

@@ -53,7 +53,7 @@ pub struct AgentAccess {
     /// With `auto_encrypt.token`: stands in for the tokens `agent` and `dns`.
     node_token: Caller,
     file: Option<PathBuf>,
-    /// Those of the configuration, and those of the API.
+    /// The secrets from the configuration, and the secrets set through the API.
     secrets: Mutex<(Secrets, Secrets)>,
 }
 

@@ -1,6 +1,6 @@
 //! Converts service and check definitions of files into the spelling of the HTTP API: a key may be
 //! `enable_tag_override` or `EnableTagOverride` and becomes the latter. The agent's core validates
-//! the definitions, as it does those of the API.
+//! the definitions, just like definitions from the API.
 //! Invariant: the result holds only fields of the API's types, each with a value of its type.
 
 use std::sync::LazyLock;

@@ -5,7 +5,7 @@
 //! you need the value. [`table`] explains the parts of a row.
 //! If the value depends on others, or has a rule of its own, add lines to `rules` too.
 //!
-//! Later sources override earlier ones: defaults, those of `-dev`, flags that hold lists, files in
+//! Later sources override earlier ones: defaults, `-dev` defaults, flags that hold lists, files in
 //! the order of the command line, other flags, `-hcl` fragments.
 
 #![deny(clippy::indexing_slicing, clippy::string_slice)]

@@ -40,7 +40,7 @@ impl PolicyError {
 /// Parses the text of a row that is a policy.
 ///
 /// # Errors
-/// Those of [`parse`].
+/// If [`parse`] rejects the text.
 pub fn compile(row: &mut AclRow) -> Result<(), PolicyError> {
     if let Details::Policy(policy) = &mut row.details {
         policy.rules = parse(&policy.text)?.rules.into();

@@ -51,7 +51,7 @@ pub struct RuntimeConfig {
     pub telemetry: TelemetryConfig,
     pub https: TlsListener,
     pub grpc: GrpcConfig,
-    /// The certificates for checks; None for those of the system.
+    /// The certificates for checks; None to use the system's certificates.
     pub check_tls: Option<TlsFiles>,
     /// The services and checks of files.
     pub declared: Secret<Declarations>,

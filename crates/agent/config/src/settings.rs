@@ -1,4 +1,4 @@
-//! Values by key, and how those of several sources merge: lists append, maps merge by name, any
+//! Values by key, and how values from several sources merge: lists append, maps merge by name, any
 //! other value replaces the earlier one. It reads no files and checks only the types of values.
 //! Invariant: each value has the type of its row, or is null if a file had a value of another type.
 
@@ -137,7 +137,7 @@ impl Settings {
         warnings
     }
 
-    /// Restores the old values of keys that a reload does not apply. Returns those of them that
+    /// Restores the old values of keys that a reload does not apply. Returns the restored keys that
     /// have a new value and an effect.
     pub fn keep_what_needs_a_restart(&mut self, running: &Settings) -> Vec<&'static str> {
         let mut changed = Vec::new();

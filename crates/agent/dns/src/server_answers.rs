@@ -1,7 +1,7 @@
 //! What an answer needs from servers, and what they have said so far. A lookup names its needs, and
 //! starts again once they are fetched.
 //!
-//! Invariant: rows are kept with their datacenter, so those of one never stand in for another's.
+//! Invariant: rows are kept with their datacenter, so they never answer for another datacenter.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

@@ -53,7 +53,7 @@ impl AnsweringSocket {
     /// Waits for packets, and takes one for each buffer at most.
     ///
     /// # Errors
-    /// Those of the system.
+    /// If the operating system fails to receive from the socket.
     pub async fn receive<'a, const BYTES: usize>(
         &self,
         buffers: &'a mut [[u8; BYTES]],

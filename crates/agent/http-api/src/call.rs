@@ -78,7 +78,7 @@ impl Call {
 /// Reads a JSON body; an unknown field is refused.
 ///
 /// # Errors
-/// Those of [`RequestBody::read`], and 400 if it does not decode.
+/// If [`RequestBody::read`] fails, and 400 if the body does not decode.
 pub async fn json_body<T: DeserializeOwned + Default>(
     body: RequestBody,
     bytes_max: usize,

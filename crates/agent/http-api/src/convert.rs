@@ -42,7 +42,7 @@ pub fn session(row: &SessionRow) -> Session {
     }
 }
 
-/// A service for all answers except those of transactions: its tags are always a list.
+/// A service for all answers except transaction results: its tags are always a list.
 pub fn service(row: &ServiceRow) -> NodeService {
     let mut shown = NodeService::from(row);
     shown.tags.get_or_insert_default();

@@ -13,7 +13,7 @@ use crate::{Api, HttpError};
 /// The newest answer that needs no leader.
 ///
 /// # Errors
-/// Those of the cluster.
+/// If the cluster fails the request.
 pub async fn ask<T>(
     api: &Api,
     caller: &Caller,

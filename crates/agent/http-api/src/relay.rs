@@ -40,7 +40,7 @@ const DRAIN_TTL: GoDuration = GoDuration::from_secs(100 * 365 * 24 * 60 * 60);
 /// Gets the answer of another agent.
 ///
 /// # Errors
-/// Those of the cluster, and 504 if the agent does not answer in time.
+/// If the cluster fails the request, and 504 if the agent does not answer in time.
 pub async fn ask(
     api: &Api,
     caller: &Caller,

@@ -62,7 +62,7 @@ impl LogFile {
     /// Appends a line, after a rotation if one is due.
     ///
     /// # Errors
-    /// Those of the file system. The line may be lost.
+    /// If a file operation fails. The line may be lost.
     pub fn write(&mut self, line: &[u8], now_ms: u64) -> io::Result<()> {
         if self.is_stream {
             // A line of the agent's log must not get into the middle of a long line.

@@ -65,7 +65,7 @@ pub fn first_tag(config: &RuntimeConfig, identity: &Identity) -> ClusterTag {
     remembered(config).map_or(ClusterTag::Unknown, |known| ClusterTag::Of(known.id))
 }
 
-/// True if the agent may meet others: those of its configuration, and those from before a restart.
+/// True if the agent may meet others: agents in its configuration, or known from before a restart.
 /// A server with `-dev` keeps to itself.
 pub fn joins_others(config: &RuntimeConfig) -> bool {
     let own_ips = [config.network.advertise, config.network.server.ip()];

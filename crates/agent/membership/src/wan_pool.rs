@@ -116,7 +116,7 @@ impl WanPool {
         self.gossip.as_ref().map(Gossip::members).unwrap_or_default()
     }
 
-    /// Joins the servers of the configuration and those of this datacenter. Never returns.
+    /// Joins the configured servers and this datacenter's servers. Never returns.
     pub async fn keep_joining(&self, config: &JoinConfig, datacenter: &str, lan: &LanPool) {
         let Some(gossip) = &self.gossip else { return pending().await };
         let has_other = |members: &Members| {

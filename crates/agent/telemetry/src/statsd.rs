@@ -54,13 +54,13 @@ pub(super) fn lines(snapshot: &Snapshot, names: &Names, dialect: &Dialect) -> Ve
     lines
 }
 
-/// Numbers that are distributed as those of a sample, each with the count that it stands for. The
+/// Numbers that are distributed like a sample's values, each with the count that it stands for. The
 /// smallest and the largest are exact.
 fn selected(reading: &Reading) -> Vec<(f64, u64)> {
     let count: u64 = reading.numbers.iter().map(|(_, count)| count).sum();
     let step = count.div_ceil(LINES_PER_SAMPLE_MAX).max(1);
     let mut selected = Vec::new();
-    // The numbers before the current one, and those of which one is selected next.
+    // How many numbers are behind us, and the start of the next group to select one from.
     let (mut passed, mut start) = (0, 0);
     for (number, times) in &reading.numbers {
         passed += times;

@@ -81,7 +81,7 @@ impl Collector {
         used.collect()
     }
 
-    /// Sends the metrics of each interval, and at the end those of the last one.
+    /// Sends the metrics of each interval, and at the end the last interval's metrics.
     pub async fn run(mut self, telemetry: Arc<Telemetry>, shutdown: CancellationToken) {
         let mut intervals = telemetry.intervals();
         let mut goes_on = true;

@@ -92,7 +92,7 @@ impl Runner {
     /// Dropping the future loses nothing.
     ///
     /// # Errors
-    /// Those of `fetch` and of its answers. The next call waits for [`pause`] and tries again.
+    /// If `fetch` fails or returns a bad answer. The next call waits for [`pause`] and tries again.
     pub async fn next<F>(&mut self, fetch: impl Fn(String) -> F) -> Result<Change, Error>
     where
         F: Future<Output = Result<Fetched, Error>>,

@@ -19,7 +19,7 @@ pub fn program(name: &str, commands: &[Command]) -> String {
     )
 }
 
-/// The help of one command. A parent lists those of `commands` that are below it.
+/// The help of one command. A parent lists the entries of `commands` that are below it.
 pub fn command(program: &str, command: &Command, commands: &[Command]) -> String {
     let mut text = format!("Usage: {program} {} {}\n\n", command.name, command.arguments);
     for line in command.description(program).lines() {

@@ -6,8 +6,8 @@ use tribune_log::Log;
 
 use super::Failure;
 
-/// The log, which tells which instances fail, and the settings of the metrics. Both are those of an
-/// agent without a configuration.
+/// The log, which tells which instances fail, and the settings of the metrics. Both are set up as
+/// for an agent without a configuration.
 pub fn install_log(level: &str, is_json: bool) -> Result<(Log, TelemetryConfig), Failure> {
     let failed = |error: String| Failure::text(error);
     let args = parse_agent_args(

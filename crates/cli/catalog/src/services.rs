@@ -75,7 +75,7 @@ fn read(paths: &[String]) -> Result<Vec<Definition>, Failure> {
     Ok(found.into_iter().map(Definition).collect())
 }
 
-/// `services deregister`: those of files, or one by its id.
+/// `services deregister`: the services defined in files, or one by its id.
 pub const DEREGISTER: Command = Command {
     name: "services deregister",
     synopsis: "Deregisters services from the agent",
@@ -185,7 +185,7 @@ fn definition(flags: &Parsed) -> Result<Definition, Failure> {
     Ok(Definition(members.into()))
 }
 
-/// Why an address is invalid. The first two texts are those of Go.
+/// Why an address is invalid. The first two messages match Go's.
 #[derive(Debug, thiserror::Error)]
 enum AddressError {
     #[error("address {0}: too many colons in address")]

@@ -141,7 +141,7 @@ fn wait_for_one(
     Ok(all)
 }
 
-/// Locks are not copied, and those of the copy stay.
+/// Locks are not copied, and the copy keeps its own locks.
 fn first_difference<'a>(copy: &'a [KvPair], source: &'a [KvPair]) -> Option<&'a KvPair> {
     let mut pairs = BTreeMap::from_iter(copy.iter().map(|pair| (&pair.key, (Some(pair), None))));
     source.iter().for_each(|pair| pairs.entry(&pair.key).or_default().1 = Some(pair));

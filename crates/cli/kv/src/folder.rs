@@ -40,7 +40,7 @@ pub(super) fn is_hidden(name: &str) -> bool {
     name.split('/').any(|part| part.starts_with('.') && part != "." && part != "..")
 }
 
-/// Also returns the hidden names, but for those of Git and Tribune: nobody expects keys of these.
+/// Also returns the hidden names, except Git's and Tribune's files: nobody expects keys for them.
 pub(super) fn read(root: &Path) -> Result<(Files, BTreeSet<String>), ReadError> {
     let mut hidden = BTreeSet::new();
     let (mut files, mut bytes, mut folders) = (Files::new(), 0, vec![String::new()]);

@@ -173,7 +173,7 @@ fn info(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     Ok(())
 }
 
-/// `session list`: all of them, or those of a node.
+/// `session list`: all sessions, or one node's sessions.
 pub const LIST: Command = Command {
     name: "session list",
     synopsis: "Lists the sessions",

@@ -397,7 +397,7 @@ async fn follow(settings: Settings, began: Instant, known: watch::Sender<Known>)
     }
 }
 
-/// Those of the nodes that have left the cluster, as far as the agent says.
+/// Returns the given nodes that have left the cluster, as far as the agent says.
 async fn left_nodes(transport: &Transport, nodes: BTreeSet<String>) -> BTreeSet<String> {
     let mut left = BTreeSet::new();
     for name in nodes {

@@ -18,7 +18,7 @@ use crate::state::State;
 #[derive(Debug, Default)]
 pub(crate) struct SyncTokens {
     pub of_agent: AgentTokens,
-    /// Those of removed items, until the catalog has the removal.
+    /// The tokens of removed items, until the catalog has the removal.
     pub of_removed: BTreeMap<Item, Caller>,
     /// The permissions of the request that the next step carries out.
     pub of_request: Rights,

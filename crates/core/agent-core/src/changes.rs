@@ -44,7 +44,7 @@ fn fields<T: Serialize + ?Sized>(of: &T) -> Map<String, Value> {
 const OTHERS: &str = "*";
 
 impl ChangedField {
-    /// `Port: 80 -> 81`. Settings, such as those of a proxy, may have passwords, so that only their
+    /// `Port: 80 -> 81`. Settings, such as a proxy's, may have passwords, so that only their
     /// name is shown.
     pub fn to_text(&self) -> String {
         let has_settings = self.old.is_object() || self.new.is_object();

@@ -50,7 +50,7 @@ pub struct Settings {
 pub enum Scripts {
     /// None.
     Disabled,
-    /// Only those of configuration files: `enable_local_script_checks`.
+    /// Only script checks from configuration files: `enable_local_script_checks`.
     FilesOnly,
     /// All: `enable_script_checks`.
     Enabled,

@@ -19,7 +19,7 @@ pub struct BalancedService {
     pub instances: Vec<BalancedInstance>,
 }
 
-/// An instance as a load balancer sees it. All numbers are those of this balancer.
+/// An instance as a load balancer sees it. All numbers refer to this balancer only.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct BalancedInstance {

@@ -56,7 +56,7 @@ pub enum ConfigError {
     Address(SocketAddr),
 }
 
-/// Times and counts of the protocol. The defaults are those of memberlist and serf on a LAN, except
+/// Times and counts of the protocol. The defaults match memberlist's and serf's on a LAN, except
 /// where a field says otherwise. They need not be the same on all members.
 #[derive(Clone, Debug)]
 pub struct Timing {

@@ -271,7 +271,7 @@ enum JoinConflict {
     SameValue { name: String, tag: &'static str, holder: String },
 }
 
-/// Checks the rules for names and tags between the new nodes of another pool and those of this one.
+/// Checks the rules for names and tags between the new nodes of another pool and this pool's nodes.
 /// A pool whose nodes already break them stays as it is.
 fn check_tags(state: &State, other: &PushPull<'_>) -> Result<(), JoinConflict> {
     let is_known = |name: &str| name == &*state.local.name || state.nodes.get(name).is_some();

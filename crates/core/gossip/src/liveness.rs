@@ -48,7 +48,7 @@ pub(crate) fn on_alive(state: &mut State, alive: &Alive<'_>, topic: Topic) {
     members::on_alive(state, &name);
 }
 
-/// Another node thinks that this one is alive: with old tags, or with those of an earlier process.
+/// Another node thinks that this one is alive: with old tags, or with an earlier process's tags.
 fn on_alive_self(state: &mut State, alive: &Alive<'_>) {
     let own_description = state.local.describe();
     if alive.address != own_description.address {

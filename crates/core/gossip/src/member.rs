@@ -47,7 +47,7 @@ pub struct Member {
 /// Members by their names, also those that have ended.
 pub type Members = BTreeMap<NodeName, Member>;
 
-/// The numbers are those of serf and of Consul's HTTP API.
+/// The numbers match the status codes in serf and in Consul's HTTP API.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum MemberStatus {
     Alive = 1,

@@ -2,7 +2,7 @@
 //! probe could miss a failed node for a long time. So the probes go through a list of all nodes,
 //! which is shuffled after each round. Every other probe may go to a node in doubt instead.
 //!
-//! Invariants: `order` has each name of `known` once, and `gone` those of the nodes that are gone.
+//! Invariants: `order` has each name of `known` once, and `gone` the names of nodes that are gone.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::net::SocketAddr;

@@ -1,5 +1,5 @@
 //! Reads the tags of the gossip pool's members: which ones are agents of a datacenter, and which of
-//! those are servers. They are those of Consul's agents.
+//! those are servers. Consul's agents use the same tags.
 //!
 //! Source: transcript status/basic.
 
@@ -27,7 +27,7 @@ pub const PORT_VERSION: &str = "port_vsn";
 /// The version in which servers take requests from other datacenters. Since version 2, agents prove
 /// that they know the key of gossip.
 pub const PORT_VERSION_DATACENTERS: &str = "3";
-/// The end of the tag `build` of Tribune's agents. Those of Consul do not use the server port.
+/// The end of the tag `build` of Tribune's agents. Consul's agents do not use the server port.
 const BUILD: &str = ":tribune";
 
 /// The tag with the day on which a certificate of the agent expires, while that is soon.
@@ -55,8 +55,8 @@ pub fn has_acl(member: &Member) -> bool {
     member.tags.get("acls") == Some("1")
 }
 
-/// The addresses of the servers for other servers, also those of other clusters, so that both sides
-/// report it: those that answer or, if none does, all that have not left.
+/// The addresses of the servers for other servers, including other clusters' servers, so that both
+/// sides report it: the servers that answer or, if none does, all that have not left.
 pub fn servers(members: &Members, datacenter: &str) -> BTreeSet<SocketAddr> {
     let servers = members.values().filter(|member| is_of(member, datacenter));
     let servers = servers.filter_map(|member| Some((status(member), server_address(member)?)));

@@ -89,8 +89,8 @@ pub enum Refusal {
     Unformed,
 }
 
-/// What to do with a server that has no data of value. Only those of the smaller cluster may be
-/// such: the other one has the data that clients use.
+/// What to do with a server that has no data of value. Only the smaller cluster's servers qualify:
+/// the other cluster has the data that clients use.
 fn deletion(own_servers: usize, other: usize) -> &'static str {
     match other.cmp(&own_servers) {
         Ordering::Less => " or, if it has no data of value, delete its data directory",

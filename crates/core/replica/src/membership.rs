@@ -328,7 +328,7 @@ impl Membership {
         self.others.values().map(|peer| &peer.hello)
     }
 
-    /// Those of servers that are not members.
+    /// The introductions of servers that are not members.
     pub fn newcomers<'a>(&'a self, members: &'a Members) -> impl Iterator<Item = &'a Hello> {
         self.introduced().filter(|hello| !members.contains(hello.server.raft_id))
     }

@@ -20,8 +20,8 @@ pub trait Disk: Send {
     /// call leaves no new file.
     fn create(&mut self, name: &str, len_reserved: u64) -> Result<(), DiskError>;
 
-    /// Creates a file of `len` bytes that all take space. Those of [`Disk::create`] may not: a file
-    /// system may compress them, and store equal blocks once. Otherwise the same.
+    /// Creates a file of `len` bytes that all take space. Bytes from [`Disk::create`] may not: a
+    /// file system may compress them, and store equal blocks once. Otherwise the same.
     fn reserve(&mut self, name: &str, len: u64) -> Result<(), DiskError> {
         self.create(name, len)
     }

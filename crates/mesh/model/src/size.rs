@@ -44,7 +44,7 @@ pub fn of_plan(plan: &Plan) -> usize {
     size_of::<Plan>() + parts.sum::<usize>() + sites * log_bytes
 }
 
-/// `targets` are those of its plan, here and below.
+/// `targets` are the plan's targets, here and below.
 pub fn of_listener(listener: &Listener, targets: &[Target]) -> usize {
     let of_site = |site: &Site| {
         let routes = site.routes.iter().map(|route| of_route(route, targets));

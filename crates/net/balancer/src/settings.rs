@@ -59,7 +59,7 @@ pub struct LoadBalancer {
     pub key_file: String,
     /// Whether instances are reached by TLS.
     pub instance_tls: bool,
-    /// The roots that sign the certificates of instances. Without it, those of the system.
+    /// The roots that sign the certificates of instances. Without it, the system's roots.
     pub instance_ca_file: String,
     /// The name in the certificates of instances. Without it, the host of their address.
     pub instance_server_name: String,

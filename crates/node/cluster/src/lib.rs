@@ -104,8 +104,7 @@ pub trait ClusterStatus: Send + Sync + 'static {
 
     /// The status of the cluster, as this agent knows it.
     ///
-    /// A client agent knows it from its last contact with a server: the indexes are those of that
-    /// server.
+    /// A client agent knows it from its last contact with a server: the indexes are that server's.
     fn status(&self) -> Status;
 
     /// Makes [`ClusterStatus::status`] current. A new link to another datacenter has none yet.
@@ -157,7 +156,7 @@ impl dyn Cluster {
     /// [`Cluster::ask`] for rows of a known type.
     ///
     /// # Errors
-    /// Those of the read.
+    /// If the read fails.
     pub async fn read<T>(
         &self,
         typed: TypedQuery<T, impl Into<Query>>,

@@ -18,7 +18,7 @@ pub fn read(file: &Path) -> io::Result<Option<Vec<u8>>> {
 /// As [`read`], with another limit.
 ///
 /// # Errors
-/// Those of [`read`].
+/// The same errors as [`read`].
 pub fn read_up_to(file: &Path, bytes_max: u64) -> io::Result<Option<Vec<u8>>> {
     match fs::symlink_metadata(file) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),

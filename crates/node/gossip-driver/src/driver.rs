@@ -38,7 +38,7 @@ pub(super) enum Request {
 type KeyAnswers = mpsc::Sender<(NodeName, KeyAnswer)>;
 
 struct KeyQueries {
-    /// Those of this agent, by their ids.
+    /// The queries that this agent sent, by their ids.
     sent: BTreeMap<u32, KeyAnswers>,
     /// Those that this agent has to carry out.
     received: mpsc::Sender<(Asker, KeyRequest)>,

@@ -1,4 +1,4 @@
-//! Lists and changes the keys of whole pools, and keeps those of this agent on disk.
+//! Lists and changes the keys of whole pools, and keeps this agent's keys on disk.
 //!
 //! Invariants: an agent saves a change before it confirms it. A key is used or removed only if
 //! every living member has just said that it can do so: otherwise the pool would fall apart.
@@ -26,7 +26,7 @@ use super::driver::Request;
 /// The most nodes that a report names.
 const NAMED_MAX: usize = 100;
 
-/// The keys of this agent in one pool, and its way to those of the others.
+/// The keys of this agent in one pool, and its way to the other members' keys.
 #[derive(Clone, Debug)]
 pub struct PoolKeys {
     pub(super) requests: mpsc::Sender<Request>,

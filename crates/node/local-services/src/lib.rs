@@ -202,7 +202,7 @@ impl Local {
         latest.find(|service| service.name.as_str().eq_ignore_ascii_case(name)).cloned()
     }
 
-    /// The checks of one service and those of the node, by id.
+    /// The checks of one service and the node's own checks, by id.
     pub fn checks_concerning(&self, service_id: &str) -> Vec<Arc<CheckRow>> {
         let concerns = |check: &&Arc<CheckRow>| {
             check.service_id.as_str() == service_id || check.service_id.is_empty()

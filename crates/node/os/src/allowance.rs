@@ -13,7 +13,7 @@ use crate::read;
 /// have one for each so many bytes of the limit.
 const BYTES_PER_ARENA: u64 = 1 << 30;
 
-/// The lowest of the machine's memory, the limits of the process, and those of its control groups.
+/// The lowest of the machine's memory, the process's limits, and its control groups' limits.
 /// It is read once.
 pub fn bytes() -> usize {
     static BYTES: LazyLock<usize> = LazyLock::new(read_bytes);

@@ -20,8 +20,8 @@ use tribune_state::{Command, Outcome};
 use crate::fatal_errors::ServerFailure;
 use crate::replica_driver::turns::Turns;
 
-/// The maximum bytes of the jobs in the queue. Further requests are refused, those of a low
-/// priority earlier.
+/// The maximum bytes of the jobs in the queue. Further requests are refused, low-priority requests
+/// earlier.
 pub(crate) const JOBS_BYTES_MAX: usize = 64 << 20;
 
 /// The memory of a job besides its command or query. It bounds the number of short ones.

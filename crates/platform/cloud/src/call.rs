@@ -96,7 +96,7 @@ impl Call {
     }
 
     /// Sends the request, and returns the body of a successful response. The future is boxed, so
-    /// that those of its many callers stay small.
+    /// that its many callers' futures stay small.
     pub fn text(&self) -> Pin<Box<dyn Future<Output = Result<String, CloudError>> + Send + '_>> {
         Box::pin(async move {
             for pause in THROTTLE_PAUSES_MS.map(Duration::from_millis) {

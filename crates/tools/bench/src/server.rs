@@ -77,7 +77,7 @@ impl Server {
         Self::own("bare", "127.0.0.1", &["--bytes", &bytes.to_string()])
     }
 
-    /// Starts this program as a target that answers as the path says, such as those of HTTP checks.
+    /// Starts this program as a target that answers as the path says, for example for HTTP checks.
     /// At 0.0.0.0, it has every loopback address.
     pub fn target(address: &str) -> Result<Self> {
         Self::own("target", address, &[])

@@ -124,8 +124,7 @@ impl Poller {
     }
 }
 
-/// The rows of the node's services and checks with their indexes, except those of the server
-/// itself.
+/// The rows of the node's services and checks with their indexes, except the server's own rows.
 fn rows(agent: &Agent) -> Vec<serde_json::Value> {
     let services = get(agent, "/v1/catalog/node-services/node1");
     let mut services: serde_json::Value = serde_json::from_str(&services).expect("JSON");

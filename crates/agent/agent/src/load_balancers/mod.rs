@@ -426,8 +426,8 @@ async fn follow<F>(
     }
 }
 
-/// Those of the nodes that have left the cluster. If the agent does not answer, it may be about to
-/// stop, and its own node among them.
+/// Returns the given nodes that have left the cluster. If the agent does not answer, it may be
+/// about to stop, and its own node among them.
 async fn left_nodes<F>(
     nodes: BTreeSet<String>,
     datacenter: &str,

@@ -73,7 +73,7 @@ pub(super) fn require(text: &str, what: &str) -> io::Result<()> {
     if text.is_empty() { Err(invalid(format!("{what} is missing"))) } else { Ok(()) }
 }
 
-/// A node has a record of its own. Those of its services and checks repeat its fields.
+/// A node has a record of its own. Its service and check records repeat its fields.
 pub(super) fn register(record: Value) -> io::Result<Vec<Row>> {
     let record: CatalogRegistration = decode(record)?;
     require(&record.node, "the name of the node")?;

@@ -42,7 +42,7 @@ pub(super) struct Endpoint {
 }
 
 impl Endpoint {
-    /// `ca` has certificates in PEM form; without any, those of the system count.
+    /// `ca` has certificates in PEM form; without any, the system's root certificates are used.
     pub fn new(url: &str, ca: &str) -> Result<Endpoint, EndpointError> {
         let url =
             if url.contains("://") { url.parse::<Uri>() } else { format!("https://{url}").parse() };

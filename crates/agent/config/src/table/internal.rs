@@ -1,5 +1,5 @@
-//! Rows: keys that files may have but users should not set. Test helpers set some; others are those
-//! of the Enterprise edition, which have no effect here.
+//! Rows: keys that files may have but users should not set. Test helpers set some; others are
+//! Enterprise edition keys, which have no effect here.
 
 use super::row::{KeyType, Row, keys};
 

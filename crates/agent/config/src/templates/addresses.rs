@@ -1,5 +1,5 @@
 //! The functions that find, select, order and change addresses.
-//! Source: go-sockaddr 1.0 documentation, package template; the results equal those of Consul 1.8.7
+//! Source: go-sockaddr 1.0 documentation, package template; the results match Consul 1.8.7's
 //! on the same interfaces.
 
 use super::blocks::{is_forwardable, is_private};

@@ -1,4 +1,4 @@
-//! The functions of templates: those of Go's text/template, and those that select addresses
+//! Template functions: the built-ins of Go's text/template, and the functions that select addresses
 //! ([`super::addresses`]).
 //! Source: Go 1.22 documentation, package text/template.
 

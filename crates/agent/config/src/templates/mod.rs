@@ -37,7 +37,7 @@ pub struct Expanded {
     pub lacks_word: bool,
 }
 
-/// The text with each `{{ .. }}` replaced by what it prints. The addresses are those of the machine
+/// The text with each `{{ .. }}` replaced by what it prints. The addresses come from the machine,
 /// in the order of its interfaces.
 ///
 /// # Errors

@@ -8,8 +8,8 @@ use crate::environment::InterfaceAddress;
 
 /// The addresses in the order of some keys with commas between; `-` before a key turns it round.
 ///
-/// Addresses that cannot be compared, such as those of two families, stay where they are. Sorting
-/// functions of the standard library do not allow that; the lists are short.
+/// Addresses that cannot be compared, such as addresses from two families, stay where they are.
+/// Sorting functions of the standard library do not allow that; the lists are short.
 ///
 /// # Errors
 /// A key is not known.

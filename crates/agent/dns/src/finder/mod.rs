@@ -280,7 +280,7 @@ impl Finder<'_> {
         live
     }
 
-    /// The records of these addresses; if there are none, an alias with those of its target.
+    /// The records of these addresses; if there are none, an alias with its target's records.
     fn addresses<'h>(
         &mut self,
         owner: &Name,

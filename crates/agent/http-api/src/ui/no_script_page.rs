@@ -27,7 +27,7 @@ static PAGES: Semaphore = Semaphore::const_new(PAGES_MAX);
 /// The content of the page.
 ///
 /// # Errors
-/// Those of the cluster.
+/// If the cluster fails a request.
 pub(super) async fn content(api: &Api, caller: &Caller) -> Result<String, HttpError> {
     let _turn = PAGES.acquire().await.map_err(|error| HttpError::internal(error.to_string()))?;
     let summary = lookup::ask(api, caller, query::summary()).await?;

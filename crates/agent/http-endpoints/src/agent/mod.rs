@@ -106,7 +106,7 @@ fn member(known: &Member) -> wire::Member {
         addr: known.address.ip().to_string(),
         port: known.address.port(),
         tags: tags.collect(),
-        // The numbers are those of serf.
+        // The numbers match serf's.
         status: known.status as i64,
         protocol_min,
         protocol_max,

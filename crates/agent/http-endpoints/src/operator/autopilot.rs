@@ -27,7 +27,7 @@ use super::members;
 /// The limit of a request body: the settings are a few numbers and two tags.
 const BODY_BYTES_MAX: usize = 64 << 10;
 
-/// The settings. Those of the configuration are shown until the cluster has some.
+/// The settings. The configured values are shown until the cluster has its own.
 ///
 /// Source: transcripts status/basic, status/paths.
 pub async fn configuration(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {

@@ -94,7 +94,7 @@ pub async fn remove_peer(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> 
 /// Lets a server leave the cluster.
 ///
 /// # Errors
-/// If the others need it, and those of writes.
+/// If the others need it, or the write fails.
 pub async fn let_leave(
     api: &Api,
     call: &Call,

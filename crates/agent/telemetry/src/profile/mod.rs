@@ -30,7 +30,7 @@ pub struct Profile {
 }
 
 impl Profile {
-    /// The compressed protocol buffer. The numbers are those of the fields in the specification.
+    /// The compressed protocol buffer. The numbers are the field numbers from the specification.
     pub fn encode(&self) -> io::Result<Bytes> {
         let mut texts = vec!["", self.kind.0, self.kind.1];
         // The position of a name in the texts is also the id of its function and its location.

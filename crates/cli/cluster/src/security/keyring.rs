@@ -1,6 +1,6 @@
 //! `keyring`: lists and changes the keys of gossip on all agents.
 //!
-//! Source: recording cli/event, and those of Consul 1.8.7.
+//! Source: recording cli/event, and recordings of Consul 1.8.7.
 
 use serde_json::json;
 use tribune_api::operator::keys::PoolKeyring;

@@ -15,7 +15,7 @@ pub const COMMAND: Command = Command {
     help: "
 Lists what was deleted, added or changed since a file was saved: keys,
 sessions, the catalog, queries, access control, entries, intentions and
-settings, also those of the CA. A restore undoes these changes. Secrets are
+settings, including the CA's. A restore undoes these changes. Secrets are
 compared, but not shown. Indexes, coordinates, the output of checks and old
 values of keys are not compared.
 

@@ -117,7 +117,7 @@ impl<'a, I: Iterator<Item = Event<'a>>> Reader<I> {
                 }
             }
         }
-        // Its own names win, then those of the first map.
+        // Its own names win, then the first map's names.
         for other in merged {
             let is_new = |path: &[String]| path.first().is_some_and(|name| !names.contains(name));
             let new = Vec::from_iter(other.all.into_iter().filter(|(path, _)| is_new(path)));

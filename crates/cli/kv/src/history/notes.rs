@@ -31,7 +31,7 @@ impl Past<'_> {
         self.versions(vec![("limit", RECENT_MAX.to_string()), ("values", "false".to_owned())])
     }
 
-    /// The differences since an index, or those of the last change. `more` has other parameters.
+    /// The differences since an index, or made by the last change. `more` has other parameters.
     pub fn diff(&self, index: Option<&str>, more: Params) -> Result<Vec<KeyDiff>, Failure> {
         let from = vec![("diff", index.unwrap_or_default().to_owned())];
         self.requests.get((KV, self.key), &[self.of_target.clone(), from, more].concat())

@@ -139,7 +139,7 @@ impl<W> ServerRequests<W> {
         [first, watch, self.connections.next_deadline()].into_iter().flatten().min()
     }
 
-    /// Sets the addresses of all servers. Connections to those of other clusters end at once.
+    /// Sets the addresses of all servers. Connections to other clusters' servers end at once.
     pub fn set_servers(
         &mut self,
         now: Duration,

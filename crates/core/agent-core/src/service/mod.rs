@@ -55,7 +55,7 @@ impl Service {
         Service { row: Arc::new(row), persisted: persisted.into(), has_new_tags: true }
     }
 
-    /// True if the catalog's tags win over those of the definition.
+    /// True if the catalog's tags win over the definition's tags.
     pub fn leaves_tags(&self) -> bool {
         self.persisted.definition.enable_tag_override && !self.has_new_tags
     }

@@ -1,4 +1,4 @@
-//! The views that outlast a restart: those of services and nodes. Keys and tokens may be secrets,
+//! The views that outlast a restart: service and node views. Keys and tokens may be secrets,
 //! so this has no key, and of each token only its hash.
 
 use std::time::Duration;

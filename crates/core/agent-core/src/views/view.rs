@@ -1,6 +1,6 @@
 //! One view: the rows of a topic at a position of the feed, and how old they are.
 //!
-//! Invariant: the rows are those of the state at the position, and the position never goes back.
+//! Invariant: the rows match the state at the position, and the position never goes back.
 
 use std::time::Duration;
 

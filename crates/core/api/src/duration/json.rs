@@ -73,7 +73,7 @@ fn whole_nanos(nanos: f64) -> Option<GoDuration> {
 /// `#[serde(serialize_with)]`: `"1m30s"`.
 ///
 /// # Errors
-/// Those of the serializer.
+/// If the serializer fails.
 pub fn as_text<S: Serializer>(span: &GoDuration, serializer: S) -> Result<S::Ok, S::Error> {
     serializer.collect_str(span)
 }
@@ -81,7 +81,7 @@ pub fn as_text<S: Serializer>(span: &GoDuration, serializer: S) -> Result<S::Ok,
 /// `#[serde(serialize_with)]`: nanoseconds as a number.
 ///
 /// # Errors
-/// Those of the serializer.
+/// If the serializer fails.
 pub fn as_nanos<S: Serializer>(span: &GoDuration, serializer: S) -> Result<S::Ok, S::Error> {
     serializer.serialize_i64(span.0)
 }

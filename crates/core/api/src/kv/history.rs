@@ -43,7 +43,7 @@ pub struct KeyDiff {
     pub after: Option<KvPair>,
 }
 
-/// The limits of the history below a prefix. Those of the empty prefix hold for all keys.
+/// The limits of the history below a prefix. The empty prefix's limits apply to all keys.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct HistoryLimits {

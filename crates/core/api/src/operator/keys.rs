@@ -50,7 +50,7 @@ pub struct Certificate {
     pub subject: String,
     pub issuer: String,
     pub serial_number: String,
-    /// Empty for those of the built-in CA.
+    /// Empty for the built-in CA's certificates.
     pub file: String,
     pub not_after: GoTime,
     /// `ok`, `expires soon` or `expired`.

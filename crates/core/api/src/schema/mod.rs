@@ -189,7 +189,7 @@ impl<'de> Deserializer<'de> for Walk<'_> {
     }
 }
 
-/// The names of a type's fields, those of one field together.
+/// The names of a type's fields, grouped by field.
 fn by_field(all: &'static [&'static str]) -> Vec<Vec<&'static str>> {
     let mut fields: Vec<Vec<&str>> = Vec::new();
     for name in all {

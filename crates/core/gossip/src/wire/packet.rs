@@ -2,7 +2,7 @@
 
 use super::{WireError, tag};
 
-/// The bytes of a packet with several messages, and those of each message in it.
+/// The overhead in bytes of a packet with several messages, and of each message in it.
 pub const COMPOUND_BYTES: usize = 2;
 pub const PART_BYTES: usize = 2;
 /// The count has one byte.

@@ -127,8 +127,8 @@ fn decode(store: &mut Store, entry: &LogEntry) -> Result<Option<Entry>, Fatal> {
 #[derive(Debug, Default)]
 struct Changes {
     events: Vec<Event>,
-    /// True after the limit was exceeded. A reset event then replaces all events except those of
-    /// sessions and restores, which the leader needs for its timers.
+    /// True after the limit was exceeded. A reset event then replaces all events except session and
+    /// restore events, which the leader needs for its timers.
     is_reset: bool,
 }
 

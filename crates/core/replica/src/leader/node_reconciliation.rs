@@ -128,7 +128,7 @@ impl PoolNodes {
         member.map_or(DiskHealth::Good, |member| member.disk)
     }
 
-    /// All agents in the pool, also those of other clusters.
+    /// All agents in the pool, including other clusters' agents.
     pub fn members(&self) -> &PoolMembers {
         &self.members
     }

@@ -284,8 +284,8 @@ impl Writes {
         }
     }
 
-    /// Removes all writes when leadership is lost. Returns those of this server's clients. Other
-    /// servers send theirs to the next leader.
+    /// Removes all writes when leadership is lost. Returns the writes of this server's clients.
+    /// Other servers send theirs to the next leader.
     pub fn lose(&mut self) -> Vec<LostWrite> {
         self.of_servers.clear();
         let (logged, queued) = self.proposals.drain();

@@ -1,8 +1,8 @@
 //! Autopilot: the leader watches the health of the members, gives new ones their vote, and removes
 //! those that are gone. It also raises the level once every member supports a higher one.
 //!
-//! The settings are in the state; a new cluster gets those of its first leader's configuration. The
-//! same holds for feature gates.
+//! The settings are in the state; a new cluster takes them from its first leader's configuration.
+//! The same holds for feature gates.
 
 use std::time::Duration;
 

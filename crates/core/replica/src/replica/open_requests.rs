@@ -17,7 +17,7 @@ pub(super) struct OpenRequests {
     /// Writes and signals.
     pub forwarding: Forwarding,
     pub reads: Reads,
-    /// Those of other servers, while this one is about to lead.
+    /// Requests from other servers, while this one is about to lead.
     pub early: EarlyRequests,
 }
 

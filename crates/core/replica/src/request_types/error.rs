@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-/// Why a request failed. Clients match some of the texts, which are those of Consul.
+/// Why a request failed. Clients match some of the messages, which are the same as Consul's.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 pub enum ClusterError {
     /// The cluster has no leader. Nothing was written.

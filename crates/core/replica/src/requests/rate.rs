@@ -152,7 +152,7 @@ pub struct RequestLimits {
 }
 
 impl RequestLimits {
-    /// Limits in requests per second, negative for none. Those of one second may come at once.
+    /// Limits in requests per second, negative for none. One second's requests may come at once.
     pub fn new(mode: LimitMode, reads_per_s: f64, writes_per_s: f64) -> RequestLimits {
         let limit = |per_s| {
             let (tokens, addresses) = Default::default();

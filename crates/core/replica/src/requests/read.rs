@@ -31,7 +31,7 @@ const STUCK_WAIT_MAX: Duration = Duration::from_secs(2);
 pub struct ReadRequest {
     query: Query,
     read: Read,
-    /// Those of the caller, in the last state that was checked.
+    /// The caller's permissions, in the last state that was checked.
     rights: Rights,
     /// True once the leader was asked.
     is_confirmed: bool,

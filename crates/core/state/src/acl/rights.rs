@@ -127,7 +127,7 @@ impl TokenRules {
         TokenRules { accessor: UNCHECKED.to_owned(), ..TokenRules::none(false) }
     }
 
-    /// Those of an anonymous token without policies.
+    /// The rules of an anonymous token without policies.
     pub fn none(allows_by_default: bool) -> TokenRules {
         let accessor = ANONYMOUS_ID.to_owned();
         TokenRules { accessor, expires_ms: None, policies: Vec::new(), allows_by_default }

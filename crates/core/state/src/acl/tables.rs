@@ -97,7 +97,7 @@ impl AclTables {
         if let Grant::Link { kind, id, .. } = grant { self.get(*kind, id) } else { None }
     }
 
-    /// The grants of a token, and those of its roles.
+    /// The grants of a token and of its roles.
     pub fn all_grants<'a>(&'a self, token: &'a AclRow) -> impl Iterator<Item = &'a Grant> {
         let linked = token.grants().iter().filter_map(|grant| self.linked(grant));
         token.grants().iter().chain(linked.flat_map(|row| row.grants()))

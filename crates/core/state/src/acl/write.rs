@@ -1,5 +1,5 @@
 //! Writes of tokens, policies, roles, auth methods and binding rules. Ids and secrets come with the
-//! command, from the random numbers of the operating system: those of a replica follow from a seed.
+//! command, from the operating system's random numbers: a replica's numbers follow from a seed.
 
 use std::sync::Arc;
 

@@ -84,7 +84,7 @@ pub(super) fn has_tokens(staged: &AclTables) -> bool {
     staged.list(AclKind::Token).next().is_some()
 }
 
-/// A backup without tokens keeps those of the cluster, and none lets anybody bootstrap again.
+/// A backup without tokens keeps the cluster's tokens, and no backup lets anybody bootstrap again.
 fn replace_acl(writer: &mut Writer<'_>, mut staged: AclTables) {
     if !has_tokens(&staged) {
         return;

@@ -133,7 +133,7 @@ pub struct NodeInfo {
     pub node: Arc<NodeRow>,
     /// Its instances, by id.
     pub services: Vec<Arc<ServiceRow>>,
-    /// Its own checks and those of its instances, by id.
+    /// Its own checks and its instances' checks, by id.
     pub checks: Vec<Arc<CheckRow>>,
 }
 

@@ -17,7 +17,7 @@ pub struct StatusChanges {
 }
 
 impl StatusChanges {
-    /// Those of a check with this status after an entry of this time.
+    /// The status changes of a check with this status after an entry of this time.
     pub(super) fn after(old: Option<&CheckRow>, status: &CheckStatus, wall_ms: u64) -> Self {
         let now_s = u32::try_from(wall_ms / 1000).unwrap_or_default();
         let Some(old) = old else { return StatusChanges { created_s: now_s, changed_s: [0; 4] } };

@@ -196,7 +196,7 @@ impl<'de> Deserializer<'de> for Walk<'_> {
         variants: &'static [&'static str],
         visitor: V,
     ) -> Result<V::Value, Error> {
-        // The next variant: those of the enums within it change more slowly.
+        // The next variant: the variants of nested enums change more slowly.
         let mut reads = self.types.reads.borrow_mut();
         let read_before = reads.entry(name).or_default();
         let at = *read_before % variants.len();

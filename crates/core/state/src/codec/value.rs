@@ -37,7 +37,7 @@ impl postcard::ser_flavors::Flavor for Appender<'_> {
 }
 
 /// Implements serde's traits for a large type with `#[serde(remote = "Self")]`. The functions are
-/// never inlined, so other crates call those of this one instead of compiling their own.
+/// never inlined, so other crates call this crate's copies instead of compiling their own.
 macro_rules! compile_once {
     ($name:ty) => {
         impl serde::Serialize for $name {

@@ -12,9 +12,9 @@ use crate::ids::{Index, NodeName};
 /// One read of coordinates.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum CoordinateQuery {
-    /// Those of every node, of one segment if one is named.
+    /// The coordinates of every node, of one segment if one is named.
     Nodes(Option<String>),
-    /// Those of one node, of one segment if one is named.
+    /// The coordinates of one node, of one segment if one is named.
     Node(NodeName, Option<String>),
 }
 

@@ -8,7 +8,7 @@ use crate::ids::NodeName;
 use crate::outcome::Outcome;
 use crate::store::Writer;
 
-/// Writes several coordinates, except those of nodes that are not registered.
+/// Writes several coordinates, skipping nodes that are not registered.
 pub(crate) fn apply(writer: &mut Writer<'_>, updates: &[CoordinateRow]) -> Outcome {
     let mut is_changed = false;
     for update in updates {

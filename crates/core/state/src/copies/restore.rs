@@ -8,7 +8,7 @@ use crate::level::LEVEL_DELETIONS;
 use crate::store::Writer;
 use crate::{Event, Index};
 
-/// The rows of a family have been replaced by those of a backup, which was saved at an index.
+/// The rows of a family have been replaced by the rows of a backup, which was saved at an index.
 /// `restore_id` is random.
 pub(crate) fn restore(
     writer: &mut Writer<'_>,

@@ -61,7 +61,7 @@ pub struct PlanPart {
 /// Variants are appended, never reordered.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum PartEnd {
-    /// The changes wait for those of the next part.
+    /// The changes wait for the next part's changes.
     Hold,
     /// They take effect. If no part follows, the stream compares all rows.
     Apply,

@@ -48,7 +48,7 @@ pub struct FeedQuery {
 pub enum FeedTopic {
     /// The instances of one service, with their nodes and checks.
     Service(ServiceName),
-    /// Those of all services.
+    /// The instances of all services.
     Services,
     Nodes,
     Key(Key),
@@ -207,7 +207,7 @@ pub struct Batch {
     pub end: Position,
     /// When the token of the reader expires, in milliseconds since 1970.
     pub expires_ms: Option<u64>,
-    /// All rows at the end. They replace those of the reader.
+    /// All rows at the end. They replace the reader's rows.
     pub snapshot: Option<(ResetCause, Vec<Row>)>,
     pub changes: Vec<Change>,
     /// Only for a view, and only if it may have moved.

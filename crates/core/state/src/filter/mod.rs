@@ -2,7 +2,7 @@
 //!
 //! `scan` and `parse` read the text, `model` has the selectors and their types, `compile` checks
 //! one against the other, and `eval` runs the result over a row. The error texts are
-//! Consul's, except those of limits.
+//! Consul's, except the errors about limits.
 //! Source: Consul 2.1 documentation of filtering; recordings health/more, agent/registration;
 //! the observed behaviour of the public bexpr 0.1 library.
 

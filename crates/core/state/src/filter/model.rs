@@ -31,7 +31,7 @@ pub static CHECK: Model = Model::new::<HealthCheck>("check", itself);
 /// An instance with its node and its checks: `health/service`, `internal/ui/services`.
 pub static INSTANCE: Model = Model::new::<CheckServiceNode>("instance", itself);
 /// An instance and its node, flat: `catalog/service`, `catalog/connect`, `catalog/services`. Its
-/// rows are those of [`INSTANCE`].
+/// rows are the same as for [`INSTANCE`].
 pub static SERVICE_NODE: Model = Model::new::<ServiceNode>("service node", |name| match name {
     "NodeMeta" => vec!["Node", "Meta"],
     "ServiceName" => vec!["Service", "Service"],
@@ -56,7 +56,7 @@ fn itself(name: &'static str) -> Vec<&'static str> {
     vec![name]
 }
 
-/// Fields without a selector in Consul, and those of its Enterprise edition.
+/// Fields without a selector in Consul, and Consul Enterprise's fields.
 const NOT_SELECTED: [&str; 12] = [
     "CreateIndex",
     "ModifyIndex",

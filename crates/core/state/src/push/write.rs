@@ -177,7 +177,7 @@ fn check_size(edits: &[Edit]) -> Result<(), Refusal> {
     Err(Refusal::Invalid(format!("a push has at most {limits}")))
 }
 
-/// The checked edits of all parts, without those of held keys.
+/// The checked edits of all parts, without the edits to held keys.
 fn take_edits(
     tables: &mut Tables,
     id: u64,

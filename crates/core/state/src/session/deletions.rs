@@ -100,7 +100,7 @@ impl RecentDeletions {
     }
 }
 
-/// The sessions whose end has deleted keys. The event of an end directly follows those of its keys.
+/// The sessions whose end has deleted keys. The event of an end directly follows its keys' events.
 pub(crate) fn deleted_with_sessions(events: &[Event]) -> impl Iterator<Item = (SessionId, &[Key])> {
     events.windows(2).filter_map(|pair| match pair {
         [Event::Kv { removed: true, .. }, Event::Session { id, released, .. }]

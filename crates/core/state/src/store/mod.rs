@@ -189,7 +189,7 @@ impl Store {
     }
 
     /// Applies an entry whose outcome is not needed, as after a restart. State and chain hash are
-    /// those of [`Store::apply`]; the reads of a transaction are counted and not collected.
+    /// the same as after [`Store::apply`]; a transaction's reads are counted and not collected.
     pub fn replay(&mut self, entry: &Entry) -> Vec<Event> {
         let is_remembered = entry.stamp.origin.is_some();
         self.journal = FeedJournal::default();

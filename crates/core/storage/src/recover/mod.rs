@@ -369,7 +369,7 @@ impl Scan {
 
 const OUT_OF_PLACE: &str = "the batch that belongs here is missing";
 
-/// Raises the commit index and the term to those of the snapshot: a crash may have lost the batch
+/// Raises the commit index and the term to the snapshot's values: a crash may have lost the batch
 /// that recorded them. A server that has not recorded a term has not voted in it.
 fn raise(hard_state: HardState, index: u64, term: u64) -> HardState {
     let commit = hard_state.commit.max(index);

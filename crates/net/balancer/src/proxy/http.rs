@@ -32,7 +32,7 @@ use super::upload::{Deadline, RequestBody};
 pub(super) struct Worker {
     pub shared: Arc<Shared>,
     pub clients: Clients,
-    /// Those of clients, also with another protocol. All are to end as usual.
+    /// Client connections, also with another protocol. All are to end as usual.
     pub connections: TaskTracker,
     changes: RefCell<watch::Receiver<Arc<Rules>>>,
     current: RefCell<Rc<Current>>,

@@ -61,9 +61,9 @@ impl Selection {
         Selection { settings, ..Selection::default() }
     }
 
-    /// The nodes to look up in the catalog before [`Selection::follow`] with these rows: those of
-    /// the instances that the rows lack, if no other instance is left. They have left the cluster
-    /// if the catalog does not have them either.
+    /// The nodes to look up in the catalog before [`Selection::follow`] with these rows: the nodes
+    /// of the instances that the rows lack, if no other instance is left. They have left the
+    /// cluster if the catalog does not have them either.
     pub fn missing_nodes(&self, rows: &[CheckServiceNode]) -> BTreeSet<String> {
         if self.away_until.is_some() || rows.iter().any(|row| Instance::of(row).is_some()) {
             return BTreeSet::new();

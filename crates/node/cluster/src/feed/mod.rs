@@ -85,7 +85,7 @@ pub struct FeedReader {
 /// Reads the feed once.
 ///
 /// # Errors
-/// Those of the cluster.
+/// If the cluster fails the request.
 pub async fn read(
     cluster: &dyn Cluster,
     query: FeedQuery,

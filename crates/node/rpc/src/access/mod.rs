@@ -144,7 +144,7 @@ impl Ends {
 }
 
 impl PortAccess {
-    /// `members` are those of the gossip pool.
+    /// `members` are the gossip pool's members.
     pub fn new(
         keyring: watch::Receiver<Keyring>,
         tls: watch::Receiver<Arc<PortTls>>,

@@ -8,7 +8,7 @@
 use ring::hmac;
 use tribune_gossip::{GossipKey, Keyring};
 
-/// The bytes of a random number, and those of a proof.
+/// The length in bytes of a random number, and of a proof.
 pub(super) const NUMBER_BYTES: usize = 32;
 /// Separates this use of the gossip key from all others.
 const KEY_LABEL: &[u8] = b"tribune server port 1";

@@ -1,4 +1,4 @@
-//! Serves the client agents: their requests are those of clients of this server.
+//! Serves the client agents: their requests are handled like requests from this server's clients.
 //!
 //! One connection carries many requests at a time. A long answer is sent in parts, so that others
 //! pass in between.
@@ -46,7 +46,7 @@ use crate::backup_export::AgentExports;
 /// The maximum number of client agents of one server. Others must use another one.
 pub(super) const AGENTS_MAX: usize = 8192;
 
-/// The maximum bytes of the requests of an agent that have no answer. Those of a low priority are
+/// The maximum bytes of the requests of an agent that have no answer. Low-priority requests are
 /// refused earlier.
 const AGENT_BYTES_MAX: usize = 16 << 20;
 

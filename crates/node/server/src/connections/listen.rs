@@ -26,7 +26,7 @@ use super::inbox::Channel;
 use super::peers::Peers;
 use super::snapshot::{SNAPSHOTS, SnapshotCopies};
 
-/// The most connections at a time: those of servers, and new ones. A further one is closed.
+/// The most connections at a time: server connections and new ones. A further one is closed.
 const PORT_CONNECTIONS_MAX: usize = 4096;
 /// The most of them from one address.
 pub(super) const ADDRESS_CONNECTIONS_MAX: usize = 1024;

@@ -58,7 +58,7 @@ impl SharedFiles {
         self.section("default").cloned().unwrap_or_default()
     }
 
-    /// Its values override those of an earlier file.
+    /// Its values override the values from an earlier file.
     fn add(&mut self, text: &str) {
         let mut profile = &mut Profile::default();
         let mut group: Option<Group> = None;

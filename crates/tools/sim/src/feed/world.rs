@@ -179,7 +179,7 @@ impl World {
         };
         let after = found.as_ref().map(|found| found.content.position);
         let query = FeedQuery { topics: vec![topic.clone()], after, is_for_view: true };
-        // This answer overtakes those of the stream.
+        // This answer overtakes the stream's answers.
         if found.is_none_or(|it| !it.is_followed || self.rng.chance(200))
             && let Some((batch, at)) = server.read(&query, &caller)
         {

@@ -1,5 +1,5 @@
-//! Simulates a gossip pool with servers that do not belong together: those of one cluster, empty
-//! ones, some that return without data or at another address, and those of other clusters. Clients
+//! Simulates a gossip pool with servers that do not belong together: one cluster's servers, empty
+//! ones, some that return without data or at another address, and other clusters' servers. Clients
 //! write through client agents.
 //!
 //! Disks work, and messages arrive. The other worlds have those faults.

@@ -30,7 +30,7 @@ const WORKS_AFTER: Duration = Duration::from_secs(30);
 /// A follower has applied a write this long after the leader has.
 const FOLLOWS_WITHIN: Duration = Duration::from_secs(1);
 
-/// There is one cluster besides those of foreign servers, and it has none of these.
+/// Apart from the foreign servers' clusters there is one cluster, and it has no foreign members.
 ///
 /// # Errors
 /// If that is not so.

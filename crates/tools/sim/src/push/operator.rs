@@ -18,7 +18,7 @@ use crate::rng::Rng;
 
 const KEYS: [&str; 8] = ["a/1", "a/10", "a/2", "a/x/1", "a/x/2", "b/1", "b/2", "c"];
 const PREFIXES: [&str; 4] = ["", "a/", "a/x/", "b/"];
-/// Writes choose among so few values that they often repeat one. Those of pushes are all new.
+/// Writes choose among so few values that they often repeat one. Pushed values are all new.
 const VALUES: u64 = 6;
 /// It holds all locks, and never ends.
 pub const SESSION: SessionId = SessionId(uuid::Uuid::from_u128(1));

@@ -1,5 +1,5 @@
 //! Matches a recorded text with placeholders against a real one, and stores the values of the
-//! placeholders of one file. The rules are those of transcripts/README.md.
+//! placeholders of one file. The rules are described in transcripts/README.md.
 //! Invariant: a greater number is a greater index, equal numbers are equal values, different
 //! numbers of a kind are different values. A value from a wrong answer counts only until a later
 //! answer has another, so that one error is not reported repeatedly.

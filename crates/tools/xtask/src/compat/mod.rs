@@ -104,7 +104,7 @@ fn floors(transcripts: &[Transcript], capability: &str) -> Result<Vec<(Numbers, 
         .collect()
 }
 
-/// Prints the results of exchanges, and those of a second run without other load.
+/// Prints the results of exchanges, and the results of a second run without other load.
 fn tell_both(file: &str, numbers: &BTreeSet<usize>, first: &[Outcome], again: &[Outcome]) {
     for number in numbers {
         let say = |outcomes: &[Outcome]| {

@@ -41,7 +41,7 @@ pub const V2: Module = Module {
 };
 
 /// Tests of [`V2`] that expect values of Consul 2.0: a service's hash, and the kinds of service.
-/// The same tests of [`NEWEST`] expect those of 2.1, so no server can pass both.
+/// The same tests of [`NEWEST`] expect the values of 2.1, so no server can pass both.
 pub const V2_OUTDATED: [&str; 2] = ["TestAPI_AgentService", "TestAPI_OperatorUsage"];
 
 /// The result of a test.

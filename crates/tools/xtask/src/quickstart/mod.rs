@@ -1,5 +1,5 @@
-//! Runs the example programs against a new agent and measures the documented times: those of the Go
-//! client first, then those of the Rust client. It prints all times, and fails only far beyond the
+//! Runs the example programs against a new agent and measures the documented times: the Go client's
+//! times first, then the Rust client's. It prints all times, and fails only far beyond the
 //! documented ones, since machines are busy.
 
 mod findings;

@@ -76,7 +76,7 @@ struct Manifest<'a> {
     path: &'a str,
     folder: &'a str,
     name: &'a str,
-    /// The names of its dependencies, without those of tests.
+    /// The names of its dependencies, without test dependencies.
     imports: Vec<&'a str>,
 }
 

@@ -12,7 +12,7 @@ DEATHS: tuple[Death, ...] = ("close", "reset", "cancel")
 
 
 def body(random: Random, protocol: Protocol, *, is_upload: bool) -> Body:
-    """The sizes lie around those of frames, windows and the buffer for retries."""
+    """The sizes are close to the sizes of frames, windows and the retry buffer."""
     piece_bytes = random.choice((6, 100, 100, 1460, 16384, 16385, 65536, random.randint(6, 70000)))
     result = Body(
         pieces=random.choice((0, 1, 1, 1, 2, 3, 5, 9)),

@@ -28,7 +28,7 @@ if os.environ.get("DIFFERENTIAL_DEFAULT_TIMEOUTS"):
 
 @dataclass(frozen=True)
 class Proxy:
-    """A balancer, or a caller's sidecar with those of its upstreams."""
+    """A balancer, or a caller's sidecar with its upstreams' sidecars."""
 
     program: Program
     application: Application

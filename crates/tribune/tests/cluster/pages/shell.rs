@@ -68,7 +68,7 @@ impl Shell {
         let count = self.count;
         let name = |ending: &str| self.folder.join(format!("{count}.{ending}"));
         let (script, said) = (name("sh"), name("out"));
-        // Empty lines before it, so that the shell's line numbers are those of the page.
+        // Empty lines before it, so that the shell's line numbers match the page's.
         let padded = format!("{}{text}", "\n".repeat(line - 1));
         std::fs::write(&script, padded).expect("the block is written");
         let trap = match is_strict {

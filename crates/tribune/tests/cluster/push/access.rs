@@ -1,4 +1,4 @@
-//! Each block has the permissions of its own token, and the past has those of the keys.
+//! Each block has the permissions of its own token, and history has the permissions of its keys.
 
 use std::net::SocketAddr;
 

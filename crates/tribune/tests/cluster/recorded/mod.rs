@@ -2,8 +2,8 @@
 //! must answer as recorded. Each agent has a loopback address of its own, with the default ports.
 //!
 //! A recording is a transcript with an agent before each request. `L` leads, `F` and `G` are other
-//! servers; `@roles` says which ones. Where Tribune differs, `-` has the lines of Consul, `+` those
-//! of Tribune, and `#` the reason; [`expected`] has what differs everywhere.
+//! servers; `@roles` says which ones. Where Tribune differs, `-` has Consul's lines, `+` has
+//! Tribune's lines, and `#` the reason; [`expected`] has what differs everywhere.
 
 use std::collections::BTreeMap;
 use std::net::Ipv4Addr;

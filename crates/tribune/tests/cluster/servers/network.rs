@@ -8,7 +8,7 @@ use crate::disk::run;
 
 /// The hosts, counted from zero. Dropping it removes them.
 pub struct Network {
-    /// The name of the bridge, with which those of the namespaces begin.
+    /// The name of the bridge, and the prefix of the namespaces' names.
     name: String,
     /// The first three bytes of all addresses.
     subnet: [u8; 3],

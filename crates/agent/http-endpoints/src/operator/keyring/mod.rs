@@ -3,7 +3,7 @@
 //!
 //! Invariant: a key is used or removed only if every datacenter has just said that it can follow.
 //! One that misses the change cannot talk to the others.
-//! Source: recordings status/basic, status/paths, and those of Consul 1.8.7.
+//! Source: recordings status/basic, status/paths, and recordings of Consul 1.8.7.
 
 mod outcome;
 

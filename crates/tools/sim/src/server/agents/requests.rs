@@ -74,7 +74,7 @@ pub fn happen(world: &mut World, agent: usize, epoch: u64, event: AgentEvent) ->
     }
 }
 
-/// Sets the servers to those of the agent's cluster.
+/// Gives the agent the servers of its cluster.
 ///
 /// # Errors
 /// The first broken rule.

@@ -1,4 +1,4 @@
-//! The requests of client agents on a server: they are those of clients of this server, as in
+//! The requests of client agents on a server: they count as requests from its own clients, as in
 //! production. A write keeps the origin that the agent gave it.
 
 use tribune_replica::RequestId;

@@ -3,7 +3,7 @@
 //! The order of the log is the order of the writes. A simple model applies the log and must produce
 //! the responses of the clients. If the outcome of a write is unknown, the log shows whether it
 //! happened. A read must be based on a log index that is not below any that a client knew when the
-//! read began, and its rows must be those of the model. This check is sound, because it shows an
+//! read began, and its rows must match the model's rows. This check is sound, because it shows an
 //! order in which all responses are correct.
 //!
 //! A second check uses only the clients' responses: a version of a key has one content, only one
@@ -73,7 +73,7 @@ pub fn fresh(at: u64, floor: u64) -> RuleResult {
     hold(RULE, at >= floor, || format!("a read stands on {at}, it began when {floor} was known"))
 }
 
-/// Compares the rows of an answer with those of the model after the same entry.
+/// Compares the rows of an answer with the model's rows after the same entry.
 pub fn agrees(query: &Query, body: &Body, model: ModelAt<'_>) -> RuleResult {
     let same = match (query, body) {
         (Query::Kv(KvQuery::Get(key)), Body::Kv(KvBody::Rows(rows))) => {

@@ -119,8 +119,8 @@ impl Locks {
     }
 
     /// A server continues with a snapshot of the leader `from`, which contains the end of a
-    /// session. It also has the rest of the lock delays from there. Both running times are those of
-    /// now. If the leader was suspended meanwhile, its clock does not tell how long the rest is.
+    /// session. It also has the rest of the lock delays from there. Both running times are current.
+    /// If the leader was suspended meanwhile, its clock does not tell how long the rest is.
     pub fn copied(
         &mut self,
         (leader, leader_time): (usize, RunningTime),

@@ -1,5 +1,5 @@
 //! Steps, messages, caches, blocking queries and restarts stay within their limits. The limits here
-//! are far below those of the server, because worlds are small. Something that grows without a
+//! are far below the server's limits, because worlds are small. Something that grows without a
 //! limit exceeds them within minutes.
 
 use tribune_replica::requests::local::LocalServer;

@@ -1,4 +1,4 @@
-//! A server with a full or stalled disk keeps its clients, and those of others, from nothing.
+//! A server with a full or stalled disk blocks neither its own clients nor other servers' clients.
 
 use std::time::Duration;
 
