@@ -3,12 +3,14 @@
 
 mod advertised;
 pub mod cloud;
+mod listen_address;
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::ops::RangeInclusive;
 use std::path::PathBuf;
 
+pub use self::listen_address::{ListenAddress, PortClaim};
 use super::environment::{Environment, InterfaceAddress, InterfaceFlags};
 use super::error::Findings;
 use super::settings::Settings;
@@ -40,47 +42,6 @@ pub struct NetworkConfig {
     /// `0..=0` means none.
     pub expose_ports: RangeInclusive<u16>,
     pub unix_sockets: UnixSockets,
-}
-
-#[derive(Clone, Debug, PartialEq, Eq, derive_more::Display)]
-pub enum ListenAddress {
-    Tcp(SocketAddr),
-    #[display("unix://{}", _0.display())]
-    Unix(PathBuf),
-}
-
-impl ListenAddress {
-    pub fn tcp(&self) -> Option<SocketAddr> {
-        match self {
-            ListenAddress::Tcp(address) => Some(*address),
-            ListenAddress::Unix(_) => None,
-        }
-    }
-}
-
-/// The address and port that a listener needs for itself.
-#[derive(Clone, Copy, Debug)]
-pub struct PortClaim {
-    pub address: SocketAddr,
-    /// Whether a wildcard address stands for both IPv4 and IPv6.
-    pub has_both_families: bool,
-}
-
-impl PortClaim {
-    pub fn of_agent(address: SocketAddr) -> PortClaim {
-        PortClaim { address, has_both_families: true }
-    }
-
-    pub fn collides_with(self, other: PortClaim) -> bool {
-        self.covers(other.address) || other.covers(self.address)
-    }
-
-    fn covers(self, other: SocketAddr) -> bool {
-        let own = self.address;
-        let has_family = self.has_both_families || own.is_ipv6() == other.is_ipv6();
-        let has_ip = own.ip() == other.ip() || own.ip().is_unspecified() && has_family;
-        own.port() != 0 && own.port() == other.port() && has_ip
-    }
 }
 
 /// Owner and permissions of unix sockets; None for the defaults of the process.
@@ -494,17 +455,10 @@ fn refuse_shared(network: &NetworkConfig, server: bool, findings: &mut Findings)
     }
     claims.extend(network.serf_lan.iter().map(|address| ("Serf LAN", tcp(address))));
     for (at, (name, address)) in claims.iter().enumerate() {
-        let earlier = claims.iter().take(at).find(|(_, other)| collide(address, other));
+        let earlier = claims.iter().take(at).find(|(_, other)| address.collides_with(other));
         if let Some((holder, _)) = earlier {
             findings.rule(format!("{name} address {address} already configured for {holder}"));
         }
-    }
-}
-
-fn collide(a: &ListenAddress, b: &ListenAddress) -> bool {
-    match (a.tcp(), b.tcp()) {
-        (Some(a), Some(b)) => PortClaim::of_agent(a).collides_with(PortClaim::of_agent(b)),
-        _ => a == b,
     }
 }
 

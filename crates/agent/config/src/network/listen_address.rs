@@ -1,0 +1,54 @@
+//! Where a listener accepts connections, and when two listeners cannot both do so.
+
+use std::net::SocketAddr;
+use std::path::PathBuf;
+
+#[derive(Clone, Debug, PartialEq, Eq, derive_more::Display)]
+pub enum ListenAddress {
+    Tcp(SocketAddr),
+    #[display("unix://{}", _0.display())]
+    Unix(PathBuf),
+}
+
+impl ListenAddress {
+    pub fn tcp(&self) -> Option<SocketAddr> {
+        match self {
+            ListenAddress::Tcp(address) => Some(*address),
+            ListenAddress::Unix(_) => None,
+        }
+    }
+
+    pub(super) fn collides_with(&self, other: &ListenAddress) -> bool {
+        match (self.tcp(), other.tcp()) {
+            (Some(own), Some(other)) => {
+                PortClaim::of_agent(own).collides_with(PortClaim::of_agent(other))
+            }
+            _ => self == other,
+        }
+    }
+}
+
+/// The address and port that a listener needs for itself.
+#[derive(Clone, Copy, Debug)]
+pub struct PortClaim {
+    pub address: SocketAddr,
+    /// Whether a wildcard address stands for both IPv4 and IPv6.
+    pub has_both_families: bool,
+}
+
+impl PortClaim {
+    pub fn of_agent(address: SocketAddr) -> PortClaim {
+        PortClaim { address, has_both_families: true }
+    }
+
+    pub fn collides_with(self, other: PortClaim) -> bool {
+        self.covers(other.address) || other.covers(self.address)
+    }
+
+    fn covers(self, other: SocketAddr) -> bool {
+        let own = self.address;
+        let has_family = self.has_both_families || own.is_ipv6() == other.is_ipv6();
+        let has_ip = own.ip() == other.ip() || own.ip().is_unspecified() && has_family;
+        own.port() != 0 && own.port() == other.port() && has_ip
+    }
+}
