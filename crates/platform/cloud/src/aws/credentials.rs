@@ -119,7 +119,10 @@ impl Sources<'_> {
         }
         match self.of_profile(profile, log).await {
             Err(CloudError::Settings(why))
-                if !matches!(why, SettingsError::CredentialProcess { .. }) =>
+                if !matches!(
+                    why,
+                    SettingsError::CredentialProcess { .. } | SettingsError::Unreadable { .. }
+                ) =>
             {
                 ignore(log, profile, why);
                 Ok(None)

@@ -42,7 +42,7 @@ pub(crate) async fn discover(
     };
     // Unlike the other sources of a region, this variable is usually set for the agent itself.
     let has_outage = result.as_ref().is_err_and(CloudError::is_outage);
-    if has_outage && environment.value("AWS_REGION").is_some() {
+    if has_outage && environment.value("AWS_REGION").is_some_and(looks_like_aws_region) {
         return result;
     }
     // After any other error, the agents may be elsewhere. A policy often allows only the regions in
@@ -73,6 +73,11 @@ pub(crate) async fn discover(
             own_result
         }
     }
+}
+
+/// True for `eu-west-1`, and false for `auto`, which other stores ask for.
+fn looks_like_aws_region(name: &str) -> bool {
+    name.rsplit_once('-').is_some_and(|(_, number)| number.parse::<u8>().is_ok())
 }
 
 /// Of the sources of credentials, only STS depends on the region. A 503 counts as throttling.

@@ -246,6 +246,23 @@ async fn an_outage_changes_neither_the_account_nor_the_region_of_aws_region() {
 }
 
 #[tokio::test]
+async fn a_region_of_another_store_is_not_waited_for() {
+    let mut machine = Machine::start(ANYWHERE).await;
+    machine.export(VARIABLES);
+    machine.export("AWS_REGION=auto");
+    let attempt = machine.search(&["502", "token", IN_FRANKFURT, FOUND]).await;
+    attempt.assert_found("so it also tries");
+}
+
+#[tokio::test]
+async fn a_profile_waits_for_its_token_file() {
+    let machine = Machine::start(IN_IRELAND).await;
+    machine.write(".aws/config", "[default]\nrole_arn = arn\nweb_identity_token_file = ~/absent");
+    let attempt = machine.search(&[]).await;
+    assert!(attempt.result.contains("cannot read"), "{}", attempt.result);
+}
+
+#[tokio::test]
 async fn credentials_that_may_be_for_another_program_give_way_if_they_find_nothing() {
     let mut machine = Machine::start(IN_IRELAND).await;
     machine.export("AWS_ACCESS_KEY=OTHER AWS_SECRET_KEY=hush");
