@@ -20,6 +20,8 @@ use tribune_state::Caller;
 const LEADER_PAUSE: Duration = Duration::from_millis(100);
 /// An entry that cannot be written is tried again after this time.
 const RETRY_PAUSE: Duration = Duration::from_secs(30);
+const DENIAL_WARNING: &str = "unless the service already has intentions, all its callers are \
+    denied: fix its entry in config_entries.bootstrap, and apply it with `config write`";
 
 /// A leader writes the missing entries of `config_entries.bootstrap`: once, and after a reload.
 pub async fn run(server: Server, handle: Arc<ApiHandle>) {
@@ -36,7 +38,10 @@ pub async fn run(server: Server, handle: Arc<ApiHandle>) {
                         number, %why,
                         "an entry of config_entries.bootstrap is invalid"
                     );
-                    entries.extend(denial_for(sent));
+                    if let Some(denial) = denial_for(sent) {
+                        tracing::error!(service = denial.name(), "{DENIAL_WARNING}");
+                        entries.push(denial);
+                    }
                 }
             }
         }
@@ -71,6 +76,9 @@ pub fn warnings(config: &RuntimeConfig) -> Vec<String> {
     let mut all = Vec::new();
     for (number, sent) in config.bootstrap_entries.expose().iter().enumerate() {
         let found = match Entry::decode(sent) {
+            Err(why) if denial_for(sent).is_some() => {
+                vec![format!("it would not be written: {why}"), DENIAL_WARNING.to_owned()]
+            }
             Err(why) => vec![format!("it would not be written: {why}")],
             Ok(entry) => match validate(&entry, &entry.to_row()) {
                 Err(why) => vec![format!("it would not be written: {why}")],
@@ -95,11 +103,6 @@ fn denial_for(sent: &Value) -> Option<Entry> {
         description: "Its entry in config_entries.bootstrap is invalid".to_owned(),
         ..IntentionSource::default()
     };
-    tracing::error!(
-        service,
-        "unless the service already has intentions, all its callers are denied: fix its entry in \
-         config_entries.bootstrap, and apply it with `config write`"
-    );
     Some(Entry::from(ServiceIntentions::new(service, vec![all])).with_defaults())
 }
 

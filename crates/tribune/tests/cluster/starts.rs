@@ -156,6 +156,9 @@ fn validate_refuses_what_would_stop_the_start() {
         let (is_valid, said) = validate(&format!("config_entries {{ bootstrap = [{entry}] }}"));
         assert!(is_valid && said.contains("bootstrap[0]: it would not be written"), "{said}");
     }
+    let intentions = r#"{ kind = "service-intentions" name = "web" sourcse = [] }"#;
+    let (_, said) = validate(&format!("config_entries {{ bootstrap = [{intentions}] }}"));
+    assert!(said.contains("all its callers are denied"), "{said}");
     // The data directory shows that the agent runs on this machine.
     let (is_valid, said) = validate(r#"client_addr = "192.0.2.1""#);
     assert!(is_valid && said.contains("it has no address 192.0.2.1"), "{said}");
