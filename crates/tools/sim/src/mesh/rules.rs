@@ -129,7 +129,10 @@ fn check_notice(world: &World, proxy: &Proxy) -> RuleResult {
         return Ok(());
     }
     // Only after an outage can the agent send the change, and wait for its confirmation.
-    if (world.servers_cut_until..world.servers_cut_until + NOTICE_TIME_MAX).contains(&now) {
+    let restored_at = world.servers_cut_until;
+    if proxy.stalled_until > restored_at
+        && (restored_at..restored_at + NOTICE_TIME_MAX).contains(&now)
+    {
         return Ok(());
     }
     let state = agent.roster.faults(now.as_secs()).remove(&proxy.registration.id);
