@@ -121,7 +121,7 @@ impl Sources<'_> {
             Err(CloudError::Settings(why))
                 if !matches!(
                     why,
-                    SettingsError::CredentialProcess { .. } | SettingsError::Unreadable { .. }
+                    SettingsError::CredentialProcess { .. } | SettingsError::Unreadable(_)
                 ) =>
             {
                 ignore(log, profile, why);
