@@ -4,6 +4,7 @@ import { KeysPage } from './keys/page.js';
 import { html, render, useEffect, useLayoutEffect, useRef, useState } from './lib.js';
 import { freshness, hasLeader, isPaused, useLive } from './live.js';
 import { MeshPage } from './mesh/page.js';
+import { NowPage } from './now/page.js';
 import { AccessPage } from './pages/access.js';
 import { BalancersPage } from './pages/balancers.js';
 import { ClusterPage } from './pages/cluster.js';
@@ -11,14 +12,13 @@ import { DatacentersPage } from './pages/datacenters.js';
 import { NodesPage, ServicesPage } from './pages/lists.js';
 import { Account, LoginPage, finishSignOn } from './pages/login.js';
 import { NodePage } from './pages/node.js';
-import { NowPage } from './pages/now.js';
 import { QueriesPage } from './pages/queries.js';
-import { ServicePage } from './pages/service.js';
 import { Head, failure } from './parts/basics.js';
 import { Away, Switcher, datacenters } from './parts/datacenter.js';
 import { Dialogs } from './parts/dialog.js';
 import { isAway, link, param, route, settings, shownDatacenter } from './route.js';
 import { Search } from './search.js';
+import { ServicePage } from './service/page.js';
 import { clock, isChinese, relative, switchLanguage, t } from './text.js';
 
 /** Older data gets a warning. */

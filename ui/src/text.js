@@ -5,7 +5,7 @@ export const isChinese = (localStorage.getItem('language') ?? navigator.language
 const locale = isChinese ? 'zh-CN' : 'en';
 document.documentElement.lang = locale;
 /** @type {Record<string, string>} */
-const translations = isChinese ? (await import('./zh.js')).default : {};
+const translations = isChinese ? (await import('./zh/index.js')).default : {};
 
 export function switchLanguage() {
   localStorage.setItem('language', isChinese ? 'en' : 'zh');

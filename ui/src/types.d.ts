@@ -49,22 +49,6 @@ type Check = {
   Since: number;
   Flapping: boolean;
 };
-type Service = {
-  Name: string;
-  Status: Health;
-  Instances: Counts;
-  Tags: string[];
-  Problem: Check | null;
-};
-type Instance = {
-  Node: string;
-  ID: string;
-  Service: string;
-  Address: string;
-  Status: Health;
-  Tags: string[];
-  Problem: Check | null;
-};
 type CatalogNode = {
   Name: string;
   ID: string;
@@ -77,50 +61,6 @@ type CatalogNode = {
 type Member = { Name: string; Addr: string; Status: number; Tags: Record<string, string> };
 type Session = { ID: string; Name: string; Node: string; TTL: string; Behavior: string };
 
-type Reason = {
-  Kind: string;
-  Notes?: string;
-  CheckID?: string;
-  Status?: string;
-  Tag?: string;
-  Why?: string;
-};
-type Verdict = { In: boolean; Reasons: Reason[]; Notes?: string[] };
-type Runs = {
-  Last?: { Ago: string; Took: string };
-  RunningFor?: string;
-  NextDueIn?: string;
-  ExpiresIn?: string;
-  DampedFor?: string;
-  RemovalIn?: string;
-};
-type WhyCheck = {
-  CheckID: string;
-  Name: string;
-  ServiceID: string;
-  Status: string;
-  Output: string;
-  Notes: string;
-  Runs?: Runs;
-};
-type WhyInstance = {
-  Node: string;
-  ID: string;
-  Address: string;
-  Port: number;
-  Tags: string[];
-  Passing: Verdict;
-  DNS: Verdict;
-  Checks: WhyCheck[];
-};
-type Why = {
-  Known: boolean;
-  Nearest: string[];
-  Removed?: { ID: string; CheckID: string; Ago: string };
-  Instances: WhyInstance[];
-  Total: number;
-  Balancers?: Balancer[];
-};
 type Balanced = {
   Node: string;
   ID: string;
@@ -311,30 +251,6 @@ type Question = {
   field?: { label: string; value?: string };
   run: (value: string, progress: (text: string) => void) => Promise<string | void>;
 };
-
-interface MeshPair {
-  Source: string;
-  Destination: string;
-  Requests: number;
-  Errors: number;
-  Denied: number;
-  Action: string;
-  Intention: string;
-}
-
-interface Intention {
-  SourceName: string;
-  DestinationName: string;
-  SourcePeer?: string;
-  Action: string;
-  Description?: string;
-  Permissions?: { Action: string; HTTP: unknown }[];
-}
-
-interface MeshData {
-  pairs: MeshPair[];
-  intentions: Intention[];
-}
 
 /** A value that holds between two times, in seconds. `text` replaces it in the caption. */
 interface PlotStep {

@@ -4,7 +4,7 @@ import { readFileSync, readdirSync } from 'node:fs';
 import { test } from 'node:test';
 
 import { hunks, merge } from '../src/keys/diff.js';
-import chinese from '../src/zh.js';
+import chinese from '../src/zh/index.js';
 
 test('the changes of two texts make one of the other, and a merge keeps both', (t) => {
   let seed = Number(process.env.SEED ?? 1 + Math.floor(Math.random() * 1e9));

@@ -27,8 +27,10 @@ fn main() -> Result<()> {
     fs::write(out.join("app.js"), &bundle.code)?;
     let mut list = format!("&[({MAIN:?}, include_bytes!({:?})),", out.join("app.js"));
     for file in files.iter().filter(|file| !bundle.modules[1..].contains(file)) {
-        let served = match file.file_name().filter(|_| file.extension() == Some("css".as_ref())) {
-            Some(name) => {
+        let path = file.strip_prefix(&ui)?;
+        let served = match path.to_str().filter(|_| file.extension() == Some("css".as_ref())) {
+            Some(path) => {
+                let name = &path.replace('/', "-");
                 let text = without_comments(&fs::read_to_string(file)?, "/*");
                 let lines = text.lines().map(str::trim).filter(|line| !line.is_empty());
                 let text = Vec::from_iter(lines).join("\n").replace(";\n}", "}");
@@ -37,7 +39,7 @@ fn main() -> Result<()> {
             }
             None => file.clone(),
         };
-        write!(list, "({:?}, include_bytes!({served:?})),", file.strip_prefix(&ui)?)?;
+        write!(list, "({path:?}, include_bytes!({served:?})),")?;
     }
     Ok(fs::write(out.join("ui_files.rs"), list + "]")?)
 }

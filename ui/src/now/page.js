@@ -8,8 +8,8 @@ import { Head, bold, loginHint, meaning, needs, refusal, since, state } from '..
 import { sum, useKeptFocus } from '../parts/table.js';
 import { checkLink, isAway, link, nodeLink, serviceLink, settings } from '../route.js';
 import { clock, number, rich, t, user, visible } from '../text.js';
-import { KnownServices } from './lists.js';
-import { lastBackup, tolerance } from './cluster.js';
+import { KnownServices } from '../pages/lists.js';
+import { lastBackup, tolerance } from '../pages/cluster.js';
 
 /** Of each kind. A line leads to the others. */
 const SHOWN_MAX = 20;

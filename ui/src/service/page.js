@@ -31,9 +31,9 @@ import {
   shownDatacenter,
 } from '../route.js';
 import { clock, relative, rich, seconds, t, user } from '../text.js';
-import { deregister, drain, maintain } from './actions.js';
-import { whyOut } from './balancers.js';
-import { ServicePlot } from './trends.js';
+import { deregister, drain, maintain } from '../pages/actions.js';
+import { whyOut } from '../pages/balancers.js';
+import { ServicePlot } from '../pages/trends.js';
 
 const OUTPUT_CHARS_MAX = 8000;
 /** The shortest and the longest time between two questions for the runs of another agent. */
