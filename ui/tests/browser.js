@@ -6,6 +6,9 @@ import { delimiter, join } from 'node:path';
 import axe from 'axe-core';
 import { chromium } from 'playwright-core';
 
+import { until } from './agents.js';
+import { layoutFaults } from './layout.js';
+
 export function launch() {
   const places = process.env.PATH.split(delimiter).map((folder) => join(folder, 'chromium'));
   const executablePath = process.env.CHROMIUM ?? places.find(existsSync);
@@ -52,6 +55,11 @@ export async function open(browser, agent, path = '', { token, context, ...optio
         return new Promise(requestAnimationFrame);
       }, `/ui/${path}`);
   };
+  page.settle = watchRequests(page);
+  page.resize = async (width) => {
+    await page.setViewportSize({ width, height: page.viewportSize().height });
+    await nextFrames(page);
+  };
   page.sees = (text) =>
     page
       .locator('main, dialog, .message')
@@ -66,25 +74,46 @@ export async function open(browser, agent, path = '', { token, context, ...optio
   return page;
 }
 
-/** Fails if the page has had an error, is wider than the window, or has a serious finding of axe. */
-export async function assertSound(page) {
+/** Effects run after a frame, and what they change is shown in the next one. */
+const nextFrames = (page) =>
+  page.evaluate(
+    () => new Promise((done) => requestAnimationFrame(() => requestAnimationFrame(done))),
+  );
+
+/** Returns a function that waits until the page has shown the responses to its requests, apart from
+ * those that wait for a change. */
+function watchRequests(page) {
+  const pending = new Set();
+  page.on('request', (request) => /[?&]wait=|\/feed\?/.test(request.url()) || pending.add(request));
+  page.on('requestfinished', (request) => pending.delete(request));
+  page.on('requestfailed', (request) => pending.delete(request));
+  return () =>
+    until('the page has all its data', async () => {
+      const wasIdle = !pending.size;
+      await nextFrames(page);
+      return wasIdle && !pending.size;
+    });
+}
+
+/** Where the page breaks the rules of WCAG 2.2 AA, as far as axe can tell. */
+export async function accessibilityFaults(page) {
   if (!(await page.evaluate(() => 'axe' in window))) await page.evaluate(axe.source);
-  const { violations } = await page.evaluate(() =>
-    window.axe.run({
+  return page.evaluate(async () => {
+    const { violations } = await window.axe.run({
       runOnly: ['wcag2a', 'wcag2aa', 'wcag21a', 'wcag21aa', 'wcag22aa'],
       resultTypes: ['violations'],
       preload: false,
-    }),
-  );
-  const serious = violations
-    .filter((it) => ['serious', 'critical'].includes(it.impact))
-    .map((it) => `${it.id}: ${it.nodes[0].html.slice(0, 200)} ${it.nodes[0].failureSummary}`);
-  const excess = await page.evaluate(() => document.documentElement.scrollWidth - innerWidth);
-  assert.deepEqual(
-    [...page.faults, ...serious, ...(excess > 0 ? [`${excess} px too wide`] : [])],
-    [],
-    page.url().slice(0, 200),
-  );
+    });
+    return violations.map(
+      ({ id, nodes: [first] }) => `${id}: ${first.html.slice(0, 200)} ${first.failureSummary}`,
+    );
+  });
+}
+
+/** Fails if the page has had an error, has text that cannot be read, or is not accessible. */
+export async function assertSound(page) {
+  const found = [...(await page.evaluate(layoutFaults)), ...(await accessibilityFaults(page))];
+  assert.deepEqual([...page.faults, ...found], [], page.url().slice(0, 200));
 }
 
 /** Presses Tab until the focus is on something with this text, then Enter. */
