@@ -3,6 +3,7 @@ import { loadRights, onlyAtHome, token } from './api.js';
 import { KeysPage } from './keys/page.js';
 import { html, render, useEffect, useLayoutEffect, useRef, useState } from './lib.js';
 import { freshness, hasLeader, isPaused, useLive } from './live.js';
+import { ConfigPage } from './mesh/config.js';
 import { MeshPage } from './mesh/page.js';
 import { NowPage } from './now/page.js';
 import { AccessPage } from './pages/access.js';
@@ -26,6 +27,26 @@ const OLD_SECONDS = 15;
 /** How long the frame reports a change of server. */
 const NOTICE_MS = 60_000;
 
+/** The page of each section, for the name that follows it in the address. */
+const PAGES = new Map(
+  /** @type {[string, (name: string) => unknown][]} */ ([
+    ['', () => NowPage],
+    ['overview', (name) => (name === 'server-status' ? ClusterPage : NowPage)],
+    ['services', (name) => (name ? ServicePage : ServicesPage)],
+    ['nodes', (name) => (name ? NodePage : NodesPage)],
+    ['kv', () => KeysPage],
+    ['queries', () => QueriesPage],
+    ['mesh', () => MeshPage],
+    ['intentions', () => MeshPage],
+    ['config', () => ConfigPage],
+    ['balancers', () => BalancersPage],
+    ['cluster', () => ClusterPage],
+    ['datacenters', () => DatacentersPage],
+    ['acls', () => AccessPage],
+    ['login', () => LoginPage],
+  ]),
+);
+
 /** The page for the address. `key` changes when it must start anew. */
 function page() {
   const { datacenter, section, rest } = route.value;
@@ -33,23 +54,7 @@ function page() {
   const key = [token.value, section, section !== 'kv' && name].join();
   if (datacenter && datacenter.toLowerCase() !== shownDatacenter) return missing('');
   if (isAway && section === 'balancers') return missing(onlyAtHome(), t('Load balancers'));
-  const component = new Map(
-    /** @type {[string, unknown][]} */ ([
-      ['', NowPage],
-      ['overview', name === 'server-status' ? ClusterPage : NowPage],
-      ['services', name ? ServicePage : ServicesPage],
-      ['nodes', name ? NodePage : NodesPage],
-      ['kv', KeysPage],
-      ['queries', QueriesPage],
-      ['mesh', MeshPage],
-      ['intentions', MeshPage],
-      ['balancers', BalancersPage],
-      ['cluster', ClusterPage],
-      ['datacenters', DatacentersPage],
-      ['acls', AccessPage],
-      ['login', LoginPage],
-    ]),
-  ).get(section);
+  const component = PAGES.get(section)?.(name);
   if (!component) return missing('');
   const content = html`
     <${component} key=${key} name=${name} />
@@ -161,6 +166,7 @@ function App() {
     }
     isFirst.current = false;
   }, [section, rest.join('/'), param('name'), param('key')]);
+  const current = ['intentions', 'config'].includes(section) ? 'mesh' : section;
   const sections = [
     ['', t('Now')],
     ['services', t('Services')],
@@ -183,7 +189,7 @@ function App() {
       <nav class="sections" aria-label=${t('Sections')}>
         ${sections.map(
           ([path, title]) => html`
-            <a href=${link(path)} aria-current=${section === path && 'page'}>${title}</a>
+            <a href=${link(path)} aria-current=${current === path && 'page'}>${title}</a>
           `,
         )}
       </nav>

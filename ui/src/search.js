@@ -195,7 +195,7 @@ export function Search() {
         autocomplete="off"
         spellcheck=${false}
         aria-label=${t('Search services, nodes, keys')}
-        placeholder=${t('Search services, nodes, keys')}
+        placeholder=${t('Find anything')}
         aria-expanded=${isOpen}
         aria-controls="found"
         aria-keyshortcuts="/"

@@ -25,10 +25,16 @@ export function visible(text, charsMax = 200) {
   );
 }
 
+/** A table keeps shorter words whole, even if a long name in another column wants the room. */
+const LONG_WORD = /\S{11}/;
+
 /** A text of users. Its direction does not affect its neighbours. @param {string} text */
-export const user = (text, charsMax = 200) => html`
-  <bdi>${visible(text, charsMax)}</bdi>
-`;
+export function user(text, charsMax = 200) {
+  const shown = visible(text, charsMax);
+  return html`
+    <bdi class=${LONG_WORD.test(shown) ? 'long' : undefined}>${shown}</bdi>
+  `;
+}
 
 /** The parts of a text with `{name}` filled in. "one|many" is chosen by `n`.
  * @param {string} english @param {Record<string, View>} values */

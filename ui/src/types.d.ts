@@ -16,6 +16,7 @@ type Settings = {
   domain: string;
   dnsPort: number;
   hasAcl: boolean;
+  hasMesh: boolean;
   isReadOnly: boolean;
   dashboards: Record<string, string>;
 };

@@ -81,6 +81,7 @@ test('a datacenter that is down or unknown shows an error, and the switcher work
   await west.kill();
   await switchTo('west');
   await page.locator('.map .critical', { hasText: 'no answer' }).waitFor();
+  assert.match(await page.locator('.map g.critical').textContent(), /0 of 1 servers/);
   await page.follow('Nodes');
   await page.sees('The datacenter west does not answer.');
   await switchTo('east');

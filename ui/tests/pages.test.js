@@ -35,7 +35,7 @@ function pages(count, hasAcl) {
       ? [
           ['dc1/acls/tokens', 'global-management'],
           ['dc1/acls/policies', 'builtin/global-read-only'],
-          ['dc1/acls/roles', 'None.'],
+          ['dc1/acls/roles', 'No roles yet.'],
           ['dc1/acls/policies/00000000-0000-0000-0000-000000000001', 'key_prefix'],
           ['dc1/acls/tokens/create', 'global-management'],
           ['dc1/acls/who?of=app/a', /global-management/],
@@ -194,4 +194,26 @@ test('Chinese, links of Consul, dashboards, and the setting that hides writes', 
   await page.sees('一切正常');
   await assertSound(page);
   await page.context().close();
+});
+
+test('the page of load balancers names the built-in one, and only while it runs', async (t) => {
+  const [agent, closed] = await Promise.all(
+    ['', 'ports { load_balancer = -1 }'].map((hcl) => Agent.start('dev', { hcl })),
+  );
+  t.after(() => Promise.all([agent.kill(), closed.kill()]));
+  const page = await open(browser, await agent.ready(), 'dc1/balancers');
+  await page.sees(`curl -H 'Host: web' http://${agent.address}:8580/`);
+  await assertSound(page);
+  await agent.put('agent/service/register', {
+    Name: 'web',
+    Port: 8500,
+    Meta: { 'load-balanced': 'yes' },
+  });
+  await page.follow('Show these services');
+  await page.sees(/^web$/);
+  assert.equal(await page.locator('tbody tr').count(), 1);
+  const other = await open(browser, await closed.ready(), 'dc1/balancers');
+  await other.sees('This agent runs none.');
+  assert.equal(await other.getByText('Built-in').count(), 0);
+  await Promise.all([page, other].map((it) => it.context().close()));
 });

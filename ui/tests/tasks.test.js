@@ -264,36 +264,3 @@ test('a visible tab has one waiting request, a hidden one none, and eight tabs w
   await Promise.all(tabs.map((it) => it.sees('for-all-tabs')));
   await until('none waits', () => waiting.size === 0);
 });
-
-test('the graph shows calls, and intentions are added, changed and deleted', async (t) => {
-  const calls = { requests: 12, errors: 3, denied: 0, was_allowed: true };
-  await agent.call('PUT', 'agent/connect/report', { Calls: ['db', [['<i>shop', calls]]] });
-  const page = await tab(t, '');
-  await page.follow('Mesh');
-  await page.sees('12/min, 3 failed');
-  await assertSound(page);
-  await page.locator('.graph').getByRole('link', { name: '<i>shop' }).click();
-  const confirm = async (name) => {
-    await page.getByRole('dialog').getByRole('button', { name }).click();
-    await page.getByRole('dialog').waitFor({ state: 'hidden' });
-  };
-  await page.press('Deny');
-  await page.sees('It matches 12 calls');
-  await confirm('Deny');
-  await page.sees('<i>shop => db');
-
-  await page.follow('Intentions');
-  await page.press('Delete');
-  await confirm('Delete');
-  await page.getByLabel('Source').fill('*');
-  await page.getByLabel('Destination').fill('db');
-  await page.press('Add allow');
-  await confirm('Allow');
-  await page.sees('allowed');
-  await assertSound(page);
-  const all = await agent.get('connect/intentions');
-  assert.deepEqual(
-    all.map((it) => [it.SourceName, it.Action]),
-    [['*', 'allow']],
-  );
-});

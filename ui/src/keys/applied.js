@@ -2,9 +2,9 @@
 import { send } from '../api.js';
 import { html } from '../lib.js';
 import { useLive } from '../live.js';
-import { Head, Write, loginHint, nodeAnchor, refusal, state } from '../parts/basics.js';
+import { Head, Write, nodeAnchor, refusal, state } from '../parts/basics.js';
 import { ask } from '../parts/dialog.js';
-import { PAGE_ROWS, Table, offset, pager } from '../parts/table.js';
+import { PAGE_ROWS, Table, offset, pager, unlessHidden } from '../parts/table.js';
 import { encodePath, fitsPath, query } from '../route.js';
 import { clock, relative, t, user, visible } from '../text.js';
 import { author } from './author.js';
@@ -92,14 +92,15 @@ export function WhoHasIt({ name }) {
           rows=${shown}
           columns=${nodeColumns}
           id=${(/** @type {NodeProgress} */ row) => row.Node}
-          empty=${t('No node applies this. Add a sync block to an agent’s configuration.')}
+          empty=${unlessHidden(applied, t('No node applies this. Add a sync block to an agent’s configuration.'))}
         />
-        ${Nodes.length ? pager(Nodes.length, shown?.length ?? 0) : loginHint()}
+        ${pager(Nodes.length, shown?.length ?? 0)}
         <h2>${t('Listeners')}</h2>
         <${Table}
           rows=${Listeners.slice(0, PAGE_ROWS)}
           columns=${listenerColumns}
           id=${JSON.stringify}
+          empty=${unlessHidden(applied, t('No program follows this now. Watches and blocking queries appear here.'))}
         />
         ${Listeners.length > PAGE_ROWS && t('and {n} more', { n: Listeners.length - PAGE_ROWS })}
       `

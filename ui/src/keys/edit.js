@@ -176,7 +176,7 @@ export function Edit({ name, row, isNew }) {
         isNew &&
         html`
           <label>
-            ${t('name')}
+            ${t('Name')}
             <input
               class="mono"
               value=${draft.name}

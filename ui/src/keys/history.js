@@ -2,9 +2,9 @@
 import { send } from '../api.js';
 import { html, useRef, useState } from '../lib.js';
 import { useLive } from '../live.js';
-import { Head, Write, failure, loginHint, refusal } from '../parts/basics.js';
+import { Head, Write, failure, refusal } from '../parts/basics.js';
 import { ask } from '../parts/dialog.js';
-import { Table } from '../parts/table.js';
+import { Table, unlessHidden } from '../parts/table.js';
 import { encodePath, go, here, param, query } from '../route.js';
 import { t, user, visible } from '../text.js';
 import { Difference } from './code.js';
@@ -86,15 +86,14 @@ export function History({ name }) {
     <//>
     ${viewTabs(name)}${refusal(loaded)}${failure(error)}
     ${loaded.data !== undefined && !found && tooOld()}
-    <div class="versions">
+    <div class="versions cards">
       <${Table}
         rows=${found?.changes}
         columns=${columns}
         id=${(/** @type {Change} */ row) => row.Index}
-        empty=${t('The history has no changes.')}
+        empty=${unlessHidden(loaded, t('The history has no changes.'))}
       />
     </div>
-    ${found && !changes.length && loginHint()}
     <div class="pager">
       ${
         param('before') &&

@@ -1,10 +1,10 @@
 // Keys: the tree on the left, and a folder or a key on the right.
 import { html, useMemo, useRef, useState } from '../lib.js';
 import { useLive } from '../live.js';
-import { Head, Write, failure, loginHint, refusal } from '../parts/basics.js';
+import { Head, Write, failure, refusal } from '../parts/basics.js';
 import { download } from '../parts/download.js';
 import { draftOf } from '../parts/draft.js';
-import { Field, Table, offset, pager } from '../parts/table.js';
+import { Field, Table, howToAdd, offset, pager } from '../parts/table.js';
 import {
   encodePath,
   fitsPath,
@@ -29,6 +29,7 @@ import { isFolderName, viewTabs } from './versions.js';
 
 const TREE_ROWS_STEP = 100;
 const TREE_DEPTH_MAX = 12;
+const PUT_EXAMPLE = 'tribune kv put app/color blue';
 
 /** Consul's paths are kv/FOLDER/, kv/KEY/edit and kv/FOLDER/create. */
 export function KeysPage() {
@@ -229,9 +230,9 @@ function Folder({ prefix }) {
       rows=${data?.Rows}
       columns=${columns}
       id=${(/** @type {ListedKey} */ row) => row.Key}
-      empty=${param('search') ? t('Nothing matches.') : t('None.')}
+      empty=${howToAdd(t('No keys here yet. Create one with “New key”, or on the command line:'), PUT_EXAMPLE, page)}
     />
-    ${data && (data.Total ? pager(data.Total, data.Rows.length) : loginHint())}
+    ${data && pager(data.Total, data.Rows.length)}
   `;
 }
 

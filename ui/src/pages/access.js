@@ -6,7 +6,7 @@ import { refresh, useLive } from '../live.js';
 import { Copy, Head, Write, facts, failure, needs, refusal } from '../parts/basics.js';
 import { ask, say } from '../parts/dialog.js';
 import { draftOf, dropDraft, useKeptDraft } from '../parts/draft.js';
-import { Field, paged } from '../parts/table.js';
+import { Field, howToAdd, paged } from '../parts/table.js';
 import { go, here, link, param, query, route, settings } from '../route.js';
 import { clock, t, user, visible } from '../text.js';
 import { AuthMethods } from './methods.js';
@@ -73,7 +73,7 @@ export function AccessPage() {
             </p>
           `
         : html`
-            <nav class="tabs" aria-label=${t('Access')}>
+            <nav class="tabs views" aria-label=${t('Access')}>
               ${tabs.map(
                 ([path, title]) => html`
                   <a href=${link(`acls/${path}`)} aria-current=${path === list && 'true'}>
@@ -108,7 +108,7 @@ function List({ list }) {
   const columns = [
     { title: t('name'), cell: (row) => anchor(list, row) },
     list === 'tokens'
-      ? { title: 'Accessor', class: 'mono wide', cell: idOf }
+      ? { title: t('accessor ID'), class: 'mono wide', cell: idOf }
       : { title: t('description'), class: 'quiet', cell: (row) => user(row.Description ?? '') },
   ];
   if (list !== 'policies') {
@@ -133,17 +133,24 @@ function List({ list }) {
       },
     );
   }
+  // Access control has built-in tokens and policies, so only the roles can be missing.
+  const empty = howToAdd(
+    t('No roles yet. A role is a named set of policies that many tokens can share.'),
+    'tribune acl role create -name=readers -policy-name=builtin/global-read-only',
+  );
   return html`
     <div class="controls">
       <${Field} name="search" label=${t('Search')} />
       ${
         may('acl:write') &&
         html`
-          <${Write} class="main" onClick=${() => go(link(`acls/${list}/create`))}>${t('Create')}<//>
+          <${Write} class="main end" onClick=${() => go(link(`acls/${list}/create`))}>
+            ${t('Create')}
+          <//>
         `
       }
     </div>
-    ${refusal(all)}${paged(rows, columns, idOf)}
+    ${refusal(all)}${paged(rows, columns, idOf, empty)}
   `;
 }
 
@@ -183,10 +190,10 @@ function Row({ list, id }) {
       }
     </div>
     ${facts([
-      [row.AccessorID ? 'Accessor' : 'ID', idOf(row)],
+      [row.AccessorID ? t('accessor ID') : 'ID', idOf(row)],
       [t('description'), row.Name && row.Description && user(row.Description, 1000)],
-      [t('Policies'), anchors('policies', row.Policies)],
-      [t('Roles'), anchors('roles', row.Roles)],
+      [t('policies'), anchors('policies', row.Policies)],
+      [t('roles'), anchors('roles', row.Roles)],
       [t('identities'), identities(row) && user(identities(row), 1000)],
       [t('auth method'), row.AuthMethod && anchor('auth-methods', { ID: row.AuthMethod })],
       [t('created'), row.CreateTime && clock(row.CreateTime)],
@@ -272,7 +279,7 @@ function Form({ list, path, row }) {
     `;
   return html`
     <form class="narrow" onSubmit=${save}>
-      ${list !== 'tokens' && text('Name', t('name'))}${text('Description', t('description'))}
+      ${list !== 'tokens' && text('Name', t('Name'))}${text('Description', t('Description'))}
       ${choices('Policies', t('Policies'), policies.data)}${choices('Roles', t('Roles'), roles.data)}
       ${
         list === 'policies' &&
@@ -336,14 +343,14 @@ function WhoMay() {
   /** @type {Column<Explanation>[]} */
   const columns = [
     { title: t('name'), cell: (row) => anchor('tokens', row) },
-    { title: t('because'), class: 'cause', cell: (row) => user(row.Reason, 600) },
+    { title: t('because'), cell: (row) => user(row.Reason, 600) },
   ];
   return html`
     <div class="controls">
       ${choice('access', t('Access'), ['write', 'read'])}
       ${choice('resource', t('Resource'), ['key', 'service', 'node', 'session', 'agent', 'event', 'operator', 'keyring', 'acl'])}
-      <${Field} name="of" label=${t('name')} />
+      <${Field} name="of" label=${t('Name')} />
     </div>
-    ${refusal(tokens)}${paged(tokens.data, columns, idOf)}
+    ${refusal(tokens)}${paged(tokens.data, columns, idOf, t('No token has this permission.'))}
   `;
 }

@@ -2,12 +2,17 @@
 import { get, lacks, may } from '../api.js';
 import { html, useEffect, useState } from '../lib.js';
 import { useLive } from '../live.js';
-import { Head, needs, nodeAnchor, refusal, state } from '../parts/basics.js';
+import { Copy, Head, needs, nodeAnchor, refusal, state } from '../parts/basics.js';
 import { Field, Table, offset, pager } from '../parts/table.js';
-import { named, param, serviceLink, settings } from '../route.js';
+import { link, named, param, serviceLink, settings } from '../route.js';
 import { clock, number, relative, seconds, t, user } from '../text.js';
 
 const ROWS_MAX = 200;
+/** The service of a balancer that serves whichever one the host of a request names. */
+const BY_HOST = '*';
+/** The filter of the balancer that agents run without being configured to. */
+const BUILT_IN_FILTER = '"load-balanced" in Service.Meta';
+const BLOCK_EXAMPLE = 'load_balancer { service = "web" listen = ":8080" }';
 
 /** @param {Balanced} instance @param {number} at When the agent answered. */
 export const whyOut = ({ Out, OutFor, RetryIn }, at) => [
@@ -39,9 +44,57 @@ const columns = (at) => [
   { title: 'p99', class: 'number wide', cell: (row) => milliseconds(row.P99) },
 ];
 
+/** @param {Balancer} listener */
+const isConfigured = (listener) => listener.Filter !== BUILT_IN_FILTER;
+
+/** A balancer that chooses by host has a table for a service only after a request for it.
+ * @param {Balancer} listener */
+function hostListener(listener) {
+  const address = listener.Listen.replace(/^(0\.0\.0\.0|\[::\])(?=:)/, location.hostname);
+  return html`
+    <section key=${listener.Listen}>
+      <h2>
+        ${isConfigured(listener) ? t('Load balancer for any service') : t('Built-in load balancer')}
+        ${' '}
+        <span class="mono quiet">${listener.Listen}</span>
+      </h2>
+      ${
+        !isConfigured(listener) &&
+        html`
+          <p>
+            ${t('It serves each service that has the key “load-balanced” in its metadata.')}${' '}
+            <a href=${link('services', { filter: BUILT_IN_FILTER })}>${t('Show these services')}</a>
+          </p>
+          <${Copy} text="tribune services register -name=web -port=8080 -meta=load-balanced=yes" />
+        `
+      }
+      <p>${t('The host of a request names the service, which then appears on this page:')}</p>
+      <${Copy} text="curl -H 'Host: web' http://${address}/" />
+    </section>
+  `;
+}
+
+/** @param {boolean} hasBuiltIn */
+const howToConfigure = (hasBuiltIn) => html`
+  <h2>${t('Add a load balancer')}</h2>
+  <p>
+    ${
+      hasBuiltIn
+        ? t('To give a service a port of its own, add this to the agent’s configuration:')
+        : t('This agent runs none. Add this to the configuration of a client agent:')
+    }
+  </p>
+  <${Copy} text=${BLOCK_EXAMPLE} />
+`;
+
 export function BalancersPage() {
   const node = param('node') === settings.node ? '' : param('node');
-  const [own] = useLive([!node && may('agent:read') && 'agent/load-balancers']);
+  const isOwn = !node && may('agent:read');
+  /** @type {Loaded<Balancer[]>[]} */
+  const [own, listeners] = useLive([
+    isOwn && 'agent/load-balancers',
+    isOwn && 'agent/load-balancers?listeners',
+  ]);
   // To ask another agent costs an event to all agents, so that is not repeated by itself.
   const [remote, setRemote] = useState(/** @type {Loaded<Balancer[]>} */ ({}));
   const load = () =>
@@ -73,10 +126,9 @@ export function BalancersPage() {
     ${!node && lacks('agent:read') && needs('agent:read')} ${refusal({ error })}
     ${
       data?.length === 0 &&
+      node &&
       html`
-        <p class="empty">
-          ${t('This agent has no load balancer. A load_balancer block in its configuration adds one.')}
-        </p>
+        <p class="empty">${t('No load balancer of this node has had a request.')}</p>
       `
     }
     ${data?.map(({ Listen, Service, Filter, Instances }) => {
@@ -101,10 +153,13 @@ export function BalancersPage() {
             rows=${rows}
             columns=${columns(at)}
             id=${(/** @type {Balanced} */ row) => `${row.Node}/${row.ID}`}
+            empty=${t('The load balancer knows no instance of this service.')}
           />
         </section>
       `;
     })}
     ${pager(longest, Math.max(0, Math.min(ROWS_MAX, longest - offset())))}
+    ${listeners.data?.filter((it) => it.Service === BY_HOST).map(hostListener)}
+    ${listeners.data && !listeners.data.some(isConfigured) && howToConfigure(listeners.data.length > 0)}
   `;
 }

@@ -196,6 +196,7 @@ export function ClusterPage() {
         <h2>${t('Backups')}</h2>
         <p>
           ${backup.data?.IsLate && [state('warning', t('Backups are late.')), ' ']}${lastBackup(backup.data)}
+          ${!backup.data && [' ', t('To schedule them, add a backup block to the configuration of the servers.')]}
           ${
             backup.data &&
             html`
@@ -215,6 +216,7 @@ export function ClusterPage() {
           rows=${certificates.data.Certificates}
           columns=${certificateColumns}
           id=${JSON.stringify}
+          empty=${t('This agent uses no TLS. “tribune setup” creates a cluster that does.')}
         />
         ${expiring.map(
           ([name, time]) => html`

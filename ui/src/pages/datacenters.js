@@ -3,6 +3,7 @@ import { get } from '../api.js';
 import { html, useEffect, useRef, useState } from '../lib.js';
 import { useLive } from '../live.js';
 import { Head, failure, note, refusal, state } from '../parts/basics.js';
+import { shorten } from '../parts/drawing.js';
 import { Table } from '../parts/table.js';
 import { home, linkIn } from '../route.js';
 import { clock, duration, rich, t, user, visible } from '../text.js';
@@ -15,13 +16,24 @@ const LINK_STATES = ['unused', 'ok', 'untested', 'broken'];
 const SHAPES = { passing: '●', warning: '▲', critical: '◆' };
 const [BOX_WIDTH, BOX_HEIGHT] = [136, 76];
 
+/** @param {Datacenter} row */
+const isSilent = (row) => row.Error === 'no server answers';
+
+/** Gossip counts a server as alive for a while after it has stopped answering.
+ * @param {Datacenter} row */
+const serverCounts = (row) => ({ n: isSilent(row) ? 0 : row.AliveServers, total: row.Servers });
+
 /** @param {Datacenter} row @returns {[Health, string]} */
-function healthOf({ Report, Error, Servers, AliveServers }) {
-  if (Error.includes('version')) return ['warning', t('unknown')];
-  if (!Report) return ['critical', t('no answer')];
+function healthOf(row) {
+  const { Report, Servers, AliveServers } = row;
+  if (!Report) return isSilent(row) ? ['critical', t('no answer')] : ['warning', t('unknown')];
   if (!Report.HasLeader) return ['critical', t('no leader')];
   return AliveServers < Servers ? ['warning', t('degraded')] : ['passing', t('healthy')];
 }
+
+/** @param {Datacenter} row */
+const roundTripOf = (row) =>
+  row.RoundTripMs !== null && !isSilent(row) && duration(row.RoundTripMs);
 
 /** The worst of some copies. @param {Replication[]} copies @returns {[Health, string]} */
 function lagOf(copies, isShort = false) {
@@ -67,7 +79,7 @@ function Picture({ all }) {
       };
     }),
   );
-  const bus = half + (isRow ? 44 : 64);
+  const bus = half + (isRow ? 44 : 72);
   const stops = all.map((_, place) => `M${point(place * step, half)}L${point(place * step, bus)}`);
   const before = half + Math.max(4, ...arrows.map((it) => it.depth + (isRow ? 12 : 32)));
   const after = (all.length > 1 ? bus : half) + 4;
@@ -101,9 +113,7 @@ function Picture({ all }) {
           const [status, word] = healthOf(row);
           const [x, y] = point(place * step, (half + bus) / 2);
           return html`
-            <text class="lag" x=${x} y=${y}>
-              ${row.RoundTripMs !== null && duration(row.RoundTripMs)}
-            </text>
+            <text class="lag" x=${x} y=${y}>${roundTripOf(row)}</text>
             <g class=${status} transform="translate(${point(place * step, 0)})">
               <title>${visible(row.Name)}</title>
               <rect
@@ -113,10 +123,10 @@ function Picture({ all }) {
                 height=${BOX_HEIGHT}
                 rx="8"
               />
-              <text class="name" y="-20">${visible(row.Name, 13)}</text>
+              <text class="name" y="-20">${shorten(row.Name, BOX_WIDTH - 12)}</text>
               <text class="health">${SHAPES[status]} ${word}</text>
               <text y="20">
-                ${t('{n} of {total} servers', { n: row.AliveServers, total: row.Servers })}
+                ${row.Servers > 0 && t('{n} of {total} servers', serverCounts(row))}
               </text>
             </g>
           `;
@@ -247,12 +257,12 @@ export function DatacentersPage() {
     {
       title: t('servers'),
       class: 'number',
-      cell: (row) => t('{n} of {total}', { n: row.AliveServers, total: row.Servers }),
+      cell: (row) => (row.Servers ? t('{n} of {total}', serverCounts(row)) : '–'),
     },
     {
       title: t('round trip'),
       class: 'number',
-      cell: (row) => (row.RoundTripMs === null ? '–' : duration(row.RoundTripMs)),
+      cell: (row) => roundTripOf(row) || '–',
     },
     {
       title: t('replication'),

@@ -3,7 +3,7 @@ import { Code } from '../keys/code.js';
 import { html } from '../lib.js';
 import { useLive } from '../live.js';
 import { facts, refusal } from '../parts/basics.js';
-import { paged } from '../parts/table.js';
+import { howToAdd, paged } from '../parts/table.js';
 import { link, query } from '../route.js';
 import { t, user } from '../text.js';
 
@@ -41,6 +41,10 @@ const list = (all) =>
       },
     ],
     (row) => row.Name,
+    howToAdd(
+      t('No auth methods yet. With one, people and programs log in to get a token.'),
+      'tribune acl auth-method create -name=sso -type=oidc -config=@sso.json',
+    ),
   );
 
 /** @param {AuthMethod} row @param {BindingRule[] | undefined} rules */
@@ -64,6 +68,10 @@ function method(row, rules) {
     (name, value) => (SECRET.test(name) ? t('hidden') : value),
     2,
   );
+  const noRules = howToAdd(
+    t('Without a binding rule, every login is refused. This one grants a role:'),
+    `tribune acl binding-rule create -method=${row.Name} -bind-type=role -bind-name=readers`,
+  );
   return html`
     <h2>${user(row.Name)}</h2>
     ${facts([
@@ -72,7 +80,7 @@ function method(row, rules) {
       [t('tokens expire after'), row.MaxTokenTTL],
     ])}
     <h2>${t('Binding rules')}</h2>
-    ${paged(rules, columns, (it) => it.ID)}
+    ${paged(rules, columns, (it) => it.ID, noRules)}
     <h2>${t('Settings')}</h2>
     <${Code} text=${config} />
   `;

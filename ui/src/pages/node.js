@@ -13,7 +13,7 @@ import {
   state,
   stateOf,
 } from '../parts/basics.js';
-import { PAGE_ROWS, Table, offset, pager } from '../parts/table.js';
+import { PAGE_ROWS, Table, howToAdd, offset, pager, unlessHidden } from '../parts/table.js';
 import { fitsPath, instanceLink, isAway, query } from '../route.js';
 import { release, t, user } from '../text.js';
 import { maintain } from './actions.js';
@@ -34,6 +34,7 @@ export function NodePage({ name }) {
   const member = members.data?.[0];
   /** @type {Check[]} */
   const rows = checks.data?.Rows ?? [];
+  const isUnchecked = checks.data?.Total === rows.length && rows.every((it) => it.ServiceID);
   const isOut = [node?.Problem, ...rows].some((it) => it?.CheckID === '_node_maintenance');
   /** @type {Column<Instance>[]} */
   const instanceColumns = [
@@ -94,7 +95,10 @@ export function NodePage({ name }) {
     (/** @type {Session} */ row) => row.Node === node?.Name,
   );
   return html`
-    <${Head} title=${name} note=${node && stateOf(node)}>
+    <${Head}
+      title=${name}
+      note=${node && (isUnchecked ? t('no check of the node itself') : stateOf(node))}
+    >
       ${dashboard('node', name)}
       ${
         node &&
@@ -152,6 +156,7 @@ export function NodePage({ name }) {
           rows=${instances.data?.Rows}
           columns=${instanceColumns}
           id=${(/** @type {Instance} */ row) => row.ID}
+          empty=${howToAdd(t('No service runs here. To register one, run this on the node:'), 'tribune services register -name=web -port=8080', instances)}
         />
         ${instances.data && pager(instances.data.Total, instances.data.Rows.length)}
         <h2>${t('Checks')}</h2>
@@ -159,6 +164,7 @@ export function NodePage({ name }) {
           rows=${checks.data?.Rows}
           columns=${checkColumns}
           id=${(/** @type {Check} */ row) => row.CheckID}
+          empty=${unlessHidden(checks, t('Nothing checks this node. Add a check to the registration of a service.'))}
         />
         ${others(checks.data?.Total - rows.length)}
         <h2>${t('Sessions')}</h2>
@@ -166,6 +172,7 @@ export function NodePage({ name }) {
           rows=${ownSessions?.slice(0, 2 * PAGE_ROWS)}
           columns=${sessionColumns}
           id=${(/** @type {Session} */ row) => row.ID}
+          empty=${unlessHidden(sessions, t('No sessions. A program creates one to hold a lock, as “tribune lock” does.'))}
         />
         ${others(ownSessions?.length - 2 * PAGE_ROWS)}
       `

@@ -1,10 +1,10 @@
 // The prepared queries, and what each returns now. Only the queries of the shown page run.
-import { send } from '../api.js';
+import { inDatacenter, send } from '../api.js';
 import { html } from '../lib.js';
 import { useLive } from '../live.js';
-import { Head, bold, loginHint, note, refusal, state } from '../parts/basics.js';
-import { Field, paged } from '../parts/table.js';
-import { fitsPath, linkIn, named, param, shownDatacenter } from '../route.js';
+import { Head, bold, note, refusal, state } from '../parts/basics.js';
+import { Field, howToAdd, paged } from '../parts/table.js';
+import { fitsPath, linkIn, named, param, settings, shownDatacenter } from '../route.js';
 import { number, rich, t, user } from '../text.js';
 
 /** A browser has six connections to an agent, and the rest of the page needs some. */
@@ -81,7 +81,7 @@ function resultOf(row, all) {
     ${
       isTemplate &&
       html`
-        <${Field} name=${row.ID} label=${t('Try a name')} hint="${row.Name}…" keepsPage />
+        <${Field} name=${row.ID} label=${t('Try a name')} keepsPage />
       `
     }
     <div role=${isTemplate ? 'status' : undefined}>
@@ -140,11 +140,15 @@ export function QueriesPage() {
     { title: t('failover'), cell: failoverOf },
     { title: t('returns now'), class: 'cause', cell: (row) => resultOf(row, all) },
   ];
+  const empty = howToAdd(
+    t('No prepared queries yet. A query gives a name to a lookup, with tags and failover:'),
+    `curl ${location.origin}${settings.api}${inDatacenter('query')} -d '{"Name": "db", "Service": {"Service": "postgres"}}'`,
+    list,
+  );
   return html`
     <${Head} title=${t('Prepared queries')} note=${rows && number(rows.length)} />
     <div class="controls"><${Field} name="search" label=${t('Search')} /></div>
     ${refusal(list)}
-    <div class="cards queries">${paged(rows, columns, (row) => row.ID)}</div>
-    ${rows?.length === 0 && loginHint()}
+    <div class="cards queries">${paged(rows, columns, (row) => row.ID, empty)}</div>
   `;
 }

@@ -41,7 +41,7 @@ export function Switcher() {
   }, [data.length, names.join()]);
   if (names.length < 2 && !isAway)
     return html`
-      <span class="quiet">${home}</span>
+      <span class="quiet">${user(home)}</span>
     `;
   const close = () => menu.current?.removeAttribute('open');
   /** @param {KeyboardEvent} event */
@@ -58,7 +58,7 @@ export function Switcher() {
       onFocusOut=${(/** @type {{relatedTarget: Node}} */ { relatedTarget }) => menu.current?.contains(relatedTarget) || close()}
     >
       <summary class="button" aria-label=${t('Datacenter: {name}', { name: shownDatacenter })}>
-        ${user(shownDatacenter, 20)}
+        ${user(shownDatacenter)}
       </summary>
       <nav
         class="found"

@@ -2,7 +2,7 @@
 import { html, useEffect, useLayoutEffect, useRef } from '../lib.js';
 import { go, here, param } from '../route.js';
 import { number, t } from '../text.js';
-import { state } from './basics.js';
+import { Copy, loginHint, state } from './basics.js';
 
 export const PAGE_ROWS = 50;
 const TYPING_MS = 150;
@@ -33,7 +33,7 @@ export function Table({ rows, columns, id, empty }) {
   if (!rows) return null;
   if (!rows.length)
     return html`
-      <p class="empty">${empty ?? t('None.')}</p>
+      <div class="empty">${empty ?? t('None.')}</div>
     `;
   return html`
     <table>
@@ -61,6 +61,22 @@ export function Table({ rows, columns, id, empty }) {
       </tbody>
     </table>
   `;
+}
+
+/** A list that access control has emptied must not claim that there is nothing.
+ * @param {Loaded<unknown>} loaded @param {View} empty */
+export const unlessHidden = ({ isPartial }, empty) =>
+  isPartial ? [t('There is nothing here that you may read.'), loginHint()] : empty;
+
+/** For a list without rows: how to add one, unless a search or access control has hidden them.
+ * @param {string} text @param {string} command */
+export function howToAdd(text, command, /** @type {Loaded<unknown>} */ loaded = {}) {
+  if (param('search') || offset()) return t('Nothing matches.');
+  const advice = html`
+    <p>${text}</p>
+    <${Copy} text=${command} />
+  `;
+  return unlessHidden(loaded, advice);
 }
 
 /** @param {number} total @param {number} shown */
@@ -161,11 +177,12 @@ export const share = (counts) => html`
 `;
 
 /** One page of rows that are all in the browser.
- * @template Row @param {Row[] | undefined} all @param {Column<Row>[]} columns @param {(row: Row) => string} id */
-export function paged(all, columns, id) {
+ * @template Row @param {Row[] | undefined} all @param {Column<Row>[]} columns @param {(row: Row) => string} id
+ * @param {View} [empty] */
+export function paged(all, columns, id, empty) {
   const rows = all?.slice(offset(), offset() + PAGE_ROWS);
   return html`
-    <${Table} rows=${rows} columns=${columns} id=${id} />
+    <${Table} rows=${rows} columns=${columns} id=${id} empty=${empty} />
     ${all && rows && pager(all.length, rows.length)}
   `;
 }

@@ -95,8 +95,6 @@ export default {
   'errors': '错误',
   'Refresh': '刷新',
   'On another node': '查看其他节点',
-  'This agent has no load balancer. A load_balancer block in its configuration adds one.':
-    '此 agent 没有负载均衡。可在配置中添加 load_balancer 块。',
   '{n} of {total} get requests': '{total} 个中有 {n} 个接收请求',
   '{n} servers can safely fail.': '还可容忍 {n} 台服务器故障。',
   'One more failure stops all writes.': '再有一台故障，所有写入都将停止。',
@@ -268,4 +266,45 @@ export default {
   'Measured on {name}. Red bands mark times without a leader.':
     '数据来自 {name}。红色区域表示无 leader 的时段。',
   'Healthy instances': '健康实例',
+  'No roles yet. A role is a named set of policies that many tokens can share.':
+    '还没有角色。角色是一组命名的策略，可供多个令牌共用。',
+  'No token has this permission.': '没有令牌拥有此权限。',
+  'No auth methods yet. With one, people and programs log in to get a token.':
+    '还没有认证方式。添加后，用户和程序可以通过登录获取令牌。',
+  'Without a binding rule, every login is refused. This one grants a role:':
+    '没有绑定规则时，所有登录都会被拒绝。以下规则授予一个角色：',
+  'No prepared queries yet. A query gives a name to a lookup, with tags and failover:':
+    '还没有预设查询。预设查询为一次查找命名，并可指定标签和故障转移：',
+  'No service runs here. To register one, run this on the node:':
+    '此节点上没有服务。要注册服务，请在该节点上运行：',
+  'Nothing checks this node. Add a check to the registration of a service.':
+    '此节点没有任何检查。可在注册服务时添加检查。',
+  'No sessions. A program creates one to hold a lock, as “tribune lock” does.':
+    '没有会话。程序通过创建会话来持有锁，例如“tribune lock”。',
+  'This agent uses no TLS. “tribune setup” creates a cluster that does.':
+    '此 agent 未使用 TLS。“tribune setup”可创建使用 TLS 的集群。',
+  'To schedule them, add a backup block to the configuration of the servers.':
+    '要定时备份，请在服务器的配置中添加 backup 块。',
+  'Find anything': '全局搜索',
+  'No load balancer of this node has had a request.': '此节点的负载均衡都还没有收到请求。',
+  'The load balancer knows no instance of this service.': '负载均衡不知道此服务的任何实例。',
+  'Load balancer for any service': '面向任意服务的负载均衡',
+  'Built-in load balancer': '内置负载均衡',
+  'It serves each service that has the key “load-balanced” in its metadata.':
+    '它为元数据中含有“load-balanced”键的每个服务转发请求。',
+  'Show these services': '查看这些服务',
+  'The host of a request names the service, which then appears on this page:':
+    '请求的 Host 指定服务，该服务随后会显示在本页：',
+  'Add a load balancer': '添加负载均衡',
+  'To give a service a port of its own, add this to the agent’s configuration:':
+    '要为某个服务提供专用端口，请在 agent 的配置中添加：',
+  'This agent runs none. Add this to the configuration of a client agent:':
+    '此 agent 没有运行负载均衡。请在客户端 agent 的配置中添加：',
+  'There is nothing here that you may read.': '这里没有你有权读取的内容。',
+  'Name': '名称',
+  'Description': '描述',
+  'accessor ID': 'Accessor ID',
+  'policies': '策略',
+  'roles': '角色',
+  'no check of the node itself': '节点本身没有检查',
 };

@@ -131,4 +131,8 @@ export default {
   'The values stay readable in the history, and expire {when} at the latest. To remove a secret, use tribune kv purge.':
     '这些值仍可在历史记录中读取，最迟于{when}过期。要清除机密，请使用 tribune kv purge。',
   'These keys have no history, so this cannot be undone.': '这些键没有历史记录，因此无法撤销。',
+  'No keys here yet. Create one with “New key”, or on the command line:':
+    '这里还没有键。可以点击“新建键”，或使用命令行创建：',
+  'No program follows this now. Watches and blocking queries appear here.':
+    '目前没有程序在监听。watch 和阻塞查询会显示在这里。',
 };

@@ -21,6 +21,13 @@ impl Observers {
         observers.iter().flat_map(Observer::status).collect()
     }
 
+    /// One row for each load balancer, without instances. It includes those that choose the service
+    /// by the host of a request, which have no status before their first one.
+    pub fn listeners(&self) -> Vec<BalancedService> {
+        let observers = self.0.read().unwrap_or_else(PoisonError::into_inner);
+        observers.iter().filter_map(Observer::listener).collect()
+    }
+
     /// Adds gauges for each instance.
     pub fn register(&self, registry: &Registry) {
         let balancers = self.clone();

@@ -30,11 +30,12 @@ const INDEX: &str = "index.html";
 /// The folders of the files. A path in them is never a page.
 const FOLDERS: [&str; 2] = ["src", "vendor"];
 /// What follows the datacenter in the path of a page, as in `ui/src/app.js`.
-const SECTIONS: [&str; 13] = [
+const SECTIONS: [&str; 14] = [
     "",
     "acls",
     "balancers",
     "cluster",
+    "config",
     "datacenters",
     "intentions",
     "kv",
@@ -175,6 +176,7 @@ fn settings(config: &RuntimeConfig, base: &str, prefix: &str) -> String {
         "domain": config.dns.domain.trim_end_matches('.'),
         "dnsPort": dns_port,
         "hasAcl": config.security.acl_enabled,
+        "hasMesh": config.security.connect_enabled,
         "isReadOnly": config.ui.is_read_only,
         "dashboards": config.ui.dashboards,
     });

@@ -87,7 +87,10 @@ pub async fn self_(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
 
 /// What the load balancers of this agent do. Consul has no such route.
 pub async fn load_balancers(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
-    Ok(Reply::json(&api.monitoring.load_balancers.status(), api.layout(&call.params)))
+    let balancers = &api.monitoring.load_balancers;
+    let rows =
+        if call.params.is_on("listeners") { balancers.listeners() } else { balancers.status() };
+    Ok(Reply::json(&rows, api.layout(&call.params)))
 }
 
 /// The coordinate of a node that has measured no distances.
