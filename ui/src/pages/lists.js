@@ -13,8 +13,18 @@ import {
   tagList,
 } from '../parts/basics.js';
 import { downloadCsv } from '../parts/download.js';
-import { Field, Table, paged, pager, selection, share, statusTabs, sum } from '../parts/table.js';
-import { param, query, serviceLink } from '../route.js';
+import {
+  Field,
+  Table,
+  howToAdd,
+  paged,
+  pager,
+  selection,
+  share,
+  statusTabs,
+  sum,
+} from '../parts/table.js';
+import { param, query, serviceLink, settings } from '../route.js';
 import { number, relative, rich, t, user } from '../text.js';
 
 /** @returns {Column<{Status: Health, Problem: Check | null}>} */
@@ -51,6 +61,19 @@ const passingColumn = () => ({
   ],
 });
 
+/** @returns {Column<Service>} */
+const sidecarsColumn = () => ({
+  title: t('sidecars'),
+  class: 'number wide',
+  text: ({ Sidecars }) => (Sidecars ? `${Sidecars.Passing} of ${sum(Sidecars)}` : ''),
+  cell({ Sidecars }) {
+    if (!Sidecars) return null;
+    const passing = t('{n} of {total}', { n: Sidecars.Passing, total: sum(Sidecars) });
+    if (Sidecars.Passing === sum(Sidecars)) return passing;
+    return state(Sidecars.Critical === sum(Sidecars) ? 'critical' : 'warning', passing);
+  },
+});
+
 /** While there is no leader, the copies from which a client agent answers. */
 export function KnownServices() {
   /** @type {Loaded<KnownService[]>[]} */
@@ -73,6 +96,7 @@ export function KnownServices() {
           data.filter((row) => row.Name.toLowerCase().includes(search)),
           columns,
           (row) => row.Name,
+          t('Nothing matches.'),
         )}
       </section>
     `
@@ -80,14 +104,23 @@ export function KnownServices() {
 }
 
 /** @template {{Name: string}} Row
- * @param {{list: string, title: string, example: string, columns: Column<Row>[]}} props */
-function ListPage({ list, title, example, columns }) {
-  const wanted = selection();
+ * @param {{list: string, title: string, example: string, columns: Column<Row>[], fold?: boolean,
+ *   adding: {text: string, command: string}}} props */
+function ListPage({ list, title, example, columns, fold, adding }) {
+  const wanted = { ...selection(), fold };
   /** @type {Loaded<Page<Row>>[]} */
   const [page] = useLive([`list/${list}${query(wanted)}`]);
   const [error, setError] = useState(null);
   const { data } = page;
-  const isNarrowed = Object.values(wanted).some(Boolean);
+  const isNarrowed = Object.values(selection()).some(Boolean);
+  const help = isNarrowed ? t('Nothing matches.') : howToAdd(adding.text, adding.command, page);
+  // The servers register themselves, so a new cluster has this one service.
+  const isNew =
+    !isNarrowed &&
+    !page.isPartial &&
+    list === 'services' &&
+    data?.Total === 1 &&
+    data.Rows[0]?.Name === 'consul';
   return html`
     <${Head} title=${title} note=${data && number(data.Total)}>
       <button
@@ -119,8 +152,14 @@ function ListPage({ list, title, example, columns }) {
       rows=${data?.Rows}
       columns=${columns}
       id=${(/** @type {Row} */ row) => row.Name}
-      empty=${isNarrowed ? t('Nothing matches.') : t('None.')}
+      empty=${help}
     />
+    ${
+      isNew &&
+      html`
+        <div class="empty">${help}</div>
+      `
+    }
     ${data && (data.Total ? pager(data.Total, data.Rows.length) : loginHint())}
   `;
 }
@@ -139,6 +178,7 @@ export function ServicesPage() {
     passingColumn(),
     tagsColumn(),
     problemColumn(),
+    ...(settings.hasMesh === false ? [] : [sidecarsColumn()]),
   ];
   return html`
     <${ListPage}
@@ -146,6 +186,8 @@ export function ServicesPage() {
       title=${t('Services')}
       columns=${columns}
       example='Service.Tags contains "v7"'
+      fold
+      adding=${{ text: t('No service of yours is registered. To add one:'), command: 'tribune services register -name=web -port=8080' }}
     />
     <${KnownServices} />
   `;
@@ -171,6 +213,12 @@ export function NodesPage() {
     problemColumn(),
   ];
   return html`
-    <${ListPage} list="nodes" title=${t('Nodes')} columns=${columns} example='Meta.rack == "a7"' />
+    <${ListPage}
+      list="nodes"
+      title=${t('Nodes')}
+      columns=${columns}
+      example='Meta.rack == "a7"'
+      adding=${{ text: t('No node is registered. To add one, start an agent on it:'), command: 'tribune agent -data-dir=data -retry-join=SERVER' }}
+    />
   `;
 }

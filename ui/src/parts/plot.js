@@ -13,12 +13,9 @@ function ceiling(value) {
   return Math.ceil(value / unit) * unit;
 }
 
-/** `summary` replaces the newest value in the caption. The scale reaches at least `top`.
- * @param {{title: string, now: number, steps: PlotStep[], format: (value: number) => string,
- *   top?: number, summary?: string}} props */
-export function Plot({ title, now, steps, format, top = 1, summary }) {
-  const [time, setTime] = useState(0);
-  const max = ceiling(Math.max(top, ...steps.map((it) => it.value ?? 0)));
+/** The paths of some steps that end `now`, in a box of `span` seconds by `max`.
+ * @param {PlotStep[]} steps @param {number} now @param {number} max */
+function outline(steps, now, max) {
   const span = Math.max(SPAN_S_MIN, Math.min(SPAN_S_MAX, now - steps[0].from));
   const x = (/** @type {number} */ at) => Math.max(0, at - now + span);
   const bar = (/** @type {PlotStep} */ it, value = it.value ?? 0) =>
@@ -27,6 +24,37 @@ export function Plot({ title, now, steps, format, top = 1, summary }) {
     const isJoined = steps[at - 1]?.value != null && from <= steps[at - 1].to + 1;
     return value === null ? '' : `${isJoined ? 'L' : 'M'}${x(from)} ${max - value}H${x(to)}`;
   });
+  const paths = html`
+    <path class="outage" d=${steps.map((it) => (it.isOutage ? bar(it, max) : '')).join('')} />
+    <path class="area" d=${steps.map((it) => bar(it)).join('')} />
+    <path class="curve" d=${line.join('')} />
+  `;
+  return { span, x, paths };
+}
+
+/** Only the shape, next to a number in a table. @param {PlotStep[]} steps */
+export function sparkline(steps) {
+  const max = Math.max(...steps.map((it) => it.value ?? 0)) || 1;
+  const { span, paths } = outline(steps, steps[steps.length - 1].to, max);
+  return html`
+    <svg
+      class="sparkline"
+      viewBox="0 0 ${span} ${max}"
+      preserveAspectRatio="none"
+      aria-hidden="true"
+    >
+      ${paths}
+    </svg>
+  `;
+}
+
+/** `summary` replaces the newest value in the caption. The scale reaches at least `top`.
+ * @param {{title: string, now: number, steps: PlotStep[], format: (value: number) => string,
+ *   top?: number, summary?: string}} props */
+export function Plot({ title, now, steps, format, top = 1, summary }) {
+  const [time, setTime] = useState(0);
+  const max = ceiling(Math.max(top, ...steps.map((it) => it.value ?? 0)));
+  const { span, x, paths } = outline(steps, now, max);
   const last = steps.length - 1;
   const chosen = time ? Math.max(0, steps.filter((it) => it.from <= time).length - 1) : last;
   const step = steps[chosen];
@@ -65,9 +93,7 @@ export function Plot({ title, now, steps, format, top = 1, summary }) {
         onPointerLeave=${() => setTime(0)}
         onBlur=${() => setTime(0)}
       >
-        <path class="outage" d=${steps.map((it) => (it.isOutage ? bar(it, max) : '')).join('')} />
-        <path class="area" d=${steps.map((it) => bar(it)).join('')} />
-        <path class="curve" d=${line.join('')} />
+        ${paths}
         <path class="cursor" d=${time ? `M${x(step.from)} 0V${max}` : ''} />
       </svg>
       <small>

@@ -1,0 +1,281 @@
+// Who calls a service and whom it calls: the last minute, and the last hour with small plots.
+import { html } from '../lib.js';
+import { bold, loginHint, note, refusal, state } from '../parts/basics.js';
+import { Plot, sparkline } from '../parts/plot.js';
+import { Table } from '../parts/table.js';
+import { go, here, link, param, serviceLink } from '../route.js';
+import { clock, duration, number, rich, t, user } from '../text.js';
+import { causeText } from './causes.js';
+import { code } from './matches.js';
+import { percent, sectionHead } from './section.js';
+
+/** The rows of a table at first, and how many more each click adds. */
+const FIRST_ROWS = 10;
+const MORE_ROWS = 50;
+const NOTICES_MAX = 3;
+/** A smaller share of errors is not coloured. */
+const NOTABLE_ERRORS_PERCENT = 1;
+const MINUTE_S = 60;
+const HOUR_S = 3600;
+
+/** The pairs of a service, the worst first, and then the busiest.
+ * @param {string} service @param {ServiceTraffic | undefined} traffic */
+export function pairsOf(service, traffic) {
+  const rank = (/** @type {ServicePair} */ pair) =>
+    pair.FailingSince ? 0 : pair.Errors || pair.Denied ? 1 : 2;
+  const pairs = (traffic?.Pairs ?? []).toSorted(
+    (one, other) => rank(one) - rank(other) || hourOf(other).Requests - hourOf(one).Requests,
+  );
+  const isOwn = (/** @type {string} */ name) => name.toLowerCase() === service.toLowerCase();
+  return {
+    callers: pairs.filter((pair) => isOwn(pair.Destination)),
+    callees: pairs.filter((pair) => isOwn(pair.Source)),
+  };
+}
+
+/** Older servers know only the last minute. @param {ServicePair} pair @returns {CallCounts} */
+const hourOf = (pair) => pair.Hour ?? pair;
+
+/** The proxies of the destination count its calls, unless they are Envoys. A caller's
+ * sidecar counts those that fail in it, but they alone tell no rate and no share of errors.
+ * @param {ServicePair} pair @param {ServiceTraffic} traffic */
+function isCounted(pair, { Services }) {
+  if (Services && Object.hasOwn(Services, pair.Destination))
+    return Services[pair.Destination].IsCounted;
+  return hourOf(pair).Requests + hourOf(pair).Denied > 0;
+}
+
+/** @param {string} service @param {ServiceTraffic | undefined} traffic */
+export const callsPerMinute = (service, traffic) =>
+  pairsOf(service, traffic).callers.reduce((sum, pair) => sum + pair.Requests, 0);
+
+/** The calls that fail right now, for the top of the page.
+ * @param {string} service @param {Loaded<ServiceTraffic>} traffic */
+export function failingCalls(service, { data, error }) {
+  const { callers, callees } = pairsOf(service, error ? undefined : data);
+  const failing = [...new Set([...callers, ...callees])].filter((pair) => pair.FailingSince);
+  return (
+    failing.length > 0 &&
+    html`
+      <div class="notice critical">
+        ${failing.slice(0, NOTICES_MAX).map(
+          ({ Source, Destination, FailingSince = '', Cause }) => html`
+            <p>
+              ${rich('Calls from {source} to {destination} have been failing since {time}', {
+                source: bold(Source),
+                destination: bold(Destination),
+                time: clock(FailingSince),
+              })}${Cause && [': ', user(causeText(Cause))]}
+            </p>
+          `,
+        )}
+        ${note(failing.length > NOTICES_MAX && t('and {n} more', { n: failing.length - NOTICES_MAX }))}
+      </div>
+    `
+  );
+}
+
+/** @param {{service: string, traffic: Loaded<ServiceTraffic>}} props */
+export function Calls({ service, traffic }) {
+  // Old figures would say that calls work.
+  const data = traffic.error?.status ? undefined : traffic.data;
+  const { callers, callees } = pairsOf(service, data);
+  const upstream = code('upstreams { destination_name = … }');
+  return html`
+    ${sectionHead({
+      id: 'calls',
+      title: t('Calls'),
+      note: data && period(data),
+      links: [
+        html`
+          <a href=${link('mesh', { focus: service })}>${t('Show in the graph')}</a>
+        `,
+      ],
+    })}
+    ${refusal(traffic)}
+    ${
+      data && [
+        callTable(data, {
+          id: 'callers',
+          title: t('called by'),
+          pairs: callers,
+          peerOf: (pair) => pair.Source,
+          empty: rich(
+            'No caller was found. A service calls this one through {upstream} in its sidecar.',
+            { upstream },
+          ),
+        }),
+        callTable(data, {
+          id: 'callees',
+          title: t('calls to'),
+          pairs: callees,
+          peerOf: (pair) => pair.Destination,
+          empty: rich('No callee was found. To call a service, add {upstream} to the sidecar.', {
+            upstream,
+          }),
+        }),
+        note(
+          callers.length + callees.length > 0 &&
+            t('Only Tribune’s own proxy counts calls, and the failures inside a caller’s sidecar.'),
+        ),
+        note(!!data.Incomplete?.length && t('Not all callers are counted.')),
+        traffic.isPartial && [note(t('Access control hides some calls.')), loginHint()],
+      ]
+    }
+  `;
+}
+
+/** @param {ServiceTraffic} traffic */
+function period({ Now, Since }) {
+  if (!Now || !Since) return t('in the last minute');
+  return Now - Since > HOUR_S - 2 * MINUTE_S
+    ? t('in the last hour')
+    : t('since {time}', { time: clock(Since * 1000) });
+}
+
+/** @returns {CallMeasure[]} */
+const measures = () => [
+  {
+    title: t('rate'),
+    measured: (counts, minutes) => counts.Requests / minutes,
+    format: (rate) =>
+      t('{n}/min', {
+        n: rate > 0 && rate < 0.1 ? '<0.1' : Number(rate.toFixed(rate < 10 ? 1 : 0)),
+      }),
+  },
+  {
+    title: t('errors'),
+    isError: true,
+    measured: ({ Requests, Errors }) => (Requests ? (100 * Errors) / Requests : null),
+    format: (share) => (share > 0 && share < 0.01 ? '<0.01%' : percent(share)),
+  },
+  { title: 'p50', measured: (counts) => counts.P50Ms ?? null, format: duration },
+  { title: 'p99', measured: (counts) => counts.P99Ms ?? null, format: duration },
+];
+
+/** One step for each point. The newest is not over, so it shows the last 60 seconds instead.
+ * @param {ServicePair} pair @param {ServiceTraffic} traffic @param {CallMeasure} measure */
+function stepsOf(pair, { Now = 0, Since = Now, Step = MINUTE_S }, measure) {
+  const points = new Map(pair.Points?.map((point) => [point.Time, point]));
+  /** @type {PlotStep[]} */
+  const steps = [];
+  const start = Math.max(Since, Now - HOUR_S);
+  for (let time = start - (start % Step); time <= Now; time += Step) {
+    const isNewest = time + Step > Now;
+    const counts = isNewest ? pair : (points.get(time) ?? { Requests: 0, Errors: 0, Denied: 0 });
+    const [from, to] = [Math.max(time, start), Math.min(time + Step, Now)];
+    const value = measure.measured(counts, isNewest ? 1 : Step / MINUTE_S);
+    steps.push({ from, to, value, isOutage: false });
+  }
+  return steps;
+}
+
+/** @param {ServicePair} pair @param {ServiceTraffic} traffic */
+function lastMinute(pair, traffic) {
+  const { Requests, Errors, Denied, FailingSince, Cause, Action } = pair;
+  const failed = isCounted(pair, traffic)
+    ? t('{n} of {total} failed', { n: Errors, total: Requests })
+    : t('{n} failed', { n: Errors });
+  const states = [
+    (Errors > 0 || FailingSince) &&
+      state(FailingSince || Errors === Requests ? 'critical' : 'warning', failed),
+    Denied > 0 && state('critical', t('{n} denied', { n: Denied })),
+  ].filter(Boolean);
+  if (states.length) return [states, note(causeText(Cause))];
+  if (Action === 'deny') return state('warning', t('not allowed'));
+  if (!isCounted(pair, traffic)) return note(t('no calls counted'));
+  return Requests
+    ? state('passing', t('{n} call|{n} calls', { n: Requests }))
+    : note(t('no calls'));
+}
+
+/** @param {ServiceTraffic} traffic @param {CallMeasure} measure @returns {Column<ServicePair>} */
+function measureColumn(traffic, measure) {
+  const { Now = 0, Since = Now } = traffic;
+  const minutes = Math.max(1, (Now - Since) / MINUTE_S);
+  return {
+    title: measure.title,
+    class: 'number measure',
+    cell(pair) {
+      const value = isCounted(pair, traffic) ? measure.measured(hourOf(pair), minutes) : null;
+      if (value === null)
+        return html`
+          <span class="quiet unmeasured">–</span>
+        `;
+      return html`
+        <span class=${measure.isError && value >= NOTABLE_ERRORS_PERCENT ? 'has-errors' : ''}>
+          <span>${measure.format(value)}</span>
+          ${pair.Points && sparkline(stepsOf(pair, traffic, measure))}
+        </span>
+      `;
+    },
+  };
+}
+
+/** @param {ServiceTraffic} traffic
+ * @param {{id: string, title: string, pairs: ServicePair[], peerOf: (pair: ServicePair) => string,
+ *   empty: View}} side */
+function callTable(traffic, { id, title, pairs, peerOf, empty }) {
+  const count = Math.max(FIRST_ROWS, Number(param(id)) || 0);
+  const keyOf = (/** @type {ServicePair} */ pair) => `${id}/${peerOf(pair)}`;
+  const hasPlots = (/** @type {ServicePair} */ pair) =>
+    !!pair.Points?.length && isCounted(pair, traffic);
+  const open = pairs.find((pair) => keyOf(pair) === param('plot') && hasPlots(pair));
+  /** @type {Column<ServicePair>[]} */
+  const columns = [
+    {
+      title,
+      cell: (pair) => html`
+        <a href=${serviceLink(peerOf(pair))}>${user(peerOf(pair))}</a>
+      `,
+    },
+    { title: t('last minute'), class: 'latest', cell: (pair) => lastMinute(pair, traffic) },
+    ...measures().map((measure) => measureColumn(traffic, measure)),
+    {
+      title: t('plots'),
+      class: 'number opener',
+      cell: (pair) =>
+        hasPlots(pair) &&
+        html`
+          <button
+            class="plain"
+            aria-expanded=${pair === open}
+            onClick=${() => go(here({ plot: pair !== open && keyOf(pair) }), true)}
+          >
+            ${pair === open ? t('Close') : t('Enlarge')}
+          </button>
+        `,
+    },
+  ];
+  return html`
+    <div class="cards call-table" id=${id}>
+      <${Table} rows=${pairs.slice(0, count)} columns=${columns} id=${peerOf} empty=${empty} />
+      ${
+        pairs.length > count &&
+        html`
+          <button class="plain" onClick=${() => go(here({ [id]: count + MORE_ROWS }), true)}>
+            ${t('Show more ({n} left)', { n: number(pairs.length - count) })}
+          </button>
+        `
+      }
+      ${open && largePlots(open, traffic)}
+    </div>
+  `;
+}
+
+/** @param {ServicePair} pair @param {ServiceTraffic} traffic */
+const largePlots = (pair, traffic) => html`
+  <h3>${user(pair.Source)}${' → '}${user(pair.Destination)}</h3>
+  <div class="plots">
+    ${measures().map(
+      (measure) => html`
+        <${Plot}
+          title=${measure.title}
+          now=${traffic.Now}
+          steps=${stepsOf(pair, traffic, measure)}
+          format=${measure.format}
+        />
+      `,
+    )}
+  </div>
+`;

@@ -1,0 +1,194 @@
+// Sliders for the weights of a service's splitter. A change is shown before it is written, and is
+// written only if the entry is still the one that was shown.
+import { send } from '../api.js';
+import { html, useState } from '../lib.js';
+import { Write, needs } from '../parts/basics.js';
+import { ask } from '../parts/dialog.js';
+import { Table } from '../parts/table.js';
+import { query } from '../route.js';
+import { number, t, user, visible } from '../text.js';
+import { percent } from './section.js';
+import { targetName, targetState } from './targets.js';
+import { hundredths, withWeight } from './weights.js';
+
+/** @typedef {ReturnType<typeof useSplitDraft>} SplitDraft */
+/** @typedef {{entry: SplitterEntry, draft: SplitDraft, health: (TargetHealth | undefined)[],
+ *   mayWrite: boolean, callsPerMinute: number}} CanaryProps */
+
+/** @param {SplitterEntry} entry */
+const splitNames = ({ Name, Splits }) =>
+  Splits.map((split) =>
+    targetName({ service: split.Service || Name, subset: split.ServiceSubset }),
+  );
+
+/** @param {SplitterEntry} entry */
+const destinations = ({ Splits }) =>
+  JSON.stringify(Splits.map((split) => [split.Service, split.ServiceSubset]));
+
+/** The weights that the user has set. They outlast a change of the entry that keeps its splits.
+ * @param {SplitterEntry | undefined} entry */
+export function useSplitDraft(entry) {
+  const [edit, setEdit] = useState(/** @type {SplitEdit | null} */ (null));
+  const stored = entry?.Splits.map((split) => hundredths(split.Weight)) ?? [];
+  const own = entry && edit && destinations(edit.entry) === destinations(entry) ? edit : null;
+  const weights = own?.weights ?? stored;
+  return {
+    weights,
+    isChanged: weights.some((weight, at) => weight !== stored[at]),
+    isOutdated: !!edit?.isChanged && edit.entry.ModifyIndex !== entry?.ModifyIndex,
+    /** What is being typed stays as it is. @param {number} at */
+    textOf: (at) => (own?.at === at ? own.text : String(weights[at] / 100)),
+    reset: () => setEdit(null),
+    /** @param {number} at @param {string} text A percentage. */
+    set(at, text) {
+      if (!entry) return;
+      // A slider that goes to its end and back leaves the others as it found them.
+      const start = own?.at === at ? own.start : weights;
+      const isValid = text !== '' && Number(text) >= 0 && Number(text) <= 100;
+      const main = stored.indexOf(Math.max(...stored));
+      const next = isValid
+        ? withWeight(start, { at, weight: hundredths(Number(text)), main })
+        : weights;
+      const isChanged = next.some((weight, place) => weight !== stored[place]);
+      setEdit({ entry, at, text, start, weights: next, isChanged });
+    },
+  };
+}
+
+/** @param {CanaryProps} props */
+export function Canary(props) {
+  const { entry, draft, mayWrite } = props;
+  /** @param {Event} event */
+  function submit(event) {
+    event.preventDefault();
+    if (draft.isChanged) review(props);
+  }
+  return html`
+    <form class="canary" aria-labelledby="canary" onSubmit=${submit}>
+      <h3 id="canary">${entry.ModifyIndex ? t('Change the split') : t('Start a canary')}</h3>
+      ${
+        draft.isOutdated &&
+        html`
+          <p class="notice warning" role="status">
+            ${t('Somebody else changed this split while you edited it. Check it again before you save.')}
+          </p>
+        `
+      }
+      ${splitNames(entry).map((name, at) => slider(name, at, props))}
+      ${
+        mayWrite
+          ? html`
+              <div class="actions">
+                <${Write} type="submit" class="main" aria-disabled=${!draft.isChanged}>
+                  ${t('Preview the change')}
+                <//>
+                <${Write} aria-disabled=${!draft.isChanged} onClick=${draft.reset}>${t('Reset')}<//>
+              </div>
+            `
+          : needs('service:write')
+      }
+    </form>
+  `;
+}
+
+/** @param {string} name @param {number} at @param {CanaryProps} props */
+function slider(name, at, { draft, mayWrite }) {
+  const value = draft.weights[at] / 100;
+  const shared = {
+    min: 0,
+    max: 100,
+    disabled: !mayWrite,
+    onInput: (/** @type {{currentTarget: HTMLInputElement}} */ event) =>
+      draft.set(at, event.currentTarget.value),
+  };
+  return html`
+    <div class="weight">
+      <label for="weight-${at}">${user(name)}</label>
+      <input
+        id="weight-${at}"
+        type="range"
+        ...${shared}
+        value=${value}
+        aria-valuetext=${percent(value)}
+      />
+      <span>
+        <input
+          type="number"
+          step="0.01"
+          required
+          ...${shared}
+          value=${draft.textOf(at)}
+          aria-label=${t('Percentage for {name}', { name })}
+        />
+        ${' %'}
+      </span>
+    </div>
+  `;
+}
+
+/** @param {CanaryProps} props */
+function review({ entry, draft, health, callsPerMinute }) {
+  const rows = splitNames(entry).map((name, at) => ({
+    at,
+    name,
+    before: entry.Splits[at].Weight,
+    after: draft.weights[at] / 100,
+    health: health[at],
+  }));
+  const starved = rows.filter((row) => row.after > 0 && row.health?.healthy === 0);
+  const estimate = (/** @type {number} */ share) =>
+    callsPerMinute > 0 &&
+    html`
+      <span class="note quiet">
+        ${t('about {n}/min', { n: number(Math.round((callsPerMinute * share) / 100)) })}
+      </span>
+    `;
+  /** @type {Column<typeof rows[0]>[]} */
+  const columns = [
+    { title: t('target'), cell: (row) => user(row.name) },
+    { title: t('instances'), cell: (row) => targetState(row.health) ?? t('not checked') },
+    {
+      title: t('before'),
+      class: 'number',
+      cell: (row) => [percent(row.before), estimate(row.before)],
+    },
+    {
+      title: t('after'),
+      class: 'number',
+      cell: (row) => html`
+        <b>${percent(row.after)}</b>
+        ${estimate(row.after)}
+      `,
+    },
+  ];
+  ask({
+    title: t('Change the split of {name}?', { name: visible(entry.Name, 80) }),
+    body: html`
+      <div class="cards split-preview">
+        <${Table}
+          rows=${rows}
+          columns=${columns}
+          id=${(/** @type {{at: number}} */ row) => row.at}
+        />
+      </div>
+      ${starved.map(
+        (row) => html`
+          <p class="notice warning">
+            ${t('{name} has no healthy instance. Without a failover, {share} of the requests will fail.', { name: row.name, share: percent(row.after) })}
+          </p>
+        `,
+      )}
+      <p>${t('Proxies in all datacenters apply it at once. Only the weights change.')}</p>
+    `,
+    button: t('Save'),
+    isDangerous: starved.length > 0,
+    async run() {
+      const Splits = entry.Splits.map((split, at) => ({ ...split, Weight: rows[at].after }));
+      const path = `config${query({ cas: entry.ModifyIndex })}`;
+      const { data: isSaved } = await send('PUT', path, { body: { ...entry, Splits } });
+      if (!isSaved) return t('Nothing was saved: somebody else changed this split first.');
+      draft.reset();
+      return t('Saved.');
+    },
+  });
+}

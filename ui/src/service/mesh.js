@@ -1,0 +1,140 @@
+// The part of a service's page that needs the mesh: calls, routing and intentions.
+import { get, send, token } from '../api.js';
+import { html, useEffect, useState } from '../lib.js';
+import { useLive } from '../live.js';
+import { needs, note, refusal } from '../parts/basics.js';
+import { fitsPath, isAway, named, query, settings } from '../route.js';
+import { rich, t } from '../text.js';
+import { Calls, callsPerMinute, pairsOf } from './calls.js';
+import { fitsIntentions, intentionsOf } from './intentions.js';
+import { code } from './matches.js';
+import { Routing } from './routing.js';
+import { sectionHead, unfitName } from './section.js';
+
+/** @type {ServiceRights} */
+const ALL_RIGHTS = { reads: true, writes: true, readsIntentions: true };
+
+/** As `authorize` in api.js, this asks another datacenter one question at a time.
+ * @param {string} name @returns {Promise<ServiceRights>} */
+async function rightsOn(name) {
+  const body = [
+    { Resource: 'service', Access: 'read', Segment: name },
+    { Resource: 'service', Access: 'write', Segment: name },
+    { Resource: 'intention', Access: 'read', Segment: name },
+  ];
+  const explain = (/** @type {typeof body[0]} */ { Resource, Access }) =>
+    get(`acl/explain${query({ resource: Resource, access: Access, name })}`);
+  /** @type {{Allow: boolean}[]} */
+  const answers =
+    isAway && token.value
+      ? await Promise.all(body.map(explain))
+      : (await send('POST', 'internal/acl/authorize', { body })).data;
+  const [reads, writes, readsIntentions] = answers.map((answer) => answer.Allow);
+  return { reads, writes, readsIntentions };
+}
+
+/** Null until they are known. Without an answer, the page tries everything.
+ * @param {string | false} name */
+function useRights(name) {
+  const [rights, setRights] = useState(settings.hasAcl ? null : ALL_RIGHTS);
+  useEffect(() => {
+    if (name && settings.hasAcl) rightsOn(name).then(setRights, () => setRights(ALL_RIGHTS));
+  }, []);
+  return rights;
+}
+
+/** @param {string} name @returns {ServiceMesh} */
+export function useMesh(name) {
+  const isPossible = settings.hasMesh !== false;
+  const rights = useRights(isPossible && name);
+  const reads = isPossible && !!rights?.reads;
+  const match = (/** @type {string} */ by) =>
+    reads &&
+    !!rights?.readsIntentions &&
+    fitsIntentions(name) &&
+    `connect/intentions/match${query({ by, name })}`;
+  const [chain, traffic, inbound, outbound] = useLive(
+    [
+      reads && fitsPath(name) && named('discovery-chain', name),
+      reads && `connect/traffic${query({ service: name })}`,
+      match('destination'),
+      match('source'),
+    ],
+    false,
+  );
+  const listed = (/** @type {Loaded<Record<string, Intention[]>>} */ loaded) => ({
+    ...loaded,
+    data: loaded.data && (Object.values(loaded.data)[0] ?? []),
+  });
+  return {
+    isOff: !isPossible || !!traffic.error?.body.includes('Connect must be enabled'),
+    rights,
+    chain: { ...chain, data: chain.data?.Chain },
+    traffic,
+    inbound: listed(inbound),
+    outbound: listed(outbound),
+  };
+}
+
+/** True if a proxy, a call, an entry or an intention concerns the service.
+ * @param {string} name @param {ServiceMesh} mesh @param {WhyInstance[]} instances */
+export function isInMesh(name, { isOff, chain, traffic, inbound, outbound }, instances) {
+  const { callers, callees } = pairsOf(name, traffic.data);
+  return (
+    !isOff &&
+    (instances.some((instance) => instance.Sidecar || instance.Kind) ||
+      callers.length + callees.length > 0 ||
+      (!!chain.data && !chain.data.Default) ||
+      !!inbound.data?.some((intention) => intention.DestinationName !== '*') ||
+      !!outbound.data?.some((intention) => intention.SourceName !== '*'))
+  );
+}
+
+/** @param {string} name @param {ServiceMesh} mesh */
+export const meshSections = (name, mesh) => html`
+  <${Calls} service=${name} traffic=${mesh.traffic} />
+  ${
+    mesh.chain.data
+      ? html`
+          <${Routing}
+            chain=${mesh.chain.data}
+            mayWrite=${!!mesh.rights?.writes}
+            callsPerMinute=${callsPerMinute(name, mesh.traffic.data)}
+          />
+        `
+      : [sectionHead({ id: 'routing', title: t('Routing') }), note(!fitsPath(name) && unfitName())]
+  }
+  ${refusal(mesh.chain)} ${intentionsOf(name, mesh)}
+`;
+
+/** Why the page has no calls, routing and intentions, once that is known.
+ * @param {string} name @param {ServiceMesh} mesh */
+export function outsideMesh(name, { isOff, rights, chain, traffic }) {
+  const hint = (/** @type {View} */ text) => html`
+    <p class="quiet">${text}</p>
+  `;
+  const reason = () => {
+    if (isOff)
+      return hint(
+        rich(
+          'The mesh is off. With {setting} in the configuration of the agents, this page shows calls, routing and intentions.',
+          { setting: code('connect { enabled = true }') },
+        ),
+      );
+
+    if (rights && !rights.reads) return needs('service:read');
+    if (chain.error || traffic.error) return refusal(chain.error ? chain : traffic);
+    return (
+      (chain.data || !fitsPath(name)) &&
+      traffic.data &&
+      hint(
+        rich(
+          'No sidecar, call or route was found. Add {block} to its registration to see its calls, routing and intentions here.',
+          { block: code('connect { sidecar_service {} }') },
+        ),
+      )
+    );
+  };
+  const content = reason();
+  return content && [sectionHead({ id: 'mesh', title: t('Mesh') }), content];
+}
