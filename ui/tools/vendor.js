@@ -9,7 +9,10 @@ const MODULES = {
   '@preact/signals': ['@preact/signals/dist/signals.module.js', 'signals.js'],
   '@preact/signals-core': ['@preact/signals-core/dist/signals-core.module.js', 'signals-core.js'],
   htm: ['htm/dist/htm.module.js', 'htm.js'],
+  '@dagrejs/dagre': ['@dagrejs/dagre/dist/dagre.esm.js', 'dagre.js'],
 };
+/** The file of dagre contains this package too. */
+const CONTAINED = ['@dagrejs/graphlib'];
 
 /** @param {string} path */
 const at = (path) => new URL(`../${path}`, import.meta.url);
@@ -20,10 +23,14 @@ const files = Object.values(MODULES).map(([source, name]) => [
   name,
   read(`node_modules/${source}`)
     .replace(/from"([^"]+)"/g, (_, from) => `from"./${MODULES[from][1]}"`)
+    .replace(/dagre\.esm\.js\.LEGAL\.txt/, 'LICENSES.txt')
     .replace(/\/\/# sourceMappingURL.*\n?/, ''),
 ]);
-const licences = Object.entries(JSON.parse(read('package.json')).dependencies).map(
-  ([name, version]) => `===== ${name} ${version}\n\n${read(`node_modules/${name}/LICENSE`)}`,
+const licences = [...Object.keys(JSON.parse(read('package.json')).dependencies), ...CONTAINED].map(
+  (name) => {
+    const { version } = JSON.parse(read(`node_modules/${name}/package.json`));
+    return `===== ${name} ${version}\n\n${read(`node_modules/${name}/LICENSE`)}`;
+  },
 );
 files.push(['LICENSES.txt', licences.join('\n')]);
 

@@ -1,87 +1,178 @@
 // Draws who calls whom. Callers are on the left of what they call.
-import { html } from '../lib.js';
-import { here } from '../route.js';
-import { number, t, visible } from '../text.js';
+import { html, signal, useLayoutEffect, useMemo, useRef, useState } from '../lib.js';
+import { note, state } from '../parts/basics.js';
+import { nameWidth, shorten } from '../parts/drawing.js';
+import { here, settings } from '../route.js';
+import { duration, t, visible } from '../text.js';
+import { layOut } from './layout.js';
 
-const [WIDTH, HEIGHT, COLUMN, ROW, MARGIN] = [150, 36, 350, 84, 30];
-const NAME_CHARS_MAX = 16;
+/** The room for a name. A box also has its padding and its border. */
+const NAME_WIDTH = { min: 104, max: 190 };
+const GATEWAY_NAME_WIDTH_MIN = 140;
+const BOX_EDGES_WIDTH = 26;
 
-/** @param {MeshPair} pair */
-const statusOf = ({ Action, Denied, Errors, Requests }) =>
-  Action === 'deny' ? 'critical' : Errors + Denied ? 'warning' : Requests ? 'passing' : 'idle';
+/** Undefined while it loads, and null if that has failed. */
+const library = signal(
+  /** @type {typeof import('@dagrejs/dagre') | null | undefined} */ (undefined),
+);
 
-/** The column of each service is its longest chain of callers, without the calls that close a circle.
- * @param {MeshPair[]} pairs */
-function columnsOf(pairs) {
-  /** @type {Map<string, number>} */
-  const columns = new Map();
-  /** @param {string} name @returns {number} */
-  const find = (name) => {
-    if (!columns.has(name)) {
-      columns.set(name, -1);
-      const callers = pairs.filter((it) => it.Destination === name);
-      columns.set(name, Math.max(-1, ...callers.map((it) => find(it.Source))) + 1);
-    }
-    return columns.get(name) ?? 0;
-  };
-  for (const { Destination } of pairs) find(Destination);
-  return columns;
+/** Only this page needs the layout library. */
+export async function loadLibrary() {
+  library.value = await import(`${settings.base}vendor/dagre.js`).catch(() => null);
 }
 
-/** @param {MeshPair} pair @param {number[]} from @param {number[]} to */
-function arrow(pair, [left, y1], [x2, y2]) {
-  const x1 = left + WIDTH;
-  const label = [
-    pair.Requests && t('{n}/min', { n: number(pair.Requests) }),
-    pair.Errors && t('{n} failed', { n: number(pair.Errors) }),
-    pair.Denied && t('{n} denied', { n: number(pair.Denied) }),
-  ];
-  // A call that goes back bends around the boxes.
-  const bend = x2 < x1 ? ROW / 2 : 0;
+/** @type {Record<Condition, string>} */
+export const STATUS_OF = {
+  failing: 'critical',
+  blocked: 'critical',
+  errors: 'warning',
+  denials: 'warning',
+  working: 'passing',
+  idle: '',
+  unknown: '',
+};
+
+const compact = new Intl.NumberFormat(document.documentElement.lang, { notation: 'compact' });
+
+/** @param {string} name */
+export const focusLink = (name) => here({ focus: name, search: null, offset: null });
+
+/** @param {View} text */
+export const quiet = (text) => html`
+  <span class="quiet">${text}</span>
+`;
+
+/** The health of a service, which the token may not be allowed to read.
+ * @param {MeshService | undefined} service */
+export const healthOf = (service) => (service ? state(service.Status) : quiet(t('unknown')));
+
+/** @param {MeshService | undefined} service */
+const isGateway = (service) => !!service?.Kind.endsWith('-gateway');
+
+/** @param {typeof import('@dagrejs/dagre')} dagre @param {Picture} picture
+ * @param {Map<string, MeshService>} services */
+function measureAndPlace(dagre, { nodes, links }, services) {
+  const names = nodes.map(({ name = '' }) => shorten(name, NAME_WIDTH.max));
+  const widths = nodes.map(({ name = '' }, at) => {
+    const least = isGateway(services.get(name)) ? GATEWAY_NAME_WIDTH_MIN : NAME_WIDTH.min;
+    return Math.ceil(Math.max(least, nameWidth(names[at]))) + BOX_EDGES_WIDTH;
+  });
+  return { names, ...layOut(dagre, widths, links) };
+}
+
+/** The two lines of a label: the rate, and the worst that is known. @param {JudgedPair} pair */
+function labelLines({ Requests, Errors, Denied, P99Ms, isCounted, condition }) {
+  const rate = isCounted && Requests > 0 && t('{n}/min', { n: compact.format(Requests) });
+  const trouble =
+    Errors && condition !== 'blocked'
+      ? t('{n} failed', { n: compact.format(Errors) })
+      : Denied
+        ? t('{n} denied', { n: compact.format(Denied) })
+        : condition === 'blocked' && t('denied');
+  if (trouble) return [rate, state(STATUS_OF[condition], trouble)];
+  if (!rate) return [isCounted ? t('no calls') : t('none counted')];
+  return [rate, P99Ms !== undefined && `p99 ${duration(P99Ms)}`];
+}
+
+/** @param {{node: GraphNode, text: string, rect: GraphRect, service?: MeshService, isFocus: boolean, onPoint: (isOn: boolean) => void}} props */
+function Box({ node: { name, others }, text, rect, service, isFocus, onPoint }) {
+  if (name === undefined)
+    return html`
+      <div class="box others" style=${pixels(rect)}>
+        <span>${t('and {n} more', { n: others })}</span>
+        ${quiet(t('in the table'))}
+      </div>
+    `;
   return html`
-    <g class="call ${statusOf(pair)}">
-      <path d="M${x1} ${y1}C${x1 + 80} ${y1 + bend} ${x2 - 80} ${y2 + bend} ${x2} ${y2}" />
-      <polygon points="${x2},${y2} ${x2 - 10},${y2 - 5} ${x2 - 10},${y2 + 5}" />
-      <text x=${(x1 + x2) / 2} y=${(y1 + y2) / 2 + bend}>${label.filter(Boolean).join(', ')}</text>
-    </g>
+    <a
+      class="box ${service?.Status ?? ''}"
+      style=${pixels(rect)}
+      href=${focusLink(name)}
+      title=${visible(name)}
+      aria-current=${isFocus && 'true'}
+      onPointerEnter=${() => onPoint(true)}
+      onPointerLeave=${() => onPoint(false)}
+    >
+      <bdi>${text}</bdi>
+      <span>${healthOf(service)}${isGateway(service) && quiet(` · ${t('gateway')}`)}</span>
+    </a>
   `;
 }
 
-/** @param {{pairs: MeshPair[]}} props */
-export function Graph({ pairs }) {
-  /** @type {number[]} */
-  const counts = [];
-  const places = new Map(
-    [...columnsOf(pairs)].sort().map(([name, column]) => {
-      counts[column] = (counts[column] ?? 0) + 1;
-      // Every second column is lower, so that a call that skips it passes between its boxes.
-      return [
-        name,
-        [MARGIN + column * COLUMN, MARGIN + (counts[column] - 1 + (column % 2) * 0.6) * ROW],
-      ];
-    }),
-  );
-  const end = (/** @type {number} */ axis) =>
-    Math.max(...[...places.values()].map((it) => it[axis])) + MARGIN;
+/** @param {JudgedPair} pair @param {GraphLayout['arrows'][0]} arrow @param {boolean} isFaint */
+const arrowView = ({ condition }, { line, tip }, isFaint) => html`
+  <g class="call ${condition} ${STATUS_OF[condition]} ${isFaint ? 'faint' : ''}">
+    <path class="line" d=${line} />
+    <path d=${tip} />
+  </g>
+`;
+
+/** Screen readers get these facts from the table. @param {JudgedPair} pair @param {GraphRect} rect */
+const labelView = (pair, rect) => html`
+  <div class="label" style=${pixels(rect)} aria-hidden="true">
+    <div>
+      ${labelLines(pair).map(
+        (line) =>
+          line &&
+          html`
+            <div>${line}</div>
+          `,
+      )}
+    </div>
+  </div>
+`;
+
+/** @param {Record<string, number>} sizes */
+const pixels = (sizes) =>
+  Object.fromEntries(Object.entries(sizes).map(([name, size]) => [name, `${size}px`]));
+
+/** @param {{picture: Picture, services: Map<string, MeshService>, focus: string}} props */
+export function Graph({ picture, services, focus }) {
+  const { nodes, links } = picture;
+  const dagre = library.value;
+  const frame = useRef(/** @type {HTMLElement | null} */ (null));
+  // The arrows of the service under the pointer stand out.
+  const [pointed, setPointed] = useState('');
+  const shape = JSON.stringify([
+    nodes.map(({ name }) => [name, isGateway(services.get(name ?? ''))]),
+    links.map(({ from, to }) => [from, to]),
+  ]);
+  const layout = useMemo(() => dagre && measureAndPlace(dagre, picture, services), [dagre, shape]);
+  useLayoutEffect(() => {
+    const box = layout?.boxes[nodes.findIndex((node) => node.name === focus)];
+    frame.current?.scrollTo(box ? box.left + (box.width - frame.current.clientWidth) / 2 : 0, 0);
+  }, [focus, !layout]);
+  if (!layout)
+    return (
+      dagre === null && note(t('The graph could not be loaded. Reload the page to try again.'))
+    );
+  const { width, height, names, boxes, arrows } = layout;
+  /** @param {JudgedPair} pair */
+  const isFaint = ({ Source, Destination }) =>
+    pointed !== focus &&
+    nodes.some(({ name }) => name === pointed) &&
+    ![Source, Destination].includes(pointed);
   return html`
-    <div class="graph">
-      <svg
-        width=${end(0) + WIDTH}
-        height=${end(1) + MARGIN}
-        role="group"
-        aria-label=${t('Who calls whom')}
-      >
-        ${pairs.map((it) => arrow(it, places.get(it.Source) ?? [], places.get(it.Destination) ?? []))}
-        ${[...places].map(
-          ([name, [x, y]]) => html`
-            <a href=${here({ search: name })}>
-              <title>${visible(name)}</title>
-              <rect x=${x} y=${y - HEIGHT / 2} width=${WIDTH} height=${HEIGHT} rx="6" />
-              <text x=${x + WIDTH / 2} y=${y}>${visible(name, NAME_CHARS_MAX)}</text>
-            </a>
+    <div ref=${frame} class="graph" role="group" aria-label=${t('Who calls whom')}>
+      <div style=${pixels({ width, height })}>
+        <svg width=${width} height=${height} aria-hidden="true">
+          ${links.map(({ pair }, at) => arrowView(pair, arrows[at], isFaint(pair)))}
+        </svg>
+        ${links.map(({ pair }, at) => labelView(pair, arrows[at].label))}
+        ${nodes.map(
+          (node, at) => html`
+            <${Box}
+              key=${node.name ?? at}
+              node=${node}
+              text=${names[at]}
+              rect=${boxes[at]}
+              service=${services.get(node.name ?? '')}
+              isFocus=${node.name === focus}
+              onPoint=${(/** @type {boolean} */ isOn) => setPointed((isOn && node.name) || '')}
+            />
           `,
         )}
-      </svg>
+      </div>
     </div>
   `;
 }

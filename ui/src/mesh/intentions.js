@@ -3,9 +3,11 @@ import { send } from '../api.js';
 import { html } from '../lib.js';
 import { Write, bold, note, state } from '../parts/basics.js';
 import { ask } from '../parts/dialog.js';
-import { paged } from '../parts/table.js';
-import { query, settings } from '../route.js';
-import { t, visible } from '../text.js';
+import { howToAdd, paged } from '../parts/table.js';
+import { go, link, query, settings } from '../route.js';
+import { t, user, visible } from '../text.js';
+import { isFound, searchField } from './frame.js';
+import { conditionText } from './rule.js';
 
 /** @param {string} action */
 export const actionOf = (action) =>
@@ -14,6 +16,11 @@ export const actionOf = (action) =>
     : action === 'deny'
       ? state('critical', t('denied'))
       : state('warning', t('by request'));
+
+/** One HTTP rule as a line. @param {IntentionRule} rule */
+export const ruleText = (rule) => html`
+  <span class="note">${actionOf(rule.Action)}${' '}${user(conditionText(rule), 600)}</span>
+`;
 
 /** An empty action deletes it.
  * @param {{source: string, destination: string}} names @param {string} Action @param {MeshData} mesh */
@@ -65,10 +72,12 @@ function form(mesh) {
   /** @param {SubmitEvent & {target: HTMLFormElement, submitter: HTMLButtonElement}} event */
   const submit = (event) => {
     event.preventDefault();
-    const [source, destination] = [...new FormData(event.target).values()].map((it) =>
-      String(it).trim(),
+    const [source, destination] = [...new FormData(event.target).values()].map((value) =>
+      String(value).trim(),
     );
-    change({ source, destination }, event.submitter.value, mesh);
+    const action = event.submitter.value;
+    if (action === 'rules') go(link('intentions', { source, destination }));
+    else change({ source, destination }, action, mesh);
   };
   const fields = [t('Source'), t('Destination')].map(
     (label) => html`
@@ -79,46 +88,65 @@ function form(mesh) {
     `,
   );
   return html`
-    <form class="controls" onSubmit=${submit}>
+    <form class="fields new-intention" onSubmit=${submit}>
       ${fields}
-      <button value="allow">${t('Add allow')}</button>
-      <button value="deny">${t('Add deny')}</button>
+      <div class="actions">
+        <button value="allow">${t('Add allow')}</button>
+        <button value="deny">${t('Add deny')}</button>
+        <button value="rules">${t('Add HTTP rules')}</button>
+      </div>
     </form>
   `;
 }
 
-/** @param {Intention[]} rows @param {MeshData} mesh */
-export function intentionList(rows, mesh) {
+/** @param {Intention} intention @param {MeshData} mesh */
+function buttons({ SourceName: source, DestinationName: destination, SourcePeer, Action }, mesh) {
+  const names = { source, destination };
+  const other = !SourcePeer && toggle(names, Action, mesh);
+  if (!other) return null;
+  return html`
+    <div class="actions">
+      ${other}
+      <${Write} onClick=${() => change(names, '', mesh)}>${t('Delete')}<//>
+      ${
+        destination !== '*' &&
+        html`
+          <${Write} onClick=${() => go(link('intentions', names))}>${t('HTTP rules')}<//>
+        `
+      }
+    </div>
+  `;
+}
+
+/** @param {MeshData} mesh @param {Loaded<unknown>} list */
+export function intentionList(mesh, list) {
   /** @type {Column<Intention>[]} */
   const columns = [
-    { title: t('source'), cell: (it) => [bold(it.SourceName), note(it.SourcePeer)] },
-    { title: t('destination'), cell: (it) => bold(it.DestinationName) },
+    {
+      title: t('source'),
+      class: 'name',
+      cell: (row) => [bold(row.SourceName), note(row.SourcePeer)],
+    },
+    { title: t('destination'), class: 'name', cell: (row) => bold(row.DestinationName) },
     {
       title: t('calls'),
-      cell: (it) => [
-        actionOf(it.Action),
-        note(it.Description),
-        it.Permissions?.map(({ Action, HTTP }) => note(`${Action} ${JSON.stringify(HTTP)}`)),
+      cell: (row) => [
+        row.Permissions?.map(ruleText) ?? actionOf(row.Action),
+        note(row.Description),
       ],
     },
-    {
-      title: t('change'),
-      cell: ({ SourceName: source, DestinationName: destination, SourcePeer, Action }) => {
-        const other = !SourcePeer && toggle({ source, destination }, Action, mesh);
-        return (
-          other &&
-          html`
-            ${other}${' '}
-            <${Write} onClick=${() => change({ source, destination }, '', mesh)}>${t('Delete')}<//>
-          `
-        );
-      },
-    },
+    { title: t('change'), class: 'buttons', cell: (row) => buttons(row, mesh) },
   ];
+  const rows = mesh.intentions.filter((row) => isFound(row.SourceName, row.DestinationName));
+  /** @param {Intention} row */
+  const id = (row) => JSON.stringify([row.SourcePeer, row.SourceName, row.DestinationName]);
+  const empty = howToAdd(
+    t('No intentions, so the default decides on all calls. To add one from a terminal:'),
+    'tribune intention create SOURCE DESTINATION',
+    list,
+  );
   return html`
-    ${!settings.isReadOnly && form(mesh)}
-    <div class="cards">
-      ${paged(rows, columns, (it) => JSON.stringify([it.SourcePeer, it.SourceName, it.DestinationName]))}
-    </div>
+    ${!settings.isReadOnly && form(mesh)} ${searchField(mesh.intentions)}
+    <div class="cards mesh-table">${paged(rows, columns, id, empty)}</div>
   `;
 }

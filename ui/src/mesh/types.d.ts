@@ -1,4 +1,4 @@
-// The types of the mesh's API.
+// The types of the mesh's API, and of its graph.
 
 interface MeshPair {
   Source: string;
@@ -8,6 +8,67 @@ interface MeshPair {
   Denied: number;
   Action: string;
   Intention: string;
+  P50Ms?: number;
+  P99Ms?: number;
+  FailingSince?: string;
+  Cause?: string;
+}
+
+interface MeshService {
+  Status: Health;
+  Kind: string;
+  /** True once its proxies have reported a call to it. */
+  IsCounted: boolean;
+}
+
+interface MeshTraffic {
+  DefaultAction: string;
+  Pairs: MeshPair[];
+  Incomplete?: string[];
+  /** Servers of earlier versions have none. */
+  Services?: Record<string, MeshService>;
+}
+
+type Condition = 'failing' | 'blocked' | 'errors' | 'denials' | 'working' | 'idle' | 'unknown';
+type JudgedPair = MeshPair & { isCounted: boolean; condition: Condition };
+
+/** A service, or all the callers or callees for which the graph has no room. */
+type GraphNode = { name: string; others?: undefined } | { others: number; name?: undefined };
+/** Its ends are places in a list of boxes. */
+type GraphLink = { from: number; to: number };
+interface Picture {
+  nodes: GraphNode[];
+  links: (GraphLink & { pair: JudgedPair })[];
+}
+
+type GraphPoint = { x: number; y: number };
+type GraphRect = { left: number; top: number; width: number; height: number };
+interface GraphLayout {
+  width: number;
+  height: number;
+  boxes: GraphRect[];
+  arrows: { line: string; tip: string; label: GraphRect }[];
+}
+
+interface HeaderRule {
+  Name: string;
+  Invert?: boolean;
+  IgnoreCase?: boolean;
+  /** One test, such as `Exact`. */
+  [test: string]: unknown;
+}
+
+interface HttpRule {
+  Methods?: string[];
+  Header?: HeaderRule[];
+  /** At most one test of the path, such as `PathPrefix`. */
+  [test: string]: unknown;
+}
+
+interface IntentionRule {
+  Action: string;
+  HTTP?: HttpRule;
+  JWT?: unknown;
 }
 
 interface Intention {
@@ -16,10 +77,28 @@ interface Intention {
   SourcePeer?: string;
   Action: string;
   Description?: string;
-  Permissions?: { Action: string; HTTP: unknown }[];
+  Permissions?: IntentionRule[];
+}
+
+/** An intention within the entry of its destination. */
+interface IntentionSource {
+  Name: string;
+  Peer?: string;
+  Action?: string;
+  Permissions?: IntentionRule[];
 }
 
 interface MeshData {
   pairs: MeshPair[];
   intentions: Intention[];
+}
+
+type EntryId = { kind: string; name: string };
+
+interface ConfigEntry {
+  Kind: string;
+  /** The kind `mesh` has none. */
+  Name?: string;
+  ModifyIndex?: number;
+  [field: string]: any;
 }

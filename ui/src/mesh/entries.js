@@ -1,0 +1,107 @@
+// What the UI knows of configuration entries: their kinds, their names and their text.
+import { link } from '../route.js';
+import { t } from '../text.js';
+import { without } from './rule.js';
+
+/** @typedef {object} EntryKind
+ * @property {string} purpose
+ * @property {string} [onlyName] The name of a kind that has one entry.
+ * @property {(name: string) => object} example The fields that a new entry starts with.
+ * @property {(entry: ConfigEntry) => unknown[] | undefined} [gist] Its main values, for the list. */
+
+/** @param {any[] | undefined} rows */
+const namesOf = (rows) => rows?.map((row) => row.Name);
+
+/** The kinds that have an effect. Entries of other kinds can be read and edited too.
+ * @returns {Map<string, EntryKind>} */
+export const entryKinds = () =>
+  new Map(
+    Object.entries(
+      /** @type {Record<string, EntryKind>} */ ({
+        'service-defaults': {
+          purpose: t('The protocol and the limits of a service.'),
+          example: () => ({ Protocol: 'http' }),
+          gist: (entry) => [entry.Protocol],
+        },
+        'service-router': {
+          purpose: t('Routes by path, method or header, with retries and timeouts.'),
+          example: (Service) => ({
+            Routes: [{ Match: { HTTP: { PathPrefix: '/' } }, Destination: { Service } }],
+          }),
+          gist: (entry) => [t('{n} route|{n} routes', { n: entry.Routes?.length ?? 0 })],
+        },
+        'service-splitter': {
+          purpose: t('The percentage of requests for each service or subset.'),
+          example: (Service) => ({ Splits: [{ Weight: 100, Service }] }),
+          gist: (entry) =>
+            entry.Splits?.map(
+              (/** @type {any} */ { Weight = 0, Service, ServiceSubset }) =>
+                `${ServiceSubset || Service || entry.Name} ${Weight}%`,
+            ),
+        },
+        'service-resolver': {
+          purpose: t('Subsets of instances, redirects and failover.'),
+          example: () => ({ Subsets: { v1: { Filter: 'Service.Meta.version == v1' } } }),
+          gist: (entry) => [
+            ...Object.keys(entry.Subsets ?? {}),
+            entry.Redirect && t('redirect'),
+            entry.Failover && t('failover'),
+          ],
+        },
+        'service-intentions': {
+          purpose: t('Who may call a service.'),
+          example: () => ({ Sources: [{ Name: '', Action: 'allow' }] }),
+          gist: (entry) => namesOf(entry.Sources),
+        },
+        'ingress-gateway': {
+          purpose: t('The ports on which outside clients reach the mesh.'),
+          example: () => ({
+            Listeners: [{ Port: 8080, Protocol: 'tcp', Services: [{ Name: '' }] }],
+          }),
+          gist: (entry) =>
+            entry.Listeners?.map((/** @type {any} */ { Protocol, Port }) => `${Protocol} ${Port}`),
+        },
+        'terminating-gateway': {
+          purpose: t('The outside services that the mesh can call.'),
+          example: () => ({ Services: [{ Name: '' }] }),
+          gist: (entry) => namesOf(entry.Services),
+        },
+        'proxy-defaults': {
+          purpose: t('Defaults for all proxies.'),
+          onlyName: 'global',
+          example: () => ({ Config: { protocol: 'tcp' } }),
+          gist: (entry) => [entry.Config?.protocol],
+        },
+        mesh: {
+          purpose: t('TLS versions and request normalization for the whole mesh.'),
+          onlyName: 'mesh',
+          example: () => ({ TLS: { Incoming: { TLSMinVersion: 'TLSv1_2' } } }),
+        },
+      }),
+    ),
+  );
+
+/** @param {EntryId} id @returns {ConfigEntry} */
+export const newEntry = ({ kind, name }) => ({
+  Kind: kind,
+  ...(kind !== 'mesh' && { Name: name }),
+  ...entryKinds().get(kind)?.example(name),
+});
+
+/** @param {ConfigEntry} entry @returns {EntryId} */
+export const idOf = ({ Kind, Name = Kind }) => ({ kind: Kind, name: Name });
+
+/** The servers ignore the case of ASCII letters in names. @param {string} name */
+export const foldCase = (name) => name.replace(/[A-Z]/g, (letter) => letter.toLowerCase());
+
+/** @param {ConfigEntry[]} entries @param {EntryId} id */
+export const findEntry = (entries, { kind, name }) =>
+  entries.find((entry) => entry.Kind === kind && foldCase(idOf(entry).name) === foldCase(name)) ??
+  null;
+
+/** @param {EntryId} id */
+export const entryLink = (id, mode = '') => link('config', { ...id, mode });
+
+/** The JSON of an entry, without what the servers add to it. @param {ConfigEntry | null} entry */
+export const textOf = (entry) =>
+  entry ? JSON.stringify(without(entry, 'Hash', 'CreateIndex', 'ModifyIndex'), null, 2) : '';
