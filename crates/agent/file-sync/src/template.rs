@@ -255,6 +255,7 @@ mod tests {
             ("{{ {'a': [keys.typo]} | tojson }}", "undefined"),
             ("{{ ['a', keys.typo] | join(',') }}", "undefined"),
             ("{{ [{'a': 1}] | join(',', attribute='typo') }}", "undefined"),
+            ("{% set n = namespace() %}{% set n.x = n %}{{ n }}", "nested too deeply"),
             ("{% macro m() %}{{ m() }}{% endmacro %}{{ m() }}", "recursion"),
             (&format!("{forever}{{% endfor %}}{{% endfor %}}"), "takes too long"),
             ("{% for a in range(9999) %}{{ range(99999) | sum }}{% endfor %}", "takes too long"),

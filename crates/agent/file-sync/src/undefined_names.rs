@@ -7,7 +7,12 @@
 use std::sync::Arc;
 
 use minijinja::value::{Kwargs, Rest, ValueKind, ValueOrKwargs, from_args};
-use minijinja::{Environment, Error, State, UndefinedBehavior, Value, escape_formatter, filters};
+use minijinja::{
+    Environment, Error, ErrorKind, State, UndefinedBehavior, Value, escape_formatter, filters,
+};
+
+/// Far more than the 128 levels that `fromjson` reads.
+const NESTING_MAX: usize = 1000;
 
 /// How far a filter or test looks into its arguments.
 #[derive(Clone, Copy)]
@@ -176,14 +181,18 @@ fn require(state: &State, value: &Value) -> Result<(), Error> {
 /// Checks the items of lists and maps too.
 fn require_items(state: &State, value: &Value) -> Result<(), Error> {
     let mut pending = Vec::new();
-    let mut next = Some(value.clone());
-    while let Some(value) = next {
+    let mut next = Some((value.clone(), 0));
+    while let Some((value, level)) = next {
+        if level > NESTING_MAX {
+            let why = "a value is nested too deeply: does it contain itself?";
+            return Err(Error::new(ErrorKind::InvalidOperation, why));
+        }
         require(state, &value)?;
         let is_map = value.kind() == ValueKind::Map;
         if is_map || matches!(value.kind(), ValueKind::Seq | ValueKind::Iterable) {
             for item in value.try_iter().into_iter().flatten() {
                 state.consume_fuel(1)?;
-                pending.push(if is_map { value.get_item(&item)? } else { item });
+                pending.push((if is_map { value.get_item(&item)? } else { item }, level + 1));
             }
         }
         next = pending.pop();
