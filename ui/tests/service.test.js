@@ -132,6 +132,7 @@ test('an instance shows its registration and its sidecar, which the list folds t
   await page.follow('shop');
   await page.sees('1 sidecar fails');
   await page.sees('1 of 2 instances pass');
+  assert.deepEqual(await page.lines('.labels b'), ['shop-v2', 'shop-v1']);
   const row = (id) => page.locator('.instance-list > li').filter({ hasText: id });
   assert.match(await row('shop-v1').innerText(), /blue\s+version=v1[^]*zone eu-1a · weight 7/);
   assert.match(await row('shop-v2').innerText(), /^critical[^]*not in the mesh[^]*dial 21000/);
@@ -152,7 +153,7 @@ test('the heading never contradicts the rows, and a page says that the mesh is o
   await page.sees(/^\s*in health reads/);
   assert.deepEqual(await page.lines('.service-summary'), ['1 of 1 instances pass']);
   await plain.register('web', { status: 'warning' });
-  await page.sees('1 with a warning');
+  await page.sees(/^\s*1 with a warning/);
   assert.deepEqual(await page.lines('.instance > .state'), ['warning']);
   await page.sees('The mesh is off.');
   await assertSound(page);
@@ -196,6 +197,29 @@ test('real calls have a rate and a latency, and an outage is at the top of the p
   await page.sees(/Calls from web to api have been failing since .*: no healthy instance/);
   await page.sees(/\d+ (of \d+ )?failed/);
   await assertSound(page);
+});
+
+test('of many callers the worst come first, and the others on request', async (t) => {
+  await local.register('busy');
+  await local.reportCalls(
+    'busy',
+    range(30).map((n) => `caller-${n}`),
+    { requests: 1_234_567 },
+  );
+  await local.reportCalls('busy', ['intruder'], { denied: 4 });
+  const page = await tab(t, local, 'dc1/services/busy', {
+    locale: 'zh-CN',
+    viewport: { width: 740, height: 600 },
+  });
+  await page.sees('4 次被拒绝');
+  const callers = () => page.lines('#callers td:first-child');
+  assert.deepEqual([(await callers())[0], (await callers()).length], ['intruder', 10]);
+  await assertSound(page);
+  await page.press('显示更多（还有 21 项）');
+  await page.sees('caller-9');
+  assert.equal((await callers()).length, 31);
+  await page.follow('路由');
+  assert.equal(await page.evaluate(() => document.activeElement.id), 'routing');
 });
 
 test('the picture has routes, splits, redirects and failover in the order of a request', async (t) => {
@@ -288,7 +312,9 @@ test('a change of somebody else is not overwritten, also in another datacenter',
 
 test('subsets are enough to start a canary, but it needs the permission', async (t) => {
   await addCanary('feed');
-  const rules = 'service "feed" { policy = "read" } node_prefix "" { policy = "read" }';
+  const rules = ['service "feed"', 'service "mine"', 'node "n1"']
+    .map((it) => `${it} { policy = "read" }`)
+    .join('\n');
   const reader = await tab(t, east, 'east/services/feed', {
     token: await east.tokenWith('reader', rules),
   });
@@ -298,6 +324,9 @@ test('subsets are enough to start a canary, but it needs the permission', async 
   // The token may not read the sidecars, which must not look like a service without any.
   assert.deepEqual(await reader.lines('.routing .state'), []);
   await assertSound(reader);
+  await east.register('mine', { node: 'hidden' });
+  await reader.visit('east/services/mine');
+  await reader.sees('You may read no instance of this service.');
 
   const page = await tab(t, east, 'east/services/feed');
   await page.slider('feed / v2').fill('5');

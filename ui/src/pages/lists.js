@@ -24,7 +24,7 @@ import {
   statusTabs,
   sum,
 } from '../parts/table.js';
-import { param, query, serviceLink, settings } from '../route.js';
+import { param, query, serviceLink } from '../route.js';
 import { number, relative, rich, t, user } from '../text.js';
 
 /** @returns {Column<{Status: Health, Problem: Check | null}>} */
@@ -61,8 +61,12 @@ const passingColumn = () => ({
   ],
 });
 
-/** @returns {Column<Service>} */
+/** An optional column is shown only if a row has a text for it.
+ * @template Row @typedef {Column<Row> & {isOptional?: boolean}} ListColumn */
+
+/** @returns {ListColumn<Service>} */
 const sidecarsColumn = () => ({
+  isOptional: true,
   title: t('sidecars'),
   class: 'number wide',
   text: ({ Sidecars }) => (Sidecars ? `${Sidecars.Passing} of ${sum(Sidecars)}` : ''),
@@ -104,7 +108,7 @@ export function KnownServices() {
 }
 
 /** @template {{Name: string}} Row
- * @param {{list: string, title: string, example: string, columns: Column<Row>[], fold?: boolean,
+ * @param {{list: string, title: string, example: string, columns: ListColumn<Row>[], fold?: boolean,
  *   adding: {text: string, command: string}}} props */
 function ListPage({ list, title, example, columns, fold, adding }) {
   const wanted = { ...selection(), fold };
@@ -150,7 +154,7 @@ function ListPage({ list, title, example, columns, fold, adding }) {
     }
     <${Table}
       rows=${data?.Rows}
-      columns=${columns}
+      columns=${columns.filter((column) => !column.isOptional || data?.Rows.some((row) => column.text?.(row)))}
       id=${(/** @type {Row} */ row) => row.Name}
       empty=${help}
     />
@@ -178,7 +182,7 @@ export function ServicesPage() {
     passingColumn(),
     tagsColumn(),
     problemColumn(),
-    ...(settings.hasMesh === false ? [] : [sidecarsColumn()]),
+    sidecarsColumn(),
   ];
   return html`
     <${ListPage}

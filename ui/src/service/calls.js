@@ -133,15 +133,21 @@ function period({ Now, Since }) {
     : t('since {time}', { time: clock(Since * 1000) });
 }
 
+/** At most four digits, so that a rate fits its column. @param {number} value */
+function shortNumber(value) {
+  if (value > 0 && value < 0.1) return '<0.1';
+  return value.toLocaleString(document.documentElement.lang, {
+    notation: value < 10_000 ? 'standard' : 'compact',
+    maximumFractionDigits: value < 10 ? 1 : 0,
+  });
+}
+
 /** @returns {CallMeasure[]} */
 const measures = () => [
   {
     title: t('rate'),
     measured: (counts, minutes) => counts.Requests / minutes,
-    format: (rate) =>
-      t('{n}/min', {
-        n: rate > 0 && rate < 0.1 ? '<0.1' : Number(rate.toFixed(rate < 10 ? 1 : 0)),
-      }),
+    format: (rate) => t('{n}/min', { n: shortNumber(rate) }),
   },
   {
     title: t('errors'),

@@ -26,12 +26,15 @@ export const statusOf = ({ Checks, Sidecar }) => worstOf(Sidecar ? [...Checks, S
  * @param {WhyInstance} instance */
 export const hasFailingSidecar = (instance) => statusOf(instance) !== worstOf(instance.Checks);
 
+/** The worst come first. @param {WhyInstance} instance */
+const rank = (instance) => ['critical', 'warning', 'passing'].indexOf(statusOf(instance));
+
 /** @param {InstanceContext} context */
 export const instanceList = (context) =>
   context.why.Instances.length > 0 &&
   html`
     <ul class="instance-list" aria-label=${t('instances')}>
-      ${context.why.Instances.map((instance) => instanceItem(instance, context))}
+      ${context.why.Instances.toSorted((one, other) => rank(one) - rank(other)).map((instance) => instanceItem(instance, context))}
     </ul>
   `;
 

@@ -55,6 +55,7 @@ export function intentionsOf(service, { inbound, outbound, traffic, rights }) {
   if (!fitsIntentions(service))
     return [sectionHead({ id: 'intentions', title: t('Intentions') }), note(unfitName())];
   const editor = entryLink('service-intentions', service);
+  const hidden = rights?.readsIntentions === false ? { data: [], isPartial: true } : undefined;
   const fallback = traffic.data?.DefaultAction;
   return html`
     ${sectionHead({
@@ -82,7 +83,7 @@ export function intentionsOf(service, { inbound, outbound, traffic, rights }) {
             note(it.DestinationName === '*' && t('for all destinations')),
           ],
         },
-        loaded: rights?.readsIntentions ? inbound : { data: [], isPartial: true },
+        loaded: hidden ?? inbound,
         empty: rich('None. To allow or deny a caller, add it to {editor}.', { editor }),
       })}
       ${intentionTable({
@@ -94,7 +95,7 @@ export function intentionsOf(service, { inbound, outbound, traffic, rights }) {
             note(it.SourceName === '*' && t('for all callers')),
           ],
         },
-        loaded: rights?.readsIntentions ? outbound : { data: [], isPartial: true },
+        loaded: hidden ?? outbound,
         empty: t('None. Add one on the page of the service that it calls.'),
       })}
     </div>

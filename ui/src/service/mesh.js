@@ -2,7 +2,7 @@
 import { get, send, token } from '../api.js';
 import { html, useEffect, useState } from '../lib.js';
 import { useLive } from '../live.js';
-import { needs, note, refusal } from '../parts/basics.js';
+import { note, refusal } from '../parts/basics.js';
 import { fitsPath, isAway, named, query, settings } from '../route.js';
 import { rich, t } from '../text.js';
 import { Calls, callsPerMinute, pairsOf } from './calls.js';
@@ -109,7 +109,7 @@ export const meshSections = (name, mesh) => html`
 
 /** Why the page has no calls, routing and intentions, once that is known.
  * @param {string} name @param {ServiceMesh} mesh */
-export function outsideMesh(name, { isOff, rights, chain, traffic }) {
+export function outsideMesh(name, { isOff, chain, traffic }) {
   const hint = (/** @type {View} */ text) => html`
     <p class="quiet">${text}</p>
   `;
@@ -122,7 +122,6 @@ export function outsideMesh(name, { isOff, rights, chain, traffic }) {
         ),
       );
 
-    if (rights && !rights.reads) return needs('service:read');
     if (chain.error || traffic.error) return refusal(chain.error ? chain : traffic);
     return (
       (chain.data || !fitsPath(name)) &&
@@ -136,5 +135,11 @@ export function outsideMesh(name, { isOff, rights, chain, traffic }) {
     );
   };
   const content = reason();
-  return content && [sectionHead({ id: 'mesh', title: t('Mesh') }), content];
+  return (
+    content && [
+      sectionHead({ id: 'mesh', title: t('Mesh') }),
+      content,
+      note(traffic.isPartial && t('Access control hides some calls.')),
+    ]
+  );
 }

@@ -41,6 +41,7 @@ export function ServicePage({ name }) {
   const isWhole = !node && !id && instances.length >= (data?.Total ?? 0);
   const counts = useCounts(name, why, isWhole);
   const owner = instances.find((instance) => instance.SidecarOf)?.SidecarOf;
+
   const hasMesh = !owner && isInMesh(name, mesh, instances);
   return html`
     <${Head} title=${name} note=${summary(counts, isWhole ? instances : [])}>
@@ -48,7 +49,8 @@ export function ServicePage({ name }) {
       <${Field} name="tag" label=${t('Query with a tag')} />
     <//>
     ${refusal(why)} ${failingCalls(name, mesh.traffic)} ${owner && sidecarNotice(owner)}
-    ${data && !data.Known && unknown(name, data)} ${hasMesh && contents()}
+    ${data && !data.Known && (why.isPartial ? hiddenNotice() : unknown(name, data))}
+    ${hasMesh && contents()}
     ${
       (node || id) &&
       html`
@@ -65,6 +67,7 @@ export function ServicePage({ name }) {
       data &&
       html`
         <${ServicePlot} name=${name} />
+        ${note(instances.some(hasFailingSidecar) && t('The plot counts the checks of the instances, and not those of their sidecars.'))}
       `
     }
     ${data?.Known && !hasMesh && !owner && name !== 'consul' && outsideMesh(name, mesh)}
@@ -133,6 +136,13 @@ const sidecarNotice = (service) => html`
         },
       )}
     </p>
+  </div>
+`;
+
+const hiddenNotice = () => html`
+  <div class="notice">
+    <p>${t('You may read no instance of this service. That needs node:read on its nodes.')}</p>
+    ${loginHint()}
   </div>
 `;
 

@@ -150,6 +150,10 @@ export default {
   'Its sidecars could not be read, and are not counted.': '无法读取它的 Sidecar，因此未计入。',
   '{n} with a warning': '{n} 个有警告',
   '{n} sidecars fail': '{n} 个 Sidecar 异常',
+  'You may read no instance of this service. That needs node:read on its nodes.':
+    '你无权读取此服务的任何实例。这需要对其节点的 node:read。',
+  'The plot counts the checks of the instances, and not those of their sidecars.':
+    '图表只统计实例自身的检查，不包括其 Sidecar 的检查。',
   'On this page': '本页内容',
   'These are the sidecars of {service}. Its page shows the calls, routing and intentions.':
     '这些是 {service} 的 Sidecar。调用、路由和访问意图见该服务的页面。',
