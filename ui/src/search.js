@@ -39,8 +39,9 @@ async function find(typed, signal) {
   const name = nameIn(whole) || whole;
   /** @template Row @param {string} kind @param {(row: Row) => Found} show */
   const list = async (kind, show, search = name) => {
+    const fold = kind === 'services';
     /** @type {Page<Row>} */
-    const page = await get(`list/${kind}${query({ search, limit: EACH_MAX, stale: 1 })}`);
+    const page = await get(`list/${kind}${query({ search, fold, limit: EACH_MAX, stale: 1 })}`);
     const more = {
       kind: '',
       name: t('All {n} matches', { n: page.Total }),

@@ -76,7 +76,7 @@ test('a token stays in the tab, and a refusal names the missing right', async ()
     [secret, '', 0],
   );
   await page.follow('Now');
-  await page.sees('All you can see is healthy');
+  await page.sees('Not everything could be checked');
   await page.follow('Cluster');
   await page.sees('operator:read');
   await page.press('Log out', 'header');

@@ -7,7 +7,7 @@ import { join } from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { fileURLToPath } from 'node:url';
 
-const PROGRAM =
+export const PROGRAM =
   process.env.TRIBUNE ?? fileURLToPath(new URL('../../target/debug/tribune', import.meta.url));
 const DEADLINE_MS = 60_000;
 
@@ -132,6 +132,33 @@ export class Agent {
         Status: status,
         Output: output,
       },
+    });
+  }
+
+  /** The sidecar of an instance that is in the catalog. No proxy runs. */
+  addSidecar(service, { node, id = service, upstreams }) {
+    const Upstreams = upstreams.map((name, n) => ({
+      DestinationName: name,
+      LocalBindPort: 9000 + n,
+    }));
+    return this.put('catalog/register', {
+      Node: node,
+      SkipNodeUpdate: true,
+      Service: {
+        Kind: 'connect-proxy',
+        ID: `${id}-sidecar-proxy`,
+        Service: `${service}-sidecar-proxy`,
+        Port: 21000,
+        Proxy: { DestinationServiceName: service, DestinationServiceID: id, Upstreams },
+      },
+    });
+  }
+
+  /** Reports these counts for each of the callers, as the sidecar of the service would. */
+  reportCalls(service, callers, { requests = 0, errors = 0, denied = 0 }) {
+    const calls = { requests, errors, denied, was_allowed: requests > 0 };
+    return this.put('agent/connect/report', {
+      Calls: [service, callers.map((name) => [name, calls])],
     });
   }
 

@@ -96,10 +96,10 @@ function watchRequests(page) {
 }
 
 /** Where the page breaks the rules of WCAG 2.2 AA, as far as axe can tell. */
-export async function accessibilityFaults(page) {
+export async function accessibilityFaults(page, within = 'html') {
   if (!(await page.evaluate(() => 'axe' in window))) await page.evaluate(axe.source);
-  return page.evaluate(async () => {
-    const { violations } = await window.axe.run({
+  return page.evaluate(async (selector) => {
+    const { violations } = await window.axe.run(selector, {
       runOnly: ['wcag2a', 'wcag2aa', 'wcag21a', 'wcag21aa', 'wcag22aa'],
       resultTypes: ['violations'],
       preload: false,
@@ -107,7 +107,7 @@ export async function accessibilityFaults(page) {
     return violations.map(
       ({ id, nodes: [first] }) => `${id}: ${first.html.slice(0, 200)} ${first.failureSummary}`,
     );
-  });
+  }, within);
 }
 
 /** Fails if the page has had an error, has text that cannot be read, or is not accessible. */

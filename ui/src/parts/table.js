@@ -33,7 +33,7 @@ export function Table({ rows, columns, id, empty }) {
   if (!rows) return null;
   if (!rows.length)
     return html`
-      <div class="empty">${empty ?? t('None.')}</div>
+      <div class="empty">${empty ?? t('Nothing matches.')}</div>
     `;
   return html`
     <table>

@@ -36,7 +36,6 @@ export default {
   'Save': '保存',
   'key': '键',
   'Nothing matches.': '没有匹配项。',
-  'None.': '无。',
   'Edit': '编辑',
   'Create': '新建',
   'Tokens': '令牌',
