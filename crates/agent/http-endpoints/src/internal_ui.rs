@@ -1,6 +1,5 @@
 //! `/v1/internal/ui/`: summaries of the catalog for Consul's UI.
-//! Invariant: reads of peers and of the topology are empty. If Consul's answer would not be, they
-//! return 501.
+//! Invariant: reads of peers are empty.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -10,18 +9,17 @@ use hyper::StatusCode;
 use tokio::time::Instant;
 use tribune_api::catalog::Node;
 use tribune_api::catalog::rules::KIND_CONNECT_PROXY;
-use tribune_api::proxy::Upstream;
 use tribune_api::version::CONSUL_VERSION;
 use tribune_api::{internal as wire, messages};
 use tribune_http_api::api::fragments::Piece;
-use tribune_http_api::options::Options;
 use tribune_http_api::{Api, Call, HttpError, convert, lookup, options};
 use tribune_http_server::Reply;
-use tribune_state::catalog::{CheckRow, CheckStatus, Instance, NodeInfo, ServiceRow};
+use tribune_state::catalog::{CheckRow, CheckStatus, Instance, NodeInfo};
 use tribune_state::filter::{INSTANCE, NODE_INFO};
-use tribune_state::{NodeName, ServiceName, query};
+use tribune_state::{NodeName, query};
 
 use crate::catalog::{Read, ReadSpec};
+pub use crate::mesh::topology::service_topology;
 
 const NODES: ReadSpec = ReadSpec { filter: Some(&NODE_INFO), node_meta: false, near: false };
 const ONE_NODE: ReadSpec = ReadSpec { filter: None, node_meta: false, near: false };
@@ -191,39 +189,6 @@ pub async fn exported_services(api: Arc<Api>, call: Call) -> Result<Reply, HttpE
     }
     let read = Read::begin(&api, &call, query::nothing(), INSTANCES)?.without_mode();
     read.list(VIEW, Piece::Service).await
-}
-
-/// The kinds of services that have a topology.
-const TOPOLOGY_KINDS: [&str; 3] = ["", "typical", "ingress-gateway"];
-
-/// The neighbours of a service in the mesh: none, unless proxies name each other.
-pub async fn service_topology(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
-    let name = ServiceName::from(call.rest_or(messages::MISSING_SERVICE_NAME)?);
-    let kind = call.params.find("kind");
-    let kind = kind.ok_or_else(|| HttpError::bad(messages::MISSING_SERVICE_KIND))?;
-    if !TOPOLOGY_KINDS.contains(&kind) {
-        return Err(HttpError::bad(messages::unsupported_service_kind(kind)));
-    }
-    let options = Options::parse(&call, &api.config)?;
-    let found = api.read(query::all_instances(), &options).await?;
-    if found.iter().any(|instance| names_neighbour(&instance.service, &name)) {
-        return Err(HttpError::not_yet("the topology of services whose proxies have upstreams"));
-    }
-    let topology =
-        wire::ServiceTopology { protocol: PROTOCOL_DEFAULT.to_owned(), ..Default::default() };
-    let reply = Reply::json(&topology, api.layout(&call.params));
-    Ok(api.meta(found.shared(), &options).put(reply))
-}
-
-/// The default protocol of a service.
-const PROTOCOL_DEFAULT: &str = "tcp";
-
-/// True if `service` is a proxy that connects `name` with another service.
-fn names_neighbour(service: &ServiceRow, name: &ServiceName) -> bool {
-    let upstreams = convert::proxy(service).upstreams.unwrap_or_default();
-    let is_own = service.proxy_destination.folded() == name.folded();
-    let names = |upstream: &Upstream| is_own || upstream.destination_name == name.as_str();
-    service.kind == KIND_CONNECT_PROXY && upstreams.iter().any(names)
 }
 
 pub async fn metrics_proxy(_api: Arc<Api>, _call: Call) -> Result<Reply, HttpError> {

@@ -7,8 +7,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use serde::Serialize;
 use tokio::time::Instant;
-use tribune_api::listing::Health;
+use tribune_api::listing::{Health, HealthCounts, ListedService, Page};
 use tribune_cluster::{ClusterError, Consistency, Read};
 use tribune_http_api::filter::filter;
 use tribune_http_api::meta::Meta;
@@ -33,6 +34,13 @@ const TIME_STEP_S: u32 = 60;
 const VIEW: usize = 0;
 
 pub async fn services(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
+    if call.params.has("fold") {
+        match page(&api, &call, List::FoldedServices).await {
+            // A server of an earlier version lists sidecars as services.
+            Err(error) if error == ClusterError::UnknownRequest.into() => {}
+            reply => return reply,
+        }
+    }
     page(&api, &call, List::Services).await
 }
 
@@ -74,7 +82,7 @@ pub async fn known_services(api: Arc<Api>, call: Call) -> Result<Reply, HttpErro
 
 async fn page(api: &Api, call: &Call, list: List) -> Result<Reply, HttpError> {
     let same_data = match list {
-        List::Services | List::Instances => "/v1/health/service/",
+        List::Services | List::FoldedServices | List::Instances => "/v1/health/service/",
         List::Nodes => "/v1/catalog/nodes",
         List::Checks => "/v1/health/state/",
         List::Keys(_) | List::Folder(_) => "/v1/kv/",
@@ -99,6 +107,7 @@ async fn page(api: &Api, call: &Call, list: List) -> Result<Reply, HttpError> {
     let (answer, layout) = (listed.1.shared(), api.layout(&call.params));
     let reply = match &*listed.1 {
         Listed::Services(page) => encode(answer, VIEW, layout, || page),
+        Listed::FoldedServices(page) => encode(answer, VIEW, layout, || with_sidecars(page)),
         Listed::Instances(page) => encode(answer, VIEW, layout, || page),
         Listed::Nodes(page) => encode(answer, VIEW, layout, || page),
         Listed::Checks(page) => encode(answer, VIEW, layout, || page),
@@ -109,11 +118,26 @@ async fn page(api: &Api, call: &Call, list: List) -> Result<Reply, HttpError> {
     Ok(Meta { index, is_filtered, ..api.meta(newest.shared(), &at_once) }.put(reply))
 }
 
+#[derive(Serialize)]
+#[serde(rename_all = "PascalCase")]
+struct FoldedService<'a> {
+    #[serde(flatten)]
+    service: &'a ListedService,
+    #[serde(skip_serializing_if = "tribune_api::json::is_default")]
+    sidecars: HealthCounts,
+}
+
+fn with_sidecars(page: &Page<(ListedService, HealthCounts)>) -> Page<FoldedService<'_>> {
+    let rows =
+        page.rows.iter().map(|(service, sidecars)| FoldedService { service, sidecars: *sidecars });
+    Page { total: page.total, counts: page.counts, rows: rows.collect() }
+}
+
 fn parse(call: &Call, list: List) -> Result<ListQuery, HttpError> {
     let params = &call.params;
     let given = |name| params.find(name).filter(|text| !text.is_empty());
     let (model, foreign): (_, &[&str]) = match list {
-        List::Services | List::Instances => (&INSTANCE, &["prefix"]),
+        List::Services | List::FoldedServices | List::Instances => (&INSTANCE, &["prefix"]),
         List::Nodes => (&NODE, &["prefix", "service"]),
         List::Checks => (&CHECK, &["prefix"]),
         List::Keys(_) => (&CHECK, &["filter", "status", "node", "service"]),

@@ -7,7 +7,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use tribune_cli_base::output::shell_word;
 use tribune_cli_base::{Command, Console, Failure, Flag, Parsed, Run};
 use tribune_mesh_model::entry::Action;
-use tribune_mesh_model::intention::{ApiIntention, Traffic, TrafficPair, Verdict};
+use tribune_mesh_model::intention::{ApiIntention, Verdict};
+use tribune_mesh_model::traffic::{Traffic, TrafficPair};
 
 use super::intention::EXACT;
 use super::{Agent, failed};

@@ -58,8 +58,12 @@ pub const LEVEL_DELETIONS: Level = Level(13);
 /// restore.
 pub const LEVEL_LOCKS: Level = Level(14);
 
+/// At this level, the leader keeps the latencies and the last hour of the calls in the mesh, with
+/// those that fail in the proxy of their caller.
+pub const LEVEL_CALLS: Level = Level(15);
+
 /// The highest level that this program can apply.
-pub const LEVEL_MAX: Level = LEVEL_LOCKS;
+pub const LEVEL_MAX: Level = LEVEL_CALLS;
 
 /// State of a level that this program does not know: a later program wrote it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize, thiserror::Error)]

@@ -1,4 +1,4 @@
-//! One intention as `/v1/connect/intentions` has it, and the calls that it decides on.
+//! One intention as `/v1/connect/intentions` has it, and what it decides.
 //!
 //! Source: recording intention/basic.
 
@@ -85,36 +85,6 @@ impl ApiIntention {
         };
         format!("{} => {} ({action})", self.source_name, self.destination_name)
     }
-}
-
-/// The response of `/v1/connect/traffic`.
-#[derive(Clone, Debug, Serialize, Deserialize)]
-#[serde(rename_all = "PascalCase")]
-pub struct Traffic {
-    pub default_action: Verdict,
-    pub pairs: Vec<TrafficPair>,
-    /// The services with more callers than were counted. `*` stands for any service.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub incomplete: Vec<String>,
-}
-
-/// The calls from one service to another.
-#[derive(Clone, Debug, Serialize, Deserialize)]
-#[serde(rename_all = "PascalCase")]
-pub struct TrafficPair {
-    pub source: String,
-    pub destination: String,
-    /// True if the plan of one of the source's proxies leads to the destination.
-    #[serde(rename = "Declared")]
-    pub is_declared: bool,
-    #[serde(rename = "Observed")]
-    pub is_observed: bool,
-    pub requests: u64,
-    pub errors: u64,
-    pub denied: u64,
-    pub action: Verdict,
-    /// The name of the one that decides; empty for the default policy.
-    pub intention: String,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]

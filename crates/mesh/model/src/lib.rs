@@ -20,6 +20,7 @@ mod registration;
 pub mod settings;
 pub mod size;
 pub mod stream;
+pub mod traffic;
 
 pub use tribune_state::config_entry::{EntryRow, EntryTables, WILDCARD, kind};
 

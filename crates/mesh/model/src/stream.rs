@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 use tribune_state::Secret;
-use tribune_state::connect::Calls;
+use tribune_state::connect::{CallReport, Calls};
 
 use crate::plan::{Plan, Source};
 
@@ -79,6 +79,8 @@ pub enum Report {
     Applied(u64),
     /// The same, but a part of it does not work, for this reason.
     AppliedInPart(u64, String),
+    /// As `Calls`, with latencies and failures. An agent of an earlier version refuses it with 400.
+    Traffic(Box<CallReport>),
 }
 
 /// The certificate of a service, and what it trusts, in PEM form.

@@ -18,6 +18,7 @@ use tribune_mesh_model::entry::BalancingPolicy;
 use tribune_mesh_model::plan::{Plan, Source, SourceKind, Target};
 use tribune_mesh_model::stream::Instances;
 
+use crate::counters::SentCounters;
 use crate::monitor::Monitor;
 use crate::tls::{Expected, Identity};
 
@@ -38,6 +39,8 @@ pub(crate) struct Backends {
 pub(crate) struct Planned {
     pub target: Target,
     pub backend: Arc<Backend>,
+    /// None if it is not in the mesh.
+    pub sent: Option<Arc<SentCounters>>,
     limits: Limits,
     identity: Option<Arc<Identity>>,
     expected: Arc<Expected>,
@@ -85,7 +88,7 @@ impl Backends {
             if known.as_ref().is_some_and(|known| known.has_current_files()) {
                 return known;
             }
-            match Planned::new(target, *limits, own) {
+            match Planned::new(target, *limits, own, monitor) {
                 Ok(new) => {
                     self.instances.iter().for_each(|instances| new.follow(instances));
                     Some(Arc::new(new))
@@ -141,6 +144,7 @@ impl Planned {
         target: &Target,
         limits: Limits,
         own: Option<&Arc<Identity>>,
+        monitor: &Monitor,
     ) -> Result<Planned, BackendError> {
         let file_stamps = file_stamps(target);
         let Source { kind, name, datacenter, .. } = &target.source;
@@ -176,9 +180,11 @@ impl Planned {
                 ..Instance::default()
             }]);
         }
+        let caller = own.filter(|_| matches!(kind, SourceKind::Mesh | SourceKind::PreparedQuery));
         Ok(Planned {
             target: target.clone(),
             backend: backend.into(),
+            sent: caller.map(|own| monitor.sent_counters(&own.service, expected.clone())),
             limits,
             identity: own.cloned(),
             expected,

@@ -7,6 +7,7 @@
 
 mod access_log;
 mod backends;
+mod counters;
 mod headers;
 mod hygiene;
 mod listener;

@@ -1,8 +1,6 @@
 //! What a proxy says about its traffic: warnings, metrics, and reports for the graph of services.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::atomic::AtomicU64;
-use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use tribune_base::clock::wall_ms;
@@ -10,18 +8,18 @@ use tribune_mesh_model::WILDCARD;
 use tribune_mesh_model::plan::Role;
 use tribune_mesh_model::stream::Report;
 use tribune_mesh_rules::intention::Call;
-use tribune_state::connect::Calls;
+use tribune_state::acl::is_uuid;
+use tribune_state::connect::{CallReport, ReceivedCalls, SentCalls};
 
 use crate::backends::Planned;
+use crate::counters::{Counters, Incoming, Outgoing, PERIOD_S, REMINDER_S, SentCounters};
 use crate::listener::role_name;
-use crate::tls::Identity;
+use crate::tls::{Expected, Identity};
 
 /// Further callers are counted together, under a wildcard.
 const PAIRS_MAX: usize = 4096;
-/// How often new counts are reported, and a warning is repeated, in seconds.
-const PERIOD_S: u64 = 10;
-/// How often quiet callers are reported, for a new leader.
-const REMINDER_S: u64 = 60;
+/// With all their latencies, so many pairs stay below the limits of a request to the agent.
+const REPORTED_PAIRS_MAX: usize = 100;
 /// The most warnings of each kind in a period.
 const WARNINGS_MAX: usize = 20;
 
@@ -33,7 +31,8 @@ pub(crate) struct Monitor {
 #[derive(Default)]
 struct State {
     seconds: u64,
-    pairs: BTreeMap<PairKey, Pair>,
+    pairs: BTreeMap<PairKey, Incoming>,
+    callees: Vec<Callee>,
     warned: BTreeSet<String>,
     backends: Vec<Arc<Planned>>,
     identities: Vec<Arc<Identity>>,
@@ -47,66 +46,12 @@ struct PairKey {
     source: String,
 }
 
-#[derive(Default)]
-struct Pair {
-    counters: Arc<Counters>,
-    reported: Counts,
-}
-
-#[derive(Clone, Copy, Default, PartialEq, Eq)]
-struct Counts {
-    requests: u64,
-    errors: u64,
-    denied: u64,
-}
-
-#[derive(Default)]
-pub(crate) struct Counters {
-    requests: AtomicU64,
-    errors: AtomicU64,
-    denied: AtomicU64,
-}
-
-impl Counters {
-    pub fn add_request(&self, is_allowed: bool) {
-        if is_allowed { &self.requests } else { &self.denied }.fetch_add(1, Relaxed);
-    }
-
-    pub fn add_error(&self) {
-        self.errors.fetch_add(1, Relaxed);
-    }
-
-    fn read(&self) -> Counts {
-        Counts {
-            requests: self.requests.load(Relaxed),
-            errors: self.errors.load(Relaxed),
-            denied: self.denied.load(Relaxed),
-        }
-    }
-}
-
-impl Pair {
-    /// The calls since the last report, if one is due in this second. The first call, the first
-    /// error and the first denial are due at once.
-    fn report(&mut self, second: u64) -> Option<Calls> {
-        let now = self.counters.read();
-        let before = self.reported;
-        let is_first = |count: fn(Counts) -> u64| count(before) == 0 && count(now) > 0;
-        let is_due = is_first(|counts| counts.requests)
-            || is_first(|counts| counts.errors)
-            || is_first(|counts| counts.denied)
-            || second.is_multiple_of(PERIOD_S) && now != before
-            || second.is_multiple_of(REMINDER_S) && now != Counts::default();
-        is_due.then(|| {
-            self.reported = now;
-            Calls {
-                requests: now.requests - before.requests,
-                errors: now.errors - before.errors,
-                denied: now.denied - before.denied,
-                was_allowed: now.requests > 0,
-            }
-        })
-    }
+/// A target in the mesh that the proxy calls.
+struct Callee {
+    source: String,
+    /// It has the name of the destination, which a prepared query decides.
+    expected: Arc<Expected>,
+    calls: Outgoing,
 }
 
 impl Monitor {
@@ -150,6 +95,14 @@ impl Monitor {
         counters.unwrap_or_default()
     }
 
+    /// Counts the calls to a target of the plan, for as long as somebody holds the counters.
+    pub fn sent_counters(&self, source: &str, expected: Arc<Expected>) -> Arc<SentCounters> {
+        let calls = Outgoing::default();
+        let counters = calls.counters.clone();
+        self.state().callees.push(Callee { source: source.to_owned(), expected, calls });
+        counters
+    }
+
     fn is_news(&self, what: &str, details: &[&str]) -> bool {
         let warned = &mut self.state().warned;
         warned.iter().filter(|known| known.starts_with(what)).count() < WARNINGS_MAX
@@ -173,25 +126,30 @@ impl Monitor {
     pub fn tick(&self) -> Vec<Report> {
         let state = &mut *self.state();
         state.seconds += 1;
-        let mut by_destination = BTreeMap::<String, Vec<(String, Calls)>>::new();
+        let mut by_service = BTreeMap::<String, CallReport>::new();
         for (key, pair) in state.pairs.iter_mut().filter(|(key, _)| !key.source.is_empty()) {
-            if let Some(calls) = pair.report(state.seconds) {
-                by_destination
-                    .entry(key.destination.clone())
-                    .or_default()
-                    .push((key.source.clone(), calls));
+            if let Some(calls) = pair.report(state.seconds, &key.source) {
+                by_service.entry(key.destination.clone()).or_default().received.push(calls);
             }
         }
+        for Callee { source, expected, calls } in &mut state.callees {
+            let Some(calls) = calls.report(state.seconds) else { continue };
+            let destination = expected.service.borrow().clone();
+            // The id of a prepared query that has never been answered lets anybody run it.
+            if !is_uuid(&destination) {
+                let sent = &mut by_service.entry(source.clone()).or_default().sent;
+                sent.push(SentCalls { destination, ..calls });
+            }
+        }
+        state.callees.retain(|callee| !callee.calls.has_ended());
         if state.seconds.is_multiple_of(PERIOD_S) {
             state.warned.clear();
         }
         if state.seconds.is_multiple_of(REMINDER_S) {
             state.identities.iter().for_each(|identity| warn_of_expiry(identity));
         }
-        by_destination
-            .into_iter()
-            .map(|(service, sources)| Report::Calls(service, sources))
-            .collect()
+        let named = by_service.into_iter().map(|(service, calls)| CallReport { service, ..calls });
+        named.flat_map(reports).collect()
     }
 
     /// In the text format of Prometheus.
@@ -225,6 +183,24 @@ impl Monitor {
         }
         metrics.to_text()
     }
+}
+
+/// Counts alone keep the form that agents and servers of all versions take at the first attempt.
+fn reports(mut rest: CallReport) -> Vec<Report> {
+    let is_plain = |own: &ReceivedCalls| own.latencies.is_empty() && own.calls.errors == 0;
+    if rest.sent.is_empty() && rest.received.iter().all(is_plain) {
+        let counts = rest.counts();
+        return vec![Report::Calls(rest.service, counts)];
+    }
+    let mut parts = Vec::new();
+    while !rest.received.is_empty() || !rest.sent.is_empty() {
+        parts.push(Report::Traffic(Box::new(CallReport {
+            service: rest.service.clone(),
+            received: rest.received.drain(..rest.received.len().min(REPORTED_PAIRS_MAX)).collect(),
+            sent: rest.sent.drain(..rest.sent.len().min(REPORTED_PAIRS_MAX)).collect(),
+        })));
+    }
+    parts
 }
 
 fn warn_of_expiry(identity: &Identity) {
@@ -283,6 +259,21 @@ mod tests {
             }
         }
         assert_eq!(reported, [(1, 1), (PERIOD_S, PERIOD_S - 1)]);
+    }
+
+    #[test]
+    fn the_failures_of_a_target_that_has_left_the_plan_are_still_reported() {
+        let monitor = Monitor::new("web-proxy");
+        for name in ["db", "8f246b77-f3e1-ff88-5b48-8ec93abf3e05"] {
+            let service = tokio::sync::watch::Sender::new(name.to_owned());
+            let expected = Arc::new(Expected { service, datacenter: String::new() });
+            let cause = tribune_state::connect::FailureCause::NoInstance;
+            monitor.sent_counters("web", expected).add_failure(cause);
+        }
+        let [Report::Traffic(report)] = &*monitor.tick() else { panic!() };
+        let [sent] = &*report.sent else { panic!() };
+        assert_eq!((&*report.service, &*sent.destination, sent.unreached), ("web", "db", 1));
+        assert!(monitor.state().callees.is_empty());
     }
 
     #[test]

@@ -7,7 +7,7 @@ use hyper::header::HOST;
 use hyper::http::request::Parts;
 use hyper::{HeaderMap, StatusCode};
 use tribune_balancer::matcher::{host, path};
-use tribune_balancer::proxy::router::{Backend, RetryPolicy};
+use tribune_balancer::proxy::router::RetryPolicy;
 use tribune_balancer::proxy::{Refusal, random, set_path};
 use tribune_balancer::selection::hash_of;
 use tribune_mesh_model::entry::{HashField, HashPolicy};
@@ -35,8 +35,8 @@ struct Split {
 }
 
 /// Where a request or a connection goes.
-pub(crate) struct Chosen {
-    pub backend: Arc<Backend>,
+pub(crate) struct Chosen<'a> {
+    pub planned: &'a Planned,
     /// For its instance.
     pub key: u64,
     pub retries: Option<Arc<RetryPolicy>>,
@@ -106,11 +106,11 @@ pub(crate) fn check_slashes(routes: &[Route], head: &Parts) -> Result<(), Refusa
 }
 
 /// Makes a request ready for its backend. Without one, it decides for the whole connection.
-pub(crate) fn choose(
-    routes: &[Route],
+pub(crate) fn choose<'a>(
+    routes: &'a [Route],
     head: Option<&mut Parts>,
     sender: Sender,
-) -> Result<Chosen, Refusal> {
+) -> Result<Chosen<'a>, Refusal> {
     let matches =
         |route: &&Route| head.as_deref().is_none_or(|head| route.matches(head, head.uri.path()));
     let route = routes.iter().find(matches).ok_or_else(|| {
@@ -147,12 +147,7 @@ pub(crate) fn choose(
             set_path(head, format!("{}{rest}", route.prefix_rewrite))?;
         }
     }
-    Ok(Chosen {
-        backend: planned.backend.clone(),
-        key,
-        retries: route.retries.clone(),
-        response_headers,
-    })
+    Ok(Chosen { planned, key, retries: route.retries.clone(), response_headers })
 }
 
 /// A request without any of the fields goes to any instance.

@@ -13,17 +13,19 @@ use hyper::header::HeaderValue;
 use hyper::http::request::Parts;
 use hyper::{HeaderMap, StatusCode};
 use tokio::sync::watch;
-use tribune_balancer::proxy::Refusal;
 use tribune_balancer::proxy::router::{Addresses, Choice, Exchange, Session};
+use tribune_balancer::proxy::{Failure, Refusal};
 use tribune_mesh_model::identity::ServiceIdentity;
-use tribune_mesh_model::plan::Role;
+use tribune_mesh_model::plan::{Role, SourceKind};
 use tribune_mesh_rules::intention::{Call, Decision};
+use tribune_state::connect::FailureCause;
 
 use crate::access_log::Access;
+use crate::counters::{Counters, SentCounters};
 use crate::headers::{HeaderChanges, Sender};
 use crate::hygiene::remove_identity;
 use crate::listener::{Listener, Site, Sites, role_name};
-use crate::monitor::{Counters, Monitor};
+use crate::monitor::Monitor;
 use crate::routing::{Chosen, check_slashes, choose, with_request};
 
 pub(crate) struct Connection {
@@ -59,6 +61,9 @@ struct OpenExchange {
     began: Instant,
     /// None until there is a response.
     status: Cell<Option<StatusCode>>,
+    /// For a call into the mesh, until it is counted there.
+    sent: Cell<Option<Arc<SentCounters>>>,
+    is_for_application: bool,
 }
 
 impl Connection {
@@ -207,7 +212,7 @@ impl Session for Connection {
         let head = request.as_deref().filter(|_| keeps_head).cloned().map(Box::new);
         let began = Instant::now();
         let chosen = choose(&site.routes, request, Sender { addresses: self.addresses, origin });
-        let Chosen { backend, key, retries, response_headers } =
+        let Chosen { planned, key, retries, response_headers } =
             chosen.inspect_err(|why| self.log(head.as_deref(), Some(why.status), began))?;
         let exchange = Rc::new(OpenExchange {
             connection: self.clone(),
@@ -215,6 +220,8 @@ impl Session for Connection {
             head,
             began,
             status: Cell::new(None),
+            sent: planned.sent.clone().into(),
+            is_for_application: planned.target.source.kind == SourceKind::Address,
         });
         let mut open = self.open.borrow_mut();
         // Only before it would grow, since a connection may have a thousand.
@@ -222,7 +229,7 @@ impl Session for Connection {
             open.retain(|earlier| earlier.strong_count() > 0);
         }
         open.push(Rc::downgrade(&exchange));
-        Ok(Choice { backend, key, exchange, retries })
+        Ok(Choice { backend: planned.backend.clone(), key, exchange, retries })
     }
 
     fn revoked(&self) -> Pin<Box<dyn Future<Output = ()> + '_>> {
@@ -242,10 +249,38 @@ impl Session for Connection {
     }
 }
 
+impl OpenExchange {
+    /// Only the destination of a call times it.
+    fn add_latency(&self) {
+        if self.connection.role == Role::Inbound && self.connection.is_http {
+            self.connection.counters.add_latency(self.began.elapsed());
+        }
+    }
+}
+
 impl Exchange for OpenExchange {
+    fn fail(&self, failure: Failure) {
+        let cause = match failure {
+            Failure::NoInstance => FailureCause::NoInstance,
+            Failure::AtLimit => FailureCause::AtLimit,
+            Failure::Unreachable if self.is_for_application => FailureCause::ApplicationDown,
+            Failure::Unreachable => FailureCause::Unreachable,
+            Failure::Timeout => FailureCause::Timeout,
+            Failure::Broken => FailureCause::Broken,
+        };
+        match self.sent.take() {
+            Some(sent) => sent.add_failure(cause),
+            None => self.connection.counters.note_cause(cause),
+        }
+    }
+
     fn answer(&self, status: StatusCode, headers: &mut HeaderMap, problem: &str) {
         self.status.set(Some(status));
         self.response_headers.apply(headers);
+        self.add_latency();
+        if let Some(sent) = self.sent.take() {
+            sent.add_answered();
+        }
         if status.is_server_error() {
             self.connection.counters.add_error();
         }
@@ -261,6 +296,10 @@ impl Exchange for OpenExchange {
 
 impl Drop for OpenExchange {
     fn drop(&mut self) {
+        // The slowest requests are those whose callers give up.
+        if self.status.get().is_none() {
+            self.add_latency();
+        }
         self.connection.log(self.head.as_deref(), self.status.get(), self.began);
     }
 }

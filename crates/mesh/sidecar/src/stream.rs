@@ -114,13 +114,27 @@ pub fn reporter(client: Client) -> Box<dyn Fn(Report) -> Task + Send> {
     Box::new(move |report| {
         let client = client.clone();
         boxed(async move {
-            if let Err(error) =
-                raw::send(&client, "PUT", "/v1/agent/connect/report", "", &json!(report)).await
-            {
+            if let Err(error) = send_report(&client, report).await {
                 tracing::debug!(%error, "cannot report to the agent");
             }
         })
     })
+}
+
+async fn send_report(client: &Client, report: Report) -> Result<(), Error> {
+    const ROUTE: &str = "/v1/agent/connect/report";
+    let sent = raw::send(client, "PUT", ROUTE, "", &json!(report)).await;
+    match (sent, report) {
+        // An agent of an earlier version takes only the counts.
+        (Err(error), Report::Traffic(calls))
+            if error.status() == Some(400) && !calls.received.is_empty() =>
+        {
+            let counts = calls.counts();
+            let plain = json!(Report::Calls(calls.service, counts));
+            raw::send(client, "PUT", ROUTE, "", &plain).await.map(drop)
+        }
+        (sent, _) => sent.map(drop),
+    }
 }
 
 #[cfg(test)]

@@ -82,14 +82,18 @@ pub(super) async fn filter_reports(
 ) -> Result<(), ClusterError> {
     let rights = rights(server, caller, Consistency::Stale).await?;
     let filter = RowFilter::new(&rights);
+    // A wildcard says only that there are more pairs than the leader counts.
+    let shows = |name: &str| name == WILDCARD || filter.shows(Resource::Service, name);
     match outcome {
         SignalOutcome::Reports(reports, _) => {
             reports.retain_mut(|held| held.keep(&Key::default(), &filter))
         }
-        SignalOutcome::Traffic(pairs) => pairs.retain(|(to, from, _)| {
-            // A wildcard says only that there are more pairs than the leader counts.
-            [to, from].iter().all(|name| *name == WILDCARD || filter.shows(Resource::Service, name))
-        }),
+        SignalOutcome::Traffic(pairs) => pairs.retain(|(to, from, _)| shows(to) && shows(from)),
+        SignalOutcome::Calls(list) => {
+            let count = list.pairs.len();
+            list.pairs.retain(|pair| shows(&pair.destination) && shows(&pair.source));
+            list.is_filtered = list.pairs.len() < count;
+        }
         _ => {}
     }
     Ok(())

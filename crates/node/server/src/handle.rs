@@ -249,7 +249,11 @@ impl Server {
         let is_renewal = matches!(signal, Signal::SessionRenew(_));
         let priority = Priority::of_signal(&signal);
         let mut outcome = self.send(priority, |it| ReplicaJob::Signal(signal, it)).await;
-        if let Ok(reports @ (SignalOutcome::Reports(..) | SignalOutcome::Traffic(_))) = &mut outcome
+        if let Ok(
+            reports @ (SignalOutcome::Reports(..)
+            | SignalOutcome::Traffic(_)
+            | SignalOutcome::Calls(_)),
+        ) = &mut outcome
         {
             access::filter_reports(self, caller, reports).await?;
         }

@@ -48,15 +48,7 @@ struct Selectors {
 static DEFAULTS: Model = Model::new::<Selectors>("service defaults", |name| vec![name]);
 
 pub async fn put(api: Arc<Api>, mut call: Call) -> Result<Reply, HttpError> {
-    let entry = Entry::decode(&body(&mut call, UNDECODABLE).await?);
-    let entry = entry.map_err(|why| HttpError::bad(format!("{UNDECODABLE}: {why}")))?;
-    call.notes.name(entry.kind(), entry.name());
-    if let Entry::BoundApiGateway(_) = entry {
-        return Err(HttpError::new(
-            StatusCode::FORBIDDEN,
-            "Permission denied: only writeable by controller",
-        ));
-    }
+    let entry = sent_entry(&mut call).await?;
     let (name, json) = (format!("{}/{}", entry.kind(), entry.name()), entry.to_row().json);
     let related_kind = warnings::related_kind(&entry);
     // It may take a hundred times as much memory as its JSON, and many writes may wait.
@@ -68,7 +60,20 @@ pub async fn put(api: Arc<Api>, mut call: Call) -> Result<Reply, HttpError> {
     Ok(warn(reply(&api, &call, &true), &name, &warnings.join("; ")))
 }
 
-async fn warnings_of(
+pub(super) async fn sent_entry(call: &mut Call) -> Result<Entry, HttpError> {
+    let entry = Entry::decode(&body(call, UNDECODABLE).await?);
+    let entry = entry.map_err(|why| HttpError::bad(format!("{UNDECODABLE}: {why}")))?;
+    call.notes.name(entry.kind(), entry.name());
+    if let Entry::BoundApiGateway(_) = entry {
+        return Err(HttpError::new(
+            StatusCode::FORBIDDEN,
+            "Permission denied: only writeable by controller",
+        ));
+    }
+    Ok(entry)
+}
+
+pub(super) async fn warnings_of(
     api: &Api,
     call: &Call,
     json: &str,
@@ -150,7 +155,7 @@ fn check_kind(kind: &str, error: fn(String) -> HttpError) -> Result<(), HttpErro
     Entry::empty(kind).map(drop).map_err(|why| error(why.to_string()))
 }
 
-fn cas(call: &Call) -> Result<Option<u64>, HttpError> {
+pub(super) fn cas(call: &Call) -> Result<Option<u64>, HttpError> {
     let invalid =
         |text| HttpError::internal(format!("strconv.ParseUint: parsing {text:?}: invalid syntax"));
     call.params.find("cas").map(|text| parse_u64(text).ok_or_else(|| invalid(text))).transpose()

@@ -3,10 +3,13 @@
 pub mod ca;
 pub mod chain;
 pub mod config;
+mod declared;
+pub mod dry_run;
 pub mod gateway;
 pub mod intention;
 pub mod proxy;
 pub mod resource;
+pub mod topology;
 pub mod traffic;
 
 use std::sync::Arc;

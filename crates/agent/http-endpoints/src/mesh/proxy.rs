@@ -14,7 +14,7 @@ use tribune_api::json::recode;
 use tribune_api::proxy::ConnectProxy;
 use tribune_api::service::NodeService;
 use tribune_base::task::{Task, boxed};
-use tribune_cluster::Signal;
+use tribune_cluster::{ClusterError, Signal};
 use tribune_http_api::{Api, Call, HttpError, access, lookup};
 use tribune_http_server::Reply;
 use tribune_mesh_control::feed::{self, CurrentToken, ProxyRequest};
@@ -23,6 +23,7 @@ use tribune_mesh_model::{EntryTables, ProxyKind, Registration};
 use tribune_mesh_rules::plan;
 use tribune_state::acl::Resource;
 use tribune_state::config_entry::EntryQuery;
+use tribune_state::connect::CallReport;
 use tribune_state::{Caller, Rights, query};
 
 use super::{DECODE_FAILED, body};
@@ -102,6 +103,7 @@ pub fn accept(api: Arc<Api>, caller: Caller, report: Report) -> Task<Result<(), 
             (Report::Calls(service, sources), _) => {
                 drop(api.cluster.signal(Signal::ReportTraffic(service, sources), caller).await?)
             }
+            (Report::Traffic(calls), _) => report_calls(&api, caller, calls).await?,
             (Report::Applied(version), _) => api.caches.mesh.roster.confirm(version, None),
             (Report::AppliedInPart(version, why), _) => {
                 api.caches.mesh.roster.confirm(version, Some(&why))
@@ -110,6 +112,19 @@ pub fn accept(api: Arc<Api>, caller: Caller, report: Report) -> Task<Result<(), 
         }
         Ok(())
     })
+}
+
+/// While a server runs an earlier version, the leader takes only the counts.
+async fn report_calls(
+    api: &Api,
+    caller: Caller,
+    calls: Box<CallReport>,
+) -> Result<(), ClusterError> {
+    let plain = Signal::ReportTraffic(calls.service.clone(), calls.counts());
+    match api.cluster.signal(Signal::ReportCalls(calls), caller.clone()).await {
+        Err(ClusterError::UnknownRequest) => api.cluster.signal(plain, caller).await.map(drop),
+        outcome => outcome.map(drop),
+    }
 }
 
 /// Merges the central defaults into a proxy's registration. The task ends when they may change.

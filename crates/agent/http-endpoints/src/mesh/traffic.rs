@@ -1,120 +1,165 @@
-//! `/v1/connect/traffic`: who calls whom, and which intention decides. Consul has no such route.
+//! `/v1/connect/traffic`: who calls whom, how those calls go, and which intention decides. Consul
+//! has no such route.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use tribune_api::service::NodeService;
-use tribune_cluster::{Signal, SignalOutcome};
+use tribune_api::listing::{Health, HealthCounts};
+use tribune_api::time::GoTime;
+use tribune_cluster::{ClusterError, Signal, SignalOutcome};
+use tribune_http_api::meta::mark_filtered;
 use tribune_http_api::{Api, Call, HttpError, access, lookup};
 use tribune_http_server::Reply;
-use tribune_mesh_model::intention::{Traffic, TrafficPair, Verdict};
-use tribune_mesh_model::{EntryTables, ProxyKind, Registration, WILDCARD, kind};
-use tribune_mesh_rules::gateway::wildcard_services;
+use tribune_mesh_model::intention::Verdict;
+use tribune_mesh_model::traffic::{
+    CallPoint, HistorySpan, PairFailure, PairHistory, Traffic, TrafficPair, TrafficService,
+};
+use tribune_mesh_model::{EntryTables, WILDCARD};
 use tribune_mesh_rules::intention::Intention;
-use tribune_mesh_rules::plan::{self, PlanInputs};
-use tribune_state::acl::Resource;
+use tribune_state::acl::{Resource, RowFilter};
 use tribune_state::catalog::Instance;
 use tribune_state::config_entry::EntryQuery;
-use tribune_state::connect::Calls;
-use tribune_state::query;
+use tribune_state::connect::{CallHistory, CallSummary, Calls, PairCalls, PairList, PairSelection};
+use tribune_state::listing::{Sidecars, instance_health};
+use tribune_state::{Caller, query};
 
 use super::Entries;
+use super::declared::{Declarations, PAIR_BYTES, Pair};
 
-/// The memory of a pair in all its forms, without its names.
-const PAIR_BYTES: usize = 512;
-
-#[derive(PartialEq, Eq, PartialOrd, Ord)]
-struct Pair {
-    destination: String,
-    source: String,
-}
+/// The memory of a point of a history in all its forms, without its JSON.
+const POINT_BYTES: usize = 128;
 
 #[derive(Default)]
 struct Evidence {
-    calls: Calls,
+    calls: PairCalls,
     is_declared: bool,
 }
 
 /// The pairs that proxies have seen, and the ones that the plans of proxies lead to.
 pub async fn list(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     api.mesh().require_enabled()?;
+    let service = call.params.find("service").filter(|name| !name.is_empty());
+    let rights = access::rights(&api, &call.caller).await?;
+    service.map_or(Ok(()), |name| rights.require(Resource::Service.read(name)))?;
     let mut all = Entries::read(&api, &call, EntryQuery::List(String::new())).await?;
     let catalog = lookup::ask(&api, &call.caller, query::all_instances()).await?;
+    let (entries, datacenter) = (&EntryTables::of(&all.rows), &api.config.node.datacenter);
+    let declarations = Declarations { entries, catalog: &catalog, datacenter };
     let mut pairs = BTreeMap::<Pair, Evidence>::new();
-    for pair in declared(&mut all, &catalog, &api.config.node.datacenter)? {
+    for pair in declarations.pairs(service, &mut all.memory)? {
         pairs.entry(pair).or_default().is_declared = true;
     }
-    if let SignalOutcome::Traffic(seen) =
-        api.cluster.signal(Signal::Traffic, call.caller.clone()).await?
-    {
-        all.memory.add(seen.len() * PAIR_BYTES)?;
-        for (destination, source, calls) in seen {
-            pairs.entry(Pair { destination, source }).or_default().calls = calls;
-        }
+    let Reported { list, span } = reported(&api, &call.caller, service).await?;
+    for calls in list.pairs {
+        let points = calls.hour.as_ref().map_or(0, |hour| hour.points.len());
+        all.memory.add(PAIR_BYTES + points * POINT_BYTES)?;
+        let pair = Pair { destination: calls.destination.clone(), source: calls.source.clone() };
+        pairs.entry(pair).or_default().calls = calls;
     }
-    let rights = access::rights(&api, &call.caller).await?;
+    let filter = RowFilter::new(&rights);
     pairs.retain(|Pair { destination, .. }, _| {
-        destination == WILDCARD || rights.allows(Resource::Intention.read(destination))
+        destination == WILDCARD || filter.shows(Resource::Intention, destination)
     });
+    let is_filtered =
+        filter.is_filtered() || list.is_filtered || catalog.shared().answer().is_filtered;
     // Proxies and the leader count under a wildcard what they have no room for.
     let uncounted =
         pairs.extract_if(.., |pair, _| pair.source == WILDCARD || pair.destination == WILDCARD);
     let incomplete = Vec::from_iter(uncounted.map(|(pair, _)| pair.destination));
-    let mut services = Vec::from_iter(pairs.keys().map(|pair| pair.destination.clone()));
-    services.dedup();
-    let found =
-        Entries::read(&api, &call, EntryQuery::Intentions { services, by_source: false }).await?;
+    let mut destinations = Vec::from_iter(pairs.keys().map(|pair| pair.destination.clone()));
+    destinations.dedup();
+    let intentions = EntryQuery::Intentions { services: destinations, by_source: false };
+    let found = Entries::read(&api, &call, intentions).await?;
     let default_action = Verdict::of(api.mesh().allows_by_default().await?);
-    let pairs = judged(pairs, &EntryTables::of(&found.rows), default_action);
-    all.memory.json(&Traffic { default_action, pairs, incomplete })
-}
-
-fn declared(
-    all: &mut Entries,
-    catalog: &[Instance],
-    datacenter: &str,
-) -> Result<BTreeSet<Pair>, HttpError> {
-    let entries = &EntryTables::of(&all.rows);
-    let wildcard = &wildcard_services(ProxyKind::IngressGateway, catalog);
-    let inputs = PlanInputs {
-        entries,
-        datacenter,
-        domain: "",
-        allows_by_default: false,
-        wildcard,
-        forbidden: &[],
-        agent_memory_bytes: 0,
-    };
-    let rows = catalog.iter().map(|instance| &*instance.service);
-    let sidecars = rows
-        .filter(|row| ProxyKind::of(&row.kind) == Some(ProxyKind::Sidecar))
-        .map(NodeService::from);
-    // A gateway counts as soon as it has an entry.
-    let gateways = entries.list(kind::INGRESS).into_iter().map(|row| NodeService {
-        kind: row.kind.clone(),
-        service: row.name.clone(),
-        ..NodeService::default()
-    });
-    let mut pairs = BTreeSet::new();
-    let mut last_upstreams = BTreeMap::new();
-    for proxy in sidecars.chain(gateways).filter_map(|service| Registration::try_from(service).ok())
-    {
-        // Most sidecars of a service have the same upstreams, and each plan takes time.
-        let upstreams = proxy.proxy.upstreams.clone();
-        if last_upstreams.insert((proxy.kind, proxy.service.clone()), upstreams).as_ref()
-            == Some(&proxy.proxy.upstreams)
-        {
-            continue;
-        }
-        let plan = plan::build(&Registration { port: 0, ..proxy.clone() }, inputs);
-        for callee in plan::callees(&plan) {
-            if pairs.insert(Pair { destination: callee.to_owned(), source: proxy.service.clone() })
-            {
-                all.memory.add(PAIR_BYTES + 2 * (callee.len() + proxy.service.len()))?;
-            }
+    let services = services(&pairs, &catalog);
+    if span.is_some() {
+        // A pair that is only declared has an hour without calls.
+        for evidence in pairs.values_mut() {
+            evidence.calls.hour.get_or_insert_default();
         }
     }
-    Ok(pairs)
+    let pairs = judged(pairs, &EntryTables::of(&found.rows), default_action);
+    let reply = all.memory.json(&Traffic { default_action, pairs, incomplete, services, span })?;
+    Ok(mark_filtered(reply, is_filtered))
+}
+
+/// What the leader knows.
+struct Reported {
+    list: PairList,
+    /// None if the pairs have no history.
+    span: Option<HistorySpan>,
+}
+
+async fn reported(
+    api: &Api,
+    caller: &Caller,
+    service: Option<&str>,
+) -> Result<Reported, ClusterError> {
+    let selection = service.map_or(PairSelection::All, |name| PairSelection::Service(name.into()));
+    match api.cluster.signal(Signal::Calls(selection), caller.clone()).await {
+        Ok(SignalOutcome::Calls(list)) => {
+            let PairList { now_s, since_s, step_s, .. } = *list;
+            let span = service.map(|_| HistorySpan { now_s, since_s, step_s });
+            return Ok(Reported { list: *list, span });
+        }
+        // A server runs an earlier version.
+        Ok(_) | Err(ClusterError::UnknownRequest) => {}
+        Err(error) => return Err(error),
+    }
+    let mut list = PairList::default();
+    if let SignalOutcome::Traffic(seen) =
+        api.cluster.signal(Signal::Traffic, caller.clone()).await?
+    {
+        let is_wanted = |name: &str| service.is_none_or(|own| own.eq_ignore_ascii_case(name));
+        let wanted = seen.into_iter().filter(|(to, from, _)| is_wanted(to) || is_wanted(from));
+        list.pairs.extend(wanted.map(of_counts));
+    }
+    Ok(Reported { list, span: None })
+}
+
+fn of_counts((destination, source, calls): (String, String, Calls)) -> PairCalls {
+    let Calls { requests, errors, denied, was_allowed } = calls;
+    let minute = CallSummary { requests, errors, denied, ..CallSummary::default() };
+    PairCalls {
+        destination,
+        source,
+        is_received: true,
+        was_allowed,
+        minute,
+        ..PairCalls::default()
+    }
+}
+
+/// The registered services of the pairs, under the names that the pairs have for them.
+fn services(
+    pairs: &BTreeMap<Pair, Evidence>,
+    catalog: &[Instance],
+) -> BTreeMap<String, TrafficService> {
+    let names =
+        BTreeSet::from_iter(pairs.keys().flat_map(|pair| [&pair.source, &pair.destination]));
+    let mut registered: BTreeMap<String, Vec<&Instance>> =
+        names.iter().map(|name| (name.to_lowercase(), Vec::new())).collect();
+    for instance in catalog {
+        if let Some(own) = registered.get_mut(instance.service.service.folded().as_str()) {
+            own.push(instance);
+        }
+    }
+    let states = catalog.iter().map(|instance| (&*instance.service, instance_health(instance)));
+    let failing_sidecars = Sidecars::new(states.filter(|(_, health)| *health != Health::Passing));
+    let received = pairs.iter().filter(|(_, evidence)| evidence.calls.is_received);
+    let counted = BTreeSet::from_iter(received.map(|(pair, _)| &pair.destination));
+    let describe = |name: &String| {
+        let instances = registered.get(&name.to_lowercase())?;
+        let kind = instances.first()?.service.kind.clone();
+        let mut counts = HealthCounts::default();
+        for instance in instances {
+            let of_sidecars = failing_sidecars.of(&instance.service).copied();
+            counts.add(of_sidecars.fold(instance_health(instance), Health::min));
+        }
+        let is_counted = counted.contains(name);
+        Some((name.clone(), TrafficService { status: counts.overall(), kind, is_counted }))
+    };
+    names.into_iter().filter_map(describe).collect()
 }
 
 fn judged(
@@ -135,12 +180,21 @@ fn judged(
             destination,
             is_declared,
             is_observed: calls.was_allowed,
-            requests: calls.requests,
-            errors: calls.errors,
-            denied: calls.denied,
+            minute: calls.minute.into(),
             action: intention.map_or(default, Intention::verdict),
             intention: intention.map(Intention::name).unwrap_or_default(),
+            failure: calls.failing.map(|failing| PairFailure {
+                failing_since: GoTime::from_unix_ms(failing.since_ms).to_string(),
+                cause: failing.cause.text().to_owned(),
+            }),
+            history: calls.hour.map(|hour| history(*hour)),
         }
     };
     pairs.into_iter().map(judge).collect()
+}
+
+fn history(CallHistory { total, points }: CallHistory) -> PairHistory {
+    let points =
+        points.into_iter().map(|(time_s, calls)| CallPoint { time_s, figures: calls.into() });
+    PairHistory { hour: total.into(), points: points.collect() }
 }

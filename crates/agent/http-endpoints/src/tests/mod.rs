@@ -7,6 +7,7 @@ mod fields;
 mod logged;
 pub mod memory;
 mod reads;
+mod sidecars;
 mod ui;
 mod walk;
 

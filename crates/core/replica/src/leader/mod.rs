@@ -19,7 +19,7 @@ mod relay;
 mod restore;
 pub(crate) mod session_ttl;
 pub(crate) mod tombstones;
-mod traffic;
+pub(crate) mod traffic;
 pub(crate) mod writes;
 
 use std::collections::BTreeSet;
@@ -207,7 +207,7 @@ impl LeaderState {
 
     /// Resets everything for a new leader: every session gets its full time to live.
     pub fn reset(&mut self, now: Duration, view: &View) {
-        *self = LeaderState::default();
+        *self = LeaderState { traffic: traffic::Traffic::new(now), ..LeaderState::default() };
         for row in view.sessions().iter() {
             self.sessions.arm(now, row.id, row.ttl_ms);
         }

@@ -11,6 +11,7 @@ use super::open_requests::client_effect;
 use super::state::ReplicaState;
 use super::{autopilot, members, transfer};
 use crate::effect::{Effect, RemoteQuery};
+use crate::leader::traffic::Moment;
 use crate::leader::writes::{LostWrite, PendingWrite, Requester, WriteAnswer};
 use crate::message::{LeaderAnswer, LeaderRequest, LeaderResponse, MessageBody, QueryRequest};
 use crate::request_types::{ClusterError, LeaderWork, RequestId, Signal, SignalOutcome};
@@ -165,6 +166,7 @@ fn carry_out_signal(
         return Some(Err(ClusterError::UnknownRequest));
     }
     let state = &mut replica.leadership.tasks.state;
+    let moment = Moment { now: replica.clock.now(), wall_ms: replica.clock.wall_ms };
     Some(Ok(match signal {
         Signal::TransferLeadership { term, to } => transfer::request(replica, *term, *to)?,
         Signal::SessionRenew(id) => {
@@ -198,10 +200,15 @@ fn carry_out_signal(
             SignalOutcome::Done
         }
         Signal::ReportTraffic(service, sources) => {
-            state.traffic.add(replica.clock.now(), service, sources);
+            state.traffic.add_counts(moment, service, sources);
             SignalOutcome::Done
         }
-        Signal::Traffic => SignalOutcome::Traffic(state.traffic.list(replica.clock.now())),
+        Signal::ReportCalls(report) => {
+            state.traffic.add(moment, report);
+            SignalOutcome::Done
+        }
+        Signal::Traffic => SignalOutcome::Traffic(state.traffic.list_counts(moment)),
+        Signal::Calls(pairs) => SignalOutcome::Calls(state.traffic.list(moment, pairs).into()),
         Signal::Tokens => SignalOutcome::Tokens(state.tokens.fingerprints()),
         Signal::AskForTokens => {
             state.tokens.ask();

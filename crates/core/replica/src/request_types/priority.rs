@@ -57,6 +57,8 @@ impl Priority {
             | Signal::Failures
             | Signal::Traffic
             | Signal::ReportTraffic(..)
+            | Signal::Calls(_)
+            | Signal::ReportCalls(_)
             | Signal::AskForTokens
             | Signal::TokenReports
             | Signal::Tokens => Priority::List,

@@ -2,11 +2,11 @@
 
 use serde::{Deserialize, Serialize};
 use tribune_state::acl::{Need, Resource, UsageReport};
-use tribune_state::connect::Calls;
+use tribune_state::connect::{CallReport, Calls, PairList, PairSelection};
 use tribune_state::coordinate::CoordinateRow;
 use tribune_state::level::{
-    LEVEL_ACL, LEVEL_FIRST, LEVEL_HISTORY, LEVEL_LOCKS, LEVEL_MESH, LEVEL_RELAY, LEVEL_SAFETY,
-    Level,
+    LEVEL_ACL, LEVEL_CALLS, LEVEL_FIRST, LEVEL_HISTORY, LEVEL_LOCKS, LEVEL_MESH, LEVEL_RELAY,
+    LEVEL_SAFETY, Level,
 };
 use tribune_state::push::{HeldReport, NodeReport};
 use tribune_state::system::ServerRow;
@@ -62,6 +62,10 @@ pub enum Signal {
     AskForTokens,
     /// Return the reported tokens, and the agents that have not reported since they were asked.
     TokenReports,
+    /// As `ReportTraffic`, with latencies, and with the calls that have failed in the proxy.
+    ReportCalls(Box<CallReport>),
+    /// As `Traffic`, with latencies, the history, and which pairs fail.
+    Calls(PairSelection),
 }
 
 impl Signal {
@@ -78,6 +82,7 @@ impl Signal {
             Signal::Failures | Signal::ReportTokens(..) | Signal::Tokens => LEVEL_SAFETY,
             Signal::ReportTraffic(..) | Signal::Traffic => LEVEL_MESH,
             Signal::AskForTokens | Signal::TokenReports => LEVEL_LOCKS,
+            Signal::ReportCalls(_) | Signal::Calls(_) => LEVEL_CALLS,
         }
     }
 
@@ -86,6 +91,9 @@ impl Signal {
         Some(match self {
             // Its answer is filtered.
             Signal::Failures | Signal::Traffic => return None,
+            Signal::Calls(PairSelection::All | PairSelection::Failing) => return None,
+            Signal::Calls(PairSelection::Service(service)) => Resource::Service.read(service),
+            Signal::ReportCalls(report) => Resource::Service.write(&report.service),
             Signal::ReportTraffic(service, _) => Resource::Service.write(service),
             Signal::ReportTokens(node, _) => Resource::Node.write(node),
             Signal::Tokens | Signal::AskForTokens | Signal::TokenReports => Resource::Acl.write(""),
@@ -124,6 +132,7 @@ pub enum SignalOutcome {
     /// Each destination and source, with the calls of the last minute.
     Traffic(Vec<(String, String, Calls)>),
     TokenReports(TokenReports),
+    Calls(Box<PairList>),
 }
 
 /// What the leader knows about the tokens of agents.

@@ -26,9 +26,8 @@ pub fn may_ask(settings: &AclSettings, rights: &Rights, query: &Query) -> Result
         }
         Query::List(query) => match &query.list {
             List::Keys(prefix) | List::Folder(prefix) => &[keys_below(settings, rights, prefix)?],
-            List::Nodes | List::Services | List::Instances | List::Checks => {
-                &[all(Service), all(Node)]
-            }
+            List::Services | List::FoldedServices | List::Instances => &[all(Service), all(Node)],
+            List::Nodes | List::Checks => &[all(Service), all(Node)],
         },
         Query::Feed(query) => {
             return query.topics.iter().try_for_each(|it| may_ask(settings, rights, &it.query()));

@@ -2,6 +2,8 @@
 //!
 //! A server makes the certificate; here it is only stored.
 
+mod calls;
+mod latency;
 mod rows;
 mod trust;
 
@@ -9,6 +11,11 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
+pub use self::calls::{
+    CallHistory, CallReport, CallSummary, Calls, Failing, FailureCause, PairCalls, PairList,
+    PairSelection, ReceivedCalls, SentCalls,
+};
+pub use self::latency::Latencies;
 pub use self::rows::{CaRoot, ConnectTables, PublicCaRoot};
 pub use self::trust::{CaChange, MeshCa, Trust};
 use crate::event::Event;
@@ -16,25 +23,6 @@ use crate::ids::Index;
 use crate::outcome::Outcome;
 use crate::secret::Secret;
 use crate::store::Writer;
-
-/// Counts the requests from one service to another. With TCP, a connection counts as a request.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Calls {
-    pub requests: u64,
-    pub errors: u64,
-    pub denied: u64,
-    /// True if one was allowed at any time.
-    pub was_allowed: bool,
-}
-
-impl Calls {
-    pub fn add(&mut self, more: &Calls) {
-        self.requests = self.requests.saturating_add(more.requests);
-        self.errors = self.errors.saturating_add(more.errors);
-        self.denied = self.denied.saturating_add(more.denied);
-        self.was_allowed |= more.was_allowed;
-    }
-}
 
 /// One write of the roots. Its outcome says whether they changed. Variants are appended.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

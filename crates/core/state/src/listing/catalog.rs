@@ -12,10 +12,11 @@ use tribune_api::listing::{
 };
 
 use super::search::Search;
+use super::sidecars::{Sidecars, is_sidecar};
 use super::{List, ListQuery, StatusSelection};
 use crate::acl::{Resource, Rights, RowFilter};
 use crate::catalog::{
-    CHECK_STEPS, CatalogTables, CheckRow, CheckStatus, Folded, NodeRow, ServiceRow,
+    CHECK_STEPS, CatalogTables, CheckRow, CheckStatus, Folded, Instance, NodeRow, ServiceRow,
 };
 use crate::feed::{Row, TopicRows};
 use crate::filter::Budget;
@@ -68,36 +69,94 @@ impl<'a> Listing<'a> {
     }
 
     pub fn services(&self) -> Option<Page<ListedService>> {
-        let matches = |row: &ServiceRow| {
-            self.search.accepts([row.service.as_str()].into_iter().chain(tags(row)))
-        };
+        self.page(self.found_services(), |name, status| self.service(name, status))
+    }
+
+    /// An instance has the worse of its own state and that of its sidecar. Sidecars keep a row of
+    /// their own only if their service has none.
+    pub fn folded_services(mut self) -> Option<Page<(ListedService, HealthCounts)>> {
+        self.add_failing_sidecars();
+        let found = self.found_services().filter(|found| !self.is_folded(found.row));
+        self.page(found, |name, status| (self.service(name, status), self.count_sidecars(name)))
+    }
+
+    /// Counts the failing check of each sidecar as one of its instance.
+    fn add_failing_sidecars(&mut self) {
+        let (tables, rights) = (self.tables, self.rights);
+        for (node, failing) in &mut self.failing {
+            let rows = failing
+                .values()
+                .filter_map(|check| Some((&**tables.service(node, &check.service_id)?, *check)));
+            let sidecars = Sidecars::new(rows.filter(|(row, _)| rights.shows_instance(row)));
+            if sidecars.is_empty() {
+                continue;
+            }
+            for row in tables.services_on(node) {
+                for check in sidecars.of(row) {
+                    let worst = failing.entry(row.id.as_str()).or_insert(check);
+                    *worst = worse(worst, check);
+                }
+            }
+        }
+    }
+
+    fn is_folded(&self, name: &ServiceName) -> bool {
+        let has_row =
+            |service| self.tables.instances(service).any(|row| !is_sidecar(row) && self.shows(row));
+        let mut last_found = None;
+        self.tables.instances(name).all(|row| {
+            let service = &row.proxy_destination;
+            let is_folded = is_sidecar(row) && (last_found == Some(service) || has_row(service));
+            last_found = Some(service);
+            is_folded
+        })
+    }
+
+    fn count_sidecars(&self, service: &ServiceName) -> HealthCounts {
+        let node = self.query.node.as_ref().map(|node| Folded(node.as_str()));
+        self.count(self.tables.endpoints(service).filter(|row| {
+            is_sidecar(row)
+                && node.is_none_or(|node| node == Folded(row.node.as_str()))
+                && self.shows(row)
+        }))
+    }
+
+    fn shows(&self, row: &ServiceRow) -> bool {
+        self.shows_all || self.rights.shows_instance(row)
+    }
+
+    fn found_services(&self) -> impl Iterator<Item = Found<&'a ServiceName>> {
         let ListQuery { node, service, .. } = self.query;
         let is_whole = node.is_none() && service.is_none() && !self.is_narrowed();
         let services = if is_whole && self.rights.shows_all(Resource::Node) {
             self.all_services()
         } else {
-            self.some_services(matches)
+            self.some_services(|row| self.is_searched_service(row))
         };
-        let found = services.into_iter().map(|(row, health)| Found {
+        services.into_iter().map(|(row, health)| Found {
             is_exact: self.search.is(row.as_str()),
             health,
             row,
-        });
-        self.page(found, |name, status| {
-            let instances = || self.listed(Some(name), matches);
-            let rows: Vec<_> = instances().take(TAGGED_INSTANCES_MAX).collect();
-            let all_tags: BTreeSet<_> =
-                rows.iter().flat_map(|row| tags(row).take(TAGS_MAX)).collect();
-            let problems = (status != Health::Passing).then(instances).into_iter().flatten();
-            let problem = problems.filter_map(|row| self.problem_of(row)).reduce(worse);
-            ListedService {
-                name: rows.first().map_or(name, |row| &row.service).to_string(),
-                status,
-                instances: self.count(instances()),
-                tags: first_tags(all_tags),
-                problem: problem.map(|row| self.check(row, TEXT_BYTES_MAX)),
-            }
         })
+    }
+
+    fn is_searched_service(&self, row: &ServiceRow) -> bool {
+        self.search.accepts([row.service.as_str()].into_iter().chain(tags(row)))
+    }
+
+    fn service(&self, name: &ServiceName, status: Health) -> ListedService {
+        let instances = || self.listed(Some(name), |row| self.is_searched_service(row));
+        let rows: Vec<_> = instances().take(TAGGED_INSTANCES_MAX).collect();
+        let all_tags: BTreeSet<_> = rows.iter().flat_map(|row| tags(row).take(TAGS_MAX)).collect();
+        let problems = (status != Health::Passing).then(instances).into_iter().flatten();
+        let problem = problems.filter_map(|row| self.problem_of(row)).reduce(worse);
+        ListedService {
+            name: rows.first().map_or(name, |row| &row.service).to_string(),
+            status,
+            instances: self.count(instances()),
+            tags: first_tags(all_tags),
+            problem: problem.map(|row| self.check(row, TEXT_BYTES_MAX)),
+        }
     }
 
     /// The usual list. It visits the instances only of services that have a failing check.
@@ -105,8 +164,7 @@ impl<'a> Listing<'a> {
         let mut troubled = BTreeSet::new();
         for (node, failing) in &self.failing {
             let of_node = failing.contains_key("").then(|| self.tables.services_on(node));
-            let checked =
-                failing.values().filter_map(|it| self.tables.service(node, &it.service_id));
+            let checked = failing.keys().filter_map(|id| self.tables.service(node, &(*id).into()));
             let rows = of_node.into_iter().flatten().chain(checked);
             troubled.extend(rows.map(|row| row.service.folded()));
         }
@@ -305,9 +363,7 @@ impl<'a> Listing<'a> {
             id: row.id.clone(),
             address: row.address.clone(),
             status,
-            instances: instances
-                .filter(|it| self.shows_all || self.rights.shows_instance(it))
-                .count(),
+            instances: instances.filter(|row| self.shows(row)).count(),
             meta: row.meta.as_ref().map(Into::into).unwrap_or_default(),
             problem: problem.map(|row| self.check(row, TEXT_BYTES_MAX)),
         }
@@ -348,9 +404,14 @@ pub fn known_service(rows: TopicRows, filter: &RowFilter<'_>, age_ms: u64) -> Op
     for row in Vec::from(rows).iter().filter(|row| row.is_shown(filter)) {
         let Row::Instance(instance) = row else { continue };
         name.get_or_insert_with(|| instance.service.service.to_string());
-        instances.add(health(instance.checks.iter().map(|it| &**it).reduce(worse)));
+        instances.add(instance_health(instance));
     }
     Some(KnownService { name: name?, status: instances.overall(), instances, age_ms })
+}
+
+/// By its own checks and those of its node.
+pub fn instance_health(instance: &Instance) -> Health {
+    health(instance.checks.iter().map(|check| &**check).reduce(worse))
 }
 
 /// The state of something with this as its worst check. An unknown status is a warning, as in DNS.

@@ -7,6 +7,7 @@ mod catalog;
 mod keys;
 mod read;
 mod search;
+mod sidecars;
 #[cfg(test)]
 mod tests;
 
@@ -17,8 +18,9 @@ use tribune_api::listing::{
 };
 
 pub(crate) use self::catalog::health_counts;
-pub use self::catalog::known_service;
+pub use self::catalog::{instance_health, known_service};
 pub(crate) use self::read::answer;
+pub use self::sidecars::{Sidecars, is_sidecar};
 use crate::codec::encoded_bytes;
 use crate::filter::Filter;
 use crate::ids::{Index, Key, NodeName, ServiceName};
@@ -60,6 +62,8 @@ pub enum List {
     Keys(Key),
     /// The keys and folders directly below this prefix.
     Folder(Key),
+    /// Services, with their sidecars as a part of them.
+    FoldedServices,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -79,6 +83,8 @@ pub enum Listed {
     Nodes(Page<ListedNode>),
     Checks(Page<ListedCheck>),
     Keys(Page<ListedKey>),
+    /// Each with the states of its sidecars.
+    FoldedServices(Page<(ListedService, HealthCounts)>),
 }
 
 /// The tables whose changes a list shows. A reader waits for their index, and then asks for the

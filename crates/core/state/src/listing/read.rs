@@ -11,6 +11,7 @@ pub(crate) fn answer(tables: &Tables, query: &ListQuery, rights: &RowFilter<'_>)
         |prefix| tables.kv.under(prefix).filter(|row| rights.shows(Resource::Key, row.key()));
     Some(match &query.list {
         List::Services => Listed::Services(listing().services()?),
+        List::FoldedServices => Listed::FoldedServices(listing().folded_services()?),
         List::Instances => Listed::Instances(listing().instances()?),
         List::Nodes => Listed::Nodes(listing().nodes()?),
         List::Checks => Listed::Checks(listing().checks()?),

@@ -23,7 +23,7 @@ use super::head::hops::answer_as_last;
 use super::head::prepare::{Route, prepare};
 use super::instance::retries::Delivery;
 use super::instance::upstream::{InstanceBody, Upstreams};
-use super::refusal::Refusal;
+use super::refusal::{Failure, Refusal};
 use super::router::{Backend, Exchange, requests};
 use super::rules::Rules;
 use super::upload::{Deadline, RequestBody};
@@ -160,6 +160,9 @@ impl Worker {
                 (Answer { deadline, ends_connection, ..Answer::new(response) }, String::new())
             }
             Err(refusal) => {
+                if let Some((exchange, failure)) = exchange.as_ref().zip(refusal.failure) {
+                    exchange.fail(failure);
+                }
                 let problem = refusal.problem().to_owned();
                 let ends_connection = is_connect || !body.is_complete();
                 (Answer { ends_connection, ..Answer::of(refusal) }, problem)
@@ -233,7 +236,7 @@ impl Worker {
         let (Some(of_client), InstanceBody::Http1(mut instance)) = (upgrade, body) else {
             let text =
                 format!("an instance of {} switched protocols without being asked", service.name);
-            return Err(Refusal::new(StatusCode::BAD_GATEWAY, text));
+            return Err(Refusal::failed(StatusCode::BAD_GATEWAY, text, Failure::Broken));
         };
         let open = (lease.open, exchange);
         self.connections.spawn_local(async move {
@@ -257,7 +260,7 @@ fn pass_on(
 ) -> Result<Response<AnswerBody>, Refusal> {
     if has_other_coding(answer.headers(), &["chunked", "identity"]) {
         let text = "the instance's response uses a transfer coding other than chunked";
-        return Err(Refusal::new(StatusCode::BAD_GATEWAY, text));
+        return Err(Refusal::failed(StatusCode::BAD_GATEWAY, text.to_owned(), Failure::Broken));
     }
     prepare_answer(answer.headers_mut());
     // Clients with HTTP/2 would miss the body. Source: RFC 9110, section 8.6.

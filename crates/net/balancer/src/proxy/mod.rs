@@ -44,7 +44,7 @@ use self::http::Worker;
 #[cfg(feature = "fuzzing")]
 pub use self::http1::comparison;
 pub use self::http2::PacedFrames;
-pub use self::refusal::Refusal;
+pub use self::refusal::{Failure, Refusal};
 use self::room::{Permit, Room};
 use self::router::Addresses;
 pub use self::rules::Rules;
@@ -155,6 +155,18 @@ impl Observer {
             }
         }
         services
+    }
+
+    /// The address of the balancer, with the service and the filter of its settings and without
+    /// instances. `None` if the balancer ended.
+    pub fn listener(&self) -> Option<BalancedService> {
+        let rules = self.shared.upgrade()?.rules();
+        Some(BalancedService {
+            listen: self.address.to_string(),
+            service: rules.settings.service.clone(),
+            filter: rules.settings.filter.clone(),
+            instances: Vec::new(),
+        })
     }
 }
 

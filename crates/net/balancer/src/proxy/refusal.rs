@@ -12,11 +12,32 @@ pub struct Refusal {
     pub status: StatusCode,
     pub(in crate::proxy) text: String,
     pub(in crate::proxy) is_cancelled: bool,
+    /// None if the instances have no part in it.
+    pub(in crate::proxy) failure: Option<Failure>,
+}
+
+/// Why the instances of a service have left a request or a connection without an answer.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Failure {
+    /// None is healthy.
+    NoInstance,
+    /// All have as many requests as they may.
+    AtLimit,
+    /// The last one that was tried has not taken the request.
+    Unreachable,
+    /// It got the request, and has not answered in time.
+    Timeout,
+    /// It got the request, and has ended it without a valid answer.
+    Broken,
 }
 
 impl Refusal {
     pub fn new(status: StatusCode, text: impl Into<String>) -> Refusal {
-        Refusal { status, text: text.into(), is_cancelled: false }
+        Refusal { status, text: text.into(), is_cancelled: false, failure: None }
+    }
+
+    pub(in crate::proxy) fn failed(status: StatusCode, text: String, failure: Failure) -> Refusal {
+        Refusal { failure: Some(failure), ..Refusal::new(status, text) }
     }
 
     /// What an operator should know of it; empty if it is the client's doing.
@@ -32,7 +53,8 @@ impl Refusal {
     /// No instance can take a request for this service.
     pub fn no_instance(settings: &LoadBalancer, name: &str, selection: &Selection) -> Refusal {
         let critical = selection.out_count();
-        let text = if selection.targets().next().is_some() && !selection.is_away() {
+        let is_at_limit = selection.targets().next().is_some() && !selection.is_away();
+        let text = if is_at_limit {
             format!("all instances of {name} have reached max_requests")
         } else if !selection.is_known {
             format!(
@@ -52,7 +74,8 @@ impl Refusal {
                 if filter.is_empty() { "" } else { &format!(" for which {filter} is true") };
             format!("the catalog has no instance of {name}{tags}{filter}")
         };
-        Refusal::new(StatusCode::SERVICE_UNAVAILABLE, text)
+        let failure = if is_at_limit { Failure::AtLimit } else { Failure::NoInstance };
+        Refusal::failed(StatusCode::SERVICE_UNAVAILABLE, text, failure)
     }
 
     pub(in crate::proxy) fn into_response(self) -> Response<String> {

@@ -3,8 +3,10 @@
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
+use hyper::StatusCode;
+
 use super::instance::errors::ConnectError;
-use super::refusal::Refusal;
+use super::refusal::{Failure, Refusal};
 use super::rules::Rules;
 use super::tls::{ClientStream, InstanceStream, instance_probe, socket_of};
 use super::{services, tunnel};
@@ -30,10 +32,12 @@ pub(super) async fn carry(client: ClientStream, instance: InstanceStream) {
 pub(super) async fn connect(
     rules: &Rules,
     client: IpAddr,
-) -> Result<(InstanceStream, OpenRequest), String> {
+) -> Result<(InstanceStream, OpenRequest), Refusal> {
+    let failed = |text, failure| Refusal::failed(StatusCode::SERVICE_UNAVAILABLE, text, failure);
+    let unknown = || failed("the service is not followed".to_owned(), Failure::NoInstance);
     let settings = &rules.settings;
     let key = settings.hash_on.hash(client, |_| None);
-    let service = rules.services.get(&settings.service).ok_or("the service is not followed")?;
+    let service = rules.services.get(&settings.service).ok_or_else(unknown)?;
     let (mut tried, mut why) = (Vec::new(), None);
     for attempt in 0..=settings.retries {
         let selection = service.selection().await;
@@ -41,9 +45,7 @@ pub(super) async fn connect(
         let now = services::now();
         let request = Request { now, random, key, tried: &tried };
         let Some(target) = selection.select(&request) else {
-            why.get_or_insert_with(|| {
-                Refusal::no_instance(settings, &service.name, &selection).text
-            });
+            why.get_or_insert_with(|| Refusal::no_instance(settings, &service.name, &selection));
             break;
         };
         let open = target.begin();
@@ -62,11 +64,11 @@ pub(super) async fn connect(
                     target.learn(RequestResult::Unreachable, services::now());
                 }
                 tried.push(target.instance.id.clone());
-                why = Some(format!("{instance}: {reason}"));
+                why = Some(failed(format!("{instance}: {reason}"), Failure::Unreachable));
             }
         }
     }
     let service = &*settings.service;
     tracing::debug!(service, "no instance accepts a connection");
-    Err(why.unwrap_or_default())
+    Err(why.unwrap_or_else(unknown))
 }

@@ -13,6 +13,7 @@ use tokio::task::yield_now;
 use super::errors::{ConnectError, SendError};
 use super::upstream::{Connection, InstanceBody, Upstreams};
 use crate::proxy::connection::Interim;
+use crate::proxy::refusal::Failure;
 use crate::proxy::upload::RequestBody;
 use crate::settings::LoadBalancer;
 use crate::target::RequestResult;
@@ -161,6 +162,16 @@ impl Cause {
                 StatusCode::BAD_GATEWAY
             }
             Cause::Final(status) => status,
+        }
+    }
+
+    /// None if it is the client's doing, or the instance's own decision.
+    pub fn failure(self) -> Option<Failure> {
+        match self {
+            Cause::Unreachable | Cause::Unusable | Cause::Refused => Some(Failure::Unreachable),
+            Cause::Broken | Cause::Invalid => Some(Failure::Broken),
+            Cause::Final(StatusCode::GATEWAY_TIMEOUT) => Some(Failure::Timeout),
+            Cause::Cancelled | Cause::Final(_) => None,
         }
     }
 

@@ -90,7 +90,7 @@ impl Delivery<'_> {
             let status = cause.status(self.route.exchange.is_some());
             let refusal =
                 Refusal::new(status, format!("an instance of {}: {reason}", service.name));
-            Refusal { is_cancelled: cause == Cause::Cancelled, ..refusal }
+            Refusal { is_cancelled: cause == Cause::Cancelled, failure: cause.failure(), ..refusal }
         })
     }
 

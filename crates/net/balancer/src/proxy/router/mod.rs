@@ -18,7 +18,7 @@ use tokio_rustls::LazyConfigAcceptor;
 use tokio_util::either::Either;
 use tribune_api::balancing::BalancedInstance;
 
-use super::refusal::Refusal;
+use super::refusal::{Failure, Refusal};
 use super::services::{Service, now};
 use super::socket::Socket;
 use super::tls::ClientStream;
@@ -78,6 +78,9 @@ pub trait Session {
 pub trait Exchange {
     /// The client gets this response. A connection has 200 if it has reached an instance.
     fn answer(&self, status: StatusCode, headers: &mut HeaderMap, problem: &str);
+
+    /// Comes before `answer` if that is the balancer's own, because the instances have failed.
+    fn fail(&self, _failure: Failure) {}
 }
 
 pub struct Choice {
@@ -190,8 +193,9 @@ pub(super) async fn serve_tcp(session: Rc<dyn Session>, client: ClientStream, ad
                 exchange.answer(StatusCode::OK, &mut HeaderMap::new(), "");
                 tcp::carry(client, instance).await;
             }
-            Err(why) => {
-                exchange.answer(StatusCode::SERVICE_UNAVAILABLE, &mut HeaderMap::new(), &why)
+            Err(refusal) => {
+                refusal.failure.into_iter().for_each(|failure| exchange.fail(failure));
+                exchange.answer(refusal.status, &mut HeaderMap::new(), &refusal.text);
             }
         }
     };

@@ -5,9 +5,12 @@ use std::time::Duration;
 use tribune_replica::requests::{ClusterError, Write, WriteNote};
 use tribune_replica::{Input, Proposal, Signal, SignalOutcome};
 use tribune_state::acl::{AclCommand, AclSettings};
+use tribune_state::connect::PairSelection;
 use tribune_state::history::KeyOrPrefix;
 use tribune_state::kv::{KvCommand, KvSet};
-use tribune_state::level::{LEVEL_FIRST, LEVEL_HISTORY, LEVEL_MAX, LEVEL_RELAY, Level};
+use tribune_state::level::{
+    LEVEL_FIRST, LEVEL_HISTORY, LEVEL_LOCKS, LEVEL_MAX, LEVEL_RELAY, Level,
+};
 use tribune_state::{Command, Index, Outcome, Refusal, Rights, View, query};
 
 use super::autopilot::{add_server, members, pause};
@@ -162,6 +165,19 @@ fn a_new_cluster_stays_at_the_level_of_its_oldest_server() {
                 assert_eq!(outcome, Err(ClusterError::UnknownRequest));
             }
         }
+    }
+}
+
+#[test]
+fn latencies_wait_for_the_last_upgrade_and_counts_do_not() {
+    let mut cluster = new_cluster(1, &[LEVEL_MAX, LEVEL_MAX, LEVEL_LOCKS]);
+    cluster.run(Duration::from_secs(3));
+    for through in 1..=2 {
+        for new in [Signal::ReportCalls(Box::default()), Signal::Calls(PairSelection::Failing)] {
+            assert_eq!(signal(&mut cluster, through, new), Err(ClusterError::UnknownRequest));
+        }
+        let outcome = signal(&mut cluster, through, Signal::Traffic);
+        assert_eq!(outcome, Ok(SignalOutcome::Traffic(Vec::new())));
     }
 }
 

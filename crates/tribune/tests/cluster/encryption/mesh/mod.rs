@@ -1,5 +1,6 @@
 //! Traffic through real sidecars and gateways.
 
+mod calls;
 mod leftovers;
 mod memory;
 mod messages;

@@ -2,6 +2,8 @@
 //! include it, and the reasons if not. The state decides this; the agent adds its own diagnostics.
 //! Consul has no such route.
 
+mod details;
+
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
@@ -10,6 +12,7 @@ use tribune_api::why::{Reason, Why, WhyCheck, WhyEligibility, WhyInstance, WhyRe
 use tribune_api::{messages, suggestions};
 use tribune_auth::missing_tokens;
 use tribune_cluster::Read;
+use tribune_cluster::shared_answer::Rows;
 use tribune_dns::names::NameProblem;
 use tribune_dns::{locality, names, zone_distance};
 use tribune_http_api::meta::Meta;
@@ -25,9 +28,11 @@ use tribune_state::catalog::{
 };
 use tribune_state::{ServiceName, query};
 
+use self::details::DetailedWhy;
 use super::services_and_checks::check_bytes;
 use crate::catalog::tags_of;
 use crate::list::page_range;
+use crate::read_both::{Both, read_both};
 
 /// The most suggestions for an unknown name.
 const NEAREST_MAX: usize = 3;
@@ -40,12 +45,13 @@ pub async fn service(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
         access::rights(&api, &call.caller).await?.require(Resource::Service.read(&name))?;
     }
     let tags: Vec<String> = tags_of(&call)?.into_iter().filter(|tag| !tag.is_empty()).collect();
-    let wanted = ServiceRead { service: name.as_str().into(), ..ServiceRead::default() };
-    let all = api.read(query::instances(wanted), &options).await?;
+    let folds = call.params.has("fold");
+    let ServiceRows { all, endpoints, meta } = read(&api, &name, folds, &options).await?;
     let (found, total) = select(&all, &call.params)?;
     // Each instance repeats the checks of its node.
     let checks = found.iter().flat_map(|entry| &entry.checks);
-    let bytes = checks.map(|row| check_bytes(&row.output, &row.notes)).sum();
+    let bytes = checks.map(|row| check_bytes(&row.output, &row.notes));
+    let bytes = bytes.chain(found.iter().map(|entry| details::bytes(entry))).sum();
     let reservation = api.budgets.reserve_answer(&call.transfer, bytes).await?;
     let dns_only_passing = api.config.dns.only_passing;
     let mut instances: Vec<WhyInstance> =
@@ -57,9 +63,11 @@ pub async fn service(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     // The permissions may have changed during a wait.
     let rights = access::rights(&api, &call.caller).await?;
     let local = api.local.as_ref().filter(|_| rights.allows(Resource::Node.read(own_node)));
+    let mut unsynced_rows = Vec::new();
     if let Some(local) = local {
         if ["offset", "node", "service-id"].iter().all(|name| !call.params.has(name)) {
-            instances.extend(unsynced(&api, local, &rights, &name, &all));
+            unsynced_rows = unsynced(&api, local, &rights, &name, &all);
+            instances.extend(unsynced_rows.iter().map(unsynced_instance));
         }
         add_runs(&api, local, &mut instances).await;
     }
@@ -84,10 +92,37 @@ pub async fn service(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     let (service, total) = (name, total.map(|total| total.max(instances.len())));
     let why =
         Why { service, known, nearest, removed, dns_only_passing, instances, total, balancers };
-    let effective = Some(options.read.consistency);
-    let meta = Meta { effective, ..api.meta(all.shared(), &options) };
+    let rows = Vec::from_iter(found.into_iter().chain(&unsynced_rows));
+    let mut why = DetailedWhy::new(why, &rows, endpoints.as_deref().map_or(&[], Vec::as_slice));
+    why.sidecars_unknown = folds && endpoints.is_none();
+    let meta = Meta { effective: Some(options.read.consistency), ..meta };
     let reply = Reply::json(&why, api.layout(&call.params));
     Ok(meta.put(Reply { reservation, ..reply }))
+}
+
+struct ServiceRows {
+    all: Rows<Vec<Instance>>,
+    /// Its endpoints in the mesh, if they were read.
+    endpoints: Option<Rows<Vec<Instance>>>,
+    meta: Meta,
+}
+
+/// Without servers, an agent may still have a copy of the service, but not of its sidecars.
+async fn read(
+    api: &Api,
+    name: &str,
+    folds: bool,
+    options: &Options,
+) -> Result<ServiceRows, HttpError> {
+    let of = |connect| {
+        query::instances(ServiceRead { service: name.into(), connect, ..ServiceRead::default() })
+    };
+    if folds && (api.membership.is_remote || api.cluster.contact().known_leader) {
+        let Both { first, second, meta } = read_both(api, of(false), of(true), options).await?;
+        return Ok(ServiceRows { all: first, endpoints: Some(second), meta });
+    }
+    let all = api.read(of(false), options).await?;
+    Ok(ServiceRows { meta: api.meta(all.shared(), options), all, endpoints: None })
 }
 
 /// The instances that the parameters select. With `limit`, a page of them, the worst first, and
@@ -199,7 +234,7 @@ fn unsynced(
     rights: &Rights,
     name: &str,
     in_catalog: &[Instance],
-) -> Vec<WhyInstance> {
+) -> Vec<Instance> {
     let node = NodeRow { node: api.config.node.name.as_str().into(), ..NodeRow::default() };
     let is_own = |found: &Instance| found.node.node.folded() == node.node.folded();
     let mut instances = Vec::new();
@@ -210,15 +245,16 @@ fn unsynced(
         if in_catalog.iter().any(|found| found.service.id == service.id && is_own(found)) {
             continue;
         }
-        let out =
-            WhyEligibility { reasons: vec![Reason::NotInCatalog], ..WhyEligibility::default() };
-        let weight = service.weights.passing;
         let checks = local.checks_concerning(service.id.as_str());
-        let local_instance =
-            instance(&Instance { node: node.clone().into(), service, checks }, &[], false);
-        instances.push(WhyInstance { weight, passing: out.clone(), dns: out, ..local_instance });
+        instances.push(Instance { node: node.clone().into(), service, checks });
     }
     instances
+}
+
+fn unsynced_instance(row: &Instance) -> WhyInstance {
+    let out = WhyEligibility { reasons: vec![Reason::NotInCatalog], ..WhyEligibility::default() };
+    let weight = row.service.weights.passing;
+    WhyInstance { weight, passing: out.clone(), dns: out, ..instance(row, &[], false) }
 }
 
 /// Adds what only this agent knows of its own instances: the runs of their checks.

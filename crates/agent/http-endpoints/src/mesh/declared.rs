@@ -1,0 +1,121 @@
+//! The pairs of services that the plans of proxies lead to, whether or not anybody has called.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use tribune_api::service::NodeService;
+use tribune_http_api::HttpError;
+use tribune_http_api::api::answer_memory::AnswerMemory;
+use tribune_mesh_model::{EntryTables, ProxyKind, Registration, WILDCARD, kind};
+use tribune_mesh_rules::gateway::wildcard_services;
+use tribune_mesh_rules::plan::{self, PlanInputs};
+use tribune_state::catalog::{Instance, ServiceRow};
+use tribune_state::listing::is_sidecar;
+
+/// The memory of a pair in all its forms, without its names.
+pub(super) const PAIR_BYTES: usize = 512;
+
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Pair {
+    pub destination: String,
+    pub source: String,
+}
+
+impl Pair {
+    fn has(&self, service: &str) -> bool {
+        self.source.eq_ignore_ascii_case(service) || self.destination.eq_ignore_ascii_case(service)
+    }
+}
+
+/// What the plans of a datacenter are made of.
+pub(super) struct Declarations<'a> {
+    pub entries: &'a EntryTables,
+    pub catalog: &'a [Instance],
+    pub datacenter: &'a str,
+}
+
+impl Declarations<'_> {
+    /// All pairs, or those with one service at either end.
+    pub fn pairs(
+        &self,
+        service: Option<&str>,
+        memory: &mut AnswerMemory,
+    ) -> Result<BTreeSet<Pair>, HttpError> {
+        let inputs = PlanInputs {
+            entries: self.entries,
+            datacenter: self.datacenter,
+            domain: "",
+            allows_by_default: false,
+            wildcard: &self.wildcard(),
+            forbidden: &[],
+            agent_memory_bytes: 0,
+        };
+        let mut pairs = BTreeSet::new();
+        let mut last_upstreams = BTreeMap::new();
+        for proxy in self.sidecars(service).chain(self.gateways()) {
+            // Most sidecars of a service have the same upstreams, and each plan takes time.
+            let upstreams = proxy.proxy.upstreams.clone();
+            if last_upstreams.insert((proxy.kind, proxy.service.clone()), upstreams).as_ref()
+                == Some(&proxy.proxy.upstreams)
+            {
+                continue;
+            }
+            let proxy = Registration { port: 0, ..proxy };
+            for callee in plan::callees(&plan::build(&proxy, inputs)) {
+                let pair = Pair { destination: callee.to_owned(), source: proxy.service.clone() };
+                if service.is_none_or(|service| pair.has(service)) && pairs.insert(pair) {
+                    memory.add(PAIR_BYTES + 2 * (callee.len() + proxy.service.len()))?;
+                }
+            }
+        }
+        Ok(pairs)
+    }
+
+    fn wildcard(&self) -> Vec<String> {
+        let is_used = self.entries.list(kind::INGRESS).iter().any(|row| row.links_to(WILDCARD));
+        wildcard_services(ProxyKind::IngressGateway, if is_used { self.catalog } else { &[] })
+    }
+
+    /// The sidecars that can make a call of, or to, the service.
+    fn sidecars(&self, service: Option<&str>) -> impl Iterator<Item = Registration> {
+        let ways = service.map(|service| self.ways_to(service));
+        let is_involved = move |proxy: &Registration| {
+            let related = plan::related_services(&proxy.proxy);
+            ways.as_ref().is_none_or(|ways| {
+                related.iter().any(|name| ways.contains(&name.to_ascii_lowercase()))
+            })
+        };
+        let rows = self.catalog.iter().map(|instance| &*instance.service);
+        rows.filter(|row| is_sidecar(row) && may_have_upstreams(row))
+            .filter_map(|row| Registration::try_from(NodeService::from(row)).ok())
+            .filter(is_involved)
+    }
+
+    /// A gateway counts as soon as it has an entry.
+    fn gateways(&self) -> impl Iterator<Item = Registration> {
+        self.entries.list(kind::INGRESS).into_iter().filter_map(|row| {
+            let (kind, service) = (row.kind.clone(), row.name.clone());
+            Registration::try_from(NodeService { kind, service, ..NodeService::default() }).ok()
+        })
+    }
+
+    /// A service and all whose chains may lead to it, in lower case.
+    fn ways_to(&self, service: &str) -> BTreeSet<String> {
+        let mut linked_from = BTreeMap::<String, Vec<&str>>::new();
+        for row in kind::OF_CHAIN.iter().flat_map(|kind| self.entries.list(kind)) {
+            for link in &row.links {
+                linked_from.entry(link.to_ascii_lowercase()).or_default().push(&row.name);
+            }
+        }
+        let (mut open, mut found) = (vec![service], BTreeSet::new());
+        while let Some(name) = open.pop().map(str::to_ascii_lowercase) {
+            open.extend(linked_from.remove(&name).unwrap_or_default());
+            found.insert(name);
+        }
+        found
+    }
+}
+
+/// Decoding the settings of every sidecar would take most of the time in a large catalog.
+fn may_have_upstreams(row: &ServiceRow) -> bool {
+    row.other.0.contains("\"DestinationName\"")
+}

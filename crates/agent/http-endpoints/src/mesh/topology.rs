@@ -1,0 +1,72 @@
+//! `/v1/internal/ui/service-topology/<name>`: the registered services that a service is set up to
+//! call, and those that are set up to call it.
+//!
+//! Source: transcripts/internal/ui.txt, which has only a service without neighbours. Each neighbour
+//! has the recorded form of `ui/services`.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use tribune_api::internal::{ServiceSummary, ServiceTopology};
+use tribune_api::messages;
+use tribune_http_api::api::answer_memory::AnswerMemory;
+use tribune_http_api::options::Options;
+use tribune_http_api::{Api, Call, HttpError};
+use tribune_http_server::Reply;
+use tribune_mesh_model::EntryTables;
+use tribune_mesh_model::entry::{ServiceDefaults, StoredEntries as _};
+use tribune_state::catalog::Instance;
+use tribune_state::config_entry::EntryQuery;
+use tribune_state::query;
+
+use super::declared::Declarations;
+use crate::internal_ui::summaries;
+use crate::read_both::{Both, read_both};
+
+/// The kinds of services that have a topology.
+const KINDS: [&str; 3] = ["", "typical", "ingress-gateway"];
+
+pub async fn service_topology(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
+    let name = call.rest_or(messages::MISSING_SERVICE_NAME)?;
+    let kind = call.params.find("kind");
+    let kind = kind.ok_or_else(|| HttpError::bad(messages::MISSING_SERVICE_KIND))?;
+    if !KINDS.contains(&kind) {
+        return Err(HttpError::bad(messages::unsupported_service_kind(kind)));
+    }
+    let options = Options::parse(&call, &api.config)?;
+    let all_entries = query::entries(EntryQuery::List(String::new()));
+    let Both { first: catalog, second: rows, meta } =
+        read_both(&api, query::all_instances(), all_entries, &options).await?;
+    let (entries, datacenter) = (&EntryTables::of(&rows), &api.config.node.datacenter);
+    let mut memory = AnswerMemory::new(&api, &call);
+    let declarations = Declarations { entries, catalog: &catalog, datacenter };
+    let pairs = declarations.pairs(Some(&name), &mut memory)?;
+    let outgoing = pairs.iter().filter(|pair| pair.source.eq_ignore_ascii_case(&name));
+    let incoming = pairs.iter().filter(|pair| pair.destination.eq_ignore_ascii_case(&name));
+    let summarize = |names: Vec<&str>| summaries_of(&names, &catalog, datacenter);
+    let own_protocol = entries.find_or_empty::<ServiceDefaults>(&name).protocol;
+    let protocol = own_protocol.or(entries.proxy_defaults().protocol()).known();
+    let topology = ServiceTopology {
+        protocol: protocol.unwrap_or_default().to_string(),
+        transparent_proxy: summarize(vec![&name]).iter().any(|own| own.transparent_proxy),
+        upstreams: summarize(outgoing.map(|pair| &*pair.destination).collect()),
+        downstreams: summarize(incoming.map(|pair| &*pair.source).collect()),
+        filtered_by_acls: meta.is_filtered,
+    };
+    Ok(meta.put(memory.json(&topology)?))
+}
+
+/// The summaries of these services, which include the checks of their sidecars.
+fn summaries_of(names: &[&str], catalog: &[Instance], datacenter: &str) -> Vec<ServiceSummary> {
+    let names = BTreeSet::from_iter(names.iter().map(|name| name.to_lowercase()));
+    let is_concerned = |instance: &&Instance| {
+        let row = &instance.service;
+        [&row.service, &row.proxy_destination]
+            .iter()
+            .any(|name| names.contains(name.folded().as_str()))
+    };
+    let concerned = Vec::from_iter(catalog.iter().filter(is_concerned).cloned());
+    let mut found = summaries(&concerned, datacenter);
+    found.retain(|summary| names.contains(&summary.name.to_lowercase()));
+    found
+}

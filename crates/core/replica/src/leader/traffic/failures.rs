@@ -1,0 +1,84 @@
+//! Decides whether the calls of a pair fail right now. One or two failed calls are never trouble.
+//!
+//! A proxy with failing calls reports every two seconds, so a pair has recovered once its errors
+//! pause for longer than that.
+
+use std::time::Duration;
+
+use tribune_state::connect::{Failing, FailureCause};
+
+use super::Moment;
+use super::series::Counts;
+
+const ERRORS_MIN: u64 = 3;
+const ERRORS_PERCENT_MIN: u64 = 5;
+/// Errors that are further apart have nothing to do with each other.
+const PAUSE_MAX: Duration = Duration::from_secs(60);
+
+/// The latest errors of one pair.
+#[derive(Debug, Default)]
+pub(super) struct Failures {
+    last_error: Duration,
+    /// The errors since the last report with a success.
+    in_a_row: u64,
+    trouble: Option<Trouble>,
+}
+
+#[derive(Debug)]
+struct Trouble {
+    failing: Failing,
+    until: Duration,
+}
+
+/// What one report says about one pair.
+pub(super) struct Observation {
+    pub counts: Counts,
+    pub cause: FailureCause,
+    /// The time within which its proxy reports again if the errors go on.
+    pub repeats_within: Duration,
+}
+
+impl Failures {
+    /// `recent` has the last seconds of all proxies, with this report.
+    pub fn observe(&mut self, at: Moment, seen: &Observation, recent: Counts) {
+        let errors = seen.counts.errors();
+        let has_success = seen.counts.requests() > errors;
+        let earlier_in_a_row = if self.is_over(at.now) { 0 } else { self.in_a_row };
+        self.in_a_row = if has_success { 0 } else { earlier_in_a_row.saturating_add(errors) };
+        if errors == 0 {
+            if let Some(trouble) = self.trouble.as_mut().filter(|_| has_success) {
+                trouble.until = trouble.until.min(self.last_error + seen.repeats_within);
+            }
+            return;
+        }
+        let pause = at.now.saturating_sub(self.last_error);
+        self.last_error = at.now;
+        if !self.is_trouble(recent) {
+            return;
+        }
+        // A service that calls rarely still fails between its calls.
+        let is_rare = errors < ERRORS_MIN && self.in_a_row > errors;
+        let wait = if is_rare { (2 * pause).min(PAUSE_MAX) } else { Duration::ZERO };
+        let since_ms = self.current(at.now).map_or(at.wall_ms, |failing| failing.since_ms);
+        self.trouble = Some(Trouble {
+            failing: Failing { since_ms, cause: seen.cause },
+            until: at.now + wait.max(seen.repeats_within),
+        });
+    }
+
+    fn is_trouble(&self, recent: Counts) -> bool {
+        let (calls, errors) = (recent.requests().max(recent.sent), recent.errors());
+        let has_share = |percent| errors.saturating_mul(100) >= calls.saturating_mul(percent);
+        errors >= ERRORS_MIN && has_share(ERRORS_PERCENT_MIN)
+            || self.in_a_row >= ERRORS_MIN && has_share(50)
+    }
+
+    pub fn current(&self, now: Duration) -> Option<Failing> {
+        self.trouble.as_ref().filter(|trouble| now < trouble.until).map(|trouble| trouble.failing)
+    }
+
+    /// True if these errors no longer matter.
+    pub fn is_over(&self, now: Duration) -> bool {
+        now > self.last_error + PAUSE_MAX
+    }
+}

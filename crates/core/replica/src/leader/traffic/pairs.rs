@@ -1,0 +1,127 @@
+//! The pairs of services that the leader knows.
+//!
+//! Invariant: only a destination's proxy can say that a call was allowed. The pairs that only their
+//! sources name have room of their own, so they cannot displace any that a destination has seen.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use tribune_state::config_entry::WILDCARD;
+
+/// Twenty callers for each of a thousand services.
+const PAIRS_MAX: usize = 20_000;
+/// So that one service cannot take the room of all others.
+pub(super) const CALLERS_MAX: usize = 2000;
+/// The same two limits for the pairs whose calls have never arrived.
+const UNCONFIRMED_PAIRS_MAX: usize = 5000;
+pub(super) const DESTINATIONS_MAX: usize = 1000;
+pub(super) const NAME_BYTES_MAX: usize = 256;
+/// A pair is forgotten if no proxy has named it for this long.
+const SILENCE_MAX: Duration = Duration::from_secs(7 * 24 * 3600);
+const UNCONFIRMED_SILENCE_MAX: Duration = Duration::from_secs(3600);
+
+#[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Pair {
+    pub destination: String,
+    pub source: String,
+}
+
+impl Pair {
+    fn fits(&self) -> bool {
+        self.destination.len().max(self.source.len()) <= NAME_BYTES_MAX
+    }
+
+    /// It tells readers that the list is incomplete.
+    fn of_wildcards() -> Pair {
+        Pair { destination: WILDCARD.to_owned(), source: WILDCARD.to_owned() }
+    }
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Pairs {
+    received: Sightings,
+    /// By source.
+    unconfirmed: BTreeMap<String, Sightings>,
+}
+
+type Sightings = BTreeMap<Arc<Pair>, Sighting>;
+
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Sighting {
+    last: Duration,
+    pub is_received: bool,
+    pub was_allowed: bool,
+}
+
+impl Pairs {
+    /// How many pairs there may be while this service adds its callers.
+    pub fn room_for(&self, destination: &str) -> usize {
+        let first = Pair { destination: destination.to_owned(), source: String::new() };
+        let from_first = self.received.range::<Pair, _>(&first..);
+        let own = from_first.take_while(|(pair, _)| pair.destination == destination).count();
+        PAIRS_MAX.min(self.received.len() - own + CALLERS_MAX)
+    }
+
+    /// Notes a pair that its destination reports, and returns the one that gets the counts. Without
+    /// room, a wildcard stands for the source, and then for both.
+    pub fn receive(&mut self, now: Duration, pair: Pair, room: usize, allows: bool) -> Arc<Pair> {
+        let has_room = |pair: &Pair, room| {
+            pair.fits() && (self.received.len() < room || self.received.contains_key(pair))
+        };
+        let pair = if has_room(&pair, room) {
+            pair
+        } else {
+            Some(Pair { source: WILDCARD.to_owned(), ..pair })
+                .filter(|others| has_room(others, PAIRS_MAX + CALLERS_MAX))
+                .unwrap_or_else(Pair::of_wildcards)
+        };
+        let (pair, sighting) = note(&mut self.received, pair, now);
+        sighting.is_received = true;
+        sighting.was_allowed |= allows;
+        pair
+    }
+
+    /// The same for a pair that its source reports.
+    pub fn send(&mut self, now: Duration, pair: Pair) -> Arc<Pair> {
+        if let Some((known, _)) = self.received.get_key_value(&pair) {
+            return known.clone();
+        }
+        let own = self.unconfirmed.get(&pair.source);
+        let has_room = own.is_some_and(|own| own.contains_key(&pair))
+            || own.map_or(0, BTreeMap::len) < DESTINATIONS_MAX
+                && self.unconfirmed.values().map(BTreeMap::len).sum::<usize>()
+                    < UNCONFIRMED_PAIRS_MAX;
+        let pair = if has_room && pair.fits() { pair } else { Pair::of_wildcards() };
+        note(self.unconfirmed.entry(pair.source.clone()).or_default(), pair, now).0
+    }
+
+    pub fn forget_silent(&mut self, now: Duration) {
+        self.received.retain(|_, sighting| now < sighting.last + SILENCE_MAX);
+        self.unconfirmed.retain(|_, own| {
+            own.retain(|_, sighting| now < sighting.last + UNCONFIRMED_SILENCE_MAX);
+            !own.is_empty()
+        });
+    }
+
+    /// The pairs that a reader wants.
+    pub fn select(&self, is_wanted: impl Fn(&Pair) -> bool) -> BTreeMap<&Pair, Sighting> {
+        let mut found = BTreeMap::new();
+        // What the destination says comes last, and replaces the other.
+        for (pair, sighting) in self.unconfirmed.values().flatten().chain(&self.received) {
+            if is_wanted(pair) {
+                found.insert(&**pair, *sighting);
+            }
+        }
+        found
+    }
+}
+
+/// Returns the pair as the map has it, so that all counts share its names.
+fn note(sightings: &mut Sightings, pair: Pair, now: Duration) -> (Arc<Pair>, &mut Sighting) {
+    let entry = sightings.entry(Arc::new(pair));
+    let shared = entry.key().clone();
+    let sighting = entry.or_default();
+    sighting.last = now;
+    (shared, sighting)
+}

@@ -1,0 +1,125 @@
+//! The times that calls took, as a small histogram. Those of several proxies and minutes add up.
+//!
+//! Each doubling of the time has four buckets, so a quantile is off by an eighth at most.
+
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+
+/// The number of calls in each bucket that has any, the fastest first.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Latencies(Vec<(u8, u32)>);
+
+impl Latencies {
+    /// The last one ends at 71 minutes, and also takes all longer times.
+    pub const BUCKETS: u8 = 124;
+
+    #[inline]
+    pub fn bucket_of(time: Duration) -> u8 {
+        let us = u32::try_from(time.as_micros()).unwrap_or(u32::MAX);
+        let doublings = us.max(4).ilog2() - 2;
+        u8::try_from(doublings * 4 + (us >> doublings)).unwrap_or(Self::BUCKETS - 1)
+    }
+
+    pub fn add(&mut self, bucket: u8, calls: u32) {
+        let bucket = bucket.min(Self::BUCKETS - 1);
+        match self.0.iter_mut().find(|(known, _)| *known == bucket) {
+            Some((_, sum)) => *sum = sum.saturating_add(calls),
+            None if calls == 0 => {}
+            None => {
+                // The leader holds many thousands of these.
+                self.0.reserve_exact(1);
+                let position = self.0.partition_point(|(known, _)| *known < bucket);
+                self.0.insert(position, (bucket, calls));
+            }
+        }
+    }
+
+    /// The other one may come from outside, with any buckets in any order.
+    pub fn merge(&mut self, other: &Latencies) {
+        other.0.iter().for_each(|(bucket, calls)| self.add(*bucket, *calls));
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    pub fn heap_bytes(&self) -> usize {
+        self.0.capacity() * size_of::<(u8, u32)>()
+    }
+
+    /// The time that this share of the calls did not exceed. None without a call.
+    pub fn percentile_us(&self, percent: u64) -> Option<u32> {
+        let total: u64 = self.0.iter().map(|(_, calls)| u64::from(*calls)).sum();
+        let rank = (total * percent).div_ceil(100);
+        let mut seen = 0;
+        let (bucket, _) = self.0.iter().find(|(_, calls)| {
+            seen += u64::from(*calls);
+            seen >= rank
+        })?;
+        Some(middle_us(*bucket))
+    }
+}
+
+fn middle_us(bucket: u8) -> u32 {
+    let bucket = u32::from(bucket.min(Latencies::BUCKETS - 1));
+    let doublings = (bucket / 4).saturating_sub(1);
+    let start = (bucket - doublings * 4) << doublings;
+    start + (1 << doublings) / 2
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+
+    fn histogram(times_us: &[u32]) -> Latencies {
+        let mut latencies = Latencies::default();
+        for us in times_us {
+            latencies.add(Latencies::bucket_of(Duration::from_micros((*us).into())), 1);
+        }
+        latencies
+    }
+
+    /// Times of every magnitude.
+    fn times_us() -> impl Strategy<Value = Vec<u32>> {
+        let time = (any::<u32>(), 0..32_u32).prop_map(|(bits, shift)| bits >> shift);
+        prop::collection::vec(time, 1..200)
+    }
+
+    proptest! {
+        #[test]
+        fn a_percentile_is_within_an_eighth_of_the_exact_one(
+            mut times in times_us(),
+            percent in 1..=100_usize,
+        ) {
+            let found = histogram(&times).percentile_us(percent as u64).unwrap();
+            times.sort_unstable();
+            let exact = times[(times.len() * percent).div_ceil(100) - 1];
+            prop_assert!(found.abs_diff(exact) <= exact / 8, "{found} for {exact}");
+        }
+
+        #[test]
+        fn merging_equals_counting_together(first in times_us(), second in times_us()) {
+            let mut merged = histogram(&first);
+            merged.merge(&histogram(&second));
+            prop_assert_eq!(merged, histogram(&[first, second].concat()));
+        }
+
+        #[test]
+        fn any_buckets_from_outside_merge_into_a_valid_histogram(sent: Vec<(u8, u32)>) {
+            let mut merged = Latencies::default();
+            merged.merge(&Latencies(sent));
+            prop_assert!(merged.0.is_sorted_by(|one, next| one.0 < next.0));
+            prop_assert!(merged.0.iter().all(|(bucket, _)| *bucket < Latencies::BUCKETS));
+            prop_assert!(merged.percentile_us(50) <= merged.percentile_us(99));
+        }
+    }
+
+    #[test]
+    fn the_longest_time_has_a_bucket_and_no_time_has_no_percentile() {
+        assert_eq!(Latencies::bucket_of(Duration::MAX), Latencies::BUCKETS - 1);
+        assert_eq!(Latencies::default().percentile_us(50), None);
+    }
+}

@@ -1,0 +1,115 @@
+//! The response of `/v1/connect/traffic`. Consul has no such route.
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+use tribune_api::listing::Health;
+use tribune_state::connect::CallSummary;
+
+use crate::intention::Verdict;
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub struct Traffic {
+    pub default_action: Verdict,
+    pub pairs: Vec<TrafficPair>,
+    /// The services with more callers than were counted. `*` stands for any service.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub incomplete: Vec<String>,
+    /// The services of the pairs, as far as they are registered.
+    #[serde(default)]
+    pub services: BTreeMap<String, TrafficService>,
+    /// Only in the response about one service.
+    #[serde(flatten)]
+    pub span: Option<HistorySpan>,
+}
+
+/// The time that the history of the pairs covers, in seconds since 1970.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub struct HistorySpan {
+    #[serde(rename = "Now")]
+    pub now_s: u64,
+    #[serde(rename = "Since")]
+    pub since_s: u64,
+    /// The length of each point.
+    #[serde(rename = "Step")]
+    pub step_s: u64,
+}
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub struct TrafficService {
+    /// With its sidecars.
+    pub status: Health,
+    pub kind: String,
+    /// True if its proxies have reported a call of one of the pairs. Envoy reports none.
+    pub is_counted: bool,
+}
+
+/// The calls from one service to another.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub struct TrafficPair {
+    pub source: String,
+    pub destination: String,
+    /// True if the plan of one of the source's proxies leads to the destination.
+    #[serde(rename = "Declared")]
+    pub is_declared: bool,
+    /// True if a proxy of the destination has allowed a call.
+    #[serde(rename = "Observed")]
+    pub is_observed: bool,
+    #[serde(flatten)]
+    pub minute: CallFigures,
+    pub action: Verdict,
+    /// The name of the one that decides; empty for the default policy.
+    pub intention: String,
+    #[serde(flatten)]
+    pub failure: Option<PairFailure>,
+    #[serde(flatten)]
+    pub history: Option<PairHistory>,
+}
+
+/// The calls of a pair fail right now.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub struct PairFailure {
+    /// As in RFC 3339.
+    pub failing_since: String,
+    pub cause: String,
+}
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub struct PairHistory {
+    pub hour: CallFigures,
+    /// Steps without calls are left out.
+    pub points: Vec<CallPoint>,
+}
+
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub struct CallPoint {
+    /// The start of its step, in seconds since 1970.
+    #[serde(rename = "Time")]
+    pub time_s: u64,
+    #[serde(flatten)]
+    pub figures: CallFigures,
+}
+
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub struct CallFigures {
+    pub requests: u64,
+    pub errors: u64,
+    pub denied: u64,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub p50_ms: Option<f64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub p99_ms: Option<f64>,
+}
+
+impl From<CallSummary> for CallFigures {
+    fn from(CallSummary { requests, errors, denied, p50_us, p99_us }: CallSummary) -> CallFigures {
+        let ms = |us: u32| f64::from(us) / 1000.0;
+        CallFigures { requests, errors, denied, p50_ms: p50_us.map(ms), p99_ms: p99_us.map(ms) }
+    }
+}

@@ -1,0 +1,286 @@
+//! Counts calls, and decides when a report about them is due. A call that succeeds takes no lock.
+//!
+//! Invariant: without calls, nothing is due but a reminder of each caller once a minute.
+
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicU32, AtomicU64};
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+
+use tribune_state::connect::{Calls, FailureCause, Latencies, ReceivedCalls, SentCalls};
+
+/// How often new counts are reported, and a warning is repeated, in seconds.
+pub(crate) const PERIOD_S: u64 = 10;
+/// How often quiet callers are reported, for a new leader.
+pub(crate) const REMINDER_S: u64 = 60;
+/// How often counts are reported while calls fail. The leader takes a longer pause for a recovery.
+const URGENT_PERIOD_S: u64 = 2;
+/// A smaller share of errors waits for the usual period.
+const URGENT_ERRORS_PERCENT_MIN: u64 = 1;
+/// A caller reports all its calls for this long after a failure, so that their share is known.
+const AFTER_FAILURE_S: u64 = 60;
+
+/// The calls that one listener gets from one source for one destination.
+pub(crate) struct Counters {
+    requests: AtomicU64,
+    errors: AtomicU64,
+    denied: AtomicU64,
+    /// Since the last report.
+    latencies: [AtomicU32; Latencies::BUCKETS as usize],
+    cause: LastCause,
+}
+
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
+pub(crate) struct Counts {
+    pub requests: u64,
+    pub errors: u64,
+    pub denied: u64,
+}
+
+impl Default for Counters {
+    fn default() -> Counters {
+        Counters {
+            requests: AtomicU64::new(0),
+            errors: AtomicU64::new(0),
+            denied: AtomicU64::new(0),
+            latencies: [const { AtomicU32::new(0) }; _],
+            cause: LastCause::default(),
+        }
+    }
+}
+
+impl Counters {
+    pub fn add_request(&self, is_allowed: bool) {
+        if is_allowed { &self.requests } else { &self.denied }.fetch_add(1, Relaxed);
+    }
+
+    pub fn add_error(&self) {
+        self.errors.fetch_add(1, Relaxed);
+    }
+
+    pub fn note_cause(&self, cause: FailureCause) {
+        self.cause.replace(Some(cause));
+    }
+
+    pub fn add_latency(&self, time: Duration) {
+        if let Some(calls) = self.latencies.get(usize::from(Latencies::bucket_of(time))) {
+            calls.fetch_add(1, Relaxed);
+        }
+    }
+
+    pub fn read(&self) -> Counts {
+        Counts {
+            requests: self.requests.load(Relaxed),
+            errors: self.errors.load(Relaxed),
+            denied: self.denied.load(Relaxed),
+        }
+    }
+
+    fn take_latencies(&self) -> Latencies {
+        let mut latencies = Latencies::default();
+        for (bucket, calls) in (0..).zip(&self.latencies) {
+            latencies.add(bucket, calls.swap(0, Relaxed));
+        }
+        latencies
+    }
+}
+
+/// The reports about the calls of one source.
+#[derive(Default)]
+pub(crate) struct Incoming {
+    pub counters: Arc<Counters>,
+    reported: Counts,
+    pace: Pace,
+}
+
+impl Incoming {
+    /// The calls since the last report, if one is due in this second. The first call, the first
+    /// error and the first denial are due at once.
+    pub fn report(&mut self, second: u64, source: &str) -> Option<ReceivedCalls> {
+        let now = self.counters.read();
+        let before = self.reported;
+        let calls = Calls {
+            requests: now.requests - before.requests,
+            errors: now.errors - before.errors,
+            denied: now.denied - before.denied,
+            was_allowed: now.requests > 0,
+        };
+        let news = News { calls: calls.requests, errors: calls.errors };
+        let is_first = |count: fn(Counts) -> u64| count(before) == 0 && count(now) > 0;
+        let is_due = is_first(|counts| counts.requests)
+            || is_first(|counts| counts.errors)
+            || is_first(|counts| counts.denied)
+            || self.pace.is_urgent(second, news)
+            || second.is_multiple_of(PERIOD_S) && now != before
+            || second.is_multiple_of(REMINDER_S) && now != Counts::default();
+        is_due.then(|| {
+            self.reported = now;
+            self.pace.note_report(second, news);
+            ReceivedCalls {
+                source: source.to_owned(),
+                calls,
+                latencies: self.counters.take_latencies(),
+                cause: self.counters.cause.replace(None),
+            }
+        })
+    }
+}
+
+/// The calls that the proxy has finished to one target in the mesh since its last report.
+#[derive(Default)]
+pub(crate) struct SentCounters {
+    answered: AtomicU64,
+    unreached: AtomicU64,
+    unanswered: AtomicU64,
+    cause: LastCause,
+}
+
+impl SentCounters {
+    pub fn add_answered(&self) {
+        self.answered.fetch_add(1, Relaxed);
+    }
+
+    pub fn add_failure(&self, cause: FailureCause) {
+        self.cause.replace(Some(cause));
+        let was_sent = matches!(cause, FailureCause::Timeout | FailureCause::Broken);
+        if was_sent { &self.unanswered } else { &self.unreached }.fetch_add(1, Relaxed);
+    }
+
+    fn read(&self) -> News {
+        let errors = self.unreached.load(Relaxed) + self.unanswered.load(Relaxed);
+        News { calls: self.answered.load(Relaxed) + errors, errors }
+    }
+
+    fn take(&self) -> SentCalls {
+        let (unreached, unanswered) =
+            (self.unreached.swap(0, Relaxed), self.unanswered.swap(0, Relaxed));
+        SentCalls {
+            destination: String::new(),
+            calls: self.answered.swap(0, Relaxed) + unreached + unanswered,
+            unreached,
+            unanswered,
+            cause: self.cause.replace(None),
+        }
+    }
+}
+
+/// The reports about the calls to one target. While none fails, the destination says it all.
+#[derive(Default)]
+pub(crate) struct Outgoing {
+    pub counters: Arc<SentCounters>,
+    pace: Pace,
+    /// The second from which successes go unreported again.
+    quiet_from: u64,
+}
+
+impl Outgoing {
+    /// The calls since the last report, without their destination, if one is due in this second.
+    pub fn report(&mut self, second: u64) -> Option<SentCalls> {
+        let news = self.counters.read();
+        let is_period = second.is_multiple_of(PERIOD_S) && news.calls > 0;
+        if !is_period && !self.pace.is_urgent(second, news) {
+            return None;
+        }
+        let sent = self.counters.take();
+        let news = News { calls: sent.calls, errors: sent.unreached + sent.unanswered };
+        self.pace.note_report(second, news);
+        if news.errors > 0 {
+            self.quiet_from = second + AFTER_FAILURE_S;
+        }
+        (second < self.quiet_from).then_some(sent)
+    }
+
+    /// True once its target has left the plan, and its last failure is reported.
+    pub fn has_ended(&self) -> bool {
+        Arc::strong_count(&self.counters) == 1 && self.counters.read().errors == 0
+    }
+}
+
+/// What a report would say.
+#[derive(Clone, Copy)]
+struct News {
+    calls: u64,
+    errors: u64,
+}
+
+impl News {
+    fn is_bad(self) -> bool {
+        self.errors > 0 && self.errors * 100 >= self.calls * URGENT_ERRORS_PERCENT_MIN
+    }
+}
+
+/// Failing calls, and the first calls after them, are reported early.
+#[derive(Default)]
+struct Pace {
+    /// The first second in which the next early report may go.
+    next_second: u64,
+    was_bad: bool,
+}
+
+impl Pace {
+    fn is_urgent(&self, second: u64, news: News) -> bool {
+        second >= self.next_second && (news.is_bad() || self.was_bad && news.calls > 0)
+    }
+
+    fn note_report(&mut self, second: u64, news: News) {
+        self.next_second = second + URGENT_PERIOD_S;
+        self.was_bad = news.is_bad();
+    }
+}
+
+#[derive(Default)]
+struct LastCause(Mutex<Option<FailureCause>>);
+
+impl LastCause {
+    fn replace(&self, cause: Option<FailureCause>) -> Option<FailureCause> {
+        std::mem::replace(&mut self.0.lock().unwrap_or_else(PoisonError::into_inner), cause)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn errors_are_reported_every_two_seconds_and_an_idle_caller_once_a_minute() {
+        let mut incoming = Incoming::default();
+        let is_reported = |second: &u64| {
+            if *second <= 25 {
+                incoming.counters.add_request(true);
+            }
+            if (13..=16).contains(second) {
+                incoming.counters.add_error();
+            }
+            incoming.report(*second, "web").is_some()
+        };
+        let seconds = Vec::from_iter((1..=120).filter(is_reported));
+        assert_eq!(seconds, [1, 10, 13, 15, 17, 19, 20, 30, 60, 120]);
+    }
+
+    #[test]
+    fn each_latency_is_in_one_report() {
+        let mut incoming = Incoming::default();
+        incoming.counters.add_request(true);
+        incoming.counters.add_latency(Duration::from_millis(10));
+        let p50_us = [1, REMINDER_S]
+            .map(|second| incoming.report(second, "web").unwrap().latencies.percentile_us(50));
+        assert_eq!(p50_us, [Some(9216), None]);
+    }
+
+    #[test]
+    fn a_caller_reports_only_from_a_failure_until_a_minute_later() {
+        let mut outgoing = Outgoing::default();
+        let mut reports = Vec::new();
+        for second in 1..=200 {
+            match second {
+                25 => outgoing.counters.add_failure(FailureCause::NoInstance),
+                26 => outgoing.counters.add_failure(FailureCause::Timeout),
+                _ => outgoing.counters.add_answered(),
+            }
+            let sent = outgoing.report(second);
+            reports.extend(sent.map(|sent| (second, sent.calls, sent.unreached, sent.unanswered)));
+        }
+        assert_eq!(reports[..4], [(25, 5, 1, 0), (27, 2, 0, 1), (29, 2, 0, 0), (30, 1, 0, 0)]);
+        assert_eq!(reports.last(), Some(&(80, 10, 0, 0)));
+    }
+}

@@ -1,0 +1,161 @@
+//! The counts of calls, from real sidecars and from reports, as `/v1/connect/traffic` shows them.
+
+use super::*;
+
+const CONFIG: &str = r#"connect { run_sidecars = true }
+    config_entries { bootstrap { kind = "proxy-defaults" config { protocol = "http" } } }"#;
+
+fn traffic(agent: SocketAddr, token: &str, query: &str) -> Value {
+    eventually(agent, token, "GET", &format!("/v1/connect/traffic{query}"), "")
+}
+
+/// The fields of a value, or null for those that it lacks.
+fn fields(value: &Value, names: &str) -> Value {
+    names.split(' ').map(|name| value[name].clone()).collect()
+}
+
+/// Waits until the pair of a caller and a destination has these fields.
+fn await_pair(agent: SocketAddr, destination: &str, names: &str, expected: &Value) {
+    let found =
+        || Ok(fields(&traffic(agent, "", &format!("?service={destination}"))["Pairs"][0], names));
+    wait_until_equal(destination, expected, found).expect("in time");
+}
+
+#[test]
+fn calls_that_fail_at_either_sidecar_count_once_and_have_their_cause() {
+    let agent = AgentCommand::dev(program_path()).config(CONFIG).start().unwrap();
+    let at = agent.http;
+    await_text(at, "", "/v1/discovery-chain/db", r#""http""#);
+    write_entry(at, "service-defaults", "queue", r#"Protocol = "tcp""#);
+    write_entry(at, "service-resolver", "slow", r#"RequestTimeout = "100ms""#);
+    let silent = TcpListener::bind("127.0.0.1:0").unwrap();
+    register(at, "db", json!({}));
+    register(at, "dead", json!({ "LocalServicePort": free_port() }));
+    register(at, "slow", json!({ "LocalServicePort": silent.local_addr().unwrap().port() }));
+    let names = ["db", "dead", "slow", "missing", "queue"];
+    let ports = names.map(|_| free_port());
+    let upstream = |(name, port)| json!({ "DestinationName": name, "LocalBindPort": port });
+    let upstreams = Vec::from_iter(names.into_iter().zip(ports).map(upstream));
+    register(at, "web", json!({ "Upstreams": upstreams }));
+    let status = |port| send(local(port), "", "GET", "/", "").ok().map(|answer| answer.status);
+
+    // Until its sidecars are ready, a destination has no instance. Those calls fail too.
+    let mut calls = [0; 3];
+    for (position, text) in ["db\nGET ", "the application", "no answer within"].iter().enumerate() {
+        let call = || {
+            let answer = send(local(ports[position]), "", "GET", "/", "")?;
+            calls[position] += 1;
+            anyhow::ensure!(answer.text().contains(text), "{}", answer.text());
+            Ok(())
+        };
+        wait_until(text, call).unwrap();
+    }
+    let statuses = [Some(200), Some(503), Some(504), Some(503), None];
+    for _ in 0..3 {
+        assert_eq!(ports.map(status), statuses);
+    }
+
+    let names = "Requests Errors Observed";
+    await_pair(at, "missing", names, &json!([3, 3, false]));
+    await_pair(at, "queue", names, &json!([3, 3, false]));
+    await_pair(at, "dead", names, &json!([calls[1] + 3, calls[1] + 3, true]));
+    await_pair(at, "slow", "Errors", &json!([calls[2] + 3]));
+    await_pair(at, "db", "Errors Observed", &json!([calls[0] - 1, true]));
+    let of_dead = traffic(at, "", "?service=dead");
+    let pair = &of_dead["Pairs"][0];
+    assert!(pair["P50Ms"].as_f64().unwrap() <= pair["P99Ms"].as_f64().unwrap());
+    assert_eq!(fields(&pair["Hour"], "Requests Errors"), fields(pair, "Requests Errors"));
+    assert!(pair["Points"][0]["Time"].as_u64().unwrap() <= of_dead["Now"].as_u64().unwrap());
+    assert_eq!(fields(&of_dead["Services"]["dead"], "Status IsCounted"), json!(["passing", true]));
+    let suggested = cli(at, "intention suggest", "").unwrap();
+    assert!(suggested.contains("create web db\n") && !suggested.contains("create web missing"));
+
+    // A pair is failing only while its calls go on.
+    let causes = || {
+        assert_eq!(ports.map(status), statuses);
+        let pairs = traffic(at, "", "")["Pairs"].take();
+        let cause = |pair: &Value| fields(pair, "Destination Cause");
+        Ok(Value::from_iter(pairs.as_array().into_iter().flatten().skip(1).map(cause)))
+    };
+    let expected = json!([
+        ["dead", "its proxy cannot reach the application"],
+        ["missing", "no healthy instance"],
+        ["queue", "no healthy instance"],
+        ["slow", "no response in time"],
+    ]);
+    wait_until_equal("the causes", &expected, causes).unwrap();
+}
+
+#[test]
+fn a_token_reports_only_for_its_service_and_sees_only_its_pairs() {
+    let agent = AgentCommand::dev(program_path()).config(CLOSED).start().unwrap();
+    let at = agent.http;
+    let rules = r#"service "web" { policy = "write" } service "db" { policy = "read" }
+        node_prefix "" { policy = "read" }"#;
+    let policy = json!({ "Name": "web", "Rules": rules }).to_string();
+    eventually(at, "root", "PUT", "/v1/acl/policy", &policy);
+    let token = eventually(at, "root", "PUT", "/v1/acl/token", r#"{"Policies":[{"Name":"web"}]}"#);
+    let token = token["SecretID"].as_str().unwrap();
+    let report = |service: &str, destination: &str| {
+        let sent =
+            json!({ "destination": destination, "calls": 9, "unreached": 4, "unanswered": 0 });
+        let report = json!({ "Traffic": { "service": service, "received": [], "sent": [sent] } });
+        send(at, token, "PUT", "/v1/agent/connect/report", &report.to_string()).unwrap().status
+    };
+    assert_eq!([report("web", "db"), report("web", "vault"), report("db", "web")], [200, 200, 403]);
+
+    let get = |token, query| send(at, token, "GET", &format!("/v1/connect/traffic{query}"), "");
+    for query in ["", "?service=web"] {
+        let answer = get(token, query).unwrap();
+        assert!(answer.header("X-Consul-Results-Filtered-By-ACLs").is_some());
+        assert!(!answer.good().unwrap().contains("vault"));
+        let pair = &traffic(at, token, query)["Pairs"][0];
+        assert_eq!(
+            fields(pair, "Destination Requests Errors Observed"),
+            json!(["db", 9, 4, false])
+        );
+    }
+    assert_eq!(get(token, "?service=vault").unwrap().status, 403);
+    assert_eq!(traffic(at, "root", "")["Pairs"][1]["Destination"], "vault");
+    assert_eq!(traffic(at, "", "")["Pairs"], json!([]));
+
+    // The token may read db, but not its sidecar, nor that of web.
+    let node = json!({ "Node": "n", "Address": "127.0.0.1" });
+    let sidecar = |of: &str| {
+        let upstreams = json!([{ "DestinationName": "db", "LocalBindPort": 9191 }]);
+        let proxy = json!({ "DestinationServiceName": of, "Upstreams": upstreams });
+        json!({ "Kind": "connect-proxy", "Service": format!("hidden-{of}"), "Port": 1, "Proxy": proxy })
+    };
+    for service in [json!({ "Service": "db" }), sidecar("db"), sidecar("web")] {
+        let mut body = node.clone();
+        body["Service"] = service;
+        eventually(at, "root", "PUT", "/v1/catalog/register", &body.to_string());
+    }
+    for (path, sign) in [
+        ("/v1/list/services?fold", "\"Sidecars\""),
+        ("/v1/agent/why/service/db?fold", "hidden-db"),
+        ("/v1/internal/ui/service-topology/web?kind=", "\"db\""),
+    ] {
+        let shows =
+            |token| send(at, token, "GET", path, "").unwrap().good().unwrap().contains(sign);
+        assert_eq!(["root", token].map(shows), [true, false], "{path}");
+    }
+}
+
+#[test]
+fn a_service_has_the_callers_whose_chains_lead_to_it() {
+    let agent = AgentCommand::dev(program_path()).start().unwrap();
+    let at = agent.http;
+    register_web(at, "old");
+    register(at, "db", json!({}));
+    let topology = |wait: &str| format!("/v1/internal/ui/service-topology/db?kind={wait}");
+    await_text(at, "", "/v1/connect/traffic?service=old", r#""web""#);
+    await_text(at, "", "/v1/catalog/services", "db-sidecar-proxy");
+    assert_eq!(traffic(at, "", "?service=db")["Pairs"], json!([]));
+    let index = send(at, "", "GET", &topology(""), "").unwrap().index();
+    write_entry(at, "service-resolver", "old", r#"redirect { service = "db" }"#);
+    let changed = eventually(at, "", "GET", &topology(&format!("&index={index}")), "");
+    assert_eq!(changed["Downstreams"][0]["Name"], "web");
+    let pair = &traffic(at, "", "?service=db")["Pairs"][0];
+    assert_eq!(fields(pair, "Source Declared Points"), json!(["web", true, []]));
+}
