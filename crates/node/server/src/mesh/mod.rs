@@ -10,7 +10,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use tokio::time::{Instant, sleep, timeout_at};
+use tokio::time::{Instant, sleep, timeout, timeout_at};
 use tribune_base::entropy::random_u64;
 use tribune_base::task::{BoxFuture, spawn_blocking};
 use tribune_cluster::server_call::{CallOutcome, MeshCall, MeshOutcome, ServerCall};
@@ -20,6 +20,7 @@ use tribune_mesh_ca::CaError;
 use tribune_mesh_rules::gateway;
 use tribune_mesh_rules::write::{self, EntryWrite, WriteError};
 use tribune_state::acl::Resource;
+use tribune_state::config_entry::{EntryCommand, EntryKey};
 use tribune_state::copies::RowId;
 use tribune_state::{Caller, Command, Outcome, Refusal, Source, View, query};
 
@@ -115,7 +116,8 @@ async fn carry_out(
             rotation_spread: ca::rotation_spread(server),
         });
     }
-    if !server.mesh().settings.is_enabled && !matches!(call, MeshCall::Write(_)) {
+    let is_of_entries = matches!(call, MeshCall::Write(_) | MeshCall::DryRun(_));
+    if !server.mesh().settings.is_enabled && !is_of_entries {
         return Err(tribune_api::messages::CONNECT_DISABLED.into());
     }
     if !server.await_upgrade().await {
@@ -131,6 +133,7 @@ async fn carry_out(
     let as_operator = || rights.require(Resource::Operator.write(""));
     match call {
         MeshCall::Write(write) => store_as_primary(server, &rights, write.into()).await,
+        MeshCall::DryRun(write) => dry_run(server, &rights, write.into()).await,
         MeshCall::SignLeaf(request) => {
             rights.require(Resource::Service.write(&request.service))?;
             ca::sign_leaf(server, &request).await
@@ -175,23 +178,10 @@ async fn store(
     let turn = timeout_at(until, server.mesh().writing.lock()).await;
     let _turn = turn.or(Err(ClusterError::Overloaded))?;
     loop {
-        let entries = newest_view(server).await?.entries().clone();
-        let (rights, asked, datacenter) =
-            (rights.clone(), write.clone(), server.mesh().settings.datacenter.clone());
-        let planned = spawn_blocking(move || write::plan(&entries, &rights, &datacenter, &asked));
-        let command = match planned.await.or(Err(ClusterError::Stopping))? {
-            Ok(Some(command)) => command,
-            Ok(None) => return Ok(MeshOutcome::NotNow),
-            Err(WriteError::Denied(why)) => return Err(why.into()),
-            Err(why) => return Err(why.to_string().into()),
+        let Some(command) = check(server, rights, write.clone()).await? else {
+            return Ok(MeshOutcome::NotNow);
         };
-        let (domain, datacenters) = (&server.mesh().settings.domain, server.datacenter_names());
-        for row in &command.put {
-            gateway::check_hosts(server.state().entries(), row, domain, &datacenters)
-                .map_err(|why| why.to_string())?;
-        }
-        let keys =
-            Vec::from_iter(command.put.iter().map(|row| row.key()).chain(command.delete.clone()));
+        let keys = changed_keys(&command);
         let command = match keys.is_empty() {
             true => absent_deletion(&write, &command).filter(|_| server.is_source()),
             false => Some(Command::Entries(command.into())),
@@ -205,6 +195,44 @@ async fn store(
         }
         sleep(Duration::from_millis(random_u64() % CONFLICT_PAUSE_MS_MAX)).await;
     }
+}
+
+/// It takes its turn among the writes, so that many checks cannot occupy all cores.
+async fn dry_run(
+    server: &dyn MeshHost,
+    rights: &tribune_state::Rights,
+    write: Arc<EntryWrite>,
+) -> Result<MeshOutcome, MeshError> {
+    let turn = timeout(TURN_WAIT_MAX, server.mesh().writing.lock()).await;
+    let _turn = turn.or(Err(ClusterError::Overloaded))?;
+    let command = check(server, rights, write).await?;
+    Ok(command.map_or(MeshOutcome::NotNow, |command| MeshOutcome::Written(changed_keys(&command))))
+}
+
+/// The changes that a write makes in the newest entries; none if its `cas` does not hold.
+async fn check(
+    server: &dyn MeshHost,
+    rights: &tribune_state::Rights,
+    write: Arc<EntryWrite>,
+) -> Result<Option<EntryCommand>, MeshError> {
+    let entries = newest_view(server).await?.entries().clone();
+    let (rights, datacenter) = (rights.clone(), server.mesh().settings.datacenter.clone());
+    let planned = spawn_blocking(move || write::plan(&entries, &rights, &datacenter, &write));
+    let command = match planned.await.or(Err(ClusterError::Stopping))? {
+        Ok(command) => command,
+        Err(WriteError::Denied(why)) => return Err(why.into()),
+        Err(why) => return Err(why.to_string().into()),
+    };
+    let (domain, datacenters) = (&server.mesh().settings.domain, server.datacenter_names());
+    for row in command.iter().flat_map(|command| &command.put) {
+        gateway::check_hosts(server.state().entries(), row, domain, &datacenters)
+            .map_err(|why| why.to_string())?;
+    }
+    Ok(command)
+}
+
+fn changed_keys(command: &EntryCommand) -> Vec<EntryKey> {
+    command.put.iter().map(|row| row.key()).chain(command.delete.clone()).collect()
 }
 
 async fn ask_primary(

@@ -58,7 +58,7 @@ pub fn example(method: &str, pattern: &str, session: &str) -> (String, Value) {
         "/v1/internal/acl/authorize" | "/v1/kv-push/" | "/v1/dry-run/kv-push/" => json!([]),
         "/v1/agent/sync" => json!({ "Name": "folder", "Prefix": "web" }),
         "/v1/agent/service/register" | "/v1/query" | "/v1/query/" => json!({ "Name": "web" }),
-        "/v1/config" => json!({ "Kind": "service-defaults", "Name": "web" }),
+        "/v1/config" | "/v1/dry-run/config" => json!({ "Kind": "service-defaults", "Name": "web" }),
         "/v1/agent/connect/report" => json!({ "Calls": ["web", []] }),
         "/v1/agent/connect/authorize" => {
             let caller = format!("spiffe://{UNKNOWN_ID}.consul/ns/default/dc/dc1/svc/a");

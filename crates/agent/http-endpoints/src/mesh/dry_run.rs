@@ -1,0 +1,63 @@
+//! `/v1/dry-run/config`: what a write of `/v1/config` would do. It needs the permissions of the
+//! write. A server checks the entry, since it may depend on others that the token cannot read.
+
+use std::sync::Arc;
+
+use hyper::StatusCode;
+use serde::Serialize;
+use serde_json::value::RawValue;
+use tribune_cluster::server_call::{MeshCall, MeshOutcome};
+use tribune_http_api::api::answer_memory::AnswerMemory;
+use tribune_http_api::{Api, Call, HttpError, access, options};
+use tribune_http_server::Reply;
+use tribune_mesh_control::ControlError;
+use tribune_mesh_rules::warnings;
+use tribune_mesh_rules::write::EntryWrite;
+
+use super::config::{cas, sent_entry, warnings_of};
+use super::{WRITE_COPIES, reply};
+
+const CAS_FAILED: &str = "the entry does not have the index that cas names";
+
+#[derive(Default, Serialize)]
+#[serde(rename_all = "PascalCase")]
+struct EntryDryRun {
+    /// Why the write would fail; empty if it would succeed.
+    refused: String,
+    /// As the servers would store it, with its defaults.
+    entry: Option<Box<RawValue>>,
+    warnings: Vec<String>,
+}
+
+pub async fn run(api: Arc<Api>, mut call: Call) -> Result<Reply, HttpError> {
+    access::refuse_blocked(&api, "/v1/config")?;
+    options::refuse_tenancy(&call)?;
+    let refusal = |call: &Call, refused: String| {
+        Ok(reply(&api, call, &EntryDryRun { refused, ..EntryDryRun::default() }))
+    };
+    let (json, related_kind) = match sent_entry(&mut call).await {
+        Ok(entry) => (entry.to_row().json, warnings::related_kind(&entry)),
+        Err(why) if why.status == StatusCode::BAD_REQUEST => {
+            return refusal(&call, why.text.to_string());
+        }
+        Err(error) => return Err(error),
+    };
+    let mut memory = AnswerMemory::new(&api, &call);
+    memory.add(WRITE_COPIES * json.expose().len())?;
+    let write = EntryWrite::Put { json: json.clone(), cas: cas(&call)? };
+    match api.mesh().call(&call.caller, MeshCall::DryRun(write)).await {
+        Ok(MeshOutcome::Written(_)) => {}
+        Ok(_) => return refusal(&call, CAS_FAILED.to_owned()),
+        Err(ControlError::Failed(why)) => return refusal(&call, why),
+        Err(ControlError::OldServers) => {
+            let why = "the servers run an earlier version, which checks an entry only in a write";
+            return Err(HttpError::new(StatusCode::NOT_IMPLEMENTED, why));
+        }
+        Err(error) => return Err(error.into()),
+    }
+    memory.json(&EntryDryRun {
+        refused: String::new(),
+        warnings: warnings_of(&api, &call, json.expose(), related_kind).await,
+        entry: RawValue::from_string(json.expose().clone()).ok(),
+    })
+}
