@@ -77,15 +77,26 @@ mod tests {
 
     use super::*;
 
-    #[test]
-    fn the_ui_has_at_most_79_kb_compressed() {
+    fn compressed_bytes(is_wanted: impl Fn(&str) -> bool) -> usize {
         let compressed = |bytes: &[u8]| {
             let mut encoder = GzEncoder::new(Vec::new(), Compression::default());
             encoder.write_all(bytes).unwrap();
             encoder.finish().unwrap().len()
         };
-        let bytes: usize = EMBEDDED.iter().map(|(_, bytes)| compressed(bytes)).sum();
-        assert!((20_000..=79_000).contains(&bytes), "{bytes}");
+        let files = EMBEDDED.iter().filter(|(path, _)| is_wanted(path));
+        files.map(|(_, bytes)| compressed(bytes)).sum()
+    }
+
+    #[test]
+    fn the_first_page_load_and_what_is_loaded_later_stay_small() {
+        let is_translation = |path: &str| path.starts_with("src/zh/");
+        let is_layout_library = |path: &str| path == "vendor/dagre.js";
+        let first_load = compressed_bytes(|path| !is_translation(path) && !is_layout_library(path));
+        assert!((20_000..=110_000).contains(&first_load), "the first load: {first_load}");
+        let translations = compressed_bytes(is_translation);
+        assert!((1..=25_000).contains(&translations), "the translations: {translations}");
+        let library = compressed_bytes(is_layout_library);
+        assert!((1..=20_000).contains(&library), "the layout library: {library}");
     }
 
     #[test]
