@@ -206,7 +206,7 @@ test('an entry is checked, created, merged with another change, and deleted', as
   await assertSound(page);
   assert.deepEqual(await agent.get('config/service-defaults'), []);
   await page.press('Save');
-  await page.locator('.code').getByText('transparent').waitFor();
+  await page.sees('All entries');
 
   await page.press('Edit');
   const editor = page.getByLabel('The entry as JSON');
@@ -223,7 +223,7 @@ test('an entry is checked, created, merged with another change, and deleted', as
   assert.equal((await stored()).Protocol, 'http');
   await page.press('Review');
   await page.press('Save');
-  await page.locator('.code').getByText('grpc').waitFor();
+  await page.locator('.code .string').getByText('grpc').waitFor();
   await page.press('Delete');
   const { Protocol, MaxInboundConnections } = await stored();
   assert.deepEqual([Protocol, MaxInboundConnections], ['grpc', 7]);

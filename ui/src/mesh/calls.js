@@ -45,7 +45,7 @@ function table(rows, mesh) {
   const columns = [
     { title: t('source'), class: 'name', cell: (pair) => focusAnchor(pair.Source) },
     { title: t('destination'), class: 'name', cell: (pair) => focusAnchor(pair.Destination) },
-    { title: t('state'), cell: conditionCell },
+    { title: t('state'), class: 'condition', cell: conditionCell },
     {
       title: t('per minute'),
       class: 'number',

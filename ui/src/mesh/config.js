@@ -64,7 +64,10 @@ function EntryList() {
   const [list] = useLive(['config/']);
   return html`
     <${MeshHead} title=${t('Configuration entries')}>
-      <${Write} onClick=${() => go(link('config', { mode: 'new', kind: param('kind') }))}>
+      <${Write}
+        class="main"
+        onClick=${() => go(link('config', { mode: 'new', kind: param('kind') }))}
+      >
         ${t('New entry')}
       <//>
     <//>

@@ -134,17 +134,17 @@ export function EntryPage({ id }) {
   return html`
     <${Head} title=${titleOf(id)} note=${entry && t('index {n}', { n: entry.ModifyIndex })}>
       ${
-        list.data &&
+        entry &&
         html`
-          <${Write} onClick=${() => go(entryLink(id, 'edit'))}>
-            ${entry ? t('Edit') : t('Create')}
-          <//>
+          <${Write} class="danger" onClick=${() => askToDelete(id, entry)}>${t('Delete')}<//>
         `
       }
       ${
-        entry &&
+        list.data &&
         html`
-          <${Write} onClick=${() => askToDelete(id, entry)}>${t('Delete')}<//>
+          <${Write} class="main" onClick=${() => go(entryLink(id, 'edit'))}>
+            ${entry ? t('Edit') : t('Create')}
+          <//>
         `
       }
     <//>

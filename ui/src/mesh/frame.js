@@ -11,7 +11,7 @@ export const MeshHead = (props) => html`
   <${Head} ...${props} />
   <nav class="tabs views" aria-label=${t('Views')}>
     ${[
-      ['mesh', t('Who calls whom')],
+      ['mesh', t('Calls')],
       ['intentions', t('Intentions')],
       ['config', t('Configuration')],
     ].map(

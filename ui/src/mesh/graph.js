@@ -139,7 +139,9 @@ export function Graph({ picture, services, focus }) {
   ]);
   const layout = useMemo(() => dagre && measureAndPlace(dagre, picture, services), [dagre, shape]);
   useLayoutEffect(() => {
-    const box = layout?.boxes[nodes.findIndex((node) => node.name === focus)];
+    // A graph that is wider than the window opens at its focus, or else at a failure.
+    const name = focus || links.find(({ pair }) => pair.condition === 'failing')?.pair.Destination;
+    const box = name && layout?.boxes[nodes.findIndex((node) => node.name === name)];
     frame.current?.scrollTo(box ? box.left + (box.width - frame.current.clientWidth) / 2 : 0, 0);
   }, [focus, !layout]);
   if (!layout)
