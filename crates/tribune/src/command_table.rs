@@ -1,15 +1,57 @@
-//! Every command there is, in the order of the help. Help, dispatch and flags read this table.
+//! Every command there is, and its group in the help. Help, dispatch and flags read this table.
 
 use tribune_cli_agent::{agent, demo, lb, validate};
 use tribune_cli_base::Command;
+use tribune_cli_base::help::Group;
 use tribune_cli_catalog::{catalog, maint, rtt, services, why_service};
 use tribune_cli_cluster::{
-    agent_control, debug, event, members, monitor, operator, recover, security, snapshot,
+    agent_control, debug, event, members, monitor, operator, recover, security, snapshot, status,
 };
 use tribune_cli_kv::{lock, session, sync, watch};
 
 use super::{package, version};
 
+/// Each top-level command is in exactly one group.
+pub(crate) const GROUPS: &[Group] = &[
+    Group { title: "Start here", names: &["demo", "agent", "status"] },
+    Group {
+        title: "Register and find services",
+        names: &["services", "catalog", "why", "maint", "lb", "sync-kubernetes"],
+    },
+    Group {
+        title: "Store configuration and coordinate programs",
+        names: &["kv", "sync", "run", "watch", "lock", "session", "event"],
+    },
+    Group {
+        title: "Connect services in a mesh",
+        names: &["connect", "intention", "config", "xds"],
+    },
+    Group {
+        title: "Run a cluster",
+        names: &[
+            "setup",
+            "members",
+            "join",
+            "leave",
+            "force-leave",
+            "operator",
+            "snapshot",
+            "recover",
+            "rtt",
+        ],
+    },
+    Group {
+        title: "Control access and encrypt traffic",
+        names: &["acl", "login", "logout", "tls", "keygen", "keyring"],
+    },
+    Group {
+        title: "Configure and debug an agent",
+        names: &["validate", "reload", "info", "monitor", "debug"],
+    },
+    Group { title: "About this program", names: &["version", "completion", "manual"] },
+];
+
+/// In alphabetical order, which is that of all other lists of commands.
 pub(crate) const COMMANDS: &[Command] = &[
     tribune_cli_acl::COMMAND,
     tribune_cli_acl::apply::COMMAND,
@@ -156,6 +198,7 @@ pub(crate) const COMMANDS: &[Command] = &[
     snapshot::inspect::COMMAND,
     snapshot::restore::COMMAND,
     snapshot::save::COMMAND,
+    status::COMMAND,
     sync::COMMAND,
     tribune_cli_catalog::sync_kubernetes::COMMAND,
     security::tls::COMMAND,

@@ -9,11 +9,10 @@ use std::process::ExitCode;
 
 use tribune_cli_base::{Command, Console, Failure, Run, flags, help};
 use tribune_cli_kv::{lock, sync};
-use tribune_client::api::suggestions::nearest;
 
-use crate::command_table::COMMANDS;
+use crate::command_table::{COMMANDS, GROUPS};
 use crate::package::container;
-use crate::{package, unsupported, version};
+use crate::{package, suggestion, unsupported, version};
 
 /// The command line names no command. Source: transcripts/cli/general.txt.
 const EXIT_NO_COMMAND: u8 = 127;
@@ -70,7 +69,7 @@ pub(crate) fn run(console: &mut Console, words: &[String]) -> u8 {
                 return run(console, &[&["connect", "proxy"].map(str::to_owned), words].concat());
             }
             "-h" | "-help" | "--help" => {
-                console.print(&help::program(console.program(), COMMANDS));
+                console.print(&program_help(console));
                 return 0;
             }
             _ => {}
@@ -84,22 +83,43 @@ pub(crate) fn run(console: &mut Console, words: &[String]) -> u8 {
         return run(console, &help);
     }
     let Some((command, rest)) = find(words) else {
-        console.eprint(&help::program(console.program(), COMMANDS));
-        if let Some(word) = words.first() {
-            console.error(&unsupported::unknown(word, ""));
+        console.eprint(&program_help(console));
+        if let Some(error) = suggestion::unknown_command("", words) {
+            console.error(&error);
         }
         return EXIT_NO_COMMAND;
     };
-    match run_command(console, command, rest) {
+    let code = match run_command(console, command, rest) {
         Ok(()) => 0,
-        Err(failure) => {
-            let code = report(console, command, failure);
-            // Last, so that it is visible below the list of subcommands.
-            if let (Run::Parent, Some(word)) = (&command.run, rest.first()) {
-                console.error(&unsupported::unknown(word, command.name));
-            }
-            code
+        Err(failure) => report(console, command, failure),
+    };
+    // Last, so that it is visible below the usage.
+    if let Some(hint) = hint(console, command, rest, code) {
+        console.error(&hint);
+    }
+    code
+}
+
+/// Scripts that call the program `consul` get the list of commands in Consul's form.
+fn program_help(console: &Console) -> String {
+    match console.is_consul() {
+        true => help::program_as_list(console.program(), COMMANDS),
+        false => help::program_by_task(console.program(), GROUPS, COMMANDS),
+    }
+}
+
+/// What the user may have meant by the words after a command that has ended with `code`.
+fn hint(console: &Console, command: &Command, rest: &[String], code: u8) -> Option<String> {
+    let has_failed = code != 0;
+    match command.run {
+        Run::Parent if has_failed => suggestion::unknown_command(command.name, rest),
+        _ if console.is_consul() => None,
+        // `kv list -help` has shown the help of `kv`.
+        Run::Parent if !rest.first()?.starts_with('-') => {
+            suggestion::unknown_command(command.name, rest)
         }
+        _ if has_failed => suggestion::instead_of_arguments(command.name, rest),
+        _ => None,
     }
 }
 
@@ -116,7 +136,7 @@ fn help_words(words: &[String]) -> Option<Vec<String>> {
 }
 
 /// The command with the longest name that `words` begin with, and the words after it.
-fn find(words: &[String]) -> Option<(&'static Command, &[String])> {
+pub(crate) fn find(words: &[String]) -> Option<(&'static Command, &[String])> {
     let longest = COMMANDS.iter().map(|command| command.words().count()).max().unwrap_or(0);
     (1..=longest.min(words.len())).rev().find_map(|count| {
         let (name, rest) = words.split_at(count);
@@ -177,9 +197,7 @@ fn report(console: &mut Console, command: &Command, failure: Failure) -> u8 {
 /// The end of an error about an unknown flag.
 fn nearest_flag(command: &Command, text: &str) -> String {
     let Some(name) = text.strip_prefix(tribune_api::flags::UNKNOWN) else { return String::new() };
-    let command_flags = command.own_flags();
-    let known = command_flags.iter().chain(command.api_flags()).map(|flag| flag.name);
-    match nearest(name, known).first() {
+    match suggestion::flag(command, name) {
         Some(flag) => format!("; did you mean -{flag}?"),
         None => String::new(),
     }

@@ -1,12 +1,14 @@
 //! The program: an agent, and the command line to one. It decides nothing.
 //!
-//! A new command is a `Command` in a crate of `crates/cli`, and a row in `command_table`.
+//! A new command is a `Command` in a crate of `crates/cli`, and a row in `command_table`. One at
+//! the top level also goes into a group there.
 
 #![forbid(unsafe_code)]
 
 mod command_table;
 mod dispatch;
 mod package;
+mod suggestion;
 #[cfg(test)]
 mod tests;
 mod unsupported;

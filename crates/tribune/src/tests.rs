@@ -9,7 +9,7 @@ use std::thread;
 use tribune_cli_base::Console;
 use tribune_cli_base::output::{json, table};
 
-use crate::command_table::COMMANDS;
+use crate::command_table::{COMMANDS, GROUPS};
 use crate::unsupported::MISSING;
 
 #[derive(Clone, Default)]
@@ -34,18 +34,22 @@ impl Stream {
 
 /// Exit code, output and errors of a command line that reaches no agent.
 fn run(line: &str) -> (u8, String, String) {
-    let (code, out, err) = run_at("127.0.0.1:1".to_owned(), line);
+    run_as("consul", line)
+}
+
+/// The same for a program with this name.
+fn run_as(program: &str, line: &str) -> (u8, String, String) {
+    let (code, out, err) = run_at(program, "127.0.0.1:1".to_owned(), line);
     (code, out.text(), err.text())
 }
 
 /// The same for an agent at this address.
-fn run_at(agent: String, line: &str) -> (u8, Stream, Stream) {
+fn run_at(program: &str, agent: String, line: &str) -> (u8, Stream, Stream) {
     let words: Vec<String> = line.split_whitespace().map(str::to_string).collect();
     let (out, err) = (Stream::default(), Stream::default());
     let variables = move |name: &str| (name == "CONSUL_HTTP_ADDR").then(|| agent.clone());
-    let mut console =
-        Console::for_test(out.clone(), err.clone(), Cursor::new(Vec::new()), variables);
-    (crate::dispatch::run(&mut console, &words), out, err)
+    let console = Console::for_test(out.clone(), err.clone(), Cursor::new(Vec::new()), variables);
+    (crate::dispatch::run(&mut console.called(program), &words), out, err)
 }
 
 /// What a command writes into a pipe if the agent gives this answer to its request.
@@ -61,7 +65,7 @@ fn output(line: &str, answer: &str) -> Vec<u8> {
             let head = format!("HTTP/1.1 200 OK\r\nContent-Length: {length}\r\n\r\n");
             let _ = stream.write_all(format!("{head}{answer}").as_bytes());
         });
-        let (code, out, err) = run_at(address.to_string(), line);
+        let (code, out, err) = run_at("consul", address.to_string(), line);
         // The agent need not wait for a command that has sent nothing.
         let _ = TcpStream::connect(address);
         assert_eq!((code, err.text().as_str()), (0, ""), "{line}");
@@ -96,6 +100,43 @@ fn an_unknown_command_prints_the_usage_and_exits_with_127() {
 }
 
 #[test]
+fn the_help_has_each_command_in_one_group_and_begins_with_three() {
+    let listed = |help: &str| {
+        let rows = help.lines().filter_map(|line| line.strip_prefix("    ")?.split(' ').next());
+        Vec::from_iter(rows.map(str::to_owned))
+    };
+    let (code, help, err) = run_as("tribune", "--help");
+    assert_eq!((code, err.as_str()), (0, ""));
+    let start = "Usage: tribune [--version] [--help] <command> [<args>]\n\nStart here:\n";
+    assert!(help.starts_with(start), "{help}");
+    assert!(help.lines().all(|line| line.chars().count() <= 80), "{help}");
+    assert_eq!(listed(help.split("\n\n").nth(1).unwrap()), ["demo", "agent", "status"]);
+    let mut grouped = listed(&help);
+    assert_eq!(grouped, Vec::from_iter(GROUPS.iter().flat_map(|group| group.names).copied()));
+    assert_eq!(run_as("tribune", ""), (127, String::new(), help));
+
+    // Scripts that call it `consul` get one sorted list.
+    let (_, list, _) = run("--help");
+    assert_eq!(list.lines().nth(2), Some("Available commands are:"));
+    grouped.sort();
+    assert_eq!(grouped, listed(&list));
+}
+
+#[test]
+fn further_hints_keep_the_exit_code_and_are_not_for_scripts_of_consul() {
+    for (line, code, hint) in [
+        ("keyring list", 1, "\nDid you mean \"keyring -list\"?\n"),
+        ("kv ls -help", 0, "\nUnknown subcommand \"ls\"; did you mean \"kv get -keys\"?\n"),
+        ("kv get list", 1, ""),
+        ("kv -help", 0, ""),
+    ] {
+        let (consul, tribune) = (run(line), run_as("tribune", line));
+        assert_eq!((consul.0, tribune.0), (code, code), "{line}");
+        assert_eq!(tribune.2, consul.2.replace("consul ", "tribune ") + hint, "{line}");
+    }
+}
+
+#[test]
 fn a_parent_shows_its_usage_and_exits_1() {
     check_refused("kv", 1, "Usage: consul kv <subcommand> [options] [args]");
     check_refused("kv bogus", 1, "Usage: consul kv <subcommand> [options] [args]");
@@ -123,12 +164,17 @@ fn the_last_line_is_the_error_with_a_suggestion() {
     let check = |line: &str, last: &str| {
         assert_eq!(run(line).2.lines().last(), Some(last), "{line}");
     };
-    check("get a", "Unknown command \"get\"; did you mean \"intention get\" or \"kv get\"?");
+    check("get a", "Unknown command \"get\"; did you mean \"kv get\"?");
+    check("kv list", "Unknown subcommand \"list\"; did you mean \"kv get -keys\"?");
+    check("kv x", "Unknown subcommand \"x\"");
+    check("start", "Unknown command \"start\"; did you mean \"agent -dev\" or \"demo\"?");
     check("kv register", "Unknown subcommand \"register\"; did you mean \"services register\"?");
     let after = "write the options of a command after its name";
     check("-stale kv", &format!("Unknown option \"-stale\"; {after}"));
+    check("kv -stale get a", &format!("Unknown option \"-stale\"; {after}"));
     let unknown = "flag provided but not defined: ";
     check("kv get -keyz a", &format!("{unknown}-keyz; did you mean -keys?"));
+    check("kv get --prefix a", &format!("{unknown}-prefix; did you mean -recurse?"));
     check("agent -datadir=x", &format!("{unknown}-datadir; did you mean -data-dir?"));
     check("kv get -frobnicate a", &format!("{unknown}-frobnicate"));
     check("event", "Event name must be specified");

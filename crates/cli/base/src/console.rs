@@ -196,6 +196,11 @@ impl Console {
             variables: Box::new(variables),
         }
     }
+
+    /// The same console for a program with another name.
+    pub fn called(self, program: &str) -> Self {
+        Console { program: program.to_owned(), ..self }
+    }
 }
 
 /// For a command that prints between its requests.

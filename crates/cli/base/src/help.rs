@@ -7,16 +7,38 @@ use crate::output::table;
 /// Help is wrapped at this column, as usual for terminals.
 const WIDTH: usize = 80;
 
-/// The help of the program.
-///
-/// Source: transcripts/cli/general.txt, the first line.
-pub fn program(name: &str, commands: &[Command]) -> String {
+/// The commands for one task, under a heading of the program's help.
+pub struct Group {
+    pub title: &'static str,
+    /// The names of top-level commands, the most useful first.
+    pub names: &'static [&'static str],
+}
+
+/// The help of the program, with its commands grouped by task.
+pub fn program_by_task(program: &str, groups: &[Group], commands: &[Command]) -> String {
+    let names = groups.iter().flat_map(|group| group.names);
+    let width = names.map(|name| name.len()).max().unwrap_or(0);
+    let mut text = usage(program);
+    for group in groups {
+        text.push_str(&format!("\n{}:\n", group.title));
+        let find = |name: &&str| commands.iter().find(|command| command.name == *name);
+        for Command { name, synopsis, .. } in group.names.iter().filter_map(find) {
+            text.push_str(&format!("    {name:<width$}  {synopsis}\n"));
+        }
+    }
+    format!("{text}\nFor options and examples, run `{program} help COMMAND`.\n")
+}
+
+/// The help of the program in Consul's form: one list, in the order of `commands`.
+pub fn program_as_list(program: &str, commands: &[Command]) -> String {
     let top = commands.iter().filter(|command| !command.name.contains(' '));
     let rows: Vec<_> = top.map(|command| row(command.name, command)).collect();
-    format!(
-        "Usage: {name} [--version] [--help] <command> [<args>]\n\nAvailable commands are:\n{}",
-        table(&rows)
-    )
+    format!("{}\nAvailable commands are:\n{}", usage(program), table(&rows))
+}
+
+/// Source: transcripts/cli/general.txt.
+fn usage(program: &str) -> String {
+    format!("Usage: {program} [--version] [--help] <command> [<args>]\n")
 }
 
 /// The help of one command. A parent lists the entries of `commands` that are below it.

@@ -12,7 +12,7 @@ use tribune_client::api::why::{
 
 pub const COMMAND: Command = Command {
     name: "why",
-    synopsis: "Explains why clients do or do not find a service or datacenter",
+    synopsis: "Explains why a service, a call or a datacenter fails",
     help: "
 Explains the answers of the agent.
 
