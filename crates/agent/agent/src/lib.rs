@@ -28,4 +28,4 @@ mod threads;
 mod watches;
 
 pub use self::preflight::preflight;
-pub use self::run::run;
+pub use self::run::{run, run_embedded};

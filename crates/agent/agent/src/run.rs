@@ -6,7 +6,7 @@ use std::process::ExitCode;
 use std::sync::Arc;
 
 use tokio::runtime::Handle;
-use tokio::sync::mpsc;
+use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
@@ -54,9 +54,25 @@ use crate::{
 };
 
 /// Runs `agent` with the arguments after that word, until a signal or a request ends it.
-#[expect(clippy::print_stderr, reason = "the error is for the operator")]
 pub fn run(args: &[String]) -> ExitCode {
-    match start(args) {
+    exit_code(start(args, Greeting::Banner))
+}
+
+/// The same without the banner, for a command that prints its own. It sends on `ready` once all
+/// ports are open and the start is complete, and drops it if the agent fails before that.
+pub fn run_embedded(args: &[String], ready: oneshot::Sender<()>) -> ExitCode {
+    exit_code(start(args, Greeting::ByCaller(ready)))
+}
+
+/// Who tells the user that the agent starts.
+enum Greeting {
+    Banner,
+    ByCaller(oneshot::Sender<()>),
+}
+
+#[expect(clippy::print_stderr, reason = "the error is for the operator")]
+fn exit_code(ended: Result<(), Failure>) -> ExitCode {
+    match ended {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
             eprintln!("==> {error}");
@@ -77,16 +93,18 @@ Start an agent with one of these:
     -data-dir=DIR -retry-join=ADDRESS               an agent that joins others
     -config-dir=DIR                                 with data_dir and more in files";
 
-fn start(args: &[String]) -> Result<(), Failure> {
+fn start(args: &[String], greeting: Greeting) -> Result<(), Failure> {
     let args = tribune_config::parse_agent_args(args)?;
     let loaded = tribune_config::load(&args, &Machine)?;
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build()?;
     let threads = Threads::start(!loaded.config.network.dns.is_empty())?;
     let data = Data::open(&loaded.config, &args.accept_missing)?;
     let data_dir = loaded.config.role.data_dir.clone().unwrap_or_default();
-    banner(&loaded.config, &data.identity);
+    if matches!(greeting, Greeting::Banner) {
+        banner(&loaded.config, &data.identity);
+    }
     let log = Log::install(&loaded.config.log)?;
-    let ended = runtime.block_on(serve(args, loaded, data, log.clone(), &threads));
+    let ended = runtime.block_on(serve(args, loaded, data, log.clone(), &threads, greeting));
     log.flush();
     // Everything is saved. The lookup of a name may still wait for a silent DNS server.
     runtime.shutdown_background();
@@ -106,6 +124,7 @@ async fn serve(
     mut data: Data,
     log: Log,
     threads: &Threads,
+    greeting: Greeting,
 ) -> Result<(), Failure> {
     let config = loaded.config.clone();
     rlimit::raise();
@@ -158,8 +177,9 @@ async fn serve(
         }
     };
     let started = (participant.starting(), reloader.local.clone());
+    let completes = complete_start(&started, &config, &pool, &mut data.dir, greeting);
     let (leaves, ended) = tokio::select! {
-        why = complete_start(&started, &config, &pool, &mut data.dir) => (false, Err(why)),
+        why = completes => (false, Err(why)),
         why = participant.failed() => (false, Err(why)),
         why = &mut joining => (false, Err(why)),
         leaves = signals.handle(&mut reloads, &mut reloader) => (leaves, Ok(())),
@@ -220,12 +240,17 @@ async fn complete_start(
     config: &RuntimeConfig,
     pool: &LanPool,
     dir: &mut Option<DataDir>,
+    greeting: Greeting,
 ) -> Failure {
     starting.complete(config, pool, local).await;
     if let Err(error) = dir.as_mut().map_or(Ok(()), DataDir::record_complete) {
         return error.into();
     }
     sd_notify::ready();
+    if let Greeting::ByCaller(ready) = greeting {
+        // The caller may have stopped waiting.
+        let _ = ready.send(());
+    }
     starting.follow_up(local).await;
     pending().await
 }

@@ -2,13 +2,13 @@
 //! once. Also an agent that must not start.
 
 use std::io::{BufReader, Read as _};
-use std::net::{Ipv4Addr, SocketAddr, TcpListener};
+use std::net::TcpListener;
 use std::process::Stdio;
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 use tribune_testkit::http::{Answer, Connection};
-use tribune_testkit::{Agent, Process, Signal, free_port, wait_until};
+use tribune_testkit::{Agent, Signal, wait_until};
 
 use crate::{is_good, program, server, start, stop, temp_dir};
 
@@ -141,59 +141,4 @@ fn an_agent_that_would_be_open_where_it_should_be_closed_does_not_start() {
     let text = String::from_utf8_lossy(&said.stderr).into_owned();
     assert_eq!(said.status.code(), Some(1));
     assert!(text.contains("auto_config"), "{text}");
-}
-
-#[test]
-fn the_demonstration_has_services_one_of_which_fails_now_and_then() {
-    let (http, dns) = (free_port(), free_port());
-    let ports = [format!("-http-port={http}"), format!("-dns-port={dns}")];
-    let mut command = program(&["demo", &ports[0], &ports[1]]);
-    let (server, gossip) = (free_port(), free_port());
-    let others = format!("server = {server} serf_lan = {gossip} serf_wan = -1 grpc_tls = -1");
-    command.args(["-hcl", &format!("ports {{ {others} }}")]);
-    let mut demo = Process::spawn("demo", &mut command, None).expect("it starts");
-    demo.wait_for_log("\nCtrl-C").expect("it says how it ends");
-    let said = demo.log();
-    assert!(said.contains(&format!("CONSUL_HTTP_ADDR=127.0.0.1:{http}")), "{said}");
-    assert!(said.contains(&format!("dig @127.0.0.1 -p {dns} web.service.consul SRV")), "{said}");
-    let (_, commands) = said.split_once("another shell:\n\n").expect("commands");
-    let mut shell = tribune_testkit::command("sh");
-    shell.arg("-c").arg(commands.split("\n\n").next().expect("commands"));
-    let tried = Process::spawn("sh", &mut shell, None).and_then(|mut shell| shell.finish());
-    let tried = tried.expect("the suggested commands work");
-    assert!(tried.contains("flaky") && tried.contains("demo/web/greeting:Hello, world"), "{tried}");
-
-    let address = SocketAddr::from((Ipv4Addr::LOCALHOST, http));
-    let mut client = Connection::open(address).expect("a connection");
-    let flaky = [true, false, true].map(|is_in| ("flaky", is_in));
-    for (service, is_in) in [("web", true), ("api", true)].into_iter().chain(flaky) {
-        let mut seen = 0;
-        let waited = wait_until(&format!("{service} is {is_in}"), || {
-            let path = format!("/v1/health/service/{service}?passing&wait=2s&index={seen}");
-            let answer = client.send("GET", &path, b"")?;
-            seen = answer.index();
-            let found = answer.good()?;
-            anyhow::ensure!(found.contains("\"demo\"") == is_in, "{found}");
-            Ok(())
-        });
-        waited.expect("in time");
-    }
-    demo.signal(Signal::INT).expect("it runs");
-    assert_eq!(demo.wait().expect("its end").code(), Some(0));
-    TcpListener::bind(address).expect("its port is free");
-}
-
-#[test]
-fn the_demonstration_writes_nothing_to_an_agent_that_has_its_port() {
-    let agent = start(&tribune_testkit::AgentCommand::dev(crate::program_path()));
-    for (port, why) in
-        [(i32::from(agent.http.port()), "Another program is listening"), (-1, "HTTP port")]
-    {
-        let mut command = program(&["demo", &format!("-http-port={port}")]);
-        let mut demo = Process::spawn("demo", &mut command, None).expect("it starts");
-        assert_eq!(demo.wait().expect("its end").code(), Some(1));
-        assert!(demo.log().contains(why), "{}", demo.log());
-    }
-    assert!(!agent.get("/v1/kv/?keys").expect("the keys").contains("demo"));
-    assert!(!agent.get("/v1/agent/services").expect("the services").contains("demo"));
 }

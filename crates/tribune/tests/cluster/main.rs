@@ -14,6 +14,7 @@ mod attacks;
 mod backup;
 mod balancer;
 mod commands;
+mod demo;
 mod disk;
 mod drill;
 mod encryption;

@@ -1,85 +1,92 @@
-//! The services of the demonstration: web servers that answer every request with one line, and
-//! `/health` with their state.
+//! The services of the demonstration, and what each instance answers: one line for every request,
+//! and its state for `/health`.
 
-use std::io;
-use std::net::{Ipv4Addr, SocketAddr};
-use std::time::Instant;
+use hyper::StatusCode;
 
-use hyper::{StatusCode, Uri};
-use tokio::net::TcpListener;
-use tokio::task::JoinSet;
-use tribune_http_server::{Reply, pages};
+/// An instance of a service, without its ports.
+#[derive(Debug)]
+pub(super) struct Sample {
+    pub(super) id: &'static str,
+    pub(super) service: &'static str,
+    pub(super) version: &'static str,
+    pub(super) zone: &'static str,
+    pub(super) health: Health,
+}
 
-/// The names of the services, and whether they fail now and then.
-pub(super) const SAMPLES: &[(&str, bool)] = &[("web", false), ("api", false), ("flaky", true)];
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Health {
+    Passing,
+    /// It serves, but its check always warns, so that there is always something to diagnose.
+    Warning,
+    /// It fails now and then.
+    Flaky,
+}
 
-/// How often a failing service fails, and for how long.
+impl Sample {
+    /// The response to a request for `path`, this many seconds after the start.
+    pub(super) fn answer(&self, path: &str, uptime_s: u64) -> (StatusCode, String) {
+        let Sample { id, version, .. } = self;
+        match (self.health, path) {
+            (Health::Flaky, _) if is_outage(uptime_s) => {
+                (StatusCode::SERVICE_UNAVAILABLE, format!("{id} is failing on purpose\n"))
+            }
+            // An HTTP check takes this status as a warning.
+            (Health::Warning, "/health") => {
+                (StatusCode::TOO_MANY_REQUESTS, format!("{id} pretends that it is overloaded\n"))
+            }
+            (_, "/health") => (StatusCode::OK, format!("{id} is well\n")),
+            _ => (StatusCode::OK, format!("hello from {id}, version {version}\n")),
+        }
+    }
+}
+
+fn is_outage(uptime_s: u64) -> bool {
+    (HEALTHY_FIRST_S..HEALTHY_FIRST_S + FAILS_FOR_S).contains(&(uptime_s % PERIOD_S))
+}
+
+pub(super) const SAMPLES: &[Sample] = &[
+    Sample { id: "web-1", service: "web", version: STABLE, zone: "eu-a", health: Health::Passing },
+    Sample { id: "web-2", service: "web", version: STABLE, zone: "eu-b", health: Health::Warning },
+    Sample { id: "api-1", service: "api", version: STABLE, zone: "eu-a", health: Health::Passing },
+    Sample { id: "api-2", service: "api", version: STABLE, zone: "eu-b", health: Health::Passing },
+    Sample { id: "api-3", service: "api", version: CANARY, zone: "eu-a", health: Health::Passing },
+    Sample { id: "db", service: "db", version: STABLE, zone: "eu-a", health: Health::Passing },
+    Sample { id: "flaky", service: "flaky", version: STABLE, zone: "eu-b", health: Health::Flaky },
+];
+
+/// The versions.
+pub(super) const STABLE: &str = "1";
+pub(super) const CANARY: &str = "2";
+
+/// How often the flaky service fails, and for how long.
 pub(super) const PERIOD_S: u64 = 15;
 pub(super) const FAILS_FOR_S: u64 = 5;
 /// It starts healthy, so that the user sees the change.
 const HEALTHY_FIRST_S: u64 = 5;
-
-/// A running service.
-#[derive(Debug)]
-pub(super) struct Sample {
-    pub(super) name: &'static str,
-    pub(super) address: SocketAddr,
-    pub(super) fails: bool,
-}
-
-impl Sample {
-    /// Listens on a free port of this machine, and serves in a task of the set.
-    pub(super) async fn open(
-        name: &'static str,
-        fails: bool,
-        tasks: &mut JoinSet<()>,
-    ) -> io::Result<Sample> {
-        let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await?;
-        let (address, began) = (listener.local_addr()?, Instant::now());
-        let page = move |url: &Uri| {
-            let is_healthy = !fails || is_healthy(began.elapsed().as_secs());
-            let (status, text) = answer(url.path(), name, is_healthy);
-            Reply::text(status, text)
-        };
-        tasks.spawn(pages::serve(listener, page, std::future::pending()));
-        Ok(Sample { name, address, fails })
-    }
-}
-
-/// Whether a failing service is healthy this many seconds after its start.
-fn is_healthy(seconds: u64) -> bool {
-    let bad = HEALTHY_FIRST_S..HEALTHY_FIRST_S + FAILS_FOR_S;
-    !bad.contains(&(seconds % PERIOD_S))
-}
-
-fn answer(path: &str, name: &str, is_healthy: bool) -> (StatusCode, String) {
-    match (path, is_healthy) {
-        ("/health", true) => (StatusCode::OK, format!("{name} is well\n")),
-        (_, false) => (StatusCode::SERVICE_UNAVAILABLE, format!("{name} is failing on purpose\n")),
-        _ => (StatusCode::OK, format!("hello from {name}\n")),
-    }
-}
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
     #[test]
-    fn the_sample_answers_health_checks_and_other_requests() {
-        for (path, is_healthy, status, text) in [
-            ("/", true, 200, "hello from api\n"),
-            ("/", false, 503, "api is failing on purpose\n"),
-            ("/health", true, 200, "api is well\n"),
-            ("/health", false, 503, "api is failing on purpose\n"),
+    fn a_sample_answers_health_checks_and_other_requests() {
+        for (health, path, status, text) in [
+            (Health::Passing, "/", 200, "hello from a, version 2\n"),
+            (Health::Passing, "/health", 200, "a is well\n"),
+            (Health::Warning, "/", 200, "hello from a, version 2\n"),
+            (Health::Warning, "/health", 429, "a pretends that it is overloaded\n"),
+            (Health::Flaky, "/", 503, "a is failing on purpose\n"),
+            (Health::Flaky, "/health", 503, "a is failing on purpose\n"),
         ] {
-            let answer = answer(path, "api", is_healthy);
+            let sample = Sample { id: "a", service: "api", version: CANARY, zone: "", health };
+            let answer = sample.answer(path, HEALTHY_FIRST_S);
             assert_eq!((answer.0.as_u16(), answer.1.as_str()), (status, text));
         }
     }
 
     #[test]
     fn the_flaky_sample_fails_a_third_of_the_time() {
-        let bad: Vec<u64> = (0..30).filter(|second| !is_healthy(*second)).collect();
+        let bad: Vec<u64> = (0..30).filter(|second| is_outage(*second)).collect();
         assert_eq!(bad, [5, 6, 7, 8, 9, 20, 21, 22, 23, 24]);
     }
 }

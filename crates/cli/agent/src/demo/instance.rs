@@ -1,0 +1,124 @@
+//! The samples on this machine: their ports, their web servers and their registrations.
+
+use std::io;
+use std::net::{Ipv4Addr, SocketAddr, TcpListener};
+use std::time::Instant;
+
+use hyper::Uri;
+use serde_json::{Value, json};
+use tokio::task::JoinSet;
+use tribune_http_server::{Reply, pages};
+
+use super::sample::{CANARY, Health, SAMPLES, Sample};
+
+/// All instances, and the port of the load balancer in front of `web`.
+pub(super) struct Fleet {
+    pub(super) instances: Vec<Instance>,
+    pub(super) balancer_port: u16,
+}
+
+impl Fleet {
+    /// Opens the ports of the samples, and chooses free ones for the agent to open.
+    pub(super) fn open() -> io::Result<Fleet> {
+        let mut reserved = ReservedPorts::default();
+        let instances = SAMPLES.iter().map(|sample| Instance::open(sample, &mut reserved));
+        let instances = instances.collect::<io::Result<_>>()?;
+        Ok(Fleet { instances, balancer_port: reserved.add()? })
+    }
+
+    /// Serves each instance in a task of the set.
+    pub(super) fn serve(&self, tasks: &mut JoinSet<()>) -> io::Result<()> {
+        let started = Instant::now();
+        for instance in &self.instances {
+            let listener = instance.listener.try_clone()?;
+            listener.set_nonblocking(true)?;
+            let (listener, sample) =
+                (tokio::net::TcpListener::from_std(listener)?, instance.sample);
+            let page = move |url: &Uri| {
+                let (status, text) = sample.answer(url.path(), started.elapsed().as_secs());
+                Reply::text(status, text)
+            };
+            tasks.spawn(pages::serve(listener, page, std::future::pending()));
+        }
+        Ok(())
+    }
+
+    pub(super) fn upstreams(&self) -> impl Iterator<Item = &Upstream> {
+        self.instances.iter().flat_map(|instance| &instance.upstreams)
+    }
+}
+
+pub(super) struct Instance {
+    sample: &'static Sample,
+    listener: TcpListener,
+    address: SocketAddr,
+    sidecar_port: u16,
+    upstreams: Vec<Upstream>,
+}
+
+/// The local port at which a sidecar offers another service.
+pub(super) struct Upstream {
+    pub(super) destination: &'static str,
+    pub(super) port: u16,
+}
+
+impl Instance {
+    fn open(sample: &'static Sample, reserved: &mut ReservedPorts) -> io::Result<Instance> {
+        let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?;
+        let mut upstreams = Vec::new();
+        for (_, destination) in CALLS.into_iter().filter(|(source, _)| *source == sample.service) {
+            upstreams.push(Upstream { destination, port: reserved.add()? });
+        }
+        let (address, sidecar_port) = (listener.local_addr()?, reserved.add()?);
+        Ok(Instance { sample, listener, address, sidecar_port, upstreams })
+    }
+
+    /// The body that registers the instance and its sidecar.
+    pub(super) fn registration(&self) -> Value {
+        let Sample { id, service, version, zone, health } = *self.sample;
+        let upstreams = Vec::from_iter(self.upstreams.iter().map(|upstream| {
+            json!({ "DestinationName": upstream.destination, "LocalBindPort": upstream.port })
+        }));
+        let sidecar = json!({ "Port": self.sidecar_port, "Proxy": { "Upstreams": upstreams } });
+        let (status, notes) = match health {
+            Health::Passing => ("passing", "Asks the sample whether it is well."),
+            Health::Warning => ("warning", "This sample always warns, on purpose."),
+            Health::Flaky => ("passing", "This sample fails now and then, on purpose."),
+        };
+        json!({
+            "ID": id,
+            "Name": service,
+            "Address": self.address.ip().to_string(),
+            "Port": self.address.port(),
+            "Tags": ["demo", if version == CANARY { "canary" } else { "stable" }],
+            "Meta": { "version": version, "team": "shop" },
+            "Weights": { "Passing": 3, "Warning": 1 },
+            "Locality": { "Region": "eu", "Zone": zone },
+            "Connect": { "SidecarService": sidecar },
+            "Check": {
+                "Name": format!("{service} health"),
+                "HTTP": format!("http://{}/health", self.address),
+                "Interval": "1s",
+                "Timeout": "1s",
+                "Status": status,
+                "Notes": notes,
+            },
+        })
+    }
+}
+
+/// Keeps free ports open until all are chosen, so that the system does not offer one twice.
+#[derive(Default)]
+struct ReservedPorts(Vec<TcpListener>);
+
+impl ReservedPorts {
+    fn add(&mut self) -> io::Result<u16> {
+        let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?;
+        let port = listener.local_addr()?.port();
+        self.0.push(listener);
+        Ok(port)
+    }
+}
+
+/// Each source and destination.
+const CALLS: [(&str, &str); 4] = [("web", "api"), ("web", "db"), ("api", "db"), ("api", "flaky")];

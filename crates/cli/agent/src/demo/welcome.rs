@@ -1,0 +1,141 @@
+//! What the demonstration prints once it runs. Each command in it can be pasted into another shell.
+
+use std::path::Path;
+
+use tribune_cli_base::Console;
+use tribune_cli_base::output::shell_word;
+use tribune_client::ADDRESS_DEFAULT;
+use tribune_config::RuntimeConfig;
+
+use super::content::{KEY_PREFIX, QUERY_NAME};
+use super::instance::Fleet;
+use super::mesh::CANARY_PERCENT;
+use super::sample::{FAILS_FOR_S, PERIOD_S};
+
+/// What another shell of the user needs to reach the demo.
+pub(super) struct Shell {
+    /// The word that starts this program.
+    program: String,
+    /// The agent that its commands use unless they are told otherwise.
+    usual_address: String,
+}
+
+impl Shell {
+    pub(super) fn of_process(console: &Console) -> Shell {
+        let called = std::env::args_os().next().unwrap_or_default();
+        let address = console.variable("CONSUL_HTTP_ADDR");
+        Shell {
+            program: invocation(called.as_ref()),
+            usual_address: address.unwrap_or_else(|| ADDRESS_DEFAULT.to_owned()),
+        }
+    }
+}
+
+/// How another shell starts this program. After `cargo run` it is not on the path.
+fn invocation(called: &Path) -> String {
+    let is_on_path = called.parent() == Some(Path::new(""));
+    let absolute = std::path::absolute(called).ok().filter(|_| !is_on_path);
+    shell_word(&absolute.as_deref().unwrap_or(called).to_string_lossy())
+}
+
+pub(super) fn text(shell: &Shell, http: &str, config: &RuntimeConfig, fleet: &Fleet) -> String {
+    let program = &shell.program;
+    let addresses = addresses(http, config, fleet);
+    let export = match http == shell.usual_address {
+        true => String::new(),
+        false => format!("  export CONSUL_HTTP_ADDR={}\n", address_word(http)),
+    };
+    format!(
+        "Welcome to Tribune. This demo runs an agent in memory, with four services:
+
+  web    calls api, and is denied when it calls db; one instance has a warning
+  api    calls db and flaky; a canary gets {CANARY_PERCENT}% of its requests
+  db     accepts calls from api
+  flaky  fails for {FAILS_FOR_S} of every {PERIOD_S} seconds
+
+{addresses}
+Ask what is wrong, why a call fails, and who changed a key. In another shell:
+
+{export}  {program} status
+  {program} why connection web db
+  {program} kv history {KEY_PREFIX}
+
+Ctrl-C stops everything. To see the log, start the demo with -log-level=info.
+"
+    )
+}
+
+fn addresses(http: &str, config: &RuntimeConfig, fleet: &Fleet) -> String {
+    let mut text = String::new();
+    if !http.starts_with("unix://") {
+        text.push_str(&format!("Web UI:   http://{http}{}\n", config.ui.content_path));
+        text.push_str(&format!("HTTP API: curl 'http://{http}/v1/health/service/web?passing'\n"));
+    }
+    if let Some(dns) = config.network.dns.first() {
+        let (address, port, domain) = (dns.ip(), dns.port(), config.dns.domain.trim_matches('.'));
+        text.push_str(&format!("DNS:      dig @{address} -p {port} web.service.{domain} SRV\n"));
+        text.push_str(&format!(
+            "Query:    dig @{address} -p {port} {QUERY_NAME}.query.{domain} SRV\n"
+        ));
+    }
+    if let Some(api) = fleet.upstreams().find(|upstream| upstream.destination == "api") {
+        text.push_str(&format!(
+            "Canary:   curl -H 'x-canary: yes' http://127.0.0.1:{}/\n",
+            api.port
+        ));
+    }
+    text
+}
+
+/// A shell takes a colon as it is, but not the brackets of IPv6 or a blank in a socket's path.
+fn address_word(address: &str) -> String {
+    Vec::from_iter(address.split(':').map(shell_word)).join(":")
+}
+
+#[cfg(test)]
+mod tests {
+    use tribune_config::{Machine, load, parse_agent_args};
+
+    use super::*;
+
+    fn shown(usual_address: &str, http: &str, flags: &str) -> String {
+        let words: Vec<String> = flags.split(' ').map(str::to_owned).collect();
+        let config = load(&parse_agent_args(&words).unwrap(), &Machine).unwrap().config;
+        let shell = Shell { program: "tribune".into(), usual_address: usual_address.into() };
+        text(&shell, http, &config, &Fleet::open().unwrap())
+    }
+
+    #[test]
+    fn the_program_is_named_so_that_any_shell_finds_it() {
+        assert_eq!(invocation("tribune".as_ref()), "tribune");
+        assert_eq!(invocation("/Ann's code/tribune".as_ref()), r"'/Ann'\''s code/tribune'");
+        let absolute = std::env::current_dir().unwrap().join("debug/tribune");
+        assert_eq!(invocation("debug/tribune".as_ref()), invocation(&absolute));
+    }
+
+    #[test]
+    fn the_welcome_fits_a_small_terminal() {
+        let text = shown(ADDRESS_DEFAULT, ADDRESS_DEFAULT, "-dev");
+        assert!(text.lines().count() < 24 && text.lines().all(|line| line.len() < 80), "{text}");
+        assert!(text.contains("\nWeb UI:   http://127.0.0.1:8500/ui/\n"), "{text}");
+        assert!(!text.contains("export"), "{text}");
+    }
+
+    #[test]
+    fn the_commands_use_the_addresses_of_the_agent() {
+        let flags = "-dev -client=127.0.0.2 -dns-port=53 -domain=test -ui-content-path=/x/";
+        let text = shown(ADDRESS_DEFAULT, "127.0.0.2:80", flags);
+        assert!(text.contains(" http://127.0.0.2:80/x/\n"), "{text}");
+        assert!(text.contains("  export CONSUL_HTTP_ADDR=127.0.0.2:80\n"), "{text}");
+        assert!(text.contains("  dig @127.0.0.2 -p 53 web.service.test SRV\n"), "{text}");
+        let text = shown(ADDRESS_DEFAULT, "unix:///a b", "-dev -dns-port=-1");
+        assert!(text.contains("  export CONSUL_HTTP_ADDR=unix:'///a b'\n"), "{text}");
+        assert!(!text.contains("dig") && !text.contains("Web UI"), "{text}");
+    }
+
+    #[test]
+    fn the_commands_do_not_go_to_the_cluster_that_the_user_works_with() {
+        let text = shown("production.example:8500", ADDRESS_DEFAULT, "-dev");
+        assert!(text.contains("  export CONSUL_HTTP_ADDR=127.0.0.1:8500\n"), "{text}");
+    }
+}
