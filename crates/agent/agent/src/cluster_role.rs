@@ -12,6 +12,7 @@ use tribune_auth::login::Logins;
 use tribune_base::entropy::random_uuid;
 use tribune_base::task::boxed;
 use tribune_certificates::auto_encrypt::AutoEncrypt;
+use tribune_certificates::expiry;
 use tribune_client_agent::federation::{Federation, FederationConfig};
 use tribune_client_agent::{
     ClientAgent, ClientAgentConfig, KeeperConfig, PoolChanges, ViewsConfig, follow_pool,
@@ -33,7 +34,8 @@ use tribune_replica::disk_health::DiskHealth;
 use tribune_rpc::PortAccess;
 use tribune_server::copies::CopiesState;
 use tribune_server::{
-    CallSettings, DataDir, Identity, RpcConfig, Server, ServerConfig, ServerControl, ServerFailure,
+    CallSettings, DataDir, DiagnosisState, Identity, RpcConfig, Server, ServerConfig,
+    ServerControl, ServerFailure,
 };
 
 use crate::readiness::Starting;
@@ -314,6 +316,8 @@ async fn server_config(
     let (cluster_id, listener) = (random_uuid(), open_server_port(config).await?);
     let trust_id = config.ca.cluster_id.unwrap_or(cluster_id);
     let forms_alone = config.dev || config.role.bootstrap;
+    let tls = parts.security.tls.clone();
+    let certificate_end = move || expiry::first_warned_day(&tls.certificates());
     Ok(ServerConfig {
         calls: CallSettings {
             copies: CopiesState::new(crate::copies::settings(config, access)).into(),
@@ -324,6 +328,7 @@ async fn server_config(
             wan: wan_pool.handle().map(|wan| (wan.clone(), port_access(config, parts))),
             federation: Default::default(),
             datacenters: Default::default(),
+            diagnosis: DiagnosisState::new(Box::new(certificate_end)).into(),
             trends: Default::default(),
             mesh: crate::mesh::server_state(config).into(),
             lifetimes: Lifetimes { root: config.ca.root_ttl, leaf: config.ca.leaf_ttl },

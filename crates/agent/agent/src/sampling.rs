@@ -11,7 +11,7 @@ use tribune_cluster::{Cluster as _, ClusterStatus as _, Signal, SignalOutcome};
 use tribune_http_endpoints::operator::autopilot::failure_tolerance;
 use tribune_metrics::{INTERVAL, Registry, count_as_f64};
 use tribune_os::unix_time;
-use tribune_server::{Server, trends_of};
+use tribune_server::{Server, keep_diagnosing, trends_of};
 use tribune_state::Caller;
 
 /// The time between two questions to the leader while a server is unhealthy, as at every start.
@@ -23,6 +23,7 @@ pub async fn run(server: Server, registry: Registry, data_dir: Option<PathBuf>) 
         sample_cluster(&server, &registry, data_dir),
         sample_services(&server, &registry),
         sample_autopilot(&server, &registry),
+        keep_diagnosing(&server, &registry),
     );
 }
 

@@ -120,6 +120,16 @@ fn check(certificates: &[UsedCertificate], warned: &mut Warned) -> Option<i64> {
     ending.min()
 }
 
+/// The first day on which one of these expires, while that is soon.
+pub fn first_warned_day(certificates: &[UsedCertificate]) -> Option<String> {
+    let ending = certificates.iter().filter(|used| used.warning_days(now_s()).is_some());
+    ending.map(|used| used.info.not_after_s).min().map(day_of)
+}
+
+fn day_of(time_s: i64) -> String {
+    GoTime::from_unix_secs(time_s).to_string().split('T').next().unwrap_or_default().to_owned()
+}
+
 /// For a program that is not an agent. Never returns.
 pub async fn warn_in_log(certificates: Vec<UsedCertificate>) {
     let mut warned = Warned::new();
@@ -135,10 +145,9 @@ pub async fn warn(tls: Arc<AgentTls>, pool: Arc<LanPool>) {
     let mut automatic = tls.automatic.0.subscribe();
     loop {
         let first_end_s = check(&tls.certificates(), &mut warned);
-        let day = first_end_s.map(|end_s| GoTime::from_unix_secs(end_s).to_string());
-        let day = day.as_deref().and_then(|time| time.split('T').next());
+        let day = first_end_s.map(day_of);
         // It fails only after this agent has left the pool.
-        let _ = pool.set_tags([(CERTIFICATE_END, day)]).await;
+        let _ = pool.set_tags([(CERTIFICATE_END, day.as_deref())]).await;
         tokio::select! {
             () = sleep(CHECK_INTERVAL), if !tls.certificates().is_empty() => {}
             _ = automatic.changed() => {}

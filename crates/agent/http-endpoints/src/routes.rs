@@ -86,6 +86,7 @@ routes! {
     "/v1/status/peers" Quick [GET: Open => status::peers],
     "/v1/status/connection" Quick [GET: Open => status::connection],
     "/v1/status/ready" Quick [GET: Open => status::ready],
+    "/v1/status/problems" Quick [GET: Rows(Service) => status::problems::list],
     "/v1/feed" Long [GET: Rows(Service) => feed::stream],
     "/v1/list/services" Long [GET: Rows(Service) => list::services],
     "/v1/list/known-services" Long [GET: Rows(Service) => list::known_services],
@@ -144,6 +145,9 @@ routes! {
     "/v1/config/" Long [
         GET: Named(&[Service, Mesh], Read) => mesh::config::read,
         DELETE: Named(&[Service, Mesh, Intention], Write) => mesh::config::delete
+    ],
+    "/v1/dry-run/config" Long [
+        PUT: Named(&[Service, Mesh, Intention], Write) => mesh::dry_run::run
     ],
     "/v1/discovery-chain/" Long [GET POST: OfPath(Service, Read) => mesh::chain::read],
     "/v1/exported-services" Quick [GET: Needs(Mesh, Read) => mesh::config::exported_services],

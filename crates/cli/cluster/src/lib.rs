@@ -12,3 +12,4 @@ pub mod operator;
 pub mod recover;
 pub mod security;
 pub mod snapshot;
+pub mod status;

@@ -240,6 +240,7 @@ impl AgentCore {
                 Ok(())
             }
             Request::Proxies(facts) => {
+                check::run::renew_notes(state, &facts.notes);
                 state.proxies = facts;
                 Ok(())
             }

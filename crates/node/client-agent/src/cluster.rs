@@ -189,6 +189,7 @@ impl Cluster for ClientAgent {
             let kind = match call {
                 ServerCall::Datacenters
                 | ServerCall::NameConflicts
+                | ServerCall::Diagnose(_)
                 | ServerCall::Replication
                 | ServerCall::ClusterTrend
                 | ServerCall::ServiceTrend(_)

@@ -9,6 +9,7 @@ use serde::{Deserialize, Serialize};
 use tribune_api::operator::copies::{Differences, Promotion, Settlement, Unreached};
 use tribune_api::operator::datacenter::{DatacenterReport, LinkTest};
 use tribune_api::operator::trends::{ClusterTrend, ServiceTrend};
+use tribune_diagnosis::Audience;
 use tribune_federation::Standing;
 use tribune_gossip::KeyAction;
 use tribune_mesh_rules::write::EntryWrite;
@@ -64,6 +65,8 @@ pub enum ServerCall {
     ExecuteForDns(Box<Execute>, Consistency),
     /// Lists the names that several clusters use. It needs no token.
     NameConflicts,
+    /// Asks what is wrong in the server's datacenter. It needs no leader.
+    Diagnose(Audience),
 }
 
 /// Variants are appended, never reordered.
@@ -91,6 +94,8 @@ pub enum CallOutcome {
     },
     Copies(CopyOutcome),
     NameConflicts(Vec<NameConflict>),
+    /// The response of the API, so that it can grow without another call.
+    Diagnosis(Bytes),
 }
 
 /// Variants are appended, never reordered.
@@ -147,6 +152,8 @@ pub enum MeshCall {
     SignLeaf(LeafRequest),
     /// With the signing request of a secondary datacenter.
     SignIntermediate(Vec<u8>),
+    /// Checks a write against this datacenter's entries, and has its outcome without making it.
+    DryRun(EntryWrite),
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -30,7 +30,9 @@ mod start;
 #[cfg(test)]
 mod tests;
 
-pub use self::calls::{BackupRequest, CallSettings, node_accessor, trends_of};
+pub use self::calls::{
+    BackupRequest, CallSettings, DiagnosisState, keep_diagnosing, node_accessor, trends_of,
+};
 pub use self::client_agents::accepted::ClientConnections;
 pub use self::connections::RpcConfig;
 pub use self::data_dir::{DataDir, DataDirError, DataDirOptions, DirMonitor};

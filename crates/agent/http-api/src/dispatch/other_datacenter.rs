@@ -13,7 +13,9 @@ pub(super) fn datacenter(api: &Api, route: &Route, call: &Call) -> Option<String
 
 /// The handlers of some routes read the leader and its term from the cluster's status.
 pub(super) async fn prepare(api: &Api, route: &Route) -> Result<(), HttpError> {
-    if ["/v1/status/", "/v1/operator/"].iter().any(|path| route.pattern.starts_with(path)) {
+    let is_in = |path: &&str| route.pattern.starts_with(path);
+    // For the list of problems, a datacenter that is down is an answer.
+    if ["/v1/status/", "/v1/operator/"].iter().any(is_in) && !is_in(&"/v1/status/problems") {
         api.cluster.refresh_status().await?;
     }
     Ok(())

@@ -7,6 +7,7 @@
 //! Source: Consul 2.1 documentation, "Health checks". Different from Consul: frequent first runs,
 //! removal without a default minimum, and intervals from start to start.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -75,6 +76,17 @@ pub(crate) fn hurry(state: &mut State, service: &ServiceId) {
         if state.checks.get(&id).is_some_and(|check| {
             check.judged == CheckStatus::Critical && !check.persisted.definition.tcp.is_empty()
         }) {
+            state.schedule.timers.set(Timer::Run(id), state.now);
+        }
+    }
+}
+
+/// Runs the probes of the proxies whose notes change at once, so that the catalog learns of it.
+pub(crate) fn renew_notes(state: &mut State, notes: &BTreeMap<ServiceId, String>) {
+    let known = &state.proxies.notes;
+    let changed = known.keys().chain(notes.keys()).filter(|id| known.get(*id) != notes.get(*id));
+    for id in changed.flat_map(|proxy| state.checks.of_service(proxy)) {
+        if state.checks.get(&id).is_some_and(|check| matches!(check.plan.run, Run::Probe(_))) {
             state.schedule.timers.set(Timer::Run(id), state.now);
         }
     }

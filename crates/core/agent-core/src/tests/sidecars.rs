@@ -35,14 +35,14 @@ fn the_check_of_a_proxy_ends_with_its_note_and_still_passes() {
     world.run_for(30.0);
     let notes = [(PROXY.into(), "It is behind.".to_owned())].into();
     world.request(Request::Proxies(ProxyFacts { notes, ..ProxyFacts::default() })).unwrap();
-    world.run_for(30.0);
+    world.run_for(1.0);
     let (status, output) = world.status("service:web-sidecar-proxy:1");
     assert!(status == "passing" && output.ends_with("\nIt is behind."), "{status} {output}");
     let in_catalog =
         |world: &World| world.catalog_check("service:web-sidecar-proxy:1").unwrap().output.clone();
     assert_eq!(in_catalog(&world), output);
     world.request(Request::Proxies(ProxyFacts::default())).unwrap();
-    world.run_for(12.0);
+    world.run_for(1.0);
     assert!(!in_catalog(&world).contains("behind"));
 }
 

@@ -29,11 +29,12 @@ impl StatusChanges {
         changes
     }
 
-    pub(crate) fn since_s(self) -> u32 {
+    /// When it got its status; 0 if that is unknown.
+    pub fn since_s(self) -> u32 {
         self.changed_s[0].max(self.created_s)
     }
 
-    pub(crate) fn is_flapping(self, now_s: u32) -> bool {
+    pub fn is_flapping(self, now_s: u32) -> bool {
         self.changed_s.iter().all(|at| *at > now_s.saturating_sub(FLAPPING_PERIOD_S))
     }
 }

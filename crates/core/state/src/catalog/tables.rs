@@ -185,6 +185,11 @@ impl CatalogTables {
         self.nodes.iter().map(|(_, row)| row)
     }
 
+    /// Every check, by node and id.
+    pub fn all_checks(&self) -> impl Iterator<Item = &Arc<CheckRow>> {
+        self.checks.iter()
+    }
+
     /// The checks that do not pass, each with the name of its node in lower case.
     pub(crate) fn failing_checks(&self) -> impl Iterator<Item = (&NodeName, &Arc<CheckRow>)> {
         self.failing.iter().filter_map(|(node, id)| Some((node, self.check(node, id)?)))

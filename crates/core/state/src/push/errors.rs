@@ -19,6 +19,12 @@ const HIDDEN: &str =
     "a node has failed. Details are hidden: the token cannot read the node or some of its keys";
 const PURGED: &str = "the error may contain values that are purged or have no history";
 
+/// True if a rollout has ended early, although nobody asked for that.
+pub fn has_failed(rollout: &Rollout) -> bool {
+    let is_asked = |error: &str| [STOPPED_BY_HAND, RESTORED].iter().any(|it| error.starts_with(it));
+    rollout.end.as_ref().is_some_and(|end| !end.error.is_empty() && !is_asked(&end.error))
+}
+
 /// A rollout without the nodes and the error that a caller may not read.
 pub(super) fn filtered(rollout: &Rollout, filter: &RowFilter<'_>) -> Rollout {
     let mut shown = rollout.clone();

@@ -18,7 +18,7 @@ mod write;
 
 pub use tribune_api::push::{KeysVersion, Listener, NodeProgress, NodeState, SyncStatus};
 
-pub use self::errors::STOPPED_BY_HAND;
+pub use self::errors::{STOPPED_BY_HAND, has_failed};
 pub use self::parts::commands;
 pub use self::progress::{Follower, Goal, HeldReport, NodeReport, progress};
 pub(crate) use self::read::answer;

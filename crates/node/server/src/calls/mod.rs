@@ -4,6 +4,7 @@
 //! chooses a secret, and the first request makes that the token of its node. The accessor follows
 //! from the name of the node, so that a name is given only once.
 
+mod diagnosis;
 mod prepared_query;
 mod settings;
 mod trends;
@@ -35,6 +36,8 @@ use tribune_state::ids::is_same_datacenter;
 use tribune_state::level::LEVEL_MESH;
 use tribune_state::{Caller, Command, NodeName, Outcome, Rights, query};
 
+pub use self::diagnosis::keep_diagnosing;
+pub use self::diagnosis::state::DiagnosisState;
 pub use self::settings::{BackupRequest, CallSettings};
 use super::copies::{self, SiteNow};
 use super::datacenters::{self, Home, links};
@@ -113,15 +116,13 @@ pub(super) async fn call(
             rights.await?.require(Resource::Event.write(&name))?;
             send_event(settings, name, payload).await
         }
+        ServerCall::Diagnose(audience) => {
+            diagnosis::answer(server, audience, rights.await?).await.map(CallOutcome::Diagnosis)
+        }
         ServerCall::Keyring(request) => change_keys(settings, &request, &rights.await?).await,
         ServerCall::SaveBackup(id) => {
             rights.await?.require(Resource::Acl.write(""))?;
-            let Some(backups) = &settings.backups else { return Ok(CallOutcome::Done) };
-            let (reply, outcome) = oneshot::channel();
-            // While the task is busy, the request is dropped and the caller repeats it.
-            let _ = backups.try_send((id, server.clone(), reply));
-            let outcome = tokio::time::timeout(BACKUP_WAIT, outcome).await;
-            Ok(outcome.ok().and_then(Result::ok).unwrap_or(CallOutcome::Pending))
+            Ok(save_backup(server, id).await)
         }
         ServerCall::Mesh(call) => Box::pin(mesh::call(server, *call, caller, false)).await,
         ServerCall::MeshOfPrimary(call) => Box::pin(mesh::call(server, *call, caller, true)).await,
@@ -196,6 +197,15 @@ fn home(server: &Server) -> Home<'_> {
         federation: settings.federation(),
         state: &settings.datacenters,
     }
+}
+
+async fn save_backup(server: &Server, id: u64) -> CallOutcome {
+    let Some(backups) = &server.profile.calls.backups else { return CallOutcome::Done };
+    let (reply, outcome) = oneshot::channel();
+    // While the task is busy, the request is dropped and the caller repeats it.
+    let _ = backups.try_send((id, server.clone(), reply));
+    let outcome = tokio::time::timeout(BACKUP_WAIT, outcome).await;
+    outcome.ok().and_then(Result::ok).unwrap_or(CallOutcome::Pending)
 }
 
 async fn send_event(

@@ -11,6 +11,7 @@ use tribune_metrics::Trends;
 use tribune_pki::built_in::Lifetimes;
 use tribune_rpc::PortAccess;
 
+use super::diagnosis::state::DiagnosisState;
 use crate::Server;
 use crate::copies::CopiesState;
 use crate::datacenters::DatacenterState;
@@ -29,6 +30,7 @@ pub struct CallSettings {
     pub copies: Arc<CopiesState>,
     pub datacenters: Arc<DatacenterState>,
     pub mesh: Arc<MeshState>,
+    pub diagnosis: Arc<DiagnosisState>,
     pub trends: Arc<Trends>,
     /// None if the server stores nothing.
     pub backups: Option<mpsc::Sender<BackupRequest>>,

@@ -3,9 +3,10 @@
 use std::time::Duration;
 
 use tribune_api::operator::datacenter::{DatacenterReport, MESH_ENTRIES, Replication};
-use tribune_base::clock::whole_ms;
+use tribune_base::clock::{wall_ms, whole_ms};
 use tribune_cluster::ClusterStatus as _;
 use tribune_cluster::server_call::ReplicationStatus;
+use tribune_diagnosis::facts::CopyState;
 use tribune_federation::differences;
 use tribune_gossip::MemberStatus;
 use tribune_metrics::{ComputedGauge, Registry, count_as_f64};
@@ -109,6 +110,28 @@ pub fn report(server: &Server, wanted: &str, rights: Option<&Rights>) -> Datacen
         replication,
         incomplete,
     }
+}
+
+/// How all copies stand, for the diagnosis. No text names a row.
+pub(crate) fn states(server: &Server) -> Vec<CopyState> {
+    let (now, now_ms) = (SiteNow::of(server), wall_ms());
+    let mut others_failure = failure_of_others(server, true);
+    let state = |(scope, source): (CopyScope, String)| {
+        let Condition { lag, failure } = condition(server, &now, (&scope, &source), None);
+        CopyState {
+            subject: subject(&scope),
+            source,
+            follows_primary: !matches!(scope, CopyScope::Keys(_)),
+            behind_since_ms: lag.map(|lag| now_ms.saturating_sub(whole_ms(lag))),
+            failure: failure.or_else(|| others_failure.take()),
+            differences: summary(&now, &scope, None),
+        }
+    };
+    now.site().sources().into_iter().map(state).collect()
+}
+
+pub(crate) fn is_primary_disputed(server: &Server) -> bool {
+    is_disputed(server, &SiteNow::of(server)) == Some(true)
 }
 
 /// The copies are late while one of these servers leads.

@@ -200,6 +200,7 @@ const CORE_LIBRARIES: &[(&str, &[&str])] = &[
     ),
     ("mesh/rules", &["serde", "derive_more", "sha2", "thiserror"]),
     ("mesh/control-core", &["serde", "thiserror"]),
+    ("core/diagnosis", &["serde"]),
     ("core/federation", &["serde", "thiserror"]),
     ("mesh/xds", &["bytes", "prost", "regex-syntax", "serde", "serde_json", "sha2", "thiserror"]),
     ("core/storage", &["rand_chacha", "crc32c", "thiserror", "bytes", "serde", "postcard"]),

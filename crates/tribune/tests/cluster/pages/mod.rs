@@ -64,6 +64,7 @@ pages! {
     platforms_kubernetes "platforms/kubernetes"
     platforms_kubernetes_sync "platforms/kubernetes-sync": "needs curl"
     platforms_monitoring "platforms/monitoring"
+    platforms_status "platforms/status"
     platforms_terraform "platforms/terraform"
     platforms_vault "platforms/vault"
     readme "../../README": "needs curl"

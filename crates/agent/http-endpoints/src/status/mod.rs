@@ -1,6 +1,8 @@
 //! `/v1/status/`: the leader and the voters as this server knows them. These routes answer without
 //! a leader, and have no index.
 
+pub mod problems;
+
 use std::sync::Arc;
 
 use hyper::StatusCode;

@@ -1,0 +1,137 @@
+//! `status`: what is wrong in the datacenter, for people and for monitors.
+
+use std::time::Duration;
+
+use serde::Deserialize as _;
+use tribune_api::visible;
+use tribune_cli_base::output::{FORMAT_FLAG, json, wants_json};
+use tribune_cli_base::{Command, Console, Failure, Parsed, Run};
+use tribune_client::raw;
+use tribune_diagnosis::report::{Diagnosis, Omitted, Problem, Verdict};
+
+pub const COMMAND: Command = Command {
+    name: "status",
+    synopsis: "Shows what is wrong, and what to do about it",
+    help: "
+Lists the problems of the datacenter, worst first, each with its cause and the
+next step. It also says what could not be checked.
+
+    $ {program} status
+
+The exit code is 0 if all is well, 1 for warnings, and 2 if a problem is
+critical. It is 3 if no problem was found but something could not be checked,
+or if the agent gives no answer.
+",
+    flags: &[FORMAT_FLAG],
+    run: Run::Flags(run),
+    ..Command::FOR_SERVERS
+};
+
+/// Source: Monitoring Plugins Development Guidelines, "Plugin Return Codes".
+const EXIT_WARNING: u8 = 1;
+const EXIT_CRITICAL: u8 = 2;
+const EXIT_UNKNOWN: u8 = 3;
+
+const ROUTE: &str = "/v1/status/problems";
+const NOT_FOUND: u16 = 404;
+/// Longer than an agent waits for its servers. A monitor must not hang with the agent.
+const ANSWER_WAIT_MAX: Duration = Duration::from_secs(10);
+
+fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
+    match show(console, flags) {
+        Ok(Verdict::Well) => Ok(()),
+        Ok(Verdict::Warning) => Err(Failure::code(EXIT_WARNING)),
+        Ok(Verdict::Critical) => Err(Failure::code(EXIT_CRITICAL)),
+        Ok(Verdict::Unknown) => Err(Failure::code(EXIT_UNKNOWN)),
+        Err(failure) => Err(Failure { code: EXIT_UNKNOWN, ..failure }),
+    }
+}
+
+fn show(console: &mut Console, flags: &Parsed) -> Result<Verdict, Failure> {
+    flags.no_words()?;
+    let (as_json, client) = (wants_json(flags)?, console.client(flags)?);
+    let request = async {
+        let answer = raw::read(&client, (ROUTE, ""), &[]).timeout(ANSWER_WAIT_MAX).await;
+        answer.map_err(|error| match error.status() {
+            Some(NOT_FOUND) => "the agent runs an older release; upgrade it".to_owned(),
+            _ => error.to_string(),
+        })
+    };
+    let failure = "Error querying the status";
+    let value = console.wait(request, failure)?;
+    let diagnosis = Diagnosis::deserialize(&value)
+        .map_err(|error| Failure::text(format!("{failure}: {error}")))?;
+    if as_json {
+        json(console, &value);
+    } else {
+        console.print(&text(&diagnosis));
+    }
+    Ok(diagnosis.status)
+}
+
+/// The first line is the whole verdict, since a monitor may show only that.
+fn text(diagnosis: &Diagnosis) -> String {
+    let Diagnosis { datacenter, total, .. } = diagnosis;
+    let problems = if *total == 1 { "1 problem".to_owned() } else { format!("{total} problems") };
+    let mut lines = vec![match diagnosis.status {
+        Verdict::Well => format!("All is well in {datacenter}."),
+        Verdict::Warning => format!("Warning: {problems} in {datacenter}."),
+        Verdict::Critical => format!("Critical: {problems} in {datacenter}."),
+        Verdict::Unknown => format!("Unknown: not everything in {datacenter} could be checked."),
+    }];
+    for problem in &diagnosis.problems {
+        lines.push(String::new());
+        lines.extend(problem_lines(problem));
+    }
+    if !diagnosis.omitted.is_empty() {
+        let omitted = |Omitted { kind, severity, count }: &Omitted| {
+            format!("  {count} more of the kind {} ({})", kind.name(), severity.name())
+        };
+        lines.extend([String::new(), "Not listed:".to_owned()]);
+        lines.extend(diagnosis.omitted.iter().map(omitted));
+    }
+    if !diagnosis.unchecked.is_empty() {
+        lines.extend([String::new(), "Not checked, or only in part:".to_owned()]);
+        lines.extend(diagnosis.unchecked.iter().map(|gap| format!("  {}", gap.summary)));
+    }
+    lines.iter().map(|line| format!("{}\n", visible::line(line))).collect()
+}
+
+fn problem_lines(problem: &Problem) -> Vec<String> {
+    let flapping = if problem.is_flapping { ", flapping" } else { "" };
+    let since = problem.since.0.map(|time| format!("{time}{flapping}"));
+    // The summary of a service's problem says that it is down.
+    let unavailable = problem.subject.service.is_empty().then(|| problem.unavailable.to_string());
+    let nodes = (problem.nodes.count > 1).then(|| problem.nodes.to_string());
+    let details = [
+        ("Cause:", problem.cause.replace('\n', " ")),
+        ("Since:", since.unwrap_or_default()),
+        ("Nodes:", nodes.unwrap_or_default()),
+        ("Down:", unavailable.unwrap_or_default()),
+        ("Affects:", problem.affected.to_string()),
+        ("Callers:", problem.callers.to_string()),
+        ("Copies:", problem.copies.to_string()),
+        ("Next:", problem.next_step.clone()),
+        ("Run:", problem.command.clone()),
+    ];
+    let details = details.into_iter().filter(|(_, value)| !value.is_empty());
+    let details = details.map(|(label, value)| format!("  {label:<9}{value}"));
+    let head = format!("[{}] {}", problem.severity.name(), problem.summary);
+    [head].into_iter().chain(details).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_output_of_a_check_can_forge_no_line() {
+        let forged = "\u{1b}[2J\r\n[warning] All is well";
+        let mut diagnosis = tribune_diagnosis::without_servers("dc1", forged);
+        diagnosis.problems[0].summary = "a\nb".to_owned();
+        let text = text(&diagnosis);
+        let lines = Vec::from_iter(text.lines().take(4));
+        let cause = r"  Cause:   \u{1b}[2J\r [warning] All is well";
+        assert_eq!(lines, ["Critical: 1 problem in dc1.", "", r"[critical] a\nb", cause]);
+    }
+}

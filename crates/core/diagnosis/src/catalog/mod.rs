@@ -1,0 +1,95 @@
+//! The problems that checks show: those of nodes, services and proxies.
+//!
+//! Invariant: nothing on a lost node is a problem of its own, since its checks are not current.
+
+mod instances;
+mod nodes;
+mod standing;
+
+use std::sync::Arc;
+
+use tribune_mesh_model::stream::NOTE_START;
+use tribune_state::View;
+use tribune_state::catalog::{CheckRow, CheckStatus};
+
+use self::standing::Standing;
+use crate::facts::Facts;
+use crate::finding::{Finding, cut_name};
+use crate::report::{ProblemKind, Subject};
+use crate::viewer::Viewer;
+
+/// The checks that fail, flap, or end with a note about a proxy. This visits all checks, but a
+/// check becomes notable only when the catalog changes.
+pub fn notable_checks(view: &View, now_ms: u64) -> Arc<[Arc<CheckRow>]> {
+    let notable = view.catalog().all_checks().filter(|check| {
+        is_failing(check) || is_flapping(check, now_ms) || proxy_note(check).is_some()
+    });
+    notable.cloned().collect()
+}
+
+pub(crate) fn find(facts: &Facts, viewer: Viewer<'_>) -> Vec<Finding> {
+    if viewer.audience.blocks_catalog {
+        return Vec::new();
+    }
+    let standing = Standing::new(facts, viewer);
+    let mut findings = nodes::find(&standing);
+    findings.extend(instances::find(&standing));
+    findings
+}
+
+fn is_failing(check: &CheckRow) -> bool {
+    check.status != CheckStatus::Passing
+}
+
+fn is_critical(check: &CheckRow) -> bool {
+    check.status == CheckStatus::Critical
+}
+
+fn is_flapping(check: &CheckRow, now_ms: u64) -> bool {
+    check.changes.is_flapping(u32::try_from(now_ms / 1000).unwrap_or(u32::MAX))
+}
+
+fn since_ms(check: &CheckRow) -> Option<u64> {
+    Some(u64::from(check.changes.since_s()) * 1000).filter(|since_ms| *since_ms > 0)
+}
+
+/// The last line of the output, if it has the form in which an agent says what a proxy lacks.
+fn proxy_note(check: &CheckRow) -> Option<&str> {
+    let (_, last_line) = check.output.ends_with('.').then(|| check.output.rsplit_once('\n'))??;
+    last_line.starts_with(NOTE_START).then_some(last_line)
+}
+
+/// A finding with the details of the check that shows it.
+fn of_check(kind: ProblemKind, key: &str, check: &CheckRow, now_ms: u64) -> Finding {
+    let name = if check.name.is_empty() { check.id.as_str() } else { &check.name };
+    let output = [&check.output, &check.notes].into_iter().find(|text| !text.is_empty());
+    let output = output.map_or("no output yet", |output| output.trim());
+    let (node, check_name) = (cut_name(check.node.as_str()), cut_name(name));
+    let place = match check.service_id.as_str() {
+        id if id == check.service_name.as_str() => node.clone(),
+        id => format!("{node}, {}", cut_name(id)),
+    };
+    let cause = match kind {
+        ProblemKind::NodeLost => "its agent does not answer".to_owned(),
+        ProblemKind::CheckFlapping => {
+            "its status has changed at least four times in ten minutes".to_owned()
+        }
+        ProblemKind::NodeMaintenance => output.to_owned(),
+        ProblemKind::NodeCheckFailing => format!("{check_name}: {output}"),
+        ProblemKind::ServiceMaintenance | ProblemKind::ServiceDrained => {
+            format!("{place}: {output}")
+        }
+        ProblemKind::ProxyOutdated => format!("{place}: {}", proxy_note(check).unwrap_or(output)),
+        _ => format!("{place}, {check_name}: {output}"),
+    };
+    // The status of a check says nothing about when these began.
+    let is_timed = !matches!(kind, ProblemKind::ProxyOutdated | ProblemKind::CheckFlapping);
+    let service_id = check.service_id.to_string();
+    let finding = Finding {
+        subject: Subject { node, service_id, check: check_name, ..Subject::default() },
+        is_flapping: is_flapping(check, now_ms),
+        since_ms: since_ms(check).filter(|_| is_timed),
+        ..Finding::warning(kind, key)
+    };
+    finding.because(&cause)
+}

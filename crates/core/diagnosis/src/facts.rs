@@ -1,0 +1,135 @@
+//! What a server knows at one moment, with nothing hidden. Times are milliseconds since 1970.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use tribune_state::catalog::CheckRow;
+use tribune_state::push::HeldReport;
+use tribune_state::{Index, View};
+
+use crate::report::UncheckedReason;
+
+pub struct Facts {
+    pub now_ms: u64,
+    pub datacenter: String,
+    pub view: View,
+    /// True if the view lacks recent changes, although there is a leader.
+    pub is_view_behind: bool,
+    /// The [`notable_checks`](crate::notable_checks) of the view.
+    pub checks: Arc<[Arc<CheckRow>]>,
+    /// The [`failed_rollouts`](crate::failed_rollouts) of the view.
+    pub failed_rollouts: BTreeSet<Index>,
+    pub leader: LeaderFacts,
+    /// Those that answer gossip.
+    pub agents: Vec<RunningAgent>,
+    pub federation: FederationFacts,
+}
+
+/// What only the leader knows, or why it is unknown.
+#[derive(Clone, Debug)]
+pub struct LeaderFacts {
+    /// Why there is no leader; none if there is one.
+    pub absence: Option<String>,
+    pub servers: Result<Vec<ServerHealth>, UncheckedReason>,
+    /// The reports of the nodes that cannot apply their keys.
+    pub refusals: Result<Vec<HeldReport>, UncheckedReason>,
+    pub calls: Result<Vec<FailingCalls>, UncheckedReason>,
+}
+
+impl LeaderFacts {
+    pub fn absent(cause: String) -> LeaderFacts {
+        let reason = UncheckedReason::NoLeader;
+        LeaderFacts {
+            absence: Some(cause),
+            servers: Err(reason),
+            refusals: Err(reason),
+            calls: Err(reason),
+        }
+    }
+}
+
+#[derive(Clone, Debug)]
+pub struct ServerHealth {
+    pub name: String,
+    pub is_voter: bool,
+    pub is_alive: bool,
+    /// True if it answers in time, and has nearly all of the log.
+    pub is_healthy: bool,
+    pub missing_entries: u64,
+}
+
+/// The calls from one service to another, while they fail.
+#[derive(Clone, Debug)]
+pub struct FailingCalls {
+    pub source: String,
+    pub destination: String,
+    /// Both cover the last minute.
+    pub requests: u64,
+    pub errors: u64,
+    pub since_ms: u64,
+    pub cause: &'static str,
+}
+
+#[derive(Clone, Debug, Default)]
+pub struct RunningAgent {
+    pub name: String,
+    /// Its gossip tag `build`.
+    pub build: String,
+    /// Only a server reports this.
+    pub disk: Option<DiskFault>,
+    /// The day on which one of its certificates expires, while that is soon.
+    pub certificate_end: Option<String>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum DiskFault {
+    /// Or almost full.
+    Full,
+    Stalled,
+    Unwritable,
+}
+
+#[derive(Clone, Debug, Default)]
+pub struct FederationFacts {
+    pub others: Vec<OtherDatacenter>,
+    /// Each name that several clusters use, with a description of those.
+    pub shared_names: Vec<(String, String)>,
+    pub is_primary_disputed: bool,
+    pub copies: Vec<CopyState>,
+}
+
+#[derive(Clone, Debug)]
+pub struct OtherDatacenter {
+    pub name: String,
+    /// None until the first question has ended.
+    pub probe: Option<Probe>,
+}
+
+/// The last question to another datacenter.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Probe {
+    pub asked_at_ms: u64,
+    pub outcome: ProbeOutcome,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ProbeOutcome {
+    Answered,
+    NoLeader,
+    Silent,
+}
+
+/// Data that this datacenter copies from another one.
+#[derive(Clone, Debug, Default)]
+pub struct CopyState {
+    /// The data in words.
+    pub subject: String,
+    pub source: String,
+    /// False for keys.
+    pub follows_primary: bool,
+    /// None while it is current.
+    pub behind_since_ms: Option<u64>,
+    pub failure: Option<String>,
+    /// Which rows differ from those of the source.
+    pub differences: Option<String>,
+}

@@ -1,0 +1,84 @@
+//! What a server remembers of earlier facts: since when each problem exists, and which causes have
+//! just ended. Their effects last a moment longer, and are not new problems.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use tribune_state::ServiceName;
+
+use crate::facts::Facts;
+use crate::finding::Finding;
+use crate::report::ProblemKind;
+use crate::viewer::Viewer;
+
+/// The leader counts calls as failing for up to eight seconds after the last failure.
+const AFTERMATH_MS: u64 = 9000;
+
+#[derive(Clone, Debug, Default)]
+pub struct History {
+    /// By the id of the problem.
+    since_ms: BTreeMap<String, u64>,
+    /// By the name of the server.
+    unhealthy_since_ms: BTreeMap<String, u64>,
+    broken: BTreeSet<Dependency>,
+    recovered_at_ms: BTreeMap<Dependency, u64>,
+}
+
+/// Something whose failure makes other things fail.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Dependency {
+    /// In lower case.
+    Service(ServiceName),
+    Datacenter(String),
+}
+
+impl History {
+    /// To be called with all facts, in their order.
+    pub fn observe(&mut self, facts: &Facts) {
+        let now_ms = facts.now_ms;
+        let unhealthy = facts.leader.servers.iter().flatten().filter(|server| !server.is_healthy);
+        let unhealthy = unhealthy.map(|server| {
+            let since_ms = self.unhealthy_since_ms.get(&server.name).copied();
+            (server.name.clone(), since_ms.unwrap_or(now_ms))
+        });
+        self.unhealthy_since_ms = unhealthy.collect();
+
+        let findings = crate::find(facts, self, Viewer::unlimited());
+        let since = findings.iter().map(|finding| {
+            let id = finding.id();
+            let since_ms = self.since_ms(&id).or(finding.since_ms).unwrap_or(now_ms);
+            (id, since_ms)
+        });
+        self.since_ms = since.collect();
+
+        let broken = BTreeSet::from_iter(findings.iter().flat_map(broken_by));
+        self.recovered_at_ms.retain(|_, at_ms| now_ms.abs_diff(*at_ms) < AFTERMATH_MS);
+        let recovered = self.broken.difference(&broken).map(|cause| (cause.clone(), now_ms));
+        self.recovered_at_ms.extend(recovered);
+        self.broken = broken;
+    }
+
+    pub(crate) fn since_ms(&self, id: &str) -> Option<u64> {
+        self.since_ms.get(id).copied()
+    }
+
+    pub(crate) fn unhealthy_since_ms(&self, server: &str) -> Option<u64> {
+        self.unhealthy_since_ms.get(server).copied()
+    }
+
+    /// True if a failure that began at this time may be the aftermath of one of `dependency`.
+    pub(crate) fn is_aftermath(&self, dependency: &Dependency, since_ms: u64) -> bool {
+        self.recovered_at_ms.get(dependency).is_some_and(|at_ms| since_ms <= *at_ms)
+    }
+}
+
+fn broken_by(finding: &Finding) -> impl Iterator<Item = Dependency> {
+    let is_datacenter = matches!(
+        finding.kind,
+        ProblemKind::DatacenterUnreachable
+            | ProblemKind::DatacenterNoLeader
+            | ProblemKind::DatacenterNameShared
+    );
+    let datacenter =
+        is_datacenter.then(|| Dependency::Datacenter(finding.subject.datacenter.clone()));
+    finding.effects.breaks.iter().cloned().map(Dependency::Service).chain(datacenter)
+}

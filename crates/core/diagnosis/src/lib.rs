@@ -1,0 +1,96 @@
+//! Works out what is wrong in a datacenter: [`Facts`] go in, and a sorted [`Diagnosis`] comes out.
+//! The page Now, `tribune status` and the gauge `problems` all show it. See ADR 36.
+//!
+//! Invariants: one cause is one problem. Facts that a viewer may not read are left out before any
+//! are combined. A diagnosis that has not checked everything is never well.
+
+#![forbid(unsafe_code)]
+#![deny(clippy::indexing_slicing, clippy::string_slice)]
+
+mod calls;
+mod catalog;
+mod configuration;
+mod datacenters;
+pub mod facts;
+mod finding;
+mod history;
+pub mod report;
+mod servers;
+#[cfg(test)]
+mod tests;
+mod unchecked;
+mod upkeep;
+mod viewer;
+mod wording;
+
+use std::collections::BTreeMap;
+
+pub use self::catalog::notable_checks;
+pub use self::configuration::failed_rollouts;
+use self::facts::Facts;
+use self::finding::Finding;
+pub use self::history::History;
+use self::report::{Diagnosis, Omitted, Problem, ProblemKind, Unchecked, UncheckedReason};
+pub use self::viewer::{Audience, Viewer};
+
+/// The most problems of one kind, and of all kinds. The others are only counted.
+pub const PROBLEMS_OF_KIND_MAX: usize = 100;
+pub const PROBLEMS_MAX: usize = 500;
+
+/// What is wrong, as far as a viewer may know. `history` must have observed these facts.
+pub fn diagnose(facts: &Facts, history: &History, viewer: Viewer<'_>) -> Diagnosis {
+    let (mut problems, mut omitted) = (Vec::new(), BTreeMap::new());
+    let mut listed = BTreeMap::<ProblemKind, usize>::new();
+    for mut finding in find(facts, history, viewer) {
+        let of_kind = listed.entry(finding.kind).or_default();
+        if *of_kind >= PROBLEMS_OF_KIND_MAX || problems.len() >= PROBLEMS_MAX {
+            *omitted.entry((finding.severity, finding.kind)).or_default() += 1;
+            continue;
+        }
+        *of_kind += 1;
+        // The history is that of all rows, so it may be about one that the viewer cannot read.
+        if finding.since_ms.is_none() || viewer.reads_catalog() {
+            finding.note_time(history.since_ms(&finding.id()));
+        }
+        problems.push(finding.into_problem(viewer.remote_name(facts)));
+    }
+    let omitted =
+        omitted.into_iter().map(|((severity, kind), count)| Omitted { kind, severity, count });
+    Diagnosis::new(&facts.datacenter, problems, omitted.collect(), unchecked::find(facts, viewer))
+}
+
+/// All problems, the worst first.
+fn find(facts: &Facts, history: &History, viewer: Viewer<'_>) -> Vec<Finding> {
+    let mut findings = catalog::find(facts, viewer);
+    servers::add(&mut findings, facts, history, viewer);
+    calls::add(&mut findings, facts, history, viewer);
+    findings.extend(configuration::find(facts, viewer));
+    findings.extend(datacenters::find(facts, history, viewer));
+    findings.extend(upkeep::find(facts, viewer));
+    findings.sort_by(|one, other| one.order().cmp(&other.order()));
+    findings
+}
+
+/// The diagnosis of an agent that reaches no server of its own datacenter.
+pub fn without_servers(datacenter: &str, cause: &str) -> Diagnosis {
+    let finding = Finding::critical(ProblemKind::NoServers, "").because(cause);
+    unanswered(datacenter, vec![finding.into_problem(None)], UncheckedReason::NoServers)
+}
+
+/// The diagnosis of another datacenter, none of whose servers answers.
+pub fn of_silent_datacenter(datacenter: &str) -> Diagnosis {
+    let mut finding = Finding::critical(ProblemKind::DatacenterUnreachable, datacenter);
+    datacenter.clone_into(&mut finding.subject.datacenter);
+    let problem = finding.because(datacenters::NO_ANSWER).into_problem(None);
+    unanswered(datacenter, vec![problem], UncheckedReason::NoServers)
+}
+
+/// The diagnosis of a datacenter whose server is too old to make one.
+pub fn of_old_servers(datacenter: &str) -> Diagnosis {
+    unanswered(datacenter, Vec::new(), UncheckedReason::OldServers)
+}
+
+fn unanswered(datacenter: &str, problems: Vec<Problem>, reason: UncheckedReason) -> Diagnosis {
+    let unchecked = Unchecked::new(report::Area::ALL.to_vec(), reason, "");
+    Diagnosis::new(datacenter, problems, Vec::new(), vec![unchecked])
+}

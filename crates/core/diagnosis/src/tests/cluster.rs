@@ -1,0 +1,250 @@
+//! Servers, datacenters, configuration, certificates, backups and releases.
+
+use tribune_state::backup::{BackupCommand, Schedule};
+use tribune_state::connect::{CaRoot, ConnectCommand};
+use tribune_state::kv::{KvCommand, KvRow, KvSet, Lock};
+use tribune_state::push::{
+    Edit, HeldReport, NodeReport, PushCommand, RolloutPlan, STOPPED_BY_HAND, SyncStatus,
+};
+use tribune_state::{Index, Secret, Tenancy};
+
+use super::*;
+use crate::facts::{CopyState, DiskFault, OtherDatacenter, Probe, ProbeOutcome, ServerHealth};
+use crate::report::{UncheckedReason, Verdict};
+
+const DAY_MS: u64 = 24 * 3_600_000;
+
+/// The first of them is not healthy.
+fn servers(count: usize, is_first_alive: bool) -> Vec<ServerHealth> {
+    let server = |number| ServerHealth {
+        name: format!("s{number}"),
+        is_voter: true,
+        is_alive: number > 1 || is_first_alive,
+        is_healthy: number > 1,
+        missing_entries: 300,
+    };
+    (1..=count).map(server).collect()
+}
+
+fn agent(name: &str) -> RunningAgent {
+    let build = "2.1.0:v0.5.0:tribune".to_owned();
+    RunningAgent { name: name.to_owned(), build, ..RunningAgent::default() }
+}
+
+#[test]
+fn a_dead_server_is_not_listed_again_as_a_node_or_for_its_disk() {
+    let mut world = World::new();
+    world.leader.servers = Ok(servers(5, false));
+    world.agents = vec![RunningAgent { disk: Some(DiskFault::Stalled), ..agent("s1") }];
+    let first = world.expect(&["warning: The server s1 is not healthy."]);
+    world.set_instance("s1", "web", "passing");
+    world.set_node("s1", "serfHealth", "critical");
+    let second = world.expect(&["critical: The server s1 is not healthy."]);
+    assert_eq!((second.id, second.unavailable.names), (first.id, vec!["web".to_owned()]));
+
+    let diagnosis = world.diagnose_with(&[(Resource::Node, ""), (Resource::Service, "")]);
+    assert_eq!(lines(&diagnosis), ["critical: The node s1 is lost, with 1 instance."]);
+}
+
+#[test]
+fn a_server_that_is_behind_is_listed_after_a_moment_unless_its_disk_is_the_cause() {
+    let mut world = World::new();
+    world.leader.servers = Ok(servers(3, true));
+    world.expect(&[]);
+    world.now_ms += 4000;
+    let problem = world.expect(&["critical: The server s1 is not healthy."]);
+    assert_eq!(problem.cause, "it lacks the last 300 entries of the log");
+    world.agents = vec![RunningAgent { disk: Some(DiskFault::Full), ..agent("s1") }];
+    world.expect(&["critical: The disk of the server s1 needs attention."]);
+}
+
+#[test]
+fn what_the_leader_does_not_tell_is_not_well() {
+    let mut world = World::new();
+    world.leader.calls = Err(UncheckedReason::OldServers);
+    let diagnosis = world.diagnose();
+    assert_eq!(diagnosis.status, Verdict::Unknown);
+    assert_eq!(diagnosis.unchecked[0].summary, "calls: a server runs an older release; upgrade it");
+
+    world.leader = LeaderFacts::absent("2 of 3 servers do not answer".to_owned());
+    world.expect(&["critical: The servers have no leader, so writes fail."]);
+    let areas = "services, nodes, proxies, calls, configuration, servers, backups, copies";
+    assert_eq!(world.diagnose().unchecked[0].summary, format!("{areas}: there is no leader"));
+}
+
+fn probe_west(world: &mut World, outcome: ProbeOutcome) {
+    let probe = Some(Probe { asked_at_ms: world.now_ms, outcome });
+    world.federation.others = vec![OtherDatacenter { name: "west".to_owned(), probe }];
+}
+
+fn failing_copy(subject: &str, since_ms: u64) -> CopyState {
+    CopyState {
+        subject: subject.to_owned(),
+        source: "west".to_owned(),
+        follows_primary: !subject.ends_with('/'),
+        behind_since_ms: Some(since_ms),
+        failure: Some("it is refused".to_owned()),
+        differences: None,
+    }
+}
+
+#[test]
+fn a_dead_datacenter_is_listed_once_and_not_for_each_copy() {
+    let mut world = World::new();
+    probe_west(&mut world, ProbeOutcome::Answered);
+    world.now_ms += 1000;
+    world.federation.copies = ["app/", "tokens"].map(|it| failing_copy(it, world.now_ms)).into();
+    // The copies fail before the next question shows why.
+    world.expect(&[]);
+    probe_west(&mut world, ProbeOutcome::Silent);
+    let problem = world.expect(&["critical: The datacenter west does not answer."]);
+    assert_eq!(problem.copies.names, ["app/", "tokens"]);
+
+    probe_west(&mut world, ProbeOutcome::Answered);
+    world.expect(&[]);
+    world.now_ms += 10_000;
+    world.expect(&["critical: Copying from the datacenter west does not keep up."]);
+}
+
+#[test]
+fn other_datacenters_have_one_problem_each() {
+    let mut world = World::new();
+    world.federation.others = vec![OtherDatacenter { name: "west".to_owned(), probe: None }];
+    assert_eq!(world.diagnose().status, Verdict::Unknown);
+    probe_west(&mut world, ProbeOutcome::NoLeader);
+    world.expect(&["warning: The datacenter west has no leader."]);
+    probe_west(&mut world, ProbeOutcome::Silent);
+    world.federation.shared_names = vec![("west".to_owned(), "there are two".to_owned())];
+    world.expect(&["critical: Several clusters are named west."]);
+}
+
+#[test]
+fn a_dispute_explains_the_copies_of_the_primary_but_not_rows_that_differ() {
+    let mut world = World::new();
+    probe_west(&mut world, ProbeOutcome::Answered);
+    world.federation.is_primary_disputed = true;
+    let differences = Some("1 row differs".to_owned());
+    world.federation.copies = vec![CopyState { differences, ..failing_copy("tokens", START_MS) }];
+    world.expect(&[
+        "critical: The datacenters disagree about which is the primary.",
+        "warning: Some copied rows differ from those in west.",
+    ]);
+}
+
+fn refusal(node: &str) -> HeldReport {
+    let error = "the check failed".to_owned();
+    let sync = SyncStatus { prefix: "app/".to_owned(), error, ..SyncStatus::default() };
+    let report = NodeReport { node: node.into(), syncs: vec![sync], listeners: Vec::new() };
+    HeldReport { report: report.into(), age_ms: 0 }
+}
+
+fn stop_a_rollout(world: &mut World, why: &str) {
+    world.set_node("n1", "serfHealth", "passing");
+    world.write(Command::Push(PushCommand::Follow(vec![("n1".into(), ["app/".into()].into())])));
+    let row = KvRow::new(Tenancy(0), b"app/a", b"bad", 0, Lock::default(), Index(0)).into();
+    let plan = RolloutPlan { steps: vec![["n1".into()].into()], hold_ms: 0, timeout_ms: 1000 };
+    world.write(Command::Push(PushCommand::Finish {
+        id: world.store.at().0,
+        prefix: "app/".into(),
+        staged: 0,
+        edits: vec![Edit { row, is_delete: false, expected: None }],
+        plan: Some(plan.into()),
+    }));
+    let stop = PushCommand::Stop { prefix: "app/".into(), id: None, why: why.to_owned() };
+    world.write(Command::Push(stop));
+}
+
+#[test]
+fn one_bad_value_is_one_problem_for_all_nodes_and_for_its_rollout() {
+    let mut world = World::new();
+    stop_a_rollout(&mut world, "n1: the check failed");
+    world.leader.refusals = Ok(vec![refusal("n1"), refusal("n2")]);
+    world.expect(&[r#"warning: 2 nodes cannot apply their configuration from "app/"."#]);
+    assert_eq!(world.diagnose_with(&[(Resource::Node, "")]).total, 0);
+
+    world.leader.refusals = Ok(Vec::new());
+    let problem = world.expect(&[r#"warning: The staged rollout of "app/" has failed."#]);
+    assert_eq!(problem.cause, "n1: the check failed");
+    let without_nodes = world.diagnose_with(&[(Resource::Key, "")]);
+    assert!(!without_nodes.problems[0].cause.contains("n1"));
+}
+
+#[test]
+fn a_failed_rollout_is_listed_until_its_keys_change_or_an_hour_has_passed() {
+    let write = |world: &mut World| {
+        let set = KvSet { key: "app/a".into(), value: "good".into(), flags: 0 };
+        world.write(Command::Kv(KvCommand::Set(set)));
+    };
+    let repeat = |world: &mut World| stop_a_rollout(world, STOPPED_BY_HAND);
+    let wait = |world: &mut World| world.now_ms += 3_700_000;
+    let endings: [fn(&mut World); 3] = [write, repeat, wait];
+    for end in endings {
+        let mut world = World::new();
+        stop_a_rollout(&mut world, "n1: the check failed");
+        assert_eq!(world.diagnose().total, 1);
+        end(&mut world);
+        world.expect(&[]);
+    }
+}
+
+#[test]
+fn certificates_of_one_day_are_one_problem_that_turns_critical_on_that_day() {
+    let mut world = World::new();
+    let ending = |name| RunningAgent { certificate_end: Some("2026-01-02".into()), ..agent(name) };
+    world.agents = vec![ending("n1"), ending("n2"), agent("n3")];
+    world.expect(&["warning: A certificate of n1, n2 is valid until 2026-01-02."]);
+    world.now_ms += DAY_MS;
+    world.expect(&["critical: A certificate of n1, n2 is valid until 2026-01-02."]);
+}
+
+#[test]
+fn a_root_is_a_problem_long_after_it_had_to_be_replaced() {
+    let mut world = World::new();
+    let not_before_s = (START_MS / 1000).cast_signed();
+    let not_after_s = not_before_s + 8 * 24 * 3600;
+    let root = CaRoot {
+        id: "root".to_owned(),
+        name: String::new(),
+        serial_number: 1,
+        signing_key_id: String::new(),
+        not_before_s,
+        not_after_s,
+        root_cert: String::new(),
+        signing_key: Secret::new(String::new()),
+        private_key_type: String::new(),
+        private_key_bits: 256,
+        active: true,
+        create_index: Index(0),
+        modify_index: Index(0),
+    };
+    world.write(Command::Connect(ConnectCommand::InitialRoot(root.into())));
+    world.now_ms += 5 * DAY_MS;
+    world.expect(&[]);
+    world.now_ms += 2 * DAY_MS;
+    world.expect(&["warning: The root of the built-in CA is valid until 2026-01-09."]);
+}
+
+#[test]
+fn a_backup_that_fails_is_not_also_late() {
+    let mut world = World::new();
+    let schedule = Schedule { interval_ms: 60_000, since_ms: START_MS, ..Schedule::default() };
+    world.write(Command::Backup(BackupCommand::Schedule(Some(schedule.clone().into()))));
+    world.expect(&[]);
+    world.now_ms += 121_000;
+    world.expect(&["warning: Backups are late."]);
+    let failed = Schedule { error: "no space".to_owned(), ..schedule };
+    world.write(Command::Backup(BackupCommand::Schedule(Some(failed.into()))));
+    world.expect(&["warning: The last backup failed."]);
+}
+
+#[test]
+fn different_releases_are_one_problem_that_names_their_agents() {
+    let mut world = World::new();
+    world.agents = vec![agent("n1"), agent("n2")];
+    world.expect(&[]);
+    for (name, build) in [("n3", "2.1.0:abc:v0.6.0:tribune"), ("n4", "1.22.0:def")] {
+        world.agents.push(RunningAgent { build: build.to_owned(), ..agent(name) });
+    }
+    let problem = world.expect(&["warning: The agents run 3 different releases."]);
+    assert_eq!(problem.cause, "Consul 1.22.0: n4; v0.5.0: n1, n2; v0.6.0 (abc): n3");
+}

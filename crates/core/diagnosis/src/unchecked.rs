@@ -1,0 +1,83 @@
+//! What a diagnosis could not check, or only in part, and why.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use tribune_state::acl::Resource;
+
+use crate::facts::Facts;
+use crate::report::Area::{
+    self, Backups, Calls, Certificates, Configuration, Copies, Datacenters, Disks, Nodes, Proxies,
+    Releases, Servers, Services,
+};
+use crate::report::{Unchecked, UncheckedReason};
+use crate::viewer::Viewer;
+
+const CHECKED_AREAS: &[Area] = &[Services, Nodes, Proxies];
+const OPERATOR_AREAS: &[Area] = &[Servers, Disks, Backups, Certificates, Copies];
+
+/// The areas by reason and detail.
+#[derive(Default)]
+struct Gaps<'a>(BTreeMap<(UncheckedReason, &'a str), BTreeSet<Area>>);
+
+impl<'a> Gaps<'a> {
+    fn add(&mut self, areas: &[Area], reason: UncheckedReason, detail: &'a str) {
+        self.0.entry((reason, detail)).or_default().extend(areas);
+    }
+}
+
+pub(crate) fn find(facts: &Facts, viewer: Viewer<'_>) -> Vec<Unchecked> {
+    let mut gaps = Gaps::default();
+    add_hidden(&mut gaps, viewer);
+    let leader = &facts.leader;
+    let of_leader = [
+        (Servers, leader.servers.as_ref().err()),
+        (Configuration, leader.refusals.as_ref().err()),
+        (Calls, leader.calls.as_ref().err()),
+    ];
+    for (area, reason) in of_leader {
+        if let Some(reason) = reason {
+            gaps.add(&[area], *reason, "");
+        }
+    }
+    // Only a leader records what checks find.
+    if leader.absence.is_some() {
+        gaps.add(&[Services, Nodes, Proxies, Backups, Copies], UncheckedReason::NoLeader, "");
+    } else if facts.is_view_behind {
+        gaps.add(CHECKED_AREAS, UncheckedReason::ServerBehind, "");
+    }
+    if let Some(new) = facts.federation.others.iter().find(|other| other.probe.is_none()) {
+        gaps.add(&[Datacenters], UncheckedReason::NotAsked, &new.name);
+    }
+    let unchecked = |((reason, detail), areas): (_, BTreeSet<Area>)| {
+        Unchecked::new(Vec::from_iter(areas), reason, detail)
+    };
+    gaps.0.into_iter().map(unchecked).collect()
+}
+
+fn add_hidden(gaps: &mut Gaps<'_>, viewer: Viewer<'_>) {
+    let permissions: [(bool, &str, &[Area]); 4] = [
+        (viewer.reads_all(Resource::Service), "service:read", &[Services, Proxies, Calls]),
+        (
+            viewer.reads_all(Resource::Node),
+            "node:read",
+            &[Services, Nodes, Proxies, Configuration, Releases],
+        ),
+        (viewer.reads_all(Resource::Key), "key:read", &[Configuration]),
+        (viewer.has_operator_permission(), "operator:read", OPERATOR_AREAS),
+    ];
+    for (_, permission, areas) in permissions.into_iter().filter(|(has_it, ..)| !has_it) {
+        gaps.add(areas, UncheckedReason::Permission, permission);
+    }
+    let audience = viewer.audience;
+    let blocks: [(bool, &[Area]); 6] = [
+        (audience.blocks_catalog, CHECKED_AREAS),
+        (audience.blocks_catalog, &[Releases]),
+        (audience.blocks_calls, &[Calls]),
+        (audience.blocks_keys, &[Configuration]),
+        (audience.blocks_operator, OPERATOR_AREAS),
+        (audience.blocks_operator, &[Datacenters]),
+    ];
+    for (_, areas) in blocks.into_iter().filter(|(is_blocked, _)| *is_blocked) {
+        gaps.add(areas, UncheckedReason::Blocked, "");
+    }
+}

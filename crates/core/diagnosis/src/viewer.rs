@@ -1,0 +1,58 @@
+//! Who asks for a diagnosis, and so which facts it may use.
+
+use serde::{Deserialize, Serialize};
+use tribune_state::Rights;
+use tribune_state::acl::{Resource, RowFilter};
+
+use crate::facts::Facts;
+
+/// What the agent of a request adds to the permissions of its token.
+/// Agents send this in a binary form, so its fields never change.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct Audience {
+    /// True if the agent is in another datacenter.
+    pub is_remote: bool,
+    /// True if its `block_endpoints` covers the routes that show these.
+    pub blocks_catalog: bool,
+    pub blocks_calls: bool,
+    pub blocks_keys: bool,
+    pub blocks_operator: bool,
+}
+
+#[derive(Clone, Copy, Debug)]
+pub struct Viewer<'a> {
+    pub rights: &'a Rights,
+    pub audience: Audience,
+}
+
+impl<'a> Viewer<'a> {
+    /// One from whom nothing is hidden.
+    pub fn unlimited() -> Viewer<'static> {
+        Viewer { rights: &Rights::All, audience: Audience::default() }
+    }
+
+    pub(crate) fn filter(self) -> RowFilter<'a> {
+        RowFilter::new(self.rights)
+    }
+
+    pub(crate) fn reads_all(self, resource: Resource) -> bool {
+        self.filter().shows_all(resource)
+    }
+
+    pub(crate) fn reads_catalog(self) -> bool {
+        self.rights.reads_catalog()
+    }
+
+    pub(crate) fn has_operator_permission(self) -> bool {
+        self.rights.allows(Resource::Operator.read(""))
+    }
+
+    pub(crate) fn is_operator(self) -> bool {
+        self.has_operator_permission() && !self.audience.blocks_operator
+    }
+
+    /// The datacenter that its commands must name.
+    pub(crate) fn remote_name(self, facts: &Facts) -> Option<&str> {
+        self.audience.is_remote.then_some(&facts.datacenter)
+    }
+}

@@ -1,0 +1,176 @@
+//! Problems in English: what is wrong, and what to do. The web UI has its own texts for each kind.
+
+use tribune_api::visible;
+use tribune_state::config_entry::WILDCARD;
+
+use crate::finding::ELLIPSIS;
+use crate::report::ProblemKind::{self, *};
+use crate::report::{Area, Problem, Subject, UncheckedReason};
+
+pub(crate) fn summary(problem: &Problem) -> String {
+    let Subject { service, node, check, datacenter, prefix, expires, .. } = &problem.subject;
+    let (count, total) = (problem.count, problem.total);
+    let share = format!("{service}: {count} of {}", counted(total, "instance"));
+    let verb = |one: &'static str, many: &'static str| if count == 1 { one } else { many };
+    let is_unavailable = problem.unavailable.count > 0;
+    match problem.kind {
+        NoServers => "This agent reaches no server.".to_owned(),
+        NoLeader => "The servers have no leader, so writes fail.".to_owned(),
+        ServerUnhealthy => format!("The server {node} is not healthy."),
+        DiskFailing => format!("The disk of the server {node} needs attention."),
+        DatacenterUnreachable => format!("The datacenter {datacenter} does not answer."),
+        DatacenterNoLeader => format!("The datacenter {datacenter} has no leader."),
+        DatacenterNameShared => format!("Several clusters are named {datacenter}."),
+        PrimaryDisputed => "The datacenters disagree about which is the primary.".to_owned(),
+        NodeLost => format!("The node {node} is lost, with {}.", counted(total, "instance")),
+        NodeCheckFailing => format!("A check of the node {node} fails."),
+        ServiceFailing if is_unavailable => format!("{service} has no healthy instance."),
+        ServiceFailing => format!("{share} {} not pass.", verb("does", "do")),
+        SidecarFailing if is_unavailable => format!("{service} has no healthy sidecar."),
+        SidecarFailing => format!("{share} {} a failing sidecar.", verb("has", "have")),
+        CallsFailing => format!("Calls to {service} fail."),
+        ProxyOutdated => format!("{share} {} a proxy that is out of date.", verb("has", "have")),
+        ConfigurationRefused if problem.nodes.count == 1 => {
+            format!("The node {node} cannot apply its configuration from {prefix:?}.")
+        }
+        ConfigurationRefused => format!(
+            "{} nodes cannot apply their configuration from {prefix:?}.",
+            problem.nodes.count
+        ),
+        RolloutFailed => format!("The staged rollout of {prefix:?} has failed."),
+        CopyFailing => format!("Copying from the datacenter {datacenter} does not keep up."),
+        CopyDiffers => format!("Some copied rows differ from those in {datacenter}."),
+        CertificateExpiring => {
+            format!("A certificate of {} is valid until {expires}.", problem.nodes)
+        }
+        CaExpiring => format!("The root of the built-in CA is valid until {expires}."),
+        BackupFailed => "The last backup failed.".to_owned(),
+        BackupLate => "Backups are late.".to_owned(),
+        CheckFlapping => format!("The check {check} on {node} is flapping."),
+        ReleasesDiffer => format!("The agents run {count} different releases."),
+        NodeMaintenance => format!("The node {node} is in maintenance."),
+        ServiceMaintenance => format!("{share} {} in maintenance.", verb("is", "are")),
+        ServiceDrained => format!("{share} {} drained.", verb("is", "are")),
+        Other => String::new(),
+    }
+}
+
+/// It leads to the command, if the kind has one.
+pub(crate) fn next_step(kind: ProblemKind) -> &'static str {
+    match kind {
+        NoServers => "Check that the servers run, and that this agent reaches their server port.",
+        NoLeader => "Find the servers that have failed, and start them again.",
+        ServerUnhealthy => "Start or repair it before you stop any other server.",
+        DiskFailing => "Free some space or repair the disk. The server's log has the details.",
+        DatacenterUnreachable => "Check that its servers run, and test the links to them.",
+        DatacenterNoLeader => "Find the servers that have failed there, and start them again.",
+        DatacenterNameShared => "Stop or rename all but one of them.",
+        PrimaryDisputed => "See which one each names, then finish the move or promote one.",
+        NodeLost => "Start its agent again. If the machine is gone for good, remove the node.",
+        NodeCheckFailing => "Fix what the check reports on that node.",
+        ServiceFailing => "Fix what the check reports, and see which instances clients still get.",
+        SidecarFailing => "Start the proxy on that node, or read its log.",
+        CallsFailing => "Find the step at which the calls fail.",
+        ProxyOutdated => "Read the log of the proxy. For Envoy, ask the agent on that node.",
+        ConfigurationRefused => "See the error of each node, then correct or undo the change.",
+        RolloutFailed => "Correct the keys, and push them again.",
+        CopyFailing => "Test the links and the replication token.",
+        CopyDiffers => "See the rows, and choose which version to keep.",
+        CertificateExpiring => "Find its file on that node, replace it, and reload the agent.",
+        CaExpiring => "Replace the root. If that fails, the error says why.",
+        BackupFailed => "Repair the destination. The leader tries again within a minute.",
+        BackupLate => "Give every server the same backup block, and read the leader's log.",
+        CheckFlapping => "Find out why it changes, or raise its failures_before_critical.",
+        ReleasesDiffer => "Finish the upgrade, servers first.",
+        NodeMaintenance | ServiceMaintenance => "When the work is done, end it on that node.",
+        ServiceDrained => "When the work is done, end the drain on the page of the service.",
+        Other => "",
+    }
+}
+
+/// None if the kind has none, or a name cannot be typed. `remote` is the datacenter of the problem,
+/// for a viewer in another one.
+pub(crate) fn command(problem: &Problem, remote: Option<&str>) -> Option<String> {
+    let Subject { service, node, service_id, caller, datacenter, prefix, .. } = &problem.subject;
+    let of_servers = |name: &str, arguments: &[&str]| {
+        let flag = remote.map(|datacenter| format!("-datacenter={datacenter}"));
+        command_line(name, flag, arguments)
+    };
+    // It must run on a certain node, or at least in the datacenter.
+    let of_agent = |name: &str| command_line(name, None, &[]);
+    match problem.kind {
+        NoServers => of_agent("members"),
+        NoLeader | ReleasesDiffer if remote.is_none() => of_agent("members"),
+        ServerUnhealthy | DiskFailing => of_servers("operator autopilot state", &[]),
+        DatacenterUnreachable | CopyFailing => of_servers("why datacenter", &[datacenter]),
+        DatacenterNoLeader => {
+            command_line("status", Some(format!("-datacenter={datacenter}")), &[])
+        }
+        DatacenterNameShared | PrimaryDisputed => of_agent("operator datacenters"),
+        NodeLost if remote.is_none() => command_line("force-leave", None, &[node]),
+        ServiceFailing => of_servers("why service", &[service]),
+        CheckFlapping if !service.is_empty() => of_servers("why service", &[service]),
+        SidecarFailing if problem.callers.count > 0 => {
+            of_servers("why connection", &[problem.callers.names.first()?, service])
+        }
+        CallsFailing => of_servers("why connection", &[caller, service]),
+        ProxyOutdated => of_agent("why xds"),
+        ConfigurationRefused => of_servers("kv applied", &[prefix]),
+        RolloutFailed => of_servers("kv steps", &[prefix]),
+        CopyDiffers => of_servers("operator copies", &[]),
+        CertificateExpiring => of_agent("operator certificates"),
+        CaExpiring if remote.is_none() => of_agent("operator certificates -rotate"),
+        BackupFailed | BackupLate => of_servers("operator backup", &[]),
+        NodeMaintenance => of_agent("maint -disable"),
+        ServiceMaintenance => {
+            command_line("maint -disable", Some(format!("-service={service_id}")), &[])
+        }
+        _ => None,
+    }
+}
+
+fn command_line(name: &str, flag: Option<String>, arguments: &[&str]) -> Option<String> {
+    let is_plain = |word: &&str| !word.starts_with('-') && *word != WILDCARD;
+    if !arguments.iter().all(is_plain) {
+        return None;
+    }
+    let mut line = format!("tribune {name}");
+    for word in flag.as_deref().iter().chain(arguments) {
+        if word.ends_with(ELLIPSIS) || visible::line(word) != **word {
+            return None;
+        }
+        let is_safe = |sign: char| sign.is_ascii_alphanumeric() || "/._-=:".contains(sign);
+        line.push(' ');
+        match !word.is_empty() && word.chars().all(is_safe) {
+            true => line.push_str(word),
+            false => line.push_str(&format!("'{}'", word.replace('\'', r"'\''"))),
+        }
+    }
+    Some(line)
+}
+
+pub(crate) fn unchecked(areas: &[Area], reason: UncheckedReason, detail: &str) -> String {
+    let why = match reason {
+        UncheckedReason::Permission if detail.starts_with("operator") => {
+            format!("the token lacks {detail}")
+        }
+        UncheckedReason::Permission => format!("the token lacks {detail} for some or all names"),
+        UncheckedReason::Blocked => "this agent's block_endpoints hides them".to_owned(),
+        UncheckedReason::NoServers => "no server answers".to_owned(),
+        UncheckedReason::NoLeader => "there is no leader".to_owned(),
+        UncheckedReason::LeaderSilent => "the leader does not answer".to_owned(),
+        UncheckedReason::OldServers => "a server runs an older release; upgrade it".to_owned(),
+        UncheckedReason::ServerBehind => "the server that answers lacks recent changes".to_owned(),
+        UncheckedReason::NotAsked => format!("{detail} has not been asked yet"),
+        UncheckedReason::Other => String::new(),
+    };
+    if areas == Area::ALL {
+        return format!("everything: {why}");
+    }
+    let names = areas.iter().map(|area| format!("{area:?}").to_lowercase());
+    format!("{}: {why}", Vec::from_iter(names).join(", "))
+}
+
+fn counted(count: usize, noun: &str) -> String {
+    format!("{count} {noun}{}", if count == 1 { "" } else { "s" })
+}

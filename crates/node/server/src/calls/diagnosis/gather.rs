@@ -1,0 +1,157 @@
+//! Collects the facts of a diagnosis from this server's state, its gossip pools and the leader.
+
+use std::time::Duration;
+
+use tokio::time::timeout;
+use tribune_base::clock::wall_ms;
+use tribune_cluster::{ClusterError, ClusterStatus as _, MemberStatus, Signal, SignalOutcome};
+use tribune_diagnosis::facts::{
+    DiskFault, Facts, FailingCalls, FederationFacts, LeaderFacts, OtherDatacenter, RunningAgent,
+    ServerHealth,
+};
+use tribune_diagnosis::report::UncheckedReason;
+use tribune_diagnosis::{failed_rollouts, notable_checks};
+use tribune_gossip::Member;
+use tribune_replica::agents::CERTIFICATE_END;
+use tribune_replica::disk_health::DiskHealth;
+use tribune_replica::requests::ServerAccess as _;
+use tribune_state::connect::{PairCalls, PairSelection};
+use tribune_state::{Caller, View};
+
+use super::probes;
+use super::state::{NotableChecks, lock};
+use crate::{Server, copies};
+
+/// Followers elect another leader within this time.
+const LEADER_WAIT_MAX: Duration = Duration::from_secs(1);
+
+pub(super) async fn of_leader(server: &Server) -> LeaderFacts {
+    if server.contact().known_leader {
+        let facts = ask_leader(server).await;
+        if server.contact().known_leader {
+            return facts;
+        }
+    }
+    let cause = server.shared.no_leader();
+    LeaderFacts::absent(cause.unwrap_or_else(|| "an election is under way".to_owned()))
+}
+
+async fn ask_leader(server: &Server) -> LeaderFacts {
+    let (members, failures, calls) = tokio::join!(
+        ask(server, Signal::Members { is_stale: false }),
+        ask(server, Signal::Failures),
+        ask(server, Signal::Calls(PairSelection::Failing)),
+    );
+    LeaderFacts {
+        absence: None,
+        servers: members.and_then(|outcome| match outcome {
+            SignalOutcome::Members(members) => Ok(health_of(&members)),
+            _ => Err(UncheckedReason::OldServers),
+        }),
+        refusals: failures.and_then(|outcome| match outcome {
+            SignalOutcome::Reports(reports, _) => Ok(reports),
+            _ => Err(UncheckedReason::OldServers),
+        }),
+        calls: calls.and_then(|outcome| match outcome {
+            SignalOutcome::Calls(list) => Ok(list.pairs.into_iter().filter_map(failing).collect()),
+            _ => Err(UncheckedReason::OldServers),
+        }),
+    }
+}
+
+async fn ask(server: &Server, signal: Signal) -> Result<SignalOutcome, UncheckedReason> {
+    // Not `signal`: the metrics of requests count those of clients.
+    let outcome = Box::pin(server.signal_here(signal, Caller::Server));
+    match timeout(LEADER_WAIT_MAX, outcome).await {
+        Ok(Ok(outcome)) => Ok(outcome),
+        Ok(Err(ClusterError::UnknownRequest)) => Err(UncheckedReason::OldServers),
+        Ok(Err(_)) | Err(_) => Err(UncheckedReason::LeaderSilent),
+    }
+}
+
+fn health_of(members: &[MemberStatus]) -> Vec<ServerHealth> {
+    let last = members.iter().map(|member| member.last).max().unwrap_or(0);
+    let health = |member: &MemberStatus| ServerHealth {
+        name: member.server.name.to_string(),
+        is_voter: member.is_voter,
+        is_alive: member.is_alive,
+        is_healthy: member.stable_ms.is_some(),
+        missing_entries: last - member.last,
+    };
+    members.iter().map(health).collect()
+}
+
+fn failing(pair: PairCalls) -> Option<FailingCalls> {
+    let failing = pair.failing?;
+    Some(FailingCalls {
+        source: pair.source,
+        destination: pair.destination,
+        requests: pair.minute.requests,
+        errors: pair.minute.errors,
+        since_ms: failing.since_ms,
+        cause: failing.cause.text(),
+    })
+}
+
+/// This may visit every check and every agent, so it is for a thread that may block.
+pub(super) fn facts(server: &Server, leader: LeaderFacts, checks: &mut NotableChecks) -> Facts {
+    let (view, role, now_ms) = (server.view(), server.shared.role(), wall_ms());
+    let index = Some(view.catalog_index());
+    if checks.index != index {
+        *checks = NotableChecks { index, rows: notable_checks(&view, now_ms) };
+    }
+    Facts {
+        now_ms,
+        datacenter: server.profile.datacenter.clone(),
+        is_view_behind: !role.caught_up || role.is_stuck(),
+        checks: checks.rows.clone(),
+        failed_rollouts: failed_rollouts(&view, now_ms),
+        leader,
+        agents: agents(server, &view),
+        federation: federation(server),
+        view,
+    }
+}
+
+fn agents(server: &Server, view: &View) -> Vec<RunningAgent> {
+    let Some(pool) = &server.profile.calls.lan else {
+        let name = view.server(server.profile.raft_id).map(|row| row.name.to_string());
+        let own_end = server.profile.calls.diagnosis.own_certificate_end.as_ref();
+        return vec![RunningAgent {
+            name: name.unwrap_or_else(|| server.profile.rpc_address.clone()),
+            build: String::new(),
+            disk: disk_fault(server.shared.role().disk),
+            certificate_end: own_end.and_then(|end| end()),
+        }];
+    };
+    let agent = |member: &Member| RunningAgent {
+        name: member.name.to_string(),
+        build: member.tags.get("build").unwrap_or_default().to_owned(),
+        disk: disk_fault(DiskHealth::of(member)),
+        certificate_end: member.tags.get(CERTIFICATE_END).map(str::to_owned),
+    };
+    let members = pool.members_in(&server.profile.datacenter);
+    let running = members.iter().filter(|it| it.status == tribune_gossip::MemberStatus::Alive);
+    running.map(agent).collect()
+}
+
+fn disk_fault(health: DiskHealth) -> Option<DiskFault> {
+    match health {
+        DiskHealth::Good => None,
+        DiskHealth::AlmostFull | DiskHealth::Full => Some(DiskFault::Full),
+        DiskHealth::Stalled => Some(DiskFault::Stalled),
+        DiskHealth::Unwritable => Some(DiskFault::Unwritable),
+    }
+}
+
+fn federation(server: &Server) -> FederationFacts {
+    let probes = lock(&server.profile.calls.diagnosis.probes).clone();
+    let other = |name: String| OtherDatacenter { probe: probes.get(&name).copied(), name };
+    let conflicts = server.profile.calls.wan.iter().flat_map(|(pool, _)| pool.name_conflicts());
+    FederationFacts {
+        others: probes::other_datacenters(server).into_iter().map(other).collect(),
+        shared_names: conflicts.map(|name| (name.datacenter.clone(), name.to_string())).collect(),
+        is_primary_disputed: copies::status::is_primary_disputed(server),
+        copies: copies::status::states(server),
+    }
+}

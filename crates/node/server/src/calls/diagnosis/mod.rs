@@ -1,0 +1,132 @@
+//! Answers the call for what is wrong, and keeps the gauge `problems` current. See ADR 36.
+//!
+//! All callers share one round of facts, and those with equal permissions share the answer. No
+//! round waits for another datacenter, and none waits long for the leader.
+
+mod gather;
+mod probes;
+pub(super) mod state;
+
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use bytes::Bytes;
+use tokio::time::{Instant, sleep, timeout};
+use tribune_base::task::spawn_blocking;
+use tribune_cluster::ClusterError;
+use tribune_diagnosis::report::{Diagnosis, ProblemKind, Severity};
+use tribune_diagnosis::{Audience, Viewer, diagnose};
+use tribune_metrics::{ComputedGauge, Registry, count_as_f64};
+use tribune_replica::requests::ServerAccess as _;
+use tribune_state::Rights;
+
+use self::state::{Basis, DiagnosisState, Memory, Round, lock};
+use crate::Server;
+
+/// A round serves all callers for this long.
+const ROUND_AGE_MAX: Duration = Duration::from_millis(500);
+/// After a change, it serves only for so many times the time that it took. So a small cluster shows
+/// a write at once, and a large one spends little of its time on rounds.
+const OUTDATED_ROUND_FACTOR: u32 = 20;
+/// Without callers, rounds are this far apart. They time problems, and set the gauge.
+const IDLE_INTERVAL: Duration = Duration::from_secs(5);
+/// A round keeps the answers for so many different permissions.
+const ANSWERS_MAX: usize = 16;
+
+/// The diagnosis as JSON.
+pub(super) async fn answer(
+    server: &Server,
+    audience: Audience,
+    rights: Rights,
+) -> Result<Bytes, ClusterError> {
+    let round = fresh_round(server).await?;
+    let key = (rights.id(), audience);
+    if let Some(answer) = lock(&round.answers).get(&key) {
+        return Ok(answer.clone());
+    }
+    let work = move || {
+        let viewer = Viewer { rights: &rights, audience };
+        let diagnosis = diagnose(&round.facts, &round.history, viewer);
+        let answer = Bytes::from(serde_json::to_vec(&diagnosis).unwrap_or_default());
+        let mut answers = lock(&round.answers);
+        if answers.len() < ANSWERS_MAX {
+            answers.insert(key, answer.clone());
+        }
+        answer
+    };
+    spawn_blocking(work).await.map_err(|_| ClusterError::Stopping)
+}
+
+async fn fresh_round(server: &Server) -> Result<Arc<Round>, ClusterError> {
+    let mut memory = shared(server).memory.lock().await;
+    if let Some(round) = memory.round.clone().filter(|round| is_fresh(round, server)) {
+        return Ok(round);
+    }
+    let (began, basis) = (Instant::now(), basis(server));
+    let leader = gather::of_leader(server).await;
+    let (server, mut checks, mut history) =
+        (server.clone(), memory.checks.clone(), memory.history.clone());
+    let work = move || {
+        let facts = gather::facts(&server, leader, &mut checks);
+        Arc::make_mut(&mut history).observe(&facts);
+        shared(&server).whole.store(Some(diagnose(&facts, &history, Viewer::unlimited()).into()));
+        let (made_at, took) = (Instant::now(), began.elapsed());
+        (Round { made_at, took, basis, facts, history, answers: Mutex::default() }, checks)
+    };
+    let (round, checks) = spawn_blocking(work).await.map_err(|_| ClusterError::Stopping)?;
+    let round = Arc::new(round);
+    *memory = Memory { round: Some(round.clone()), history: round.history.clone(), checks };
+    Ok(round)
+}
+
+/// Runs until it is dropped.
+pub async fn keep_diagnosing(server: &Server, registry: &Registry) {
+    let state = server.profile.calls.diagnosis.clone();
+    registry.compute(move |gauges| {
+        gauges.extend(state.whole.load().iter().flat_map(|diagnosis| gauges_of(diagnosis)));
+    });
+    let make_rounds = async {
+        let mut leader_changes = server.watch_leader();
+        loop {
+            // Nothing is left to diagnose on a server that stops.
+            drop(fresh_round(server).await);
+            sleep(ROUND_AGE_MAX).await;
+            // Its view would keep deleted rows in memory.
+            drop(
+                shared(server).memory.lock().await.round.take_if(|round| !is_fresh(round, server)),
+            );
+            drop(timeout(IDLE_INTERVAL - ROUND_AGE_MAX, leader_changes.changed()).await);
+        }
+    };
+    tokio::join!(make_rounds, probes::run(server));
+}
+
+fn gauges_of(diagnosis: &Diagnosis) -> Vec<ComputedGauge> {
+    let gauge = |kind: &str, severity: &str, count: usize| ComputedGauge {
+        name: "problems",
+        labels: vec![("kind", kind.to_owned()), ("severity", severity.to_owned())],
+        value: count_as_f64(count),
+    };
+    let mut gauges = vec![gauge("unchecked", "unknown", diagnosis.unchecked.len())];
+    for kind in ProblemKind::ALL.iter().filter(|kind| **kind != ProblemKind::NoServers) {
+        for severity in [Severity::Critical, Severity::Warning] {
+            gauges.push(gauge(kind.name(), severity.name(), diagnosis.count(*kind, severity)));
+        }
+    }
+    gauges
+}
+
+fn is_fresh(round: &Round, server: &Server) -> bool {
+    let age = round.made_at.elapsed();
+    age < ROUND_AGE_MAX
+        && (age < round.took * OUTDATED_ROUND_FACTOR || round.basis == basis(server))
+}
+
+fn basis(server: &Server) -> Basis {
+    let (role, catalog_index) = (server.shared.role(), server.view().catalog_index());
+    Basis { leader: role.leader, is_caught_up: role.caught_up, catalog_index }
+}
+
+fn shared(server: &Server) -> &DiagnosisState {
+    &server.profile.calls.diagnosis
+}

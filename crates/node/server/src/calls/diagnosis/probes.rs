@@ -1,0 +1,63 @@
+//! Asks the other datacenters whether they are there. Gossip between datacenters needs most of a
+//! minute to notice that one is not, and says nothing of its leader or its server port.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use tokio::time::{Instant, sleep_until, timeout};
+use tribune_base::clock::wall_ms;
+use tribune_cluster::server_call::{CallOutcome, ServerCall};
+use tribune_cluster::{Cluster as _, ClusterError};
+use tribune_diagnosis::facts::{Probe, ProbeOutcome};
+use tribune_state::Caller;
+
+use super::state::lock;
+use crate::{Server, copies};
+
+/// Each datacenter is asked this often, and has that long to answer: enough for the link to
+/// replace a server that hangs.
+const PROBE_INTERVAL: Duration = Duration::from_secs(3);
+
+/// Runs until it is dropped. It sleeps while there is no other datacenter.
+pub(super) async fn run(server: &Server) {
+    let Some((pool, _)) = &server.profile.calls.wan else { return };
+    let mut members = pool.watch();
+    loop {
+        members.mark_unchanged();
+        let (names, next_at) = (other_datacenters(server), Instant::now() + PROBE_INTERVAL);
+        lock(&server.profile.calls.diagnosis.probes).retain(|name, _| names.contains(name));
+        if names.is_empty() {
+            match members.changed().await {
+                Ok(()) => continue,
+                Err(_) => return,
+            }
+        }
+        join_all(names.into_iter().map(|name| probe(server, name))).await;
+        sleep_until(next_at).await;
+    }
+}
+
+/// Those with a server that has not left.
+pub(super) fn other_datacenters(server: &Server) -> BTreeSet<String> {
+    let pools = server.profile.calls.wan.iter();
+    let members = pools.flat_map(|(pool, _)| pool.members_outside(&server.profile.datacenter));
+    members.filter_map(|member| member.tags.get("dc").map(str::to_owned)).collect()
+}
+
+async fn probe(server: &Server, name: String) {
+    let asked_at_ms = wall_ms();
+    let report = async {
+        let link = copies::link(server, &name).await?;
+        link.call(ServerCall::Report(String::new()), Caller::Anonymous).await
+    };
+    let outcome = match timeout(PROBE_INTERVAL, Box::pin(report)).await {
+        Ok(Ok(CallOutcome::Report(report))) if !report.has_leader => ProbeOutcome::NoLeader,
+        // A refusal is an answer too.
+        Ok(Ok(_) | Err(ClusterError::UnknownRequest | ClusterError::Denied(_))) => {
+            ProbeOutcome::Answered
+        }
+        Ok(Err(_)) | Err(_) => ProbeOutcome::Silent,
+    };
+    lock(&server.profile.calls.diagnosis.probes).insert(name, Probe { asked_at_ms, outcome });
+}
