@@ -13,6 +13,7 @@ pub mod catalog;
 pub mod coordinate;
 pub mod event;
 pub mod feed;
+mod folded_health;
 pub mod health;
 pub mod internal_ui;
 pub mod kv;

@@ -254,7 +254,7 @@ mod tests {
         let refused = may_write(LEVEL_FIRST, &raise(Level(LEVEL_MAX.0 + 1))).expect_err("refused");
         assert_eq!(
             refused.to_string(),
-            "the level cannot rise: level 15 is above 14, the highest that this program knows"
+            "the level cannot rise: level 16 is above 15, the highest that this program knows"
         );
     }
 }

@@ -25,7 +25,8 @@ pub(crate) struct Counters {
     requests: AtomicU64,
     errors: AtomicU64,
     denied: AtomicU64,
-    /// Since the last report.
+    /// This and the next two are reset by each report.
+    late_errors: AtomicU64,
     latencies: [AtomicU32; Latencies::BUCKETS as usize],
     cause: LastCause,
 }
@@ -43,6 +44,7 @@ impl Default for Counters {
             requests: AtomicU64::new(0),
             errors: AtomicU64::new(0),
             denied: AtomicU64::new(0),
+            late_errors: AtomicU64::new(0),
             latencies: [const { AtomicU32::new(0) }; _],
             cause: LastCause::default(),
         }
@@ -56,6 +58,12 @@ impl Counters {
 
     pub fn add_error(&self) {
         self.errors.fetch_add(1, Relaxed);
+    }
+
+    /// Says of an error that its caller had given up.
+    pub fn add_late_error(&self) {
+        self.late_errors.fetch_add(1, Relaxed);
+        self.note_cause(FailureCause::Timeout);
     }
 
     pub fn note_cause(&self, cause: FailureCause) {
@@ -119,6 +127,7 @@ impl Incoming {
             ReceivedCalls {
                 source: source.to_owned(),
                 calls,
+                late_errors: self.counters.late_errors.swap(0, Relaxed),
                 latencies: self.counters.take_latencies(),
                 cause: self.counters.cause.replace(None),
             }

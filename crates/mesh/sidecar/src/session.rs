@@ -274,6 +274,10 @@ impl Exchange for OpenExchange {
         }
     }
 
+    fn note_late_error(&self) {
+        self.connection.counters.add_late_error();
+    }
+
     fn answer(&self, status: StatusCode, headers: &mut HeaderMap, problem: &str) {
         self.status.set(Some(status));
         self.response_headers.apply(headers);

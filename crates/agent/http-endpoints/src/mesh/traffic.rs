@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use tribune_api::listing::{Health, HealthCounts};
+use tribune_api::listing::HealthCounts;
 use tribune_api::time::GoTime;
 use tribune_cluster::{ClusterError, Signal, SignalOutcome};
 use tribune_http_api::meta::mark_filtered;
@@ -20,11 +20,11 @@ use tribune_state::acl::{Resource, RowFilter};
 use tribune_state::catalog::Instance;
 use tribune_state::config_entry::EntryQuery;
 use tribune_state::connect::{CallHistory, CallSummary, Calls, PairCalls, PairList, PairSelection};
-use tribune_state::listing::{Sidecars, instance_health};
 use tribune_state::{Caller, query};
 
 use super::Entries;
 use super::declared::{Declarations, PAIR_BYTES, Pair};
+use crate::folded_health::FoldedHealth;
 
 /// The memory of a point of a history in all its forms, without its JSON.
 const POINT_BYTES: usize = 128;
@@ -144,18 +144,14 @@ fn services(
             own.push(instance);
         }
     }
-    let states = catalog.iter().map(|instance| (&*instance.service, instance_health(instance)));
-    let failing_sidecars = Sidecars::new(states.filter(|(_, health)| *health != Health::Passing));
+    let health = FoldedHealth::new(catalog);
     let received = pairs.iter().filter(|(_, evidence)| evidence.calls.is_received);
     let counted = BTreeSet::from_iter(received.map(|(pair, _)| &pair.destination));
     let describe = |name: &String| {
         let instances = registered.get(&name.to_lowercase())?;
         let kind = instances.first()?.service.kind.clone();
         let mut counts = HealthCounts::default();
-        for instance in instances {
-            let of_sidecars = failing_sidecars.of(&instance.service).copied();
-            counts.add(of_sidecars.fold(instance_health(instance), Health::min));
-        }
+        instances.iter().for_each(|instance| counts.add(health.of(instance)));
         let is_counted = counted.contains(name);
         Some((name.clone(), TrafficService { status: counts.overall(), kind, is_counted }))
     };

@@ -91,6 +91,7 @@ async fn why_service_has_the_details_and_the_sidecar_of_each_instance() {
     ]);
     assert_eq!(column(instances, "Sidecar"), sidecars);
     assert_eq!(get(&api, "agent/why/service/db").await["Instances"][1].get("Sidecar"), None);
+    assert_eq!(get(&api, "agent/why/service/db?fold&limit=1").await["Instances"], json!([second]));
     let proxy = &get(&api, "agent/why/service/web-proxy?fold").await["Instances"][0];
     assert_eq!([&proxy["Kind"], &proxy["SidecarOf"]], ["connect-proxy", "web"]);
 }

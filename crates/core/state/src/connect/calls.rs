@@ -45,6 +45,8 @@ impl CallReport {
 pub struct ReceivedCalls {
     pub source: String,
     pub calls: Calls,
+    /// Those of the errors that came after their caller had given up.
+    pub late_errors: u64,
     /// Up to the head of each response. Empty for TCP.
     pub latencies: Latencies,
     /// Why the proxy last had no response to pass on.

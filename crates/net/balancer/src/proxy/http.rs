@@ -169,6 +169,11 @@ impl Worker {
             }
         };
         if let Some(exchange) = &exchange {
+            if answer.response.status().is_server_error()
+                && interim.link().is_some_and(|link| link.has_ended())
+            {
+                exchange.note_late_error();
+            }
             exchange.answer(answer.response.status(), answer.response.headers_mut(), &problem);
         }
         Answer { exchange, ..answer }

@@ -1,5 +1,5 @@
-//! The response of `agent/why/service`, with the fields that the client's type `Why` lacks. Programs
-//! construct that type, so it cannot gain any.
+//! The response of `agent/why/service`, with the fields that the client's type `Why` lacks.
+//! Programs construct that type, so it cannot gain any.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -70,8 +70,6 @@ struct ShownSidecar {
 impl DetailedWhy {
     /// `rows` has the row of each instance, in the same order. `endpoints` are those in the mesh.
     pub fn new(why: Why, rows: &[&Instance], endpoints: &[Instance]) -> DetailedWhy {
-        let Why { service, known, nearest, removed, dns_only_passing, instances, total, balancers } =
-            why;
         let nodes = BTreeSet::from_iter(rows.iter().map(|row| &row.node.node));
         let nearby = endpoints.iter().filter(|endpoint| nodes.contains(&endpoint.node.node));
         let sidecars = Sidecars::new(nearby.map(|endpoint| (&*endpoint.service, endpoint)));
@@ -90,14 +88,14 @@ impl DetailedWhy {
             }
         };
         DetailedWhy {
-            service,
-            known,
-            nearest,
-            removed,
-            dns_only_passing,
-            instances: instances.into_iter().zip(rows).map(detailed).collect(),
-            total,
-            balancers,
+            service: why.service,
+            known: why.known,
+            nearest: why.nearest,
+            removed: why.removed,
+            dns_only_passing: why.dns_only_passing,
+            instances: why.instances.into_iter().zip(rows).map(detailed).collect(),
+            total: why.total,
+            balancers: why.balancers,
             sidecars_unknown: false,
         }
     }

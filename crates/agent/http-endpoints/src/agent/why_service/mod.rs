@@ -31,6 +31,7 @@ use tribune_state::{ServiceName, query};
 use self::details::DetailedWhy;
 use super::services_and_checks::check_bytes;
 use crate::catalog::tags_of;
+use crate::folded_health::FoldedHealth;
 use crate::list::page_range;
 use crate::read_both::{Both, read_both};
 
@@ -47,7 +48,9 @@ pub async fn service(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     let tags: Vec<String> = tags_of(&call)?.into_iter().filter(|tag| !tag.is_empty()).collect();
     let folds = call.params.has("fold");
     let ServiceRows { all, endpoints, meta } = read(&api, &name, folds, &options).await?;
-    let (found, total) = select(&all, &call.params)?;
+    let sidecars_unknown = folds && endpoints.is_none();
+    let endpoints = endpoints.as_deref().map_or(&[][..], Vec::as_slice);
+    let (found, total) = select(&all, endpoints, &call.params)?;
     // Each instance repeats the checks of its node.
     let checks = found.iter().flat_map(|entry| &entry.checks);
     let bytes = checks.map(|row| check_bytes(&row.output, &row.notes));
@@ -93,8 +96,8 @@ pub async fn service(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     let why =
         Why { service, known, nearest, removed, dns_only_passing, instances, total, balancers };
     let rows = Vec::from_iter(found.into_iter().chain(&unsynced_rows));
-    let mut why = DetailedWhy::new(why, &rows, endpoints.as_deref().map_or(&[], Vec::as_slice));
-    why.sidecars_unknown = folds && endpoints.is_none();
+    let mut why = DetailedWhy::new(why, &rows, endpoints);
+    why.sidecars_unknown = sidecars_unknown;
     let meta = Meta { effective: Some(options.read.consistency), ..meta };
     let reply = Reply::json(&why, api.layout(&call.params));
     Ok(meta.put(Reply { reservation, ..reply }))
@@ -129,6 +132,7 @@ async fn read(
 /// their number.
 fn select<'a>(
     all: &'a [Instance],
+    endpoints: &[Instance],
     params: &Params,
 ) -> Result<(Vec<&'a Instance>, Option<usize>), HttpError> {
     let is_wanted = |it: &&Instance| {
@@ -137,9 +141,8 @@ fn select<'a>(
     };
     let mut found: Vec<&Instance> = all.iter().filter(is_wanted).collect();
     let (offset, Some(limit)) = page_range(params)? else { return Ok((found, None)) };
-    let is_critical =
-        |it: &Instance| it.checks.iter().any(|row| row.status == CheckStatus::Critical);
-    found.sort_by_cached_key(|it| (!is_critical(it), !it.is_failing()));
+    let health = FoldedHealth::new(endpoints);
+    found.sort_by_cached_key(|instance| health.of(instance));
     let total = found.len();
     Ok((found.into_iter().skip(offset).take(limit).collect(), Some(total)))
 }

@@ -73,12 +73,13 @@ impl Traffic {
     fn add_report(&mut self, at: Moment, report: &CallReport, repeats_within: Duration) {
         self.advance(at);
         let room = self.pairs.room_for(&report.service);
-        for ReceivedCalls { source, calls, latencies, cause } in &report.received {
+        for ReceivedCalls { source, calls, late_errors, latencies, cause } in &report.received {
             let pair = Pair { destination: report.service.clone(), source: source.clone() };
             let pair = self.pairs.receive(at.now, pair, room, calls.was_allowed);
             let counts = Counts {
                 received: calls.requests,
                 error_responses: calls.errors,
+                late_errors: *late_errors,
                 denied: calls.denied,
                 ..Counts::default()
             };

@@ -93,9 +93,10 @@ impl Tally {
 /// What the proxies at the two ends of a pair have counted.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct Counts {
-    /// This and the next two are from the destination.
+    /// This and the next three are from the destination.
     pub received: u64,
     pub error_responses: u64,
+    pub late_errors: u64,
     pub denied: u64,
     /// This and the next two are from the source, which reports only around its failures.
     pub sent: u64,
@@ -107,6 +108,7 @@ impl Counts {
     fn add(&mut self, more: Counts) {
         self.received = self.received.saturating_add(more.received);
         self.error_responses = self.error_responses.saturating_add(more.error_responses);
+        self.late_errors = self.late_errors.saturating_add(more.late_errors);
         self.denied = self.denied.saturating_add(more.denied);
         self.sent = self.sent.saturating_add(more.sent);
         self.unreached = self.unreached.saturating_add(more.unreached);
@@ -121,11 +123,12 @@ impl Counts {
         arrived.saturating_add(self.unreached).max(if is_counted { 0 } else { self.sent })
     }
 
-    /// A call that its source gave up on may still end with an error at its destination. So the two
-    /// kinds together count no higher than the calls that arrived.
+    /// A call that its source gave up on may still end with an error at its destination, and counts
+    /// once. Earlier proxies do not say which errors were late, so the arrived calls cap them.
     pub fn errors(self) -> u64 {
         let arrived = self.received.max(self.unanswered).max(self.error_responses);
-        let failed = self.error_responses.saturating_add(self.unanswered).min(arrived);
+        let only_unanswered = self.unanswered.saturating_sub(self.late_errors);
+        let failed = self.error_responses.saturating_add(only_unanswered).min(arrived);
         failed.saturating_add(self.unreached)
     }
 }

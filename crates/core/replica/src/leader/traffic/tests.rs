@@ -78,12 +78,15 @@ fn calls_beyond_the_limits_are_counted_under_a_wildcard() {
 proptest! {
     #[test]
     fn each_call_counts_once(
-        [good, error_responses, unreached, unanswered] in [0..5_u64, 0..5, 0..5, 0..5],
+        [good, error_responses, unreached, lost, late] in [0..5_u64, 0..5, 0..5, 0..5, 0..5],
     ) {
         let mut traffic = Traffic::default();
+        let unanswered = lost + late;
         let arrived = good + error_responses + unanswered;
         traffic.add(at(1), &sent(arrived + unreached, unreached, unanswered));
-        traffic.add(at(2), &received(arrived, error_responses, &[]));
+        let mut report = received(arrived, error_responses + late, &[]);
+        report.received[0].late_errors = late;
+        traffic.add(at(2), &report);
         let CallSummary { requests, errors, .. } = only_pair(&mut traffic, 3).minute;
         prop_assert_eq!((requests, errors), (arrived + unreached, arrived + unreached - good));
     }

@@ -162,6 +162,7 @@ impl AsyncRead for ClientIo {
             ready!(Pin::new(&mut this.stream).poll_read(context, buffer))?;
             let read = buffer.filled().split_at(before).1;
             if read.is_empty() {
+                this.link.has_ended.store(true, Relaxed);
                 return this.poll_half_close(context).map(Ok);
             }
             let Some(encoded) = this.requests.encode(read) else { return Poll::Ready(Ok(())) };

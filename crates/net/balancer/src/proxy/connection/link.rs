@@ -15,6 +15,7 @@ pub struct Http1Link {
     pub(super) is_writing: AtomicBool,
     /// True from the head of a request until hyper has all of its answer.
     is_answering: AtomicBool,
+    pub(super) has_ended: AtomicBool,
     pub(super) has_half_closed: AtomicBool,
     pub(super) needs_reset: AtomicBool,
 }
@@ -46,6 +47,11 @@ impl Http1Link {
 
     pub fn set_answering(&self, is_answering: bool) {
         self.is_answering.store(is_answering, Relaxed);
+    }
+
+    /// True as soon as the client has closed its side.
+    pub fn has_ended(&self) -> bool {
+        self.has_ended.load(Relaxed)
     }
 
     /// True if the client has closed its side, and its answer has stalled since. It may be gone, or

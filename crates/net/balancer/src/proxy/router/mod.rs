@@ -81,6 +81,9 @@ pub trait Exchange {
 
     /// Comes before `answer` if that is the balancer's own, because the instances have failed.
     fn fail(&self, _failure: Failure) {}
+
+    /// Comes before `answer` if that is a server error, and the client has already closed its side.
+    fn note_late_error(&self) {}
 }
 
 pub struct Choice {

@@ -124,7 +124,8 @@ fn a_token_reports_only_for_its_service_and_sees_only_its_pairs() {
     let sidecar = |of: &str| {
         let upstreams = json!([{ "DestinationName": "db", "LocalBindPort": 9191 }]);
         let proxy = json!({ "DestinationServiceName": of, "Upstreams": upstreams });
-        json!({ "Kind": "connect-proxy", "Service": format!("hidden-{of}"), "Port": 1, "Proxy": proxy })
+        let name = format!("hidden-{of}");
+        json!({ "Kind": "connect-proxy", "Service": name, "Port": 1, "Proxy": proxy })
     };
     for service in [json!({ "Service": "db" }), sidecar("db"), sidecar("web")] {
         let mut body = node.clone();

@@ -1,0 +1,20 @@
+//! The state of an instance together with its sidecar: the worse of the two.
+
+use tribune_api::listing::Health;
+use tribune_state::catalog::Instance;
+use tribune_state::listing::{Sidecars, instance_health};
+
+/// Holds only the failing sidecars, which are few.
+pub(crate) struct FoldedHealth(Sidecars<Health>);
+
+impl FoldedHealth {
+    /// Finds the sidecars among these instances.
+    pub fn new(instances: &[Instance]) -> FoldedHealth {
+        let states = instances.iter().map(|row| (&*row.service, instance_health(row)));
+        FoldedHealth(Sidecars::new(states.filter(|(_, health)| *health != Health::Passing)))
+    }
+
+    pub fn of(&self, instance: &Instance) -> Health {
+        self.0.of(&instance.service).copied().fold(instance_health(instance), Health::min)
+    }
+}
