@@ -85,7 +85,7 @@ test('a token stays in the tab, and a refusal names the missing right', async ()
 
 test('a new policy, role and token show in "who may write this key"', async () => {
   const page = await open(browser, agent, 'dc1/acls/policies/create', { token: ROOT_TOKEN });
-  await page.getByLabel('name', { exact: true }).fill('writer');
+  await page.getByLabel('Name', { exact: true }).fill('writer');
   await page.getByLabel('Rules').fill('key_prefix "team/" { policy = "read" }');
   await page.press('Save');
   await page.press('Edit');
@@ -94,8 +94,8 @@ test('a new policy, role and token show in "who may write this key"', async () =
   await page.press('Save');
   await page.getByRole('button', { name: 'Edit' }).waitFor();
   for (const [list, field, name, choice] of [
-    ['roles', 'name', 'deployers', 'writer'],
-    ['tokens', 'description', 'pipeline', 'deployers'],
+    ['roles', 'Name', 'deployers', 'writer'],
+    ['tokens', 'Description', 'pipeline', 'deployers'],
   ]) {
     await page.visit(`dc1/acls/${list}/create`);
     await page.getByLabel(field, { exact: true }).fill(name);
@@ -107,7 +107,7 @@ test('a new policy, role and token show in "who may write this key"', async () =
   await page.follow('Who may write this key?');
   await page.follow('pipeline');
   await page.press('Edit');
-  await page.getByLabel('description').fill('renamed');
+  await page.getByLabel('Description').fill('renamed');
   await page.press('Save');
   await page.press('Delete');
   await page.press('Delete', 'dialog');

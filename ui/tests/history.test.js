@@ -175,7 +175,8 @@ test('pages stay usable after a refusal, and with an older agent', async (t) => 
     await page.visit(`dc1/kv/${path}`);
     await page.sees('an older version');
   }
+  await agent.put('kv/bad/a', '1');
   await page.follow('Now');
-  await page.sees('All is well');
+  await page.sees('cannot apply its configuration');
   assert.equal(await page.getByRole('alert').count(), 0);
 });

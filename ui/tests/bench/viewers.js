@@ -4,8 +4,8 @@ import { randomUUID } from 'node:crypto';
 import { readFileSync } from 'node:fs';
 import { setTimeout as sleep } from 'node:timers/promises';
 
-import { ACL, Agent, checkOf, range } from './agents.js';
-import { launch, open } from './browser.js';
+import { ACL, Agent, checkOf, range } from '../agents.js';
+import { launch, open } from '../browser.js';
 
 const VIEWERS = 50;
 const SECONDS = 12;

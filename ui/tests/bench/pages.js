@@ -2,8 +2,8 @@
 // control. Set TRIBUNE to a release build. SERVICES and PAIRS change the size.
 import { setTimeout as sleep } from 'node:timers/promises';
 
-import { ACL, Agent, ROOT_TOKEN, newAddress, range } from './agents.js';
-import { launch, open } from './browser.js';
+import { ACL, Agent, ROOT_TOKEN, newAddress, range } from '../agents.js';
+import { launch, open } from '../browser.js';
 
 const SERVICES = Number(process.env.SERVICES ?? 10_000);
 const PAIRS = Number(process.env.PAIRS ?? 1000);
