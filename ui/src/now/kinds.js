@@ -1,0 +1,270 @@
+// Each kind of problem in the reader's language, with the page that explains it.
+import { viewLink } from '../keys/versions.js';
+import { bold } from '../parts/basics.js';
+import { link, nodeLink, serviceLink } from '../route.js';
+import { rich, t, user } from '../text.js';
+
+/** Without `why`, the cause is the server's own text.
+ * @typedef {{what: View, why?: View, next: View, href?: string}} Wording */
+
+/** A kind of a later release keeps the server's words. @param {Problem} problem @returns {Wording} */
+export const wordingOf = (problem) =>
+  ofServers(problem) ??
+  ofDatacenters(problem) ??
+  ofNodes(problem) ??
+  ofServices(problem) ??
+  ofMesh(problem) ??
+  ofConfiguration(problem) ??
+  ofUpkeep(problem) ?? { what: user(problem.Summary, 600), next: user(problem.NextStep, 600) };
+
+/** @param {SomeNames} some @param {(name: string) => View} show */
+export function nameList({ Names, Count }, show) {
+  const names = Names.map((name, at) => [at > 0 && ', ', show(name)]);
+  const n = Count - Names.length;
+  return n > 0 ? rich('{names} and {n} more', { names, n }) : names;
+}
+
+/** @param {Problem} problem @returns {Wording | undefined} */
+function ofServers({ Kind, Node = '' }) {
+  const [name, href] = [bold(Node), link('cluster')];
+  switch (Kind) {
+    case 'no-servers':
+      return {
+        what: t('This agent reaches no server.'),
+        next: t('Check that the servers run, and that this agent reaches their server port.'),
+      };
+    case 'no-leader':
+      return {
+        what: t('The servers have no leader, so writes fail.'),
+        next: t('Find the servers that have failed, and start them again.'),
+        href,
+      };
+    case 'server-unhealthy':
+      return {
+        what: rich('The server {name} is not healthy.', { name }),
+        next: t('Start or repair it before you stop any other server.'),
+        href,
+      };
+    case 'disk-failing':
+      return {
+        what: rich('The disk of the server {name} needs attention.', { name }),
+        next: t('Free some space or repair the disk. The server’s log has the details.'),
+        href,
+      };
+  }
+}
+
+/** @param {Problem} problem @returns {Wording | undefined} */
+function ofDatacenters({ Kind, Datacenter = '' }) {
+  const [name, href] = [bold(Datacenter), link('datacenters')];
+  switch (Kind) {
+    case 'datacenter-unreachable':
+      return {
+        what: rich('The datacenter {name} does not answer.', { name }),
+        why: t('None of its servers answers.'),
+        next: t('Check that its servers run, and test the links to them.'),
+        href,
+      };
+    case 'datacenter-no-leader':
+      return {
+        what: rich('The datacenter {name} has no leader.', { name }),
+        why: t('Its server answers, but knows no leader.'),
+        next: t('Find the servers that have failed there, and start them again.'),
+        href,
+      };
+    case 'datacenter-name-shared':
+      return {
+        what: rich('Several clusters are named {name}.', { name }),
+        next: t('Stop or rename all but one of them.'),
+        href,
+      };
+    case 'primary-disputed':
+      return {
+        what: t('The datacenters disagree about which is the primary.'),
+        why: t('A token or intention that you delete in one keeps working in the other.'),
+        next: t('See which one each names, then finish the move or promote one.'),
+        href,
+      };
+    case 'copy-failing':
+      return {
+        what: rich('Copying from the datacenter {name} does not keep up.', { name }),
+        next: t('Test the links and the replication token.'),
+        href,
+      };
+    case 'copy-differs':
+      return {
+        what: rich('Some copied rows differ from those in {name}.', { name }),
+        next: t('See the rows, and choose which version to keep.'),
+        href,
+      };
+  }
+}
+
+/** @param {Problem} problem @returns {Wording | undefined} */
+function ofNodes({ Kind, Node = '', Service, Check = '', Total = 0 }) {
+  const [name, href] = [bold(Node), nodeLink(Node)];
+  switch (Kind) {
+    case 'node-lost':
+      return {
+        what: rich(
+          'The node {name} is lost, with {n} instance.|The node {name} is lost, with {n} instances.',
+          { name, n: Total },
+        ),
+        why: t('Its agent does not answer.'),
+        next: t('Start its agent again. If the machine is gone for good, remove the node.'),
+        href,
+      };
+    case 'node-check-failing':
+      return {
+        what: rich('A check of the node {name} fails.', { name }),
+        next: t('Fix what the check reports on that node.'),
+        href,
+      };
+    case 'node-maintenance':
+      return {
+        what: rich('The node {name} is in maintenance.', { name }),
+        next: t('When the work is done, end it on that node.'),
+        href,
+      };
+    case 'check-flapping':
+      return {
+        what: rich('The check {name} on {node} is flapping.', {
+          name: bold(Check),
+          node: user(Node),
+        }),
+        why: t('Its status has changed at least four times in ten minutes.'),
+        next: t('Find out why it changes, or raise its failures_before_critical.'),
+        href: Service ? serviceLink(Service) : href,
+      };
+  }
+}
+
+/** @param {Problem} problem @returns {Wording | undefined} */
+function ofServices({ Kind, Service = '', Count = 0, Total = 0, Unavailable }) {
+  const [values, href] = [{ name: bold(Service), n: Count, total: Total }, serviceLink(Service)];
+  switch (Kind) {
+    case 'service-failing':
+      return {
+        what: Unavailable
+          ? rich('{name} has no healthy instance.', values)
+          : rich(
+              '{name}: {n} of {total} instances does not pass.|{name}: {n} of {total} instances do not pass.',
+              values,
+            ),
+        next: t('Fix what the check reports, and see which instances clients still get.'),
+        href,
+      };
+    case 'service-maintenance':
+      return {
+        what: rich(
+          '{name} has an instance in maintenance.|{name} has {n} instances in maintenance.',
+          values,
+        ),
+        next: t('When the work is done, end it on that node.'),
+        href,
+      };
+    case 'service-drained':
+      return {
+        what: rich('{name} has a drained instance.|{name} has {n} drained instances.', values),
+        next: t('When the work is done, end the drain on the page of the service.'),
+        href,
+      };
+  }
+}
+
+/** @param {Problem} problem @returns {Wording | undefined} */
+function ofMesh({ Kind, Service = '', Count = 0, Unavailable }) {
+  const [values, href] = [{ name: bold(Service), n: Count }, serviceLink(Service)];
+  switch (Kind) {
+    case 'sidecar-failing':
+      return {
+        what: Unavailable
+          ? rich('{name} has no healthy sidecar.', values)
+          : rich('{name} has a failing sidecar.|{name} has {n} failing sidecars.', values),
+        next: t('Start the proxy on that node, or read its log.'),
+        href,
+      };
+    case 'calls-failing':
+      return {
+        what: rich('Calls to {name} fail.', values),
+        next: t('Find the step at which the calls fail.'),
+        href,
+      };
+    case 'proxy-outdated':
+      return {
+        what: rich(
+          '{name} has a proxy that is out of date.|{name} has {n} proxies that are out of date.',
+          values,
+        ),
+        next: t('Read the log of the proxy. For Envoy, ask the agent on that node.'),
+        href,
+      };
+  }
+}
+
+/** @param {Problem} problem @returns {Wording | undefined} */
+function ofConfiguration({ Kind, Node = '', Prefix = '', Nodes }) {
+  const [prefix, href] = [bold(Prefix || '/'), viewLink(Prefix, { mode: 'applied' })];
+  const n = Nodes?.Count ?? 1;
+  switch (Kind) {
+    case 'configuration-refused':
+      return {
+        what:
+          n === 1
+            ? rich('The node {name} cannot apply its configuration from {prefix}.', {
+                name: bold(Node),
+                prefix,
+              })
+            : rich('{n} nodes cannot apply their configuration from {prefix}.', { n, prefix }),
+        next: t('See the error of each node, then correct or undo the change.'),
+        href,
+      };
+    case 'rollout-failed':
+      return {
+        what: rich('The staged rollout of {prefix} has failed.', { prefix }),
+        next: t('Correct the keys, and push them again.'),
+        href,
+      };
+  }
+}
+
+/** @param {Problem} problem @returns {Wording | undefined} */
+function ofUpkeep({ Kind, Expires = '', Count = 0, Nodes }) {
+  const [day, href] = [user(Expires), link('cluster')];
+  switch (Kind) {
+    case 'certificate-expiring':
+      return {
+        what: rich('A certificate of {names} is valid until {day}.', {
+          names: Nodes && nameList(Nodes, bold),
+          day,
+        }),
+        why: t('It has not been renewed or replaced.'),
+        next: t('Find its file on that node, replace it, and reload the agent.'),
+      };
+    case 'ca-expiring':
+      return {
+        what: rich('The root of the built-in CA is valid until {day}.', { day }),
+        why: t('The leader has not replaced it at half of its life.'),
+        next: t('Replace the root. If that fails, the error says why.'),
+        href,
+      };
+    case 'backup-failed':
+      return {
+        what: t('The last backup failed.'),
+        next: t('Repair the destination. The leader tries again within a minute.'),
+        href,
+      };
+    case 'backup-late':
+      return {
+        what: t('Backups are late.'),
+        next: t('Give every server the same backup block, and read the leader’s log.'),
+        href,
+      };
+    case 'releases-differ':
+      return {
+        what: t('The agents run {n} different releases.', { n: Count }),
+        next: t('Finish the upgrade, servers first.'),
+        href,
+      };
+  }
+}

@@ -1,0 +1,299 @@
+// Causes trouble in a real cluster. Each kind must appear once within ten seconds, on the page Now
+// and in `tribune status`, and disappear when it is fixed.
+import assert from 'node:assert/strict';
+import { join } from 'node:path';
+import { after, test } from 'node:test';
+import { setTimeout as sleep } from 'node:timers/promises';
+
+import { ROOT_TOKEN, folder, until } from './agents.js';
+import { assertSound, launch, open } from './browser.js';
+import { startSite } from './troubled-site.js';
+
+const APPEARANCE_MS_MAX = 10_000;
+const POLL_PAUSE_MS = 300;
+const EXIT_CODES = { well: 0, warning: 1, critical: 2, unknown: 3 };
+
+const [browser, site] = await Promise.all([launch(), startSite()]);
+const { servers, home, other, west } = site;
+const page = await open(browser, home, '', { token: ROOT_TOKEN });
+after(() => Promise.all([browser.close(), site.stop()]));
+
+let isRepaired = true;
+
+/** What `tribune status` says. Its exit code must agree. */
+async function status(...flags) {
+  const { code, output } = await site.run('status', '-format=json', ...flags);
+  const diagnosis = JSON.parse(output);
+  assert.equal(code, EXIT_CODES[diagnosis.Status]);
+  return diagnosis;
+}
+
+const idsOf = (diagnosis) => diagnosis.Problems.map((problem) => problem.ID);
+const idsOnPage = () =>
+  page.locator('.problems > li').evaluateAll((all) => all.map((entry) => entry.dataset.id));
+
+async function awaitAllWell() {
+  await until('the status is well', async () => {
+    const diagnosis = await status();
+    if (diagnosis.Status !== 'well') throw new Error(JSON.stringify(diagnosis));
+    return true;
+  });
+  await page.sees('All is well');
+  assert.deepEqual(await idsOnPage(), []);
+}
+
+/** The time from each trouble's cause until `list` had its id. */
+async function timeAppearances(troubles, list) {
+  const delays = new Map();
+  const isOverdue = ({ id, causedAt }) =>
+    !delays.has(id) && Date.now() > causedAt + APPEARANCE_MS_MAX;
+  while (delays.size < troubles.length && !troubles.some(isOverdue)) {
+    const ids = await list();
+    for (const { id, causedAt } of troubles)
+      if (ids.includes(id) && !delays.has(id)) delays.set(id, Date.now() - causedAt);
+    await sleep(POLL_PAUSE_MS);
+  }
+  return delays;
+}
+
+/** Causes the troubles together, and fixes them. `hasEffects` waits for what must be folded. */
+async function play(t, troubles) {
+  assert(isRepaired, 'an earlier test has left its trouble behind');
+  isRepaired = false;
+  await awaitAllWell();
+  await Promise.all(
+    troubles.map((trouble) => {
+      trouble.causedAt = Date.now();
+      return trouble.cause();
+    }),
+  );
+  const [inCommand, onPage] = await Promise.all([
+    timeAppearances(troubles, async () => idsOf(await status())),
+    timeAppearances(troubles, idsOnPage),
+  ]);
+  for (const { id } of troubles) {
+    const delays = [inCommand.get(id), onPage.get(id)];
+    const text = `${id}: ${delays[0]} ms in the command, ${delays[1]} ms on the page`;
+    t.diagnostic(text);
+    assert(
+      delays.every((delay) => delay <= APPEARANCE_MS_MAX),
+      `${text}; it has ${await idsOnPage()}`,
+    );
+  }
+  const diagnosis = await until('all effects are known', async () => {
+    const found = await status();
+    const problemOf = (id) => found.Problems.find((problem) => problem.ID === id);
+    return troubles.every(({ id, hasEffects }) => hasEffects?.(problemOf(id)) ?? true) && found;
+  });
+  const expected = troubles.map(({ id }) => id).sort();
+  assert.deepEqual(idsOf(diagnosis).sort(), expected);
+  assert.deepEqual((await idsOnPage()).sort(), expected);
+  for (const { ID, Cause, NextStep } of diagnosis.Problems) assert(Cause && NextStep, ID);
+  for (const { id, says } of troubles)
+    assert.match(await page.locator(`[data-id="${id}"]`).innerText(), says);
+  await Promise.all(troubles.map(({ whileListed }) => whileListed?.(diagnosis)));
+
+  const fixedAt = Date.now();
+  await Promise.all(troubles.map((trouble) => trouble.fix()));
+  await awaitAllWell();
+  isRepaired = true;
+  t.diagnostic(`all is well after ${Date.now() - fixedAt} ms`);
+}
+
+const reloadServers = (hcl) => Promise.all(servers.map((server) => site.reload(server, hcl)));
+const setReplicationToken = (Token) =>
+  Promise.all(servers.map((server) => server.put('agent/token/replication', { Token })));
+
+/** A trouble that one request begins and ends. */
+const toggle = (agent, path) => ({
+  cause: () => agent.put(`${path}enable=true&reason=planned`),
+  fix: () => agent.put(`${path}enable=false`),
+});
+
+test('calls, proxies, configuration, copies, backups and certificates', (t) =>
+  play(t, [
+    {
+      id: 'calls-failing/api',
+      cause: () => site.setResponseStatus(500),
+      says: /Calls to api fail[^]*tribune why connection web api/,
+      fix: () => site.setResponseStatus(200),
+    },
+    {
+      id: 'proxy-outdated/pay',
+      async cause() {
+        site.proxies.pay.kill('SIGSTOP');
+        await home.put('connect/intentions/exact?source=web&destination=pay', { Action: 'allow' });
+      },
+      says: /pay has a proxy that is out of date[^]*has not accepted/,
+      fix: () => site.proxies.pay.kill('SIGCONT'),
+    },
+    {
+      id: 'configuration-refused/app/',
+      cause: () => home.put('kv/app/setting', 'bad'),
+      says: /2 nodes cannot apply their configuration from app\//,
+      hasEffects: (problem) => problem.Nodes.Count === 2,
+      fix: () => home.put('kv/app/setting', 'good'),
+    },
+    {
+      id: 'rollout-failed/staged/',
+      cause: () =>
+        home.put(`kv-push/staged/?${new URLSearchParams({ to: 'Node == "c2"' })}`, [
+          { Key: 'staged/setting', Value: btoa('bad') },
+        ]),
+      says: /The staged rollout of staged\/ has failed[^]*c2: /,
+      fix: () => home.put('kv/staged/setting', 'better'),
+    },
+    {
+      id: 'copy-failing/west',
+      cause: () => setReplicationToken('00000000-1111-2222-3333-444444444444'),
+      says: /Copying from the datacenter west[^]*acl\.tokens\.replication/,
+      fix: () => setReplicationToken(ROOT_TOKEN),
+    },
+    {
+      id: 'backup-failed',
+      cause: () => reloadServers('backup { interval = "1h" command = ["false"] }'),
+      says: /The last backup failed/,
+      fix: () => reloadServers(`backup { directory = "${join(folder, 'backups')}" }`),
+    },
+    {
+      id: `certificate-expiring/${site.shortCertificateEnd}`,
+      cause: () => site.useCertificate('short'),
+      says: /A certificate of c2 is valid until/,
+      fix: () => site.useCertificate('long'),
+    },
+  ]));
+
+test('checks of services, sidecars and nodes, and planned work', (t) =>
+  play(t, [
+    {
+      id: 'service-failing/api',
+      cause: () => home.put('agent/check/fail/service:api?note=<b>no database</b>%1b[2J%0aforged'),
+      says: /api has no healthy instance[^]*<b>no database<\/b>/,
+      hasEffects: (problem) => problem.Callers?.Names.includes('web') ?? false,
+      whileListed: assertAllViewsAgree,
+      fix: () => home.put('agent/check/pass/service:api'),
+    },
+    {
+      id: 'sidecar-failing/cache',
+      cause: () => site.proxies.cache.kill('SIGKILL'),
+      says: /cache has no healthy sidecar/,
+      fix: () => site.startProxy('cache'),
+    },
+    {
+      id: 'node-check-failing/c2',
+      cause: () => other.put('agent/check/warn/load?note=too+high'),
+      says: /A check of the node c2 fails[^]*too high/,
+      fix: () => other.put('agent/check/pass/load'),
+    },
+    {
+      id: 'check-flapping/service/jumpy',
+      async cause() {
+        for (const status of ['passing', 'critical', 'passing', 'critical', 'passing'])
+          await home.register('jumpy', { status });
+      },
+      says: /The check answers on n1 is flapping/,
+      fix: () => home.put('catalog/deregister', { Node: 'n1' }),
+    },
+    {
+      id: 'node-maintenance/s1',
+      says: /The node s1 is in maintenance[^]*planned/,
+      ...toggle(servers[0], 'agent/maintenance?'),
+    },
+    {
+      id: 'service-maintenance/mail',
+      says: /mail has an instance in maintenance[^]*tribune maint -disable -service=mail/,
+      ...toggle(other, 'agent/service/maintenance/mail?'),
+    },
+    {
+      id: 'service-drained/pay',
+      says: /pay has a drained instance/,
+      ...toggle(home, 'node/drain/c1?service-id=pay&'),
+    },
+  ]));
+
+/** The text, the gauge, another datacenter and a limited token show the same problems. */
+async function assertAllViewsAgree(diagnosis) {
+  await assertSound(page);
+  const { output } = await site.run('status');
+  const heads = output.split('\n').filter((line) => /^\S/.test(line));
+  assert.deepEqual(heads, [
+    `Critical: ${diagnosis.Total} problems in east.`,
+    ...diagnosis.Problems.map(({ Severity, Summary }) => `[${Severity}] ${Summary}`),
+  ]);
+  assert(!output.includes('\x1b'));
+
+  const fromWest = await west.get('status/problems?dc=east');
+  assert.deepEqual(idsOf(fromWest), idsOf(diagnosis));
+  assert.equal(fromWest.Problems[0].Command, 'tribune why service -datacenter=east api');
+
+  await servers[0].get('status/problems');
+  const { Gauges } = await servers[0].get('agent/metrics');
+  const gauges = Gauges.filter(({ Name, Value }) => Name.endsWith('.problems') && Value > 0);
+  assert.deepEqual(
+    gauges.map(({ Labels, Value }) => `${Value} ${Labels.severity} ${Labels.kind}`).sort(),
+    diagnosis.Problems.map(({ Severity, Kind }) => `1 ${Severity} ${Kind}`).sort(),
+  );
+
+  const rules = 'node_prefix "" { policy = "read" } service "cache" { policy = "read" }';
+  const limited = await status(`-token=${await home.tokenWith('limited', rules)}`);
+  assert.deepEqual(idsOf(limited), ['node-check-failing/c2', 'node-maintenance/s1']);
+  assert.doesNotMatch(JSON.stringify(limited), /api|mail|pay|jumpy/);
+  const missing = limited.Unchecked.map(({ Detail }) => Detail);
+  assert.deepEqual(missing, ['key:read', 'operator:read', 'service:read']);
+}
+
+const crash = (...agents) => ({
+  cause: () => Promise.all(agents.map((agent) => agent.kill())),
+  fix: () => Promise.all(agents.map((agent) => agent.restart())),
+});
+
+test('a node, a server and a datacenter that are dead', async (t) => {
+  const leader = await home.get('status/leader');
+  const follower = servers.find((server) => !leader.startsWith(`${server.address}:`));
+  await play(t, [
+    {
+      id: 'node-lost/c2',
+      says: /The node c2 is lost, with 2 instances[^]*mail, search/,
+      ...crash(other),
+    },
+    {
+      id: `server-unhealthy/${follower.name}`,
+      says: /The server s\d is not healthy/,
+      // Gossip has noticed it too.
+      hasEffects: (problem) => problem.Affected?.Names.includes('metrics') ?? false,
+      ...crash(follower),
+    },
+    {
+      id: 'datacenter-unreachable/west',
+      says: /The datacenter west does not answer[^]*shared\//,
+      ...crash(west),
+    },
+  ]);
+});
+
+test('servers without a leader', (t) =>
+  play(t, [
+    {
+      id: 'no-leader',
+      says: /The servers have no leader/,
+      whileListed: ({ Unchecked }) => assert.equal(Unchecked[0].Reason, 'no-leader'),
+      ...crash(servers[0], servers[1]),
+    },
+  ]));
+
+test('an agent without servers', (t) =>
+  play(t, [
+    {
+      id: 'no-servers',
+      says: /This agent reaches no server/,
+      whileListed: () => page.sees('Not checked, or only in part'),
+      ...crash(...servers),
+    },
+  ]));
+
+test('what was not checked is not well', async () => {
+  assert.equal((await status('-token=anonymous')).Status, 'unknown');
+  await home.kill();
+  assert.equal((await site.run('status')).code, EXIT_CODES.unknown);
+  await page.getByText('All is well').waitFor({ state: 'detached' });
+});
