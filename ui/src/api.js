@@ -1,4 +1,5 @@
 // Requests to the agent's public API. The token travels only in a header.
+import { exactJson, parseExact } from './json.js';
 import { signal } from './lib.js';
 import { isAway, settings, shownDatacenter } from './route.js';
 import { t } from './text.js';
@@ -11,6 +12,10 @@ const AT_HOME =
   /^(acl\/(oidc\/|logout|token\/self)|(catalog|operator)\/datacenter|status\/connection|internal\/acl\/)/;
 /** The routes that ignore `dc`. They would read or change the agent's own datacenter. */
 const ONLY_AT_HOME = /^(agent\/(?!why\/)|node\/|operator\/certificates|list\/known-services)/;
+
+/** The routes whose flags are strings here, and those whose data is edited and written back. */
+const OF_KEYS = /^(kv|txn)/;
+const OF_ENTRIES = /^(dry-run\/)?config/;
 
 export const token = signal(sessionStorage.getItem('token') ?? '');
 
@@ -35,7 +40,7 @@ export class ApiError extends Error {
 export const parseJson = (text, field = 'Flags') =>
   JSON.parse(text.replace(new RegExp(`("${field}"\\s*:\\s*)(\\d+)`, 'g'), '$1"$2"'));
 
-/** @param {unknown} value */
+/** Only for keys: it takes every member named `flags` for a number. @param {unknown} value */
 export const toJson = (value, indent = '') =>
   JSON.stringify(value, null, indent).replace(/("[Ff]lags": ?)"(\d+)"/g, '$1$2');
 
@@ -56,7 +61,7 @@ export async function send(method, path, { body, signal: ends, secret = token.va
   try {
     answer = await fetch(settings.api + inDatacenter(path), {
       method,
-      body: body instanceof Blob ? body : toBody(body),
+      body: body === undefined || body instanceof Blob ? body : toBody(path, body),
       headers: secret ? { 'X-Consul-Token': secret } : {},
       // With a cache, a browser lets equal requests of several tabs wait for each other.
       cache: 'no-store',
@@ -69,7 +74,7 @@ export async function send(method, path, { body, signal: ends, secret = token.va
   const { ok, status, headers } = answer;
   if (ok || (status === 404 && !text)) {
     const isJson = text && headers.get('content-type')?.includes('json');
-    const parse = /^(kv|txn)/.test(path) ? parseJson : JSON.parse;
+    const parse = OF_KEYS.test(path) ? parseJson : OF_ENTRIES.test(path) ? parseExact : JSON.parse;
     return { data: isJson ? parse(text) : null, headers };
   }
   throw new ApiError(request, status, text, headers.get('x-tribune-acl-reason') ?? '');
@@ -81,8 +86,8 @@ export const onlyAtHome = () =>
     { name: shownDatacenter },
   );
 
-/** @param {unknown} body */
-const toBody = (body) => (body === undefined ? body : toJson(body));
+/** @param {string} path @param {unknown} body */
+const toBody = (path, body) => (OF_KEYS.test(path) ? toJson(body) : exactJson(body));
 
 /** @param {string} path */
 export const get = async (path) => (await send('GET', path)).data;

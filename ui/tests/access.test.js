@@ -83,6 +83,24 @@ test('a token stays in the tab, and a refusal names the missing right', async ()
   assert.equal(await page.evaluate(() => sessionStorage.length), 0);
 });
 
+test('a list that hides keys or queries names the missing right', async () => {
+  await agent.put('kv/vault/a', '1');
+  await agent.call('POST', 'query', { Name: 'hidden', Service: { Service: 'web' } });
+  const page = await open(browser, agent, 'dc1/kv/', { token: secret });
+  await page.sees('team/a');
+  await page.sees('leaves out the keys for which you lack key:read');
+  for (const [path, right] of [
+    ['kv/vault/', 'key:read'],
+    ['queries', 'query:read'],
+  ]) {
+    await page.visit(`dc1/${path}`);
+    await page.sees(`This needs permission ${right}.`);
+    assert.equal(await page.getByText(/^\s*No .* yet/).count(), 0);
+    await assertSound(page);
+  }
+  await page.context().close();
+});
+
 test('a new policy, role and token show in "who may write this key"', async () => {
   const page = await open(browser, agent, 'dc1/acls/policies/create', { token: ROOT_TOKEN });
   await page.getByLabel('Name', { exact: true }).fill('writer');

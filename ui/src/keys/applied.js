@@ -92,7 +92,7 @@ export function WhoHasIt({ name }) {
           rows=${shown}
           columns=${nodeColumns}
           id=${(/** @type {NodeProgress} */ row) => row.Node}
-          empty=${unlessHidden(applied, t('No node applies this. Add a sync block to an agent’s configuration.'))}
+          empty=${unlessHidden(applied, 'node:read', t('No node applies this. Add a sync block to an agent’s configuration.'))}
         />
         ${pager(Nodes.length, shown?.length ?? 0)}
         <h2>${t('Listeners')}</h2>
@@ -100,7 +100,7 @@ export function WhoHasIt({ name }) {
           rows=${Listeners.slice(0, PAGE_ROWS)}
           columns=${listenerColumns}
           id=${JSON.stringify}
-          empty=${unlessHidden(applied, t('No program follows this now. Watches and blocking queries appear here.'))}
+          empty=${unlessHidden(applied, 'node:read', t('No program follows this now. Watches and blocking queries appear here.'))}
         />
         ${Listeners.length > PAGE_ROWS && t('and {n} more', { n: Listeners.length - PAGE_ROWS })}
       `

@@ -91,7 +91,7 @@ export function History({ name }) {
         rows=${found?.changes}
         columns=${columns}
         id=${(/** @type {Change} */ row) => row.Index}
-        empty=${unlessHidden(loaded, t('The history has no changes.'))}
+        empty=${unlessHidden(loaded, 'key:read', t('The history has no changes.'))}
       />
     </div>
     <div class="pager">

@@ -1,10 +1,10 @@
 // Keys: the tree on the left, and a folder or a key on the right.
 import { html, useMemo, useRef, useState } from '../lib.js';
 import { useLive } from '../live.js';
-import { Head, Write, failure, refusal } from '../parts/basics.js';
+import { Head, Write, failure, note, refusal } from '../parts/basics.js';
 import { download } from '../parts/download.js';
 import { draftOf } from '../parts/draft.js';
-import { Field, Table, howToAdd, offset, pager } from '../parts/table.js';
+import { Field, Table, howToAdd, offset, pager, unlessHidden } from '../parts/table.js';
 import {
   encodePath,
   fitsPath,
@@ -230,9 +230,10 @@ function Folder({ prefix }) {
       rows=${data?.Rows}
       columns=${columns}
       id=${(/** @type {ListedKey} */ row) => row.Key}
-      empty=${howToAdd(t('No keys here yet. Create one with “New key”, or on the command line:'), PUT_EXAMPLE, page)}
+      empty=${unlessHidden(page, 'key:read', howToAdd(t('No keys here yet. Create one with “New key”, or on the command line:'), PUT_EXAMPLE))}
     />
     ${data && pager(data.Total, data.Rows.length)}
+    ${note(!!data?.Total && page.isPartial && t('This list leaves out the keys for which you lack key:read.'))}
   `;
 }
 
@@ -256,14 +257,14 @@ function Key({ name, isEditing }) {
         `
       : refusal(loaded);
   }
-  const note = row && [
+  const details = row && [
     bytes(content.length),
     t('index {n}', { n: String(row.ModifyIndex) }),
     row.Flags !== '0' && t('flags {n}', { n: row.Flags }),
     row.Session && t('locked by the session {id}', { id: row.Session }),
   ];
   return html`
-    <${Head} title=${name} isCode note=${note?.filter(Boolean).join(' · ')}>
+    <${Head} title=${name} isCode note=${details?.filter(Boolean).join(' · ')}>
       ${row && changes(name, false, run)}
       ${
         isLoaded &&

@@ -156,7 +156,7 @@ export function NodePage({ name }) {
           rows=${instances.data?.Rows}
           columns=${instanceColumns}
           id=${(/** @type {Instance} */ row) => row.ID}
-          empty=${howToAdd(t('No service runs here. To register one, run this on the node:'), 'tribune services register -name=web -port=8080', instances)}
+          empty=${unlessHidden(instances, 'service:read', howToAdd(t('No service runs here. To register one, run this on the node:'), 'tribune services register -name=web -port=8080'))}
         />
         ${instances.data && pager(instances.data.Total, instances.data.Rows.length)}
         <h2>${t('Checks')}</h2>
@@ -164,7 +164,7 @@ export function NodePage({ name }) {
           rows=${checks.data?.Rows}
           columns=${checkColumns}
           id=${(/** @type {Check} */ row) => row.CheckID}
-          empty=${unlessHidden(checks, t('Nothing checks this node. Add a check to the registration of a service.'))}
+          empty=${unlessHidden(checks, 'service:read', t('Nothing checks this node. Add a check to the registration of a service.'))}
         />
         ${others(checks.data?.Total - rows.length)}
         <h2>${t('Sessions')}</h2>
@@ -172,7 +172,7 @@ export function NodePage({ name }) {
           rows=${ownSessions?.slice(0, 2 * PAGE_ROWS)}
           columns=${sessionColumns}
           id=${(/** @type {Session} */ row) => row.ID}
-          empty=${unlessHidden(sessions, t('No sessions. A program creates one to hold a lock, as “tribune lock” does.'))}
+          empty=${unlessHidden(sessions, 'session:read', t('No sessions. A program creates one to hold a lock, as “tribune lock” does.'))}
         />
         ${others(ownSessions?.length - 2 * PAGE_ROWS)}
       `

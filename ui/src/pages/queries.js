@@ -3,7 +3,7 @@ import { inDatacenter, send } from '../api.js';
 import { html } from '../lib.js';
 import { useLive } from '../live.js';
 import { Head, bold, note, refusal, state } from '../parts/basics.js';
-import { Field, howToAdd, paged } from '../parts/table.js';
+import { Field, howToAdd, paged, unlessHidden } from '../parts/table.js';
 import { fitsPath, linkIn, named, param, settings, shownDatacenter } from '../route.js';
 import { number, rich, t, user } from '../text.js';
 
@@ -143,12 +143,13 @@ export function QueriesPage() {
   const empty = howToAdd(
     t('No prepared queries yet. A query gives a name to a lookup, with tags and failover:'),
     `curl ${location.origin}${settings.api}${inDatacenter('query')} -d '{"Name": "db", "Service": {"Service": "postgres"}}'`,
-    list,
   );
   return html`
     <${Head} title=${t('Prepared queries')} note=${rows && number(rows.length)} />
     <div class="controls"><${Field} name="search" label=${t('Search')} /></div>
     ${refusal(list)}
-    <div class="cards queries">${paged(rows, columns, (row) => row.ID, empty)}</div>
+    <div class="cards queries">
+      ${paged(rows, columns, (row) => row.ID, unlessHidden(list, 'query:read', empty))}
+    </div>
   `;
 }

@@ -2,7 +2,7 @@
 import { html, useEffect, useLayoutEffect, useRef } from '../lib.js';
 import { go, here, param } from '../route.js';
 import { number, t } from '../text.js';
-import { Copy, loginHint, state } from './basics.js';
+import { Copy, needs, state } from './basics.js';
 
 export const PAGE_ROWS = 50;
 const TYPING_MS = 150;
@@ -64,19 +64,18 @@ export function Table({ rows, columns, id, empty }) {
 }
 
 /** A list that access control has emptied must not claim that there is nothing.
- * @param {Loaded<unknown>} loaded @param {View} empty */
-export const unlessHidden = ({ isPartial }, empty) =>
-  isPartial ? [t('There is nothing here that you may read.'), loginHint()] : empty;
+ * @param {Loaded<unknown>} loaded @param {string} right That which a row needs. @param {View} empty */
+export const unlessHidden = ({ isPartial }, right, empty) =>
+  isPartial ? [t('There is nothing here that you may read.'), needs(right)] : empty;
 
-/** For a list without rows: how to add one, unless a search or access control has hidden them.
+/** For a list without rows: how to add one, unless a search has hidden them.
  * @param {string} text @param {string} command */
-export function howToAdd(text, command, /** @type {Loaded<unknown>} */ loaded = {}) {
+export function howToAdd(text, command) {
   if (param('search') || offset()) return t('Nothing matches.');
-  const advice = html`
+  return html`
     <p>${text}</p>
     <${Copy} text=${command} />
   `;
-  return unlessHidden(loaded, advice);
 }
 
 /** @param {number} total @param {number} shown */

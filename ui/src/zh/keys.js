@@ -135,4 +135,6 @@ export default {
     '这里还没有键。可以点击“新建键”，或使用命令行创建：',
   'No program follows this now. Watches and blocking queries appear here.':
     '目前没有程序在监听。watch 和阻塞查询会显示在这里。',
+  'This list leaves out the keys for which you lack key:read.':
+    '此列表不包含你没有 key:read 权限的键。',
 };
