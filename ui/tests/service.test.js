@@ -4,6 +4,7 @@ import { once } from 'node:events';
 import { createServer } from 'node:http';
 import { after, test } from 'node:test';
 
+import { countedMinutes, errorShare, latestMinutes } from '../src/service/rates.js';
 import { WHOLE, withWeight } from '../src/service/weights.js';
 import { Agent, ROOT_TOKEN, range, startDatacenters, until } from './agents.js';
 import { assertSound, launch, open } from './browser.js';
@@ -82,7 +83,7 @@ async function addCanary(Name, weights) {
   const Splits = weights?.map((Weight, at) => ({
     Weight,
     ServiceSubset: versions[at],
-    RequestHeaders: { Set: { 'x-version': versions[at] } },
+    RequestHeaders: { Set: { 'x-version': versions[at], flags: '007' } },
   }));
   const entry = { Kind: 'service-splitter', Name, Splits, Meta: { owner: 'blue' } };
   if (weights) await east.put('config', entry);
@@ -187,7 +188,10 @@ test('real calls have a rate and a latency, and an outage is at the top of the p
   const page = await tab(t, local, 'dc1/services/web');
   await page.sees(/^\s*[\d.]+ ms$/);
   const [api, silent] = await page.lines('#callees tbody tr');
-  assert.match(api, /^api .* [\d.]+\/min [\d.]+% [\d.]+ ms [\d.]+ (ms|sec) Enlarge$/);
+  assert.match(
+    api,
+    /^api .* [\d.]+\/min ([\d.]+%|none on arrival) [\d.]+ ms [\d.]+ (ms|sec) Enlarge$/,
+  );
   assert.equal(silent, 'silent no calls counted – – – –');
   await page.sees('No caller was found.');
   await page.press('Enlarge');
@@ -256,7 +260,7 @@ test('the picture has routes, splits, redirects and failover in the order of a r
     'cart / v3 no instance in the mesh Service.Meta.version == v3',
   ]);
   assert.deepEqual(await page.lines('.intention-sides tbody tr'), [
-    `${evil} by request allowed path starts with /items`,
+    `${evil} HTTP rules allowed path starts with /items`,
     'new denied',
   ]);
   await assertSound(page);
@@ -301,6 +305,7 @@ test('a change of somebody else is not overwritten, also in another datacenter',
   await save(page, 'Nothing was saved');
   await page.sees('Somebody else changed this split while you edited it.');
   assert.deepEqual(await storedWeights('mail'), [90, 10]);
+  await page.press('Continue with my change');
   await page.press('Preview the change');
   await save(page);
   assert.deepEqual(
@@ -339,4 +344,128 @@ test('subsets are enough to start a canary, but it needs the permission', async 
   await viewer.sees('95%');
   await viewer.settle();
   assert.equal(await viewer.locator('.canary').count(), 0);
+});
+
+test('the sliders never undo a rollback unnoticed', async (t) => {
+  const entry = await addCanary('undo', [90, 10]);
+  const store = (share) => {
+    const Splits = entry.Splits.map((it, at) => ({ ...it, Weight: at ? share : 100 - share }));
+    return east.put('config', { ...entry, Splits });
+  };
+  const page = await tab(t, east, 'east/services/undo');
+  const field = page.getByLabel('Percentage for undo / v2');
+  for (const text of ['20', '10']) await field.fill(text);
+  await store(0);
+  await until('the sliders follow', async () => (await page.weights())[1] === 0);
+  await field.fill('30');
+  await store(5);
+  await page.sees('It is now: undo / v1 95% · undo / v2 5%');
+  for (const text of ['5', '0', '40']) await field.fill(text);
+  await field.press('Enter');
+  await assertSound(page);
+  assert.equal(await page.locator('dialog').count(), 0);
+  await page.press('Discard my change');
+  assert.deepEqual(await page.weights(), [95, 5]);
+});
+
+test('figures follow the time counted, and claim nothing about an uncounted caller', async (t) => {
+  assert.deepEqual([39.024, 0.01, 99.99, 0].map(errorShare), ['39%', '<0.1%', '>99.9%', '0%']);
+  const spans = [1, 30, 120].map((seconds) => ({ Since: 1, Now: 1 + seconds }));
+  assert.deepEqual([...spans, {}].map(countedMinutes), [1 / 6, 0.5, 2, 1]);
+  assert.deepEqual(spans.map(latestMinutes), [1 / 6, 0.5, 1]);
+  await addCanary('young', [90, 10]);
+  const pair = (Source, Requests, Errors) => {
+    const Hour = { Requests, Errors, Denied: 0 };
+    return { Source, Destination: 'young', Action: 'allow', ...Hour, Hour };
+  };
+  const Pairs = [pair('flaky', 41, 16), pair('own', 20, 0), pair('envoy', 19, 0)];
+  const Services = { young: { IsCounted: true }, own: { IsCounted: true } };
+  const json = { DefaultAction: 'allow', Pairs, Services, Since: 1000, Now: 1035 };
+  const page = await tab(t, east, 'east/services');
+  await page.route('**/v1/connect/traffic?*', (route) => route.fulfill({ json }));
+  await page.navigate('east/services/young');
+  await page.slider('young / v2').fill('50');
+  await page.sees('16 of 41 failed');
+  assert.deepEqual(await page.lines('#callers tbody tr'), [
+    'flaky 16 of 41 failed 70/min 39% – –',
+    'own 20 calls 34/min 0% – –',
+    'envoy 19 calls arrived 33/min none on arrival – –',
+  ]);
+  const colour = (text) => page.getByText(text).evaluate((it) => getComputedStyle(it).color);
+  assert.equal(await colour('39%'), await colour('16 of 41 failed'));
+  await page.press('Preview the change');
+  await page.sees('about 69/min');
+});
+
+test('a route has callers and needs no instance, and its picture ends at a catch-all', async (t) => {
+  const Routes = [
+    { Destination: { RequestTimeout: '1s' } },
+    { Match: { HTTP: { PathExact: '/' } } },
+  ];
+  for (const name of ['blue', 'green']) await addInstance(local, name, 'v1');
+  await local.register('front');
+  await local.addSidecar('front', { node: 'n1', upstreams: ['apex'] });
+  for (const entry of [
+    { Kind: 'service-resolver', Redirect: { Service: 'blue' } },
+    { Kind: 'service-splitter', Splits: [{ Weight: 60 }, { Weight: 40, Service: 'green' }] },
+    { Kind: 'service-router', Routes },
+    { Kind: 'service-intentions', Name: '*', Sources: [{ Name: '*', Action: 'deny' }] },
+  ])
+    await local.put('config', { Name: 'apex', ...entry });
+  t.after(() => local.call('DELETE', 'config/service-intentions/*'));
+  const page = await tab(t, local, 'dc1/services/apex');
+  for (const text of ['is a route in the mesh', 'redirected from apex', '1 later route is never'])
+    await page.sees(text);
+  await page.settle();
+  assert.deepEqual(await page.lines('.routes > li'), [
+    'all requests timeout 1s 60% blue 1 of 1 healthy redirected from apex 40% green 1 of 1 healthy',
+  ]);
+  const text = await page.innerText('main');
+  assert.equal(text.match(/All other calls are denied/g).length, 2);
+  assert.doesNotMatch(text, /are allowed|No caller|upstreams|register|Healthy instances/);
+  await assertSound(page);
+  assert.deepEqual(await page.lines('#via tbody tr'), ['front blue · green']);
+  await page.locator('#via').getByRole('link', { name: 'green' }).click();
+  await page.locator('#callers').getByText('front').waitFor();
+});
+
+test('calls to another datacenter are not those of the local service', async (t) => {
+  await addInstance(east, 'db', 'v1');
+  const Upstreams = [
+    { DestinationName: 'db', Datacenter: 'west', LocalBindPort: 9000 },
+    { DestinationName: 'alias', LocalBindPort: 9001 },
+  ];
+  const Proxy = { DestinationServiceName: 'far', Upstreams };
+  const Service = { Kind: 'connect-proxy', Service: 'far-proxy', Port: 21000, Proxy };
+  await east.put('catalog/register', { Node: 'n1', SkipNodeUpdate: true, Service });
+  const page = await tab(t, east, 'east/services/db');
+  await page.sees('No caller was found.');
+  await east.put('config', {
+    Kind: 'service-resolver',
+    Name: 'alias',
+    Redirect: { Service: 'db', Datacenter: 'west' },
+  });
+  await page.navigate('east/services/alias');
+  await page.locator('#via').getByRole('link', { name: 'db in west' }).waitFor();
+  await page.navigate('east/services/far');
+  await page.sees('Calls that reach another datacenter are counted there.');
+  assert.deepEqual(await page.lines('#callees tbody tr'), ['db in west no calls counted – – – –']);
+  await page.follow('db in west');
+  await page.waitForURL('**/ui/west/services/db');
+});
+
+test('a token is told that sidecars are hidden, and that the list needs node:read', async (t) => {
+  await addInstance(east, 'till', 'v1', { sidecar: 'critical' });
+  const rules = 'service "till" { policy = "read" }';
+  const page = await tab(t, east, 'east/services', {
+    token: await east.tokenWith('till', `${rules} node_prefix "" { policy = "read" }`),
+  });
+  await page.sees('leaves out the sidecars that you may not read');
+  await page.follow('till');
+  await page.sees('Access control may hide sidecars of this service');
+  await page.sees('No sidecar, call or route that this token may read');
+  assert.doesNotMatch(await page.innerText('main'), /sidecar_service/);
+  await assertSound(page);
+  const token = await east.tokenWith('no-nodes', rules);
+  await (await tab(t, east, 'east/services', { token })).sees('node:read on the nodes');
 });

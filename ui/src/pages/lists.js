@@ -7,6 +7,7 @@ import {
   loginHint,
   meaning,
   nodeAnchor,
+  note,
   refusal,
   state,
   stateOf,
@@ -24,7 +25,7 @@ import {
   statusTabs,
   sum,
 } from '../parts/table.js';
-import { param, query, serviceLink } from '../route.js';
+import { param, query, serviceLink, settings } from '../route.js';
 import { number, relative, rich, t, user } from '../text.js';
 
 /** @returns {Column<{Status: Health, Problem: Check | null}>} */
@@ -109,15 +110,18 @@ export function KnownServices() {
 
 /** @template {{Name: string}} Row
  * @param {{list: string, title: string, example: string, columns: ListColumn<Row>[], fold?: boolean,
- *   adding: {text: string, command: string}}} props */
-function ListPage({ list, title, example, columns, fold, adding }) {
+ *   adding: {text: string, command: string}, hidden: string}} props `hidden` explains a list that
+ *   access control has emptied. */
+function ListPage({ list, title, example, columns, fold, adding, hidden }) {
   const wanted = { ...selection(), fold };
   /** @type {Loaded<Page<Row>>[]} */
   const [page] = useLive([`list/${list}${query(wanted)}`]);
   const [error, setError] = useState(null);
   const { data } = page;
   const isNarrowed = Object.values(selection()).some(Boolean);
-  const help = isNarrowed ? t('Nothing matches.') : howToAdd(adding.text, adding.command, page);
+  const whyEmpty = page.isPartial ? hidden : howToAdd(adding.text, adding.command);
+  const help = isNarrowed ? t('Nothing matches.') : whyEmpty;
+  const mayHideSidecars = fold && page.isPartial && settings.hasMesh !== false && !!data?.Total;
   // The servers register themselves, so a new cluster has this one service.
   const isNew =
     !isNarrowed &&
@@ -164,6 +168,7 @@ function ListPage({ list, title, example, columns, fold, adding }) {
         <div class="empty">${help}</div>
       `
     }
+    ${note(mayHideSidecars && t('The health of a service leaves out the sidecars that you may not read.'))}
     ${data && (data.Total ? pager(data.Total, data.Rows.length) : loginHint())}
   `;
 }
@@ -191,6 +196,7 @@ export function ServicesPage() {
       columns=${columns}
       example='Service.Tags contains "v7"'
       fold
+      hidden=${t('There is no service that you may read. That needs service:read, and node:read on the nodes of its instances.')}
       adding=${{ text: t('No service of yours is registered. To add one:'), command: 'tribune services register -name=web -port=8080' }}
     />
     <${KnownServices} />
@@ -222,6 +228,7 @@ export function NodesPage() {
       title=${t('Nodes')}
       columns=${columns}
       example='Meta.rack == "a7"'
+      hidden=${t('There is no node that you may read. That needs node:read.')}
       adding=${{ text: t('No node is registered. To add one, start an agent on it:'), command: 'tribune agent -data-dir=data -retry-join=SERVER' }}
     />
   `;

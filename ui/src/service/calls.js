@@ -3,19 +3,20 @@ import { html } from '../lib.js';
 import { bold, loginHint, note, refusal, state } from '../parts/basics.js';
 import { Plot, sparkline } from '../parts/plot.js';
 import { Table } from '../parts/table.js';
-import { go, here, link, param, serviceLink } from '../route.js';
-import { clock, duration, number, rich, t, user } from '../text.js';
+import { go, here, link, linkIn, named, param, shownDatacenter } from '../route.js';
+import { clock, duration, number, rich, t, user, visible } from '../text.js';
 import { causeText } from './causes.js';
-import { code } from './matches.js';
-import { percent, sectionHead } from './section.js';
+import { datacentersOf } from './chain.js';
+import { code, joined } from './matches.js';
+import { MINUTE_S, countedMinutes, errorShare, latestMinutes, minutesOf } from './rates.js';
+import { sectionHead } from './section.js';
 
 /** The rows of a table at first, and how many more each click adds. */
 const FIRST_ROWS = 10;
 const MORE_ROWS = 50;
 const NOTICES_MAX = 3;
-/** A smaller share of errors is not coloured. */
+/** A smaller share of errors is coloured only while they are recent. */
 const NOTABLE_ERRORS_PERCENT = 1;
-const MINUTE_S = 60;
 const HOUR_S = 3600;
 
 /** The pairs of a service, the worst first, and then the busiest.
@@ -28,10 +29,29 @@ export function pairsOf(service, traffic) {
   );
   const isOwn = (/** @type {string} */ name) => name.toLowerCase() === service.toLowerCase();
   return {
-    callers: pairs.filter((pair) => isOwn(pair.Destination)),
+    callers: pairs.filter((pair) => isOwn(pair.Destination) && !pair.Datacenter),
     callees: pairs.filter((pair) => isOwn(pair.Source)),
   };
 }
+
+/** @param {ServicePair} pair @returns {CallPeer} */
+const calleeOf = ({ Destination, Datacenter }) => ({
+  service: Destination,
+  datacenter: Datacenter,
+});
+
+/** @param {CallPeer} peer */
+const peerName = ({ service, datacenter }) =>
+  datacenter
+    ? t('{service} in {datacenter}', { service: visible(service, 120), datacenter })
+    : service;
+
+/** @param {CallPeer} peer */
+const peerAnchor = (peer) => html`
+  <a href=${named(linkIn(peer.datacenter || shownDatacenter, 'services'), peer.service)}>
+    ${user(peerName(peer))}
+  </a>
+`;
 
 /** Older servers know only the last minute. @param {ServicePair} pair @returns {CallCounts} */
 const hourOf = (pair) => pair.Hour ?? pair;
@@ -40,14 +60,26 @@ const hourOf = (pair) => pair.Hour ?? pair;
  * sidecar counts those that fail in it, but they alone tell no rate and no share of errors.
  * @param {ServicePair} pair @param {ServiceTraffic} traffic */
 function isCounted(pair, { Services }) {
+  if (pair.Datacenter) return false;
   if (Services && Object.hasOwn(Services, pair.Destination))
     return Services[pair.Destination].IsCounted;
   return hourOf(pair).Requests + hourOf(pair).Denied > 0;
 }
 
+/** False if the caller may have a proxy that does not report the calls that fail in it.
+ * @param {ServicePair} pair @param {ServiceTraffic} traffic */
+const isCallerCounted = ({ Source }, { Services = {} }) =>
+  Object.hasOwn(Services, Source) && Services[Source].IsCounted;
+
+/** One colour for the failures of a pair, in all columns. @param {ServicePair} pair */
+const severity = ({ FailingSince, Errors, Requests }) =>
+  FailingSince || (Errors > 0 && Errors === Requests) ? 'critical' : 'warning';
+
 /** @param {string} service @param {ServiceTraffic | undefined} traffic */
-export const callsPerMinute = (service, traffic) =>
-  pairsOf(service, traffic).callers.reduce((sum, pair) => sum + pair.Requests, 0);
+export function callsPerMinute(service, traffic) {
+  const calls = pairsOf(service, traffic).callers.reduce((sum, pair) => sum + pair.Requests, 0);
+  return traffic ? calls / latestMinutes(traffic) : 0;
+}
 
 /** The calls that fail right now, for the top of the page.
  * @param {string} service @param {Loaded<ServiceTraffic>} traffic */
@@ -59,13 +91,13 @@ export function failingCalls(service, { data, error }) {
     html`
       <div class="notice critical">
         ${failing.slice(0, NOTICES_MAX).map(
-          ({ Source, Destination, FailingSince = '', Cause }) => html`
+          (pair) => html`
             <p>
               ${rich('Calls from {source} to {destination} have been failing since {time}', {
-                source: bold(Source),
-                destination: bold(Destination),
-                time: clock(FailingSince),
-              })}${Cause && [': ', user(causeText(Cause))]}
+                source: bold(pair.Source),
+                destination: bold(peerName(calleeOf(pair))),
+                time: clock(pair.FailingSince ?? ''),
+              })}${pair.Cause && [': ', user(causeText(pair.Cause))]}
             </p>
           `,
         )}
@@ -75,12 +107,14 @@ export function failingCalls(service, { data, error }) {
   );
 }
 
-/** @param {{service: string, traffic: Loaded<ServiceTraffic>}} props */
-export function Calls({ service, traffic }) {
+/** `isRoute`: the service has no instance, and its routes lead to others.
+ * @param {{service: string, traffic: Loaded<ServiceTraffic>, chain?: Chain, isRoute: boolean}} props */
+export function Calls({ service, traffic, chain, isRoute }) {
   // Old figures would say that calls work.
   const data = traffic.error?.status ? undefined : traffic.data;
   const { callers, callees } = pairsOf(service, data);
-  const upstream = code('upstreams { destination_name = … }');
+  const via = data?.Via ?? [];
+  const empty = emptyTexts({ isPartial: !!traffic.isPartial, isRoute });
   return html`
     ${sectionHead({
       id: 'calls',
@@ -95,28 +129,30 @@ export function Calls({ service, traffic }) {
     ${refusal(traffic)}
     ${
       data && [
-        callTable(data, {
-          id: 'callers',
-          title: t('called by'),
-          pairs: callers,
-          peerOf: (pair) => pair.Source,
-          empty: rich(
-            'No caller was found. A service calls this one through {upstream} in its sidecar.',
-            { upstream },
-          ),
-        }),
-        callTable(data, {
-          id: 'callees',
-          title: t('calls to'),
-          pairs: callees,
-          peerOf: (pair) => pair.Destination,
-          empty: rich('No callee was found. To call a service, add {upstream} to the sidecar.', {
-            upstream,
+        (callers.length > 0 || !via.length) &&
+          callTable(data, {
+            id: 'callers',
+            title: t('called by'),
+            pairs: callers,
+            peerOf: (pair) => ({ service: pair.Source }),
+            empty: empty.callers,
           }),
-        }),
+        via.length > 0 && routedCallers(via, chain),
+        (callees.length > 0 || !isRoute) &&
+          callTable(data, {
+            id: 'callees',
+            title: t('calls to'),
+            pairs: callees,
+            peerOf: calleeOf,
+            empty: empty.callees,
+          }),
         note(
           callers.length + callees.length > 0 &&
             t('Only Tribune’s own proxy counts calls, and the failures inside a caller’s sidecar.'),
+        ),
+        note(
+          callees.some((pair) => pair.Datacenter) &&
+            t('Calls that reach another datacenter are counted there.'),
         ),
         note(!!data.Incomplete?.length && t('Not all callers are counted.')),
         traffic.isPartial && [note(t('Access control hides some calls.')), loginHint()],
@@ -124,6 +160,67 @@ export function Calls({ service, traffic }) {
     }
   `;
 }
+
+/** Advice is given only if nothing is hidden. @param {{isPartial: boolean, isRoute: boolean}} known */
+function emptyTexts({ isPartial, isRoute }) {
+  if (isPartial)
+    return {
+      callers: t('No caller that this token may read.'),
+      callees: t('No callee that this token may read.'),
+    };
+  const upstream = code('upstreams { destination_name = … }');
+  return {
+    callers: isRoute
+      ? t('Its calls are counted at the services that its routes lead to.')
+      : rich('No caller was found. A service calls this one through {upstream} in its sidecar.', {
+          upstream,
+        }),
+    callees: rich('No callee was found. To call a service, add {upstream} to the sidecar.', {
+      upstream,
+    }),
+  };
+}
+
+/** The callers whose calls the routes of the service lead elsewhere.
+ * @param {RoutedCaller[]} via @param {Chain} [chain] */
+function routedCallers(via, chain) {
+  const anchors = (/** @type {string} */ service) =>
+    datacentersOf(service, chain).map((datacenter) => peerAnchor({ service, datacenter }));
+  /** @type {Column<RoutedCaller>[]} */
+  const columns = [
+    {
+      title: t('called through its routes by'),
+      cell: ({ Source }) => peerAnchor({ service: Source }),
+    },
+    {
+      title: t('calls are counted at'),
+      cell: ({ Targets }) =>
+        Targets.length ? joined(Targets.flatMap(anchors)) : t('None that this token may read.'),
+    },
+  ];
+  return html`
+    <div class="cards call-table" id="via">
+      <${Table}
+        rows=${via.slice(0, shownRows('via'))}
+        columns=${columns}
+        id=${(/** @type {RoutedCaller} */ row) => row.Source}
+      />
+      ${moreButton('via', via.length)}
+    </div>
+  `;
+}
+
+/** @param {string} id That of a table. */
+const shownRows = (id) => Math.max(FIRST_ROWS, Number(param(id)) || 0);
+
+/** @param {string} id @param {number} total */
+const moreButton = (id, total) =>
+  total > shownRows(id) &&
+  html`
+    <button class="plain" onClick=${() => go(here({ [id]: shownRows(id) + MORE_ROWS }), true)}>
+      ${t('Show more ({n} left)', { n: number(total - shownRows(id)) })}
+    </button>
+  `;
 
 /** @param {ServiceTraffic} traffic */
 function period({ Now, Since }) {
@@ -153,7 +250,7 @@ const measures = () => [
     title: t('errors'),
     isError: true,
     measured: ({ Requests, Errors }) => (Requests ? (100 * Errors) / Requests : null),
-    format: (share) => (share > 0 && share < 0.01 ? '<0.01%' : percent(share)),
+    format: errorShare,
   },
   { title: 'p50', measured: (counts) => counts.P50Ms ?? null, format: duration },
   { title: 'p99', measured: (counts) => counts.P99Ms ?? null, format: duration },
@@ -170,7 +267,10 @@ function stepsOf(pair, { Now = 0, Since = Now, Step = MINUTE_S }, measure) {
     const isNewest = time + Step > Now;
     const counts = isNewest ? pair : (points.get(time) ?? { Requests: 0, Errors: 0, Denied: 0 });
     const [from, to] = [Math.max(time, start), Math.min(time + Step, Now)];
-    const value = measure.measured(counts, isNewest ? 1 : Step / MINUTE_S);
+    const value = measure.measured(
+      counts,
+      isNewest ? latestMinutes({ Now, Since }) : minutesOf(to - from),
+    );
     steps.push({ from, to, value, isOutage: false });
   }
   return steps;
@@ -183,13 +283,16 @@ function lastMinute(pair, traffic) {
     ? t('{n} of {total} failed', { n: Errors, total: Requests })
     : t('{n} failed', { n: Errors });
   const states = [
-    (Errors > 0 || FailingSince) &&
-      state(FailingSince || Errors === Requests ? 'critical' : 'warning', failed),
+    (Errors > 0 || FailingSince) && state(severity(pair), failed),
     Denied > 0 && state('critical', t('{n} denied', { n: Denied })),
   ].filter(Boolean);
   if (states.length) return [states, note(causeText(Cause))];
   if (Action === 'deny') return state('warning', t('not allowed'));
   if (!isCounted(pair, traffic)) return note(t('no calls counted'));
+  if (!isCallerCounted(pair, traffic))
+    return Requests
+      ? state('passing', t('{n} call arrived|{n} calls arrived', { n: Requests }))
+      : note(t('no call arrived'));
   return Requests
     ? state('passing', t('{n} call|{n} calls', { n: Requests }))
     : note(t('no calls'));
@@ -197,8 +300,7 @@ function lastMinute(pair, traffic) {
 
 /** @param {ServiceTraffic} traffic @param {CallMeasure} measure @returns {Column<ServicePair>} */
 function measureColumn(traffic, measure) {
-  const { Now = 0, Since = Now } = traffic;
-  const minutes = Math.max(1, (Now - Since) / MINUTE_S);
+  const minutes = countedMinutes(traffic);
   return {
     title: measure.title,
     class: 'number measure',
@@ -208,8 +310,13 @@ function measureColumn(traffic, measure) {
         return html`
           <span class="quiet unmeasured">–</span>
         `;
+      if (measure.isError && !value && !isCallerCounted(pair, traffic))
+        return html`
+          <span class="quiet remark">${t('none on arrival')}</span>
+        `;
+      const isNotable = value >= NOTABLE_ERRORS_PERCENT || pair.Errors > 0;
       return html`
-        <span class=${measure.isError && value >= NOTABLE_ERRORS_PERCENT ? 'has-errors' : ''}>
+        <span class=${measure.isError && isNotable ? `has-errors ${severity(pair)}` : ''}>
           <span>${measure.format(value)}</span>
           ${pair.Points && sparkline(stepsOf(pair, traffic, measure))}
         </span>
@@ -219,22 +326,17 @@ function measureColumn(traffic, measure) {
 }
 
 /** @param {ServiceTraffic} traffic
- * @param {{id: string, title: string, pairs: ServicePair[], peerOf: (pair: ServicePair) => string,
+ * @param {{id: string, title: string, pairs: ServicePair[], peerOf: (pair: ServicePair) => CallPeer,
  *   empty: View}} side */
 function callTable(traffic, { id, title, pairs, peerOf, empty }) {
-  const count = Math.max(FIRST_ROWS, Number(param(id)) || 0);
-  const keyOf = (/** @type {ServicePair} */ pair) => `${id}/${peerOf(pair)}`;
+  const keyOf = (/** @type {ServicePair} */ pair) =>
+    `${id}${pair.Datacenter ? `.${pair.Datacenter}` : ''}/${peerOf(pair).service}`;
   const hasPlots = (/** @type {ServicePair} */ pair) =>
     !!pair.Points?.length && isCounted(pair, traffic);
   const open = pairs.find((pair) => keyOf(pair) === param('plot') && hasPlots(pair));
   /** @type {Column<ServicePair>[]} */
   const columns = [
-    {
-      title,
-      cell: (pair) => html`
-        <a href=${serviceLink(peerOf(pair))}>${user(peerOf(pair))}</a>
-      `,
-    },
+    { title, cell: (pair) => peerAnchor(peerOf(pair)) },
     { title: t('last minute'), class: 'latest', cell: (pair) => lastMinute(pair, traffic) },
     ...measures().map((measure) => measureColumn(traffic, measure)),
     {
@@ -255,16 +357,13 @@ function callTable(traffic, { id, title, pairs, peerOf, empty }) {
   ];
   return html`
     <div class="cards call-table" id=${id}>
-      <${Table} rows=${pairs.slice(0, count)} columns=${columns} id=${peerOf} empty=${empty} />
-      ${
-        pairs.length > count &&
-        html`
-          <button class="plain" onClick=${() => go(here({ [id]: count + MORE_ROWS }), true)}>
-            ${t('Show more ({n} left)', { n: number(pairs.length - count) })}
-          </button>
-        `
-      }
-      ${open && largePlots(open, traffic)}
+      <${Table}
+        rows=${pairs.slice(0, shownRows(id))}
+        columns=${columns}
+        id=${keyOf}
+        empty=${empty}
+      />
+      ${moreButton(id, pairs.length)} ${open && largePlots(open, traffic)}
     </div>
   `;
 }

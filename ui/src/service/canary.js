@@ -6,7 +6,8 @@ import { Write, needs } from '../parts/basics.js';
 import { ask } from '../parts/dialog.js';
 import { Table } from '../parts/table.js';
 import { query } from '../route.js';
-import { number, t, user, visible } from '../text.js';
+import { number, rich, t, user, visible } from '../text.js';
+import { joined } from './matches.js';
 import { percent } from './section.js';
 import { targetName, targetState } from './targets.js';
 import { hundredths, withWeight } from './weights.js';
@@ -25,20 +26,32 @@ const splitNames = ({ Name, Splits }) =>
 const destinations = ({ Splits }) =>
   JSON.stringify(Splits.map((split) => [split.Service, split.ServiceSubset]));
 
-/** The weights that the user has set. They outlast a change of the entry that keeps its splits.
+/** A splitter that is not stored yet has no index, so its splits count too.
+ * @param {SplitterEntry | undefined} entry */
+const versionOf = (entry) => JSON.stringify([entry?.ModifyIndex, entry?.Splits]);
+
+/** The weights that the user has set. They outlast a change of the entry that keeps its splits, but
+ * cannot be saved until the user has acknowledged that change.
  * @param {SplitterEntry | undefined} entry */
 export function useSplitDraft(entry) {
-  const [edit, setEdit] = useState(/** @type {SplitEdit | null} */ (null));
+  const [lastEdit, setEdit] = useState(/** @type {SplitEdit | null} */ (null));
+  const isCurrent = versionOf(lastEdit?.base) === versionOf(entry);
+  // An edit that changed nothing must not bring old weights back.
+  const edit = isCurrent || lastEdit?.isChanged ? lastEdit : null;
+  const isOutdated = !!edit && !isCurrent;
   const stored = entry?.Splits.map((split) => hundredths(split.Weight)) ?? [];
-  const own = entry && edit && destinations(edit.entry) === destinations(entry) ? edit : null;
+  const own = entry && edit?.destinations === destinations(entry) ? edit : null;
   const weights = own?.weights ?? stored;
+  const differs = (/** @type {number[]} */ next) =>
+    next.some((weight, at) => weight !== stored[at]);
   return {
     weights,
-    isChanged: weights.some((weight, at) => weight !== stored[at]),
-    isOutdated: !!edit?.isChanged && edit.entry.ModifyIndex !== entry?.ModifyIndex,
+    isChanged: differs(weights),
+    isOutdated,
     /** What is being typed stays as it is. @param {number} at */
     textOf: (at) => (own?.at === at ? own.text : String(weights[at] / 100)),
     reset: () => setEdit(null),
+    acknowledge: () => setEdit(own && entry && differs(weights) ? { ...own, base: entry } : null),
     /** @param {number} at @param {string} text A percentage. */
     set(at, text) {
       if (!entry) return;
@@ -49,8 +62,15 @@ export function useSplitDraft(entry) {
       const next = isValid
         ? withWeight(start, { at, weight: hundredths(Number(text)), main })
         : weights;
-      const isChanged = next.some((weight, place) => weight !== stored[place]);
-      setEdit({ entry, at, text, start, weights: next, isChanged });
+      setEdit({
+        base: edit?.base ?? entry,
+        destinations: destinations(entry),
+        at,
+        text,
+        start,
+        weights: next,
+        isChanged: isOutdated || differs(next),
+      });
     },
   };
 }
@@ -58,28 +78,22 @@ export function useSplitDraft(entry) {
 /** @param {CanaryProps} props */
 export function Canary(props) {
   const { entry, draft, mayWrite } = props;
+  const isReady = draft.isChanged && !draft.isOutdated;
   /** @param {Event} event */
   function submit(event) {
     event.preventDefault();
-    if (draft.isChanged) review(props);
+    if (isReady) review(props);
   }
   return html`
     <form class="canary" aria-labelledby="canary" onSubmit=${submit}>
       <h3 id="canary">${entry.ModifyIndex ? t('Change the split') : t('Start a canary')}</h3>
-      ${
-        draft.isOutdated &&
-        html`
-          <p class="notice warning" role="status">
-            ${t('Somebody else changed this split while you edited it. Check it again before you save.')}
-          </p>
-        `
-      }
+      ${draft.isOutdated && conflictNotice(props)}
       ${splitNames(entry).map((name, at) => slider(name, at, props))}
       ${
         mayWrite
           ? html`
               <div class="actions">
-                <${Write} type="submit" class="main" aria-disabled=${!draft.isChanged}>
+                <${Write} type="submit" class="main" aria-disabled=${!isReady}>
                   ${t('Preview the change')}
                 <//>
                 <${Write} aria-disabled=${!draft.isChanged} onClick=${draft.reset}>${t('Reset')}<//>
@@ -88,6 +102,25 @@ export function Canary(props) {
           : needs('service:write')
       }
     </form>
+  `;
+}
+
+/** @param {CanaryProps} props */
+function conflictNotice({ entry, draft }) {
+  const shares = splitNames(entry).map((name, at) => [
+    user(name),
+    ` ${percent(entry.Splits[at].Weight)}`,
+  ]);
+  return html`
+    <div class="notice warning" role="status">
+      <p>
+        ${rich('Somebody else changed this split while you edited it. It is now: {shares}', { shares: joined(shares) })}
+      </p>
+      <div class="actions">
+        <${Write} onClick=${draft.reset}>${t('Discard my change')}<//>
+        <${Write} onClick=${draft.acknowledge}>${t('Continue with my change')}<//>
+      </div>
+    </div>
   `;
 }
 
@@ -185,7 +218,9 @@ function review({ entry, draft, health, callsPerMinute }) {
     async run() {
       const Splits = entry.Splits.map((split, at) => ({ ...split, Weight: rows[at].after }));
       const path = `config${query({ cas: entry.ModifyIndex })}`;
-      const { data: isSaved } = await send('PUT', path, { body: { ...entry, Splits } });
+      // `send` would take a header named "flags" for the flags of a key, which are a number.
+      const body = new Blob([JSON.stringify({ ...entry, Splits })]);
+      const { data: isSaved } = await send('PUT', path, { body });
       if (!isSaved) return t('Nothing was saved: somebody else changed this split first.');
       draft.reset();
       return t('Saved.');

@@ -23,6 +23,7 @@ function branchOf(chain, node, { asked, percent }) {
   const isRedirected = target.service !== asked || target.datacenter || target.peer;
   return {
     percent,
+    isNamed: !!asked,
     redirectedFrom: (isRedirected && asked) || '',
     target,
     failover: (Resolver.Failover?.Targets ?? []).map((id) => targetOf(chain, id)),
@@ -30,15 +31,22 @@ function branchOf(chain, node, { asked, percent }) {
   };
 }
 
-/** @param {Chain} chain @param {string} node @param {ChainRoute['Definition']} [definition]
+/** @param {Chain} chain
+ * @param {{node: string, definition?: ChainRoute['Definition'], splitters: SplitterEntry[]}} start
  * @returns {Route} */
-function routeOf(chain, node, definition) {
+function routeOf(chain, { node, definition, splitters }) {
   const service = definition?.Destination?.Service || chain.ServiceName;
   const { Splits } = chain.Nodes[node];
+  const stored = splitters.find((entry) => entry.Name === service)?.Splits ?? [];
   // A split without a service may be that of an inner splitter, which the chain does not name.
-  const branches = Splits?.map(({ Definition, Weight = 0, NextNode }) =>
-    branchOf(chain, NextNode, { asked: Definition?.Service, percent: Weight }),
-  );
+  const isOuter = (/** @type {Split | undefined} */ split, /** @type {number} */ percent) =>
+    stored.some(
+      (it) => !it.Service && it.ServiceSubset === split?.ServiceSubset && it.Weight === percent,
+    );
+  const branches = Splits?.map(({ Definition, Weight = 0, NextNode }) => {
+    const asked = Definition?.Service || (isOuter(Definition, Weight) ? service : undefined);
+    return branchOf(chain, NextNode, { asked, percent: Weight });
+  });
   return {
     definition,
     splitter: Splits ? service : '',
@@ -46,20 +54,71 @@ function routeOf(chain, node, definition) {
   };
 }
 
-/** The last route takes all other requests. Without a router, it is the only one.
- * @param {Chain} chain */
-export function routesOf(chain) {
+/** The last route is the service's default. Without a router, it is the only one.
+ * @param {Chain} chain @param {SplitterEntry[]} splitters Those of `unclearSplitters`. */
+export function routesOf(chain, splitters = []) {
   const { Routes } = chain.Nodes[chain.StartNode];
   return (
-    Routes?.map((route) => routeOf(chain, route.NextNode, route.Definition)) ?? [
-      routeOf(chain, chain.StartNode),
-    ]
+    Routes?.map(({ NextNode, Definition }) =>
+      routeOf(chain, { node: NextNode, definition: Definition, splitters }),
+    ) ?? [routeOf(chain, { node: chain.StartNode, splitters })]
   );
 }
 
-/** The kinds of the service's own entries that certainly exist. @param {Chain} chain */
-export function entryKinds(chain) {
-  const last = routesOf(chain).at(-1);
+/** True if the target is a service of this name in the shown datacenter.
+ * @param {RouteTarget} target @param {string} name */
+export const isLocal = ({ service, datacenter, peer }, name) =>
+  service === name && !datacenter && !peer;
+
+/** The services with a split that ends elsewhere without naming a service. Only their stored
+ * splitters tell a redirect from an inner splitter. @param {Chain} chain */
+export function unclearSplitters(chain) {
+  const unclear = routesOf(chain).filter(({ splitter, branches }) =>
+    branches.some((branch) => !branch.isNamed && !isLocal(branch.target, splitter)),
+  );
+  return [...new Set(unclear.map((route) => route.splitter))];
+}
+
+/** @param {Route} route */
+function takesAll({ definition }) {
+  const {
+    PathPrefix = '/',
+    PathExact,
+    PathRegex,
+    Methods,
+    Header,
+    QueryParam,
+  } = definition?.Match?.HTTP ?? {};
+  const lists = [Methods, Header, QueryParam];
+  return PathPrefix === '/' && !PathExact && !PathRegex && !lists.some((list) => list?.length);
+}
+
+/** The routes up to the first one that takes all requests. @param {Route[]} routes */
+export const reachable = (routes) => routes.slice(0, routes.findIndex(takesAll) + 1);
+
+/** How many of the requests for a service its routes lead to other services or datacenters.
+ * @param {Chain} chain */
+export function routedAway(chain) {
+  const staying = reachable(routesOf(chain))
+    .flatMap((route) => route.branches)
+    .filter((branch) => branch.percent > 0)
+    .map((branch) => isLocal(branch.target, chain.ServiceName));
+  if (!staying.includes(false)) return 'none';
+  return staying.includes(true) ? 'some' : 'all';
+}
+
+/** Where a chain leads to a service. The shown datacenter is an empty string.
+ * @param {string} service @param {Chain} [chain] */
+export function datacentersOf(service, chain) {
+  const targets = chain ? Object.keys(chain.Targets).map((id) => targetOf(chain, id)) : [];
+  const found = targets.filter((it) => it.service === service).map((it) => it.datacenter);
+  return found.length ? [...new Set(found)] : [''];
+}
+
+/** The kinds of the service's own entries that certainly exist.
+ * @param {Chain} chain @param {Route[]} routes */
+export function entryKinds(chain, routes) {
+  const last = routes.at(-1);
   const isOwnResolver = (/** @type {ChainNode} */ { Resolver }) =>
     Resolver && !Resolver.Default && chain.Targets[Resolver.Target].Service === chain.ServiceName;
   return {

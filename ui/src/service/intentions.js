@@ -29,8 +29,21 @@ const decision = ({ Action, Description, Permissions = [] }) => [
   note(Description),
 ];
 
-/** @param {{title: string, column: Column<Intention>, loaded: Loaded<Intention[]>, empty: View}} side */
-function intentionTable({ title, column, loaded, empty }) {
+/** What happens to the calls that no intention names. An intention with a wildcard comes before the
+ * default policy, which still decides on the requests that match none of its HTTP rules.
+ * @param {Intention | undefined} wildcard @param {string} fallback The default policy. */
+function otherCalls(wildcard, fallback) {
+  const isDenied = (wildcard?.Action || fallback) === 'deny';
+  if (wildcard?.Permissions?.length)
+    return isDenied
+      ? t('Requests that match no rule are denied.')
+      : t('Requests that match no rule are allowed.');
+  return isDenied ? t('All other calls are denied.') : t('All other calls are allowed.');
+}
+
+/** @param {{title: string, column: Column<Intention>, loaded: Loaded<Intention[]>, empty: View,
+ *   isWildcard: (intention: Intention) => boolean, fallback?: string}} side */
+function intentionTable({ title, column, loaded, empty, isWildcard, fallback }) {
   const all = loaded.data;
   /** @type {Column<Intention>[]} */
   const columns = [column, { title: t('decision'), cell: decision }];
@@ -46,6 +59,7 @@ function intentionTable({ title, column, loaded, empty }) {
       />
       ${note(!!all && all.length > SHOWN_MAX && t('and {n} more', { n: all.length - SHOWN_MAX }))}
       ${note(!!all?.length && loaded.isPartial && t('Access control hides some intentions.'))}
+      ${note(all && !loaded.isPartial && fallback && otherCalls(all.find(isWildcard), fallback))}
     </div>
   `;
 }
@@ -61,11 +75,7 @@ export function intentionsOf(service, { inbound, outbound, traffic, rights }) {
     ${sectionHead({
       id: 'intentions',
       title: t('Intentions'),
-      note:
-        fallback &&
-        (fallback === 'deny'
-          ? t('The first match decides. All other calls are denied.')
-          : t('The first match decides. All other calls are allowed.')),
+      note: t('The first match decides.'),
       links: [
         editor,
         html`
@@ -84,6 +94,8 @@ export function intentionsOf(service, { inbound, outbound, traffic, rights }) {
           ],
         },
         loaded: hidden ?? inbound,
+        isWildcard: (it) => it.SourceName === '*' && !it.SourcePeer,
+        fallback,
         empty: rich('None. To allow or deny a caller, add it to {editor}.', { editor }),
       })}
       ${intentionTable({
@@ -96,6 +108,8 @@ export function intentionsOf(service, { inbound, outbound, traffic, rights }) {
           ],
         },
         loaded: hidden ?? outbound,
+        isWildcard: (it) => it.DestinationName === '*',
+        fallback,
         empty: t('None. Add one on the page of the service that it calls.'),
       })}
     </div>

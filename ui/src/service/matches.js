@@ -26,7 +26,7 @@ function comparison(what, { Exact, Prefix, Suffix, Regex, Invert }) {
 export function conditions(match = {}) {
   const { PathExact: Exact, PathPrefix: Prefix, PathRegex: Regex, Methods } = match;
   const path = match.CaseInsensitive ? t('the path, in any case,') : t('the path');
-  const all = [
+  return [
     Methods && comparison(t('the method'), { Exact: Methods.join(' | ') }),
     (Exact || Prefix || Regex) && comparison(path, { Exact, Prefix, Regex }),
     ...(match.Header ?? []).map((header) =>
@@ -36,7 +36,6 @@ export function conditions(match = {}) {
       comparison(rich('parameter {name}', { name: code(parameter.Name) }), parameter),
     ),
   ].filter(Boolean);
-  return all.length ? all : [t('it is any request')];
 }
 
 /** What a route does to a request, besides sending it on. @param {RouteDestination} [destination] */

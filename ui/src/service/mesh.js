@@ -6,6 +6,7 @@ import { note, refusal } from '../parts/basics.js';
 import { fitsPath, isAway, named, query, settings } from '../route.js';
 import { rich, t } from '../text.js';
 import { Calls, callsPerMinute, pairsOf } from './calls.js';
+import { routedAway } from './chain.js';
 import { fitsIntentions, intentionsOf } from './intentions.js';
 import { code } from './matches.js';
 import { Routing } from './routing.js';
@@ -66,7 +67,11 @@ export function useMesh(name) {
     ...loaded,
     data: loaded.data && (Object.values(loaded.data)[0] ?? []),
   });
+  const isChainPending =
+    isPossible && (!rights || (reads && fitsPath(name) && !chain.data && !chain.error));
   return {
+    isChainPending,
+    routedAway: chain.data ? routedAway(chain.data.Chain) : 'none',
     isOff: !isPossible || !!traffic.error?.body.includes('Connect must be enabled'),
     rights,
     chain: { ...chain, data: chain.data?.Chain },
@@ -74,6 +79,14 @@ export function useMesh(name) {
     inbound: listed(inbound),
     outbound: listed(outbound),
   };
+}
+
+/** True if access control hides proxies of the service, which its instances do not tell.
+ * @param {string} name @param {ServiceMesh} mesh @param {WhyInstance[]} instances */
+export function useHiddenSidecars(name, { traffic }, instances) {
+  const isPossible = !!traffic.isPartial && instances.some((it) => !it.Sidecar && !it.Kind);
+  const [proxies] = useLive([isPossible && fitsPath(name) && named('health/connect', name)], false);
+  return isPossible && (!fitsPath(name) || !!proxies.isPartial);
 }
 
 /** True if a proxy, a call, an entry or an intention concerns the service.
@@ -90,9 +103,9 @@ export function isInMesh(name, { isOff, chain, traffic, inbound, outbound }, ins
   );
 }
 
-/** @param {string} name @param {ServiceMesh} mesh */
-export const meshSections = (name, mesh) => html`
-  <${Calls} service=${name} traffic=${mesh.traffic} />
+/** @param {string} name @param {ServiceMesh} mesh @param {boolean} isRoute */
+export const meshSections = (name, mesh, isRoute) => html`
+  <${Calls} service=${name} traffic=${mesh.traffic} chain=${mesh.chain.data} isRoute=${isRoute} />
   ${
     mesh.chain.data
       ? html`
@@ -123,6 +136,8 @@ export function outsideMesh(name, { isOff, chain, traffic }) {
       );
 
     if (chain.error || traffic.error) return refusal(chain.error ? chain : traffic);
+    if (traffic.isPartial)
+      return hint(t('No sidecar, call or route that this token may read was found.'));
     return (
       (chain.data || !fitsPath(name)) &&
       traffic.data &&
@@ -135,11 +150,5 @@ export function outsideMesh(name, { isOff, chain, traffic }) {
     );
   };
   const content = reason();
-  return (
-    content && [
-      sectionHead({ id: 'mesh', title: t('Mesh') }),
-      content,
-      note(traffic.isPartial && t('Access control hides some calls.')),
-    ]
-  );
+  return content && [sectionHead({ id: 'mesh', title: t('Mesh') }), content];
 }

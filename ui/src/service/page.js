@@ -18,7 +18,7 @@ import {
 import { relative, rich, seconds, t, user } from '../text.js';
 import { failingCalls } from './calls.js';
 import { hasFailingSidecar, instanceList, statusOf } from './instances.js';
-import { isInMesh, meshSections, outsideMesh, useMesh } from './mesh.js';
+import { isInMesh, meshSections, outsideMesh, useHiddenSidecars, useMesh } from './mesh.js';
 
 /** @param {{name: string}} props */
 export function ServicePage({ name }) {
@@ -43,14 +43,17 @@ export function ServicePage({ name }) {
   const owner = instances.find((instance) => instance.SidecarOf)?.SidecarOf;
 
   const hasMesh = !owner && isInMesh(name, mesh, instances);
+  const hidesSidecars = useHiddenSidecars(name, mesh, instances);
+  const isRoute =
+    !!data && !data.Known && !data.Removed && !why.isPartial && mesh.routedAway !== 'none';
   return html`
     <${Head} title=${name} note=${summary(counts, isWhole ? instances : [])}>
       ${dashboard('service', name)}
       <${Field} name="tag" label=${t('Query with a tag')} />
     <//>
     ${refusal(why)} ${failingCalls(name, mesh.traffic)} ${owner && sidecarNotice(owner)}
-    ${data && !data.Known && (why.isPartial ? hiddenNotice() : unknown(name, data))}
-    ${hasMesh && contents()}
+    ${isRoute ? routeNotice(mesh) : data && !data.Known && (why.isPartial ? hiddenNotice() : !mesh.isChainPending && unknown(name, data))}
+    ${hidesSidecars && hiddenSidecarsNotice()} ${hasMesh && contents()}
     ${
       (node || id) &&
       html`
@@ -62,17 +65,17 @@ export function ServicePage({ name }) {
     ${instances.length > 0 && note(why.isPartial && t('Access control hides some instances.'))}
     ${instances.length > 0 && note(!isAway && lacks('agent:read') && t('To see its load balancers, you need agent:read.'))}
     ${note(data?.SidecarsUnknown && t('Its sidecars could not be read, and are not counted.'))}
-    ${data && hasMesh && meshSections(name, mesh)}
+    ${data && hasMesh && meshSections(name, mesh, isRoute)}
     ${
       data &&
+      !isRoute &&
       html`
         <${ServicePlot} name=${name} />
         ${note(instances.some(hasFailingSidecar) && t('The plot counts the checks of the instances, and not those of their sidecars.'))}
       `
     }
     ${data?.Known && !hasMesh && !owner && name !== 'consul' && outsideMesh(name, mesh)}
-    <h2>${t('Ask as a client does')}</h2>
-    ${commands(name)}
+    ${!isRoute && commands(name)}
   `;
 }
 
@@ -139,6 +142,25 @@ const sidecarNotice = (service) => html`
   </div>
 `;
 
+/** @param {ServiceMesh} mesh */
+const routeNotice = ({ routedAway }) => html`
+  <div class="notice">
+    <p>
+      ${t('This name is a route in the mesh. It has no instances of its own, and is not in DNS.')}
+    </p>
+    ${note(routedAway === 'some' && t('Some requests are routed to the name itself, where they find no instance.'))}
+  </div>
+`;
+
+const hiddenSidecarsNotice = () => html`
+  <div class="notice">
+    <p>
+      ${t('Access control may hide sidecars of this service, and the health below leaves them out. To see a sidecar, you need service:read on its own name.')}
+    </p>
+    ${loginHint()}
+  </div>
+`;
+
 const hiddenNotice = () => html`
   <div class="notice">
     <p>${t('You may read no instance of this service. That needs node:read on its nodes.')}</p>
@@ -196,6 +218,7 @@ function commands(name) {
   const url = location.origin + settings.api + inDatacenter(path);
   const header = settings.hasAcl ? ' -H "X-Consul-Token: $CONSUL_HTTP_TOKEN"' : '';
   return html`
+    <h2>${t('Ask as a client does')}</h2>
     ${
       settings.dnsPort > 0 &&
       html`

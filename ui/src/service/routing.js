@@ -1,12 +1,20 @@
 // Where the requests for a service go. The picture is a nested list, whose lines the styles draw:
 // it wraps in a narrow window, and a screen reader reads it in the order of a request.
-import { html, useMemo } from '../lib.js';
+import { html } from '../lib.js';
 import { useLive } from '../live.js';
-import { refusal } from '../parts/basics.js';
-import { named, settings } from '../route.js';
+import { note, refusal } from '../parts/basics.js';
+import { fitsPath, named, settings } from '../route.js';
 import { rich, t, user } from '../text.js';
 import { Canary, useSplitDraft } from './canary.js';
-import { entryKinds, firstSplitter, routesOf, subsetsOf } from './chain.js';
+import {
+  entryKinds,
+  firstSplitter,
+  isLocal,
+  reachable,
+  routesOf,
+  subsetsOf,
+  unclearSplitters,
+} from './chain.js';
 import { code, conditions, joined, routeOptions } from './matches.js';
 import { entryLink, percent, sectionHead } from './section.js';
 import { targetState, targetTitle, useTargetHealth } from './targets.js';
@@ -19,15 +27,15 @@ const DRAWN_MAX = 20;
 /** @param {{chain: Chain, mayWrite: boolean, callsPerMinute: number}} props */
 export function Routing({ chain, mayWrite, callsPerMinute }) {
   const service = chain.ServiceName;
-  const routes = useMemo(() => routesOf(chain), [chain]);
-  const { hasRouter, hasSplitter, hasResolver } = useMemo(() => entryKinds(chain), [chain]);
+  const routes = useRoutes(chain);
+  const drawn = reachable(routes);
+  const { hasRouter, hasSplitter, hasResolver } = entryKinds(chain, routes);
   const { splitter, subsets, refusals } = useEntries(chain, { hasSplitter, hasResolver });
   const draft = useSplitDraft(splitter);
-  const used = routes
+  const used = drawn
     .flatMap((route) => route.branches)
     .flatMap((it) => [it.target, ...it.failover]);
-  const isOwn = (/** @type {RouteTarget} */ target) =>
-    target.service === service && !target.datacenter;
+  const isOwn = (/** @type {RouteTarget} */ target) => isLocal(target, service);
   const unused = subsets.filter(
     ({ subset }) => !used.some((it) => isOwn(it) && it.subset === subset),
   );
@@ -37,7 +45,9 @@ export function Routing({ chain, mayWrite, callsPerMinute }) {
   const isFlat = targets.length === splitter?.Splits.length;
   // Only then are the calls that the service counts the ones that its splitter gets.
   const splitsAllCalls = isFlat && !hasRouter && targets.every(isOwn);
-  const drawing = { service, healthOf, hasShares: routes.some((route) => route.splitter) };
+  const drawing = { service, healthOf, hasShares: drawn.some((route) => route.splitter) };
+  // The default route is not one that the user wrote.
+  const unreached = routes.length - drawn.length - 1;
   return html`
     ${sectionHead({
       id: 'routing',
@@ -50,7 +60,8 @@ export function Routing({ chain, mayWrite, callsPerMinute }) {
       ],
     })}
     <div class="routing">
-      ${picture(routes, drawing, isFlat && draft.isChanged ? draft.weights : undefined)}
+      ${picture(drawn, drawing, isFlat && draft.isChanged ? draft.weights : undefined)}
+      ${note(unreached > 0 && t('{n} later route is never reached.|{n} later routes are never reached.', { n: unreached }))}
       ${unusedSubsets(unused, drawing)}
     </div>
     ${refusals}
@@ -69,6 +80,19 @@ export function Routing({ chain, mayWrite, callsPerMinute }) {
         : !hasSplitter && howToRoute(service, chain.Protocol !== 'tcp')
     }
   `;
+}
+
+/** @param {Chain} chain */
+function useRoutes(chain) {
+  const names = unclearSplitters(chain).filter(fitsPath).slice(0, DRAWN_MAX);
+  const loaded = useLive(
+    names.map((name) => named('config/service-splitter', name)),
+    false,
+  );
+  return routesOf(
+    chain,
+    loaded.flatMap(({ data }) => data ?? []),
+  );
 }
 
 /** What the chain leaves out: the splitter as it is stored, and the subsets that get no requests.

@@ -76,6 +76,9 @@ type ServiceRights = { reads: boolean; writes: boolean; readsIntentions: boolean
 /** What the mesh knows about one service. */
 type ServiceMesh = {
   isOff: boolean;
+  isChainPending: boolean;
+  /** How many of its requests go to other services. */
+  routedAway: 'none' | 'some' | 'all';
   rights: ServiceRights | null;
   chain: Loaded<Chain>;
   traffic: Loaded<ServiceTraffic>;
@@ -94,15 +97,21 @@ type CallCounts = {
 type ServicePair = CallCounts & {
   Source: string;
   Destination: string;
+  /** That of the destination, unless it is the shown one. */
+  Datacenter?: string;
   Action: string;
   FailingSince?: string;
   Cause?: string;
   Hour?: CallCounts;
   Points?: (CallCounts & { Time: number })[];
 };
+type CallPeer = { service: string; datacenter?: string };
+/** A caller whose calls are counted at other services than the one that it asks for. */
+type RoutedCaller = { Source: string; Targets: string[] };
 type ServiceTraffic = {
   DefaultAction: string;
   Pairs: ServicePair[];
+  Via?: RoutedCaller[];
   Incomplete?: string[];
   Services?: Record<string, { IsCounted: boolean }>;
   Now?: number;
@@ -200,6 +209,8 @@ type RouteTarget = {
 };
 type RouteBranch = {
   percent: number;
+  /** False if it is not known which service the split asks for. */
+  isNamed: boolean;
   redirectedFrom: string;
   target: RouteTarget;
   failover: RouteTarget[];
@@ -210,9 +221,12 @@ type Route = { definition?: ChainRoute['Definition']; splitter: string; branches
 type TargetHealth = { healthy: number; total: number };
 /** Undefined if the instances were not read, or not all of them. */
 type HealthOfTarget = (target: RouteTarget) => TargetHealth | undefined;
-/** The unsaved weights of `entry`. `start` has them as they were before the split `at` was touched. */
+/** Unsaved weights. `start` has them as they were before the split `at` was touched. */
 type SplitEdit = {
-  entry: SplitterEntry;
+  /** The entry as it was when the user began, or acknowledged a change. */
+  base: SplitterEntry;
+  /** Identifies the splits that the weights belong to. */
+  destinations: string;
   at: number;
   text: string;
   start: number[];

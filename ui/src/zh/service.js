@@ -61,6 +61,17 @@ export default {
   'no calls counted': '未统计到调用',
   '{n} calls': '{n} 次调用',
   'no calls': '无调用',
+  '{n} calls arrived': '{n} 次调用到达',
+  'no call arrived': '没有调用到达',
+  'none on arrival': '到达后无错误',
+  'Calls that reach another datacenter are counted there.':
+    '到达其他数据中心的调用在该数据中心统计。',
+  'No caller that this token may read.': '没有此令牌可读取的调用方。',
+  'No callee that this token may read.': '没有此令牌可读取的被调用方。',
+  'Its calls are counted at the services that its routes lead to.':
+    '对它的调用计入其路由所指向的服务。',
+  'called through its routes by': '经其路由的调用方',
+  'calls are counted at': '调用计入',
   'last minute': '最近一分钟',
   'plots': '图表',
   'Close': '关闭',
@@ -68,8 +79,10 @@ export default {
   'Show more ({n} left)': '显示更多（还有 {n} 项）',
   'Change the split': '调整流量比例',
   'Start a canary': '开始金丝雀发布',
-  'Somebody else changed this split while you edited it. Check it again before you save.':
-    '在你编辑期间，其他人修改了此流量比例。保存前请重新检查。',
+  'Somebody else changed this split while you edited it. It is now: {shares}':
+    '在你编辑期间，其他人修改了此流量比例。当前为：{shares}',
+  'Discard my change': '放弃我的修改',
+  'Continue with my change': '继续我的修改',
   'Preview the change': '预览修改',
   'Reset': '重置',
   'Percentage for {name}': '{name} 的百分比',
@@ -111,8 +124,11 @@ export default {
   'decision': '决定',
   'None that this token may read.': '没有此令牌可读取的内容。',
   'Access control hides some intentions.': '访问控制隐藏了部分访问意图。',
-  'The first match decides. All other calls are denied.': '第一条匹配的生效，其余调用均被拒绝。',
-  'The first match decides. All other calls are allowed.': '第一条匹配的生效，其余调用均被允许。',
+  'The first match decides.': '第一条匹配的生效。',
+  'All other calls are denied.': '其余调用均被拒绝。',
+  'All other calls are allowed.': '其余调用均被允许。',
+  'Requests that match no rule are denied.': '不匹配任何规则的请求均被拒绝。',
+  'Requests that match no rule are allowed.': '不匹配任何规则的请求均被允许。',
   'Manage intentions': '管理访问意图',
   'Who may call it': '谁可以调用它',
   'caller': '调用方',
@@ -134,7 +150,7 @@ export default {
   'the method': '方法',
   'header {name}': '请求头 {name} ',
   'parameter {name}': '参数 {name} ',
-  'it is any request': '是任意请求',
+  '{n} later routes are never reached.': '其后的 {n} 条路由永远不会被匹配到。',
   'prefix becomes {path}': '前缀改写为 {path}',
   'timeout {time}': '超时 {time}',
   '{n} retries': '重试 {n} 次',
@@ -154,6 +170,20 @@ export default {
     '你无权读取此服务的任何实例。这需要对其节点的 node:read。',
   'The plot counts the checks of the instances, and not those of their sidecars.':
     '图表只统计实例自身的检查，不包括其 Sidecar 的检查。',
+  'No sidecar, call or route that this token may read was found.':
+    '未发现此令牌可读取的 Sidecar、调用或路由。',
+  'This name is a route in the mesh. It has no instances of its own, and is not in DNS.':
+    '此名称是网格中的一条路由。它没有自己的实例，也不在 DNS 中。',
+  'Some requests are routed to the name itself, where they find no instance.':
+    '部分请求会被路由到此名称本身，而那里没有实例。',
+  'Access control may hide sidecars of this service, and the health below leaves them out. To see a sidecar, you need service:read on its own name.':
+    '访问控制可能隐藏了此服务的 Sidecar，下面的健康状态不包含它们。查看 Sidecar 需要对其自身名称的 service:read。',
+  'The health of a service leaves out the sidecars that you may not read.':
+    '服务的健康状态不包含你无权读取的 Sidecar。',
+  'There is no service that you may read. That needs service:read, and node:read on the nodes of its instances.':
+    '没有你可以读取的服务。这需要 service:read，以及对其实例所在节点的 node:read。',
+  'There is no node that you may read. That needs node:read.':
+    '没有你可以读取的节点。这需要 node:read。',
   'On this page': '本页内容',
   'These are the sidecars of {service}. Its page shows the calls, routing and intentions.':
     '这些是 {service} 的 Sidecar。调用、路由和访问意图见该服务的页面。',
