@@ -22,7 +22,11 @@ pub(super) struct Callee<'a> {
 /// Why a target gets no traffic, so that the next one of its failover does.
 struct Unusable(String);
 
-pub(super) fn find<'a>(catalog: &Catalog, way: &'a Way) -> Result<Passed<Vec<Callee<'a>>>, Stop> {
+pub(super) fn find<'a>(
+    catalog: &Catalog,
+    destination: &str,
+    way: &'a Way,
+) -> Result<Passed<Vec<Callee<'a>>>, Stop> {
     let mut callees = Vec::new();
     let mut counts = Vec::new();
     let mut notes = Vec::new();
@@ -36,7 +40,15 @@ pub(super) fn find<'a>(catalog: &Catalog, way: &'a Way) -> Result<Passed<Vec<Cal
             }
         };
         let callee = failover.iter().find_map(usable);
-        let callee = callee.ok_or_else(|| Stop::Broken(faults.join("; ")))?;
+        let Some(callee) = callee else {
+            if failover.first().is_some_and(|target| target.source.name != destination) {
+                faults.push(format!(
+                    "a service-router, service-splitter or service-resolver of {destination} \
+                     sends its calls there"
+                ));
+            }
+            return Err(Stop::Broken(faults.join("; ")));
+        };
         let how = if faults.is_empty() { "" } else { " by failover" };
         counts.push(format!(
             "{} healthy for {}{how}",

@@ -91,7 +91,7 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
 fn walk(catalog: &Catalog, call: Call<'_>, report: &mut Report) -> Result<(), Stop> {
     let caller = report.add("upstream", source::find(catalog, call))?;
     let way = report.add("chain", caller.way())?;
-    let callees = report.add("sidecars", destination::find(catalog, way))?;
+    let callees = report.add("sidecars", destination::find(catalog, call.destination, way))?;
     let verifier = report
         .add("certificate", destination::verify(catalog, call.source, &caller.proxies, &callees))?;
     report.add("intention", intentions::decide(catalog, call.source, &callees))?;

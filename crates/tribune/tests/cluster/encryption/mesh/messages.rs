@@ -106,3 +106,14 @@ fn why_connection_finds_a_dead_application_without_a_check_and_causes_no_warning
         assert!(!proxy.log().contains("WARN"), "{}", proxy.log());
     }
 }
+
+#[test]
+fn why_connection_blames_the_entry_that_redirects_to_nothing() {
+    let agent = AgentCommand::dev(program_path()).start().unwrap();
+    register_web(agent.http, "db");
+    let _proxy = proxy(agent.http, "", "-sidecar-for=web");
+    let typo =
+        json!({ "Kind": "service-resolver", "Name": "db", "Redirect": { "Service": "dbb" } });
+    agent.put("/v1/config", &typo.to_string()).unwrap();
+    await_output(agent.http, "why connection", "web db", "service-resolver of db sends its calls");
+}
