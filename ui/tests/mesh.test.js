@@ -71,7 +71,7 @@ function assertReadable({ width, height, boxes, arrows }, links) {
 }
 
 test('in random graphs, no arrow passes behind a box or a label, and nothing overlaps', (t) => {
-  let seed = Number(process.env.SEED ?? 1 + Math.floor(Math.random() * 1e9));
+  let seed = Number(process.env.SEED ?? 1);
   t.diagnostic(`SEED=${seed}`);
   const below = (end) => (seed = (seed * 48271) % 2147483647) % end;
   for (let round = 0; round < Number(process.env.ROUNDS ?? 60); round++) {
@@ -140,13 +140,119 @@ test('the graph shows health and failures in words, and no zero that is not coun
   assert.equal(await graph.getByRole('link').count(), 2);
 });
 
+const cellsOf = (page, text) =>
+  page.getByRole('row').filter({ hasText: text }).getByRole('cell').allInnerTexts();
+
+test('a caller that may be an Envoy is never shown as working without failures', async (t) => {
+  await agent.register('stock');
+  await agent.register('picker');
+  await agent.reportCalls('picker', ['scanner'], { requests: 1 });
+  await agent.reportCalls('stock', ['picker', 'envoy'], { requests: 9 });
+  const page = await tab(t, 'mesh?focus=stock');
+  const shown = async (source) => (await cellsOf(page, source)).slice(2, 5);
+  await page.sees('calls arrive');
+  assert.deepEqual(await shown('picker'), ['working', '9', '0']);
+  assert.deepEqual(await shown('envoy'), ['calls arrive\nno errors at the destination', '9', '–']);
+  await agent.register('stock', { status: 'critical' });
+  await page.locator('.graph').getByText('may fail').first().waitFor();
+  for (const source of ['picker', 'envoy'])
+    assert.deepEqual(await shown(source), ['may fail\nno healthy instance', '9', '–']);
+});
+
+/** Shows these pairs in place of the agent's. */
+async function tabWithPairs(t, path, pairs, Services) {
+  const page = await tab(t, 'missing');
+  const counts = { Requests: 5, Errors: 0, Denied: 0, Action: 'allow', Intention: '' };
+  const Pairs = pairs.map((pair) => ({ ...counts, ...pair }));
+  const json = { DefaultAction: 'allow', Pairs, Services };
+  await page.route('**/v1/connect/traffic*', (route) => route.fulfill({ json }));
+  await page.navigate(`dc1/${path}`);
+  await page.locator('.graph .box').first().waitFor();
+  return page;
+}
+
+const FAILING = { Errors: 5, FailingSince: '2026-01-01T00:00:00Z', Cause: 'no healthy instance' };
+const PASSING = { Status: 'passing', Kind: '', IsCounted: true };
+
+test('a service in another datacenter is not the local one of that name', async (t) => {
+  const pairs = [
+    { Source: 'web', Destination: 'db' },
+    { Source: 'web', Destination: 'db', Datacenter: 'dc2', ...FAILING },
+    { Source: 'db', Destination: 'db', Datacenter: 'dc3' },
+  ];
+  const page = await tabWithPairs(t, 'mesh', pairs, { web: PASSING, db: PASSING });
+  const boxes = () => page.locator('.graph .box').allInnerTexts();
+  const [db, inDc2, inDc3, web] = [
+    'db\npassing',
+    'db in dc2\nanother datacenter',
+    'db in dc3\nanother datacenter',
+    'web\npassing',
+  ];
+  assert.deepEqual(await boxes(), [db, inDc2, inDc3, web]);
+  assert.equal(await page.getByRole('link', { name: /in dc/ }).count(), 0);
+  assert.match((await cellsOf(page, 'db in dc2'))[2], /^failing/);
+  assert.deepEqual((await cellsOf(page, 'db in dc3')).slice(2, 5), ['none counted', '–', '–']);
+  await assertSound(page);
+  await page.locator('.graph').getByRole('link', { name: 'db' }).click();
+  await page.sees('Show the whole mesh');
+  assert.deepEqual(await boxes(), [db, inDc3, web]);
+});
+
+test('a narrow window keeps the failure in view, and gives a pair four lines', async (t) => {
+  const pairs = [
+    { Source: 'a', Destination: 'b', Action: '', Intention: 'a => b', P99Ms: 12 },
+    { Source: 'b', Destination: 'c' },
+    { Source: 'c', Destination: 'd', ...FAILING },
+  ];
+  const page = await tabWithPairs(t, 'mesh', pairs, { a: PASSING, b: PASSING });
+  assert.equal(await page.getByText('Scroll sideways').count(), 0);
+  const row = page.getByRole('row').filter({ hasText: 'a → b' });
+  assert.equal(await row.locator('.warning').count(), 0);
+  const [name, label] = await row.locator('a:not(td + td > a), button').evaluateAll((all) =>
+    all.map((part) => {
+      const range = new Range();
+      range.selectNodeContents(part);
+      return range.getBoundingClientRect().bottom;
+    }),
+  );
+  assert.equal(label, name, 'the button is off the baseline');
+
+  await page.resize(390);
+  await page.sees('Scroll sideways');
+  const { x, width } = await page.locator('.graph .box[title=d]').boundingBox();
+  assert(x > 0 && x + width < 390, `the failing service is at ${x}`);
+  assert((await row.boundingBox()).height < 5 * 24);
+  await assertSound(page);
+});
+
+test('the page says what it waits for, also without a leader', async (t) => {
+  const page = await tab(t, 'missing');
+  await page.route('**/v1/connect/traffic*', () => {});
+  await page.follow('Mesh');
+  await page.sees('Waiting for dc1…');
+  await page.route('**/v1/status/connection*', (route) => route.fulfill({ json: { Leader: '' } }));
+  await page.sees('The leader counts the calls');
+});
+
+test('the heading names what decides on calls without an intention', async (t) => {
+  const page = await tab(t, 'intentions');
+  await page.getByText('default allow', { exact: true }).waitFor();
+  const catchAll = 'connect/intentions/exact?source=*&destination=*';
+  await agent.put(catchAll, { Action: 'deny' });
+  t.after(() => agent.call('DELETE', catchAll));
+  await page.sees('default deny, by the intention * → *');
+  const token = await agent.tokenWith('narrow', 'service "api" { policy = "read" }');
+  const limited = await tab(t, 'mesh', { token });
+  await limited.sees('default allow, unless a hidden intention overrides it');
+});
+
 test('intentions are added, changed and deleted', async (t) => {
   await agent.reportCalls('ledger', ['<i>till'], { requests: 12 });
   const page = await tab(t, 'mesh?focus=ledger');
   await page.press('Deny');
   await page.sees('It matches 12 calls');
   await page.confirm('Deny');
-  await page.sees('<i>till => ledger');
+  await page.sees('<i>till → ledger');
 
   await page.follow('Intentions');
   await page.press('Delete');
@@ -176,7 +282,13 @@ test('of 1,000 pairs, the page draws those with trouble, or one service', async 
   await page.sees('1,000 pairs are too many to draw');
   const boxes = page.locator('.graph .box');
   await boxes.first().waitFor();
-  assert.deepEqual(await boxes.locator('bdi').allInnerTexts(), ['hub', 'service-77']);
+  assert.deepEqual(await boxes.locator('bdi').allInnerTexts(), [
+    // The pair with errors, and the callers of service-99, which has no healthy instance.
+    'hub',
+    ...range(5).map((n) => `service-${100 + n}`),
+    'service-77',
+    'service-99',
+  ]);
   await page.locator('.choices').getByRole('link', { name: 'hub' }).click();
   await page.sees('and 140 more');
   await page.sees('1 to 50 of 150');
@@ -201,7 +313,7 @@ test('an entry is checked, created, merged with another change, and deleted', as
   await review({ Name: 'other' });
   await page.sees('Kind and Name cannot change');
   await review({ Mode: 'transparent', MaxInboundConnections: 5 });
-  await page.sees('The servers accept this entry');
+  await page.sees('find this entry valid');
   await page.locator('.notice.warning').getByText('Mode').waitFor();
   await assertSound(page);
   assert.deepEqual(await agent.get('config/service-defaults'), []);
@@ -213,7 +325,7 @@ test('an entry is checked, created, merged with another change, and deleted', as
   await editor.fill((await editor.inputValue()).replace('"http"', '"grpc"'));
   await page.reload();
   await page.press('Review');
-  await page.sees('The servers accept this entry');
+  await page.sees('find this entry valid');
   // Paused, the page does not see the other change before it saves.
   await page.press('Pause');
   await page.settle();

@@ -6,9 +6,17 @@ import { param, serviceLink } from '../route.js';
 import { causeText } from '../service/causes.js';
 import { clock, duration, number, t, user, visible } from '../text.js';
 import { isFound } from './frame.js';
-import { Graph, STATUS_OF, focusLink, healthOf, quiet } from './graph.js';
+import { Graph, STATUS_OF, focusLink, fullName, healthOf, quiet } from './graph.js';
 import { actionOf, toggle } from './intentions.js';
-import { WHOLE_PAIRS_MAX, closeUp, judge, overview, pairId, severityOf } from './picture.js';
+import {
+  WHOLE_PAIRS_MAX,
+  closeUp,
+  involves,
+  judge,
+  overview,
+  pairId,
+  severityOf,
+} from './picture.js';
 
 /** A search finds the others. */
 const CHOICES_MAX = 16;
@@ -24,14 +32,18 @@ function conditionCell({ condition, FailingSince, Cause }) {
     failing: t('failing'),
     blocked: t('denied'),
     errors: t('had failures'),
+    doubtful: t('may fail'),
     denials: t('had denials'),
     working: t('working'),
+    arriving: t('calls arrive'),
     idle: t('no calls'),
     unknown: t('none counted'),
   }[condition];
   return [
     STATUS_OF[condition] ? state(STATUS_OF[condition], word) : quiet(word),
     note(Cause && causeText(Cause)),
+    note(condition === 'doubtful' && t('no healthy instance')),
+    note(condition === 'arriving' && t('no errors at the destination')),
     note(FailingSince && t('since {time}', { time: clock(FailingSince) })),
   ];
 }
@@ -39,12 +51,26 @@ function conditionCell({ condition, FailingSince, Cause }) {
 /** A zero is shown only for what is counted. @param {number} count @param {boolean} isCounted */
 const counted = (count, isCounted) => (count || isCounted ? number(count) : quiet('–'));
 
+/** It takes both ends, and a destination without an instance makes even their zero doubtful.
+ * @param {JudgedPair} pair */
+const areFailuresCounted = ({ isCounted, isSourceCounted, hasNoInstance }) =>
+  isCounted && isSourceCounted && !hasNoInstance;
+
+/** The API writes it as "web => db". @param {JudgedPair} pair */
+const intentionName = ({ Intention }) =>
+  visible(Intention.replace(' => ', ' → '), 40) || t('by default');
+
 /** @param {JudgedPair[]} rows @param {MeshData} mesh */
 function table(rows, mesh) {
   /** @type {Column<JudgedPair>[]} */
   const columns = [
     { title: t('source'), class: 'name', cell: (pair) => focusAnchor(pair.Source) },
-    { title: t('destination'), class: 'name', cell: (pair) => focusAnchor(pair.Destination) },
+    {
+      title: t('destination'),
+      class: 'name',
+      cell: ({ Destination, Datacenter }) =>
+        Datacenter ? user(fullName(Destination, Datacenter)) : focusAnchor(Destination),
+    },
     { title: t('state'), class: 'condition', cell: conditionCell },
     {
       title: t('per minute'),
@@ -54,7 +80,7 @@ function table(rows, mesh) {
     {
       title: t('failed'),
       class: 'number',
-      cell: (pair) => counted(pair.Errors, pair.isCounted),
+      cell: (pair) => counted(pair.Errors, areFailuresCounted(pair)),
     },
     {
       title: t('denied'),
@@ -68,7 +94,8 @@ function table(rows, mesh) {
     },
     {
       title: t('intention'),
-      cell: (pair) => [actionOf(pair.Action), note(visible(pair.Intention, 40) || t('by default'))],
+      class: 'decision',
+      cell: (pair) => [actionOf(pair.Action), note(intentionName(pair))],
     },
     {
       title: t('change'),
@@ -81,8 +108,8 @@ function table(rows, mesh) {
     ? t('Nothing matches.')
     : t('No calls to or from this service are known.');
   return html`
-    <div class="cards mesh-table">${paged(rows, columns, pairId, empty)}</div>
-    ${note(rows.length > 0 && t('These are the calls of the last minute. Only Tribune’s own proxy counts calls, so failures inside Envoy are missing. A dash means that no proxy has reported any.'))}
+    <div class="cards mesh-table pairs">${paged(rows, columns, pairId, empty)}</div>
+    ${note(rows.length > 0 && t('These are the calls of the last minute. Only Tribune’s own proxy counts calls, so failures inside Envoy are missing. A dash means that the number is not known: no proxy has reported any, or the caller may be an Envoy.'))}
   `;
 }
 
@@ -92,9 +119,11 @@ function choices(pairs, services) {
   /** @type {Map<string, {name: string, severity: number, pairs: number}>} */
   const all = new Map();
   for (const pair of pairs)
-    for (const name of [pair.Source, pair.Destination]) {
+    for (const name of pair.Datacenter ? [pair.Source] : [pair.Source, pair.Destination]) {
       const choice = all.get(name) ?? { name, severity: 0, pairs: 0 };
-      if (name === pair.Destination) choice.severity = Math.max(choice.severity, severityOf(pair));
+      // Trouble in another datacenter is found through its caller.
+      if (pair.Datacenter || name === pair.Destination)
+        choice.severity = Math.max(choice.severity, severityOf(pair));
       choice.pairs++;
       all.set(name, choice);
     }
@@ -158,8 +187,9 @@ export function Calls({ traffic, mesh, isPartial }) {
   const focus = param('focus');
   if (!all.length && !focus) return !isPartial && howToJoin();
   const rows = all.filter(
-    ({ Source, Destination }) =>
-      (!focus || Source === focus || Destination === focus) && isFound(Source, Destination),
+    (pair) =>
+      (!focus || involves(pair, focus)) &&
+      isFound(pair.Source, fullName(pair.Destination, pair.Datacenter)),
   );
   const picture = focus ? closeUp(rows, focus, drawn.current) : overview(rows, drawn.current);
   drawn.current = new Set(picture.links.map(({ pair }) => pairId(pair)));

@@ -2,12 +2,12 @@
 import { html, useState } from '../lib.js';
 import { useLive } from '../live.js';
 import { Head, Write, note, refusal } from '../parts/basics.js';
-import { howToAdd, paged } from '../parts/table.js';
+import { howToAdd, paged, unlessHidden } from '../parts/table.js';
 import { go, here, link, param, settings } from '../route.js';
 import { number, t, user } from '../text.js';
 import { entryKinds, entryLink, idOf } from './entries.js';
 import { EntryPage } from './entry.js';
-import { MeshHead, hiddenRows, isFound, searchField } from './frame.js';
+import { MeshHead, hiddenRows, isFound, searchField, waiting } from './frame.js';
 
 /** @param {ConfigEntry[]} entries */
 function kindTabs(entries) {
@@ -45,13 +45,13 @@ function entryTable(entries, list) {
       cell: (entry) => note(kinds.get(entry.Kind)?.gist?.(entry)?.filter(Boolean).join(', ')),
     },
   ];
-  const empty = howToAdd(
+  const advice = howToAdd(
     t(
       'No configuration entries. They set protocols, routes, splits and gateways. To add one from a terminal:',
     ),
     'tribune config write FILE',
-    list,
   );
+  const empty = unlessHidden(list, 'service:read', advice);
   return html`
     ${searchField(entries)} ${found.length > 0 && kindTabs(found)}
     <div class="cards mesh-table">
@@ -71,7 +71,8 @@ function EntryList() {
         ${t('New entry')}
       <//>
     <//>
-    ${refusal(list)} ${hiddenRows(list)} ${list.data && entryTable(list.data, list)}
+    ${refusal(list)} ${waiting(list)} ${!!list.data?.length && hiddenRows(list, 'entries')}
+    ${list.data && entryTable(list.data, list)}
   `;
 }
 

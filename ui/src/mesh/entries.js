@@ -1,7 +1,10 @@
 // What the UI knows of configuration entries: their kinds, their names and their text.
+import { exactJson } from '../json.js';
 import { link } from '../route.js';
 import { t } from '../text.js';
 import { without } from './rule.js';
+
+export const INTENTIONS_KIND = 'service-intentions';
 
 /** @typedef {object} EntryKind
  * @property {string} purpose
@@ -9,8 +12,12 @@ import { without } from './rule.js';
  * @property {(name: string) => object} example The fields that a new entry starts with.
  * @property {(entry: ConfigEntry) => unknown[] | undefined} [gist] Its main values, for the list. */
 
-/** @param {any[] | undefined} rows */
-const namesOf = (rows) => rows?.map((row) => row.Name);
+/** @param {string | undefined} action An intention with HTTP rules has none. */
+export const actionWord = (action) =>
+  action === 'allow' ? t('allowed') : action === 'deny' ? t('denied') : t('HTTP rules');
+
+/** @param {IntentionSource} source */
+const sourceGist = ({ Name, Action }) => `${Name} (${actionWord(Action)})`;
 
 /** The kinds that have an effect. Entries of other kinds can be read and edited too.
  * @returns {Map<string, EntryKind>} */
@@ -51,7 +58,7 @@ export const entryKinds = () =>
         'service-intentions': {
           purpose: t('Who may call a service.'),
           example: () => ({ Sources: [{ Name: '', Action: 'allow' }] }),
-          gist: (entry) => namesOf(entry.Sources),
+          gist: (entry) => entry.Sources?.map(sourceGist),
         },
         'ingress-gateway': {
           purpose: t('The ports on which outside clients reach the mesh.'),
@@ -64,7 +71,7 @@ export const entryKinds = () =>
         'terminating-gateway': {
           purpose: t('The outside services that the mesh can call.'),
           example: () => ({ Services: [{ Name: '' }] }),
-          gist: (entry) => namesOf(entry.Services),
+          gist: (entry) => entry.Services?.map((/** @type {any} */ { Name }) => Name),
         },
         'proxy-defaults': {
           purpose: t('Defaults for all proxies.'),
@@ -99,9 +106,28 @@ export const findEntry = (entries, { kind, name }) =>
   entries.find((entry) => entry.Kind === kind && foldCase(idOf(entry).name) === foldCase(name)) ??
   null;
 
+/** The intention of a source within the entry of its destination. Here the case matters.
+ * @param {ConfigEntry | null} entry @param {string} source @returns {IntentionSource | null} */
+export const findSource = (entry, source) =>
+  entry?.Sources?.find(
+    (/** @type {IntentionSource} */ { Name, Peer }) => Name === source && !Peer,
+  ) ?? null;
+
+/** The entry with another decision for one source. All its other fields stay.
+ * @param {ConfigEntry | null} entry @param {IntentionNames} names
+ * @param {{Action: string} | {Permissions: IntentionRule[]}} decision @returns {ConfigEntry} */
+export function withDecision(entry, { source, destination }, decision) {
+  /** @type {IntentionSource[]} */
+  const sources = entry?.Sources ?? [];
+  const own = findSource(entry, source);
+  const next = { ...without(own ?? { Name: source }, 'Action', 'Permissions'), ...decision };
+  const Sources = own ? sources.with(sources.indexOf(own), next) : [...sources, next];
+  return { ...(entry ?? { Kind: INTENTIONS_KIND, Name: destination }), Sources };
+}
+
 /** @param {EntryId} id */
 export const entryLink = (id, mode = '') => link('config', { ...id, mode });
 
 /** The JSON of an entry, without what the servers add to it. @param {ConfigEntry | null} entry */
 export const textOf = (entry) =>
-  entry ? JSON.stringify(without(entry, 'Hash', 'CreateIndex', 'ModifyIndex'), null, 2) : '';
+  entry ? exactJson(without(entry, 'Hash', 'CreateIndex', 'ModifyIndex'), '  ') : '';

@@ -10,7 +10,7 @@ import { draftOf, useKeptDraft } from '../parts/draft.js';
 import { encodePath, go, link, param, serviceLink, settings } from '../route.js';
 import { t } from '../text.js';
 import { entryKinds, entryLink, findEntry, foldCase, newEntry, textOf } from './entries.js';
-import { hiddenRows } from './frame.js';
+import { hiddenRows, reachNotice, waiting } from './frame.js';
 import { EntryForm, warningOfSave } from './review.js';
 
 /** The agent cleans the path of a request, so it would take such a name for another. */
@@ -107,6 +107,7 @@ const askToDelete = (id, entry) =>
       <p>
         ${t('Proxies apply this at once. The servers refuse it if other entries need this one.')}
       </p>
+      ${reachNotice()}
       <${Difference} before=${textOf(entry)} after="" />
     `,
     button: t('Delete'),
@@ -158,14 +159,14 @@ export function EntryPage({ id }) {
         `
       }
     </div>
-    ${refusal(list)} ${warningOfSave()}
+    ${refusal(list)} ${waiting(list)} ${warningOfSave()}
     ${note(draftOf(placeOf(id)) && t('You have unsaved changes. “Edit” shows them.'))}
     ${
       entry
         ? html`
             <${Code} text=${textOf(entry)} />
           `
-        : list.data && (hiddenRows(list) || note(t('There is no such entry.')))
+        : list.data && (hiddenRows(list, 'entries') || note(t('There is no such entry.')))
     }
   `;
 }

@@ -4,11 +4,13 @@ import { note, state } from '../parts/basics.js';
 import { nameWidth, shorten } from '../parts/drawing.js';
 import { here, settings } from '../route.js';
 import { duration, t, visible } from '../text.js';
-import { layOut } from './layout.js';
+import { MARGIN, layOut } from './layout.js';
+import { involves, placeOf, severityOf } from './picture.js';
 
 /** The room for a name. A box also has its padding and its border. */
 const NAME_WIDTH = { min: 104, max: 190 };
-const GATEWAY_NAME_WIDTH_MIN = 140;
+/** For the second line of a gateway, or of a service in another datacenter. */
+const LONG_NOTE_WIDTH = 140;
 const BOX_EDGES_WIDTH = 26;
 
 /** Undefined while it loads, and null if that has failed. */
@@ -26,8 +28,10 @@ export const STATUS_OF = {
   failing: 'critical',
   blocked: 'critical',
   errors: 'warning',
+  doubtful: 'warning',
   denials: 'warning',
   working: 'passing',
+  arriving: '',
   idle: '',
   unknown: '',
 };
@@ -46,15 +50,26 @@ export const quiet = (text) => html`
  * @param {MeshService | undefined} service */
 export const healthOf = (service) => (service ? state(service.Status) : quiet(t('unknown')));
 
+/** @param {string} service @param {string | undefined} datacenter */
+export const fullName = (service, datacenter) =>
+  datacenter ? t('{service} in {datacenter}', { service, datacenter }) : service;
+
+/** @param {GraphNode} node @param {Map<string, MeshService>} services */
+const serviceOf = ({ name = '', datacenter }, services) =>
+  datacenter ? undefined : services.get(name);
+
 /** @param {MeshService | undefined} service */
 const isGateway = (service) => !!service?.Kind.endsWith('-gateway');
 
 /** @param {typeof import('@dagrejs/dagre')} dagre @param {Picture} picture
  * @param {Map<string, MeshService>} services */
 function measureAndPlace(dagre, { nodes, links }, services) {
-  const names = nodes.map(({ name = '' }) => shorten(name, NAME_WIDTH.max));
-  const widths = nodes.map(({ name = '' }, at) => {
-    const least = isGateway(services.get(name)) ? GATEWAY_NAME_WIDTH_MIN : NAME_WIDTH.min;
+  const names = nodes.map(({ name = '', datacenter }) =>
+    shorten(fullName(name, datacenter), NAME_WIDTH.max),
+  );
+  const widths = nodes.map((node, at) => {
+    const hasLongNote = node.datacenter || isGateway(serviceOf(node, services));
+    const least = hasLongNote ? LONG_NOTE_WIDTH : NAME_WIDTH.min;
     return Math.ceil(Math.max(least, nameWidth(names[at]))) + BOX_EDGES_WIDTH;
   });
   return { names, ...layOut(dagre, widths, links) };
@@ -63,6 +78,7 @@ function measureAndPlace(dagre, { nodes, links }, services) {
 /** The two lines of a label: the rate, and the worst that is known. @param {JudgedPair} pair */
 function labelLines({ Requests, Errors, Denied, P99Ms, isCounted, condition }) {
   const rate = isCounted && Requests > 0 && t('{n}/min', { n: compact.format(Requests) });
+  if (condition === 'doubtful') return [rate, state(STATUS_OF[condition], t('may fail'))];
   const trouble =
     Errors && condition !== 'blocked'
       ? t('{n} failed', { n: compact.format(Errors) })
@@ -70,17 +86,24 @@ function labelLines({ Requests, Errors, Denied, P99Ms, isCounted, condition }) {
         ? t('{n} denied', { n: compact.format(Denied) })
         : condition === 'blocked' && t('denied');
   if (trouble) return [rate, state(STATUS_OF[condition], trouble)];
-  if (!rate) return [isCounted ? t('no calls') : t('none counted')];
+  if (!rate) return [condition === 'idle' ? t('no calls') : t('none counted')];
   return [rate, P99Ms !== undefined && `p99 ${duration(P99Ms)}`];
 }
 
 /** @param {{node: GraphNode, text: string, rect: GraphRect, service?: MeshService, isFocus: boolean, onPoint: (isOn: boolean) => void}} props */
-function Box({ node: { name, others }, text, rect, service, isFocus, onPoint }) {
+function Box({ node: { name, datacenter, others }, text, rect, service, isFocus, onPoint }) {
   if (name === undefined)
     return html`
       <div class="box others" style=${pixels(rect)}>
         <span>${t('and {n} more', { n: others })}</span>
         ${quiet(t('in the table'))}
+      </div>
+    `;
+  if (datacenter)
+    return html`
+      <div class="box" style=${pixels(rect)} title=${visible(fullName(name, datacenter))}>
+        <bdi>${text}</bdi>
+        ${quiet(t('another datacenter'))}
       </div>
     `;
   return html`
@@ -126,34 +149,55 @@ const labelView = (pair, rect) => html`
 const pixels = (sizes) =>
   Object.fromEntries(Object.entries(sizes).map(([name, size]) => [name, `${size}px`]));
 
+/** The box at which a wide graph opens: the focus, or else the end of the worst arrow, or -1.
+ * @param {Picture} picture @param {string} focus */
+function mainBox({ nodes, links }, focus) {
+  if (focus) return placeOf(nodes, focus);
+  const [worst] = links.toSorted((one, other) => severityOf(other.pair) - severityOf(one.pair));
+  return severityOf(worst.pair) ? worst.to : -1;
+}
+
+/** Scrolls a box into view, again when the frame changes its width or another box takes its place.
+ * @param {{contentWidth: number, box?: GraphRect, boxId: string}} graph */
+function useFrame({ contentWidth, box, boxId }) {
+  const frame = useRef(/** @type {HTMLElement | null} */ (null));
+  const [width, setWidth] = useState(0);
+  useLayoutEffect(() => {
+    const observer = new ResizeObserver(([{ target }]) => setWidth(target.clientWidth));
+    if (frame.current) observer.observe(frame.current);
+    return () => observer.disconnect();
+  }, [!contentWidth]);
+  useLayoutEffect(() => {
+    if (box && width) frame.current?.scrollTo(box.left + (box.width - width) / 2, 0);
+  }, [boxId, width]);
+  return { frame, isCut: width > 0 && contentWidth - MARGIN > width };
+}
+
 /** @param {{picture: Picture, services: Map<string, MeshService>, focus: string}} props */
 export function Graph({ picture, services, focus }) {
   const { nodes, links } = picture;
   const dagre = library.value;
-  const frame = useRef(/** @type {HTMLElement | null} */ (null));
   // The arrows of the service under the pointer stand out.
   const [pointed, setPointed] = useState('');
   const shape = JSON.stringify([
-    nodes.map(({ name }) => [name, isGateway(services.get(name ?? ''))]),
+    nodes.map((node) => [node.name, node.datacenter, isGateway(serviceOf(node, services))]),
     links.map(({ from, to }) => [from, to]),
   ]);
   const layout = useMemo(() => dagre && measureAndPlace(dagre, picture, services), [dagre, shape]);
-  useLayoutEffect(() => {
-    // A graph that is wider than the window opens at its focus, or else at a failure.
-    const name = focus || links.find(({ pair }) => pair.condition === 'failing')?.pair.Destination;
-    const box = name && layout?.boxes[nodes.findIndex((node) => node.name === name)];
-    frame.current?.scrollTo(box ? box.left + (box.width - frame.current.clientWidth) / 2 : 0, 0);
-  }, [focus, !layout]);
+  const main = mainBox(picture, focus);
+  const { frame, isCut } = useFrame({
+    contentWidth: layout?.width ?? 0,
+    box: layout?.boxes[main],
+    boxId: JSON.stringify([nodes[main], layout?.boxes[main]?.left]),
+  });
   if (!layout)
     return (
       dagre === null && note(t('The graph could not be loaded. Reload the page to try again.'))
     );
   const { width, height, names, boxes, arrows } = layout;
   /** @param {JudgedPair} pair */
-  const isFaint = ({ Source, Destination }) =>
-    pointed !== focus &&
-    nodes.some(({ name }) => name === pointed) &&
-    ![Source, Destination].includes(pointed);
+  const isFaint = (pair) =>
+    pointed !== focus && placeOf(nodes, pointed) >= 0 && !involves(pair, pointed);
   return html`
     <div ref=${frame} class="graph" role="group" aria-label=${t('Who calls whom')}>
       <div style=${pixels({ width, height })}>
@@ -164,11 +208,11 @@ export function Graph({ picture, services, focus }) {
         ${nodes.map(
           (node, at) => html`
             <${Box}
-              key=${node.name ?? at}
+              key=${JSON.stringify([node.name ?? at, node.datacenter])}
               node=${node}
               text=${names[at]}
               rect=${boxes[at]}
-              service=${services.get(node.name ?? '')}
+              service=${serviceOf(node, services)}
               isFocus=${node.name === focus}
               onPoint=${(/** @type {boolean} */ isOn) => setPointed((isOn && node.name) || '')}
             />
@@ -176,5 +220,6 @@ export function Graph({ picture, services, focus }) {
         )}
       </div>
     </div>
+    ${note(isCut && t('← Scroll sideways for the rest of the graph →'))}
   `;
 }

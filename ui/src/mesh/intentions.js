@@ -1,64 +1,106 @@
 // Lists and edits intentions. Each change is confirmed first, with the calls that it concerns.
-import { send } from '../api.js';
+import { get, send } from '../api.js';
 import { html } from '../lib.js';
 import { Write, bold, note, state } from '../parts/basics.js';
 import { ask } from '../parts/dialog.js';
-import { howToAdd, paged } from '../parts/table.js';
+import { howToAdd, paged, unlessHidden } from '../parts/table.js';
 import { go, link, query, settings } from '../route.js';
-import { t, user, visible } from '../text.js';
-import { isFound, searchField } from './frame.js';
+import { rich, t, user, visible } from '../text.js';
+import {
+  INTENTIONS_KIND,
+  actionWord,
+  findEntry,
+  findSource,
+  foldCase,
+  withDecision,
+} from './entries.js';
+import { isFound, reachNotice, searchField, staleEntryError } from './frame.js';
 import { conditionText } from './rule.js';
 
 /** @param {string} action */
 export const actionOf = (action) =>
-  action === 'allow'
-    ? state('passing', t('allowed'))
-    : action === 'deny'
-      ? state('critical', t('denied'))
-      : state('warning', t('by request'));
+  ['allow', 'deny'].includes(action)
+    ? state(action === 'allow' ? 'passing' : 'critical', actionWord(action))
+    : html`
+        <b>${actionWord(action)}</b>
+      `;
 
 /** One HTTP rule as a line. @param {IntentionRule} rule */
 export const ruleText = (rule) => html`
   <span class="note">${actionOf(rule.Action)}${' '}${user(conditionText(rule), 600)}</span>
 `;
 
-/** An empty action deletes it.
- * @param {{source: string, destination: string}} names @param {string} Action @param {MeshData} mesh */
-function change(names, Action, { pairs, intentions }) {
-  const { source, destination } = names;
-  const pair = `${visible(source)} → ${visible(destination)}`;
-  const old = intentions.find(
-    (it) => it.SourceName === source && it.DestinationName === destination && !it.SourcePeer,
+/** As the servers find it: they ignore the case of the destination, but not of the source.
+ * @param {Intention[]} intentions @param {IntentionNames} names */
+export const findIntention = (intentions, { source, destination }) =>
+  intentions.find(
+    ({ SourceName, DestinationName, SourcePeer }) =>
+      SourceName === source && foldCase(DestinationName) === foldCase(destination) && !SourcePeer,
   );
+
+/** @param {Intention | IntentionSource | null | undefined} intention */
+const decisionOf = (intention) =>
+  JSON.stringify([intention?.Action || '', intention?.Permissions ?? []]);
+
+/** Writes only if the intention is still the one that the user saw. Its own route has no
+ * check-and-set, but the entry of its destination does, and needs the same permission.
+ * @param {IntentionNames} names @param {string} Action @param {Intention | undefined} seen */
+async function write(names, Action, seen) {
+  const entries = await get(`config/${INTENTIONS_KIND}`);
+  const entry = findEntry(entries, { kind: INTENTIONS_KIND, name: names.destination });
+  if (decisionOf(findSource(entry, names.source)) !== decisionOf(seen))
+    throw new Error(t('Somebody else changed this intention meanwhile. Nothing was saved.'));
+  // Only this route also revokes it in datacenters that have kept an entry of their own.
+  if (!Action) return void (await send('DELETE', `connect/intentions/exact${query(names)}`));
+  const body = withDecision(entry, names, { Action });
+  const { data: isSaved } = await send('PUT', `config?cas=${entry?.ModifyIndex ?? 0}`, { body });
+  if (!isSaved) throw staleEntryError();
+}
+
+/** @param {Intention} intention */
+const replacedView = ({ Action, Permissions }) =>
+  Permissions
+    ? html`
+        <div class="notice warning">
+          <p>${t('This removes its rules for paths, methods and headers.')}</p>
+          ${Permissions.map(ruleText)}
+        </div>
+      `
+    : html`
+        <p>${rich('The intention is now: {action}', { action: actionOf(Action) })}</p>
+      `;
+
+/** An empty action deletes it.
+ * @param {IntentionNames} names @param {string} Action @param {MeshData} mesh */
+function change(names, Action, { pairs, intentions }) {
+  const old = findIntention(intentions, names);
+  const [source, destination] = [names.source, old?.DestinationName ?? names.destination];
   const n = pairs
-    .filter(
-      (it) => ['*', it.Source].includes(source) && ['*', it.Destination].includes(destination),
-    )
-    .reduce((sum, it) => sum + it.Requests, 0);
+    .filter((pair) => ['*', pair.Source].includes(source))
+    .filter((pair) => ['*', foldCase(pair.Destination)].includes(foldCase(destination)))
+    .reduce((sum, pair) => sum + pair.Requests, 0);
   const button = Action === 'allow' ? t('Allow') : Action ? t('Deny') : t('Delete');
-  const path = `connect/intentions/exact${query(names)}`;
   ask({
-    title: `${button} ${pair}?`,
+    title: `${button} ${visible(source)} → ${visible(destination)}?`,
     body: html`
+      ${old && replacedView(old)}
       <p>
         ${t('It matches {n} call of the last minute.|It matches {n} calls of the last minute.', { n })}
       </p>
       <p>${t('The most specific intention decides. A denial also closes open connections.')}</p>
-      ${note(old?.Permissions && t('This removes its rules for paths, methods and headers.'))}
+      ${reachNotice()}
     `,
     button,
-    isDangerous: Action !== 'allow',
+    isDangerous: Action !== 'allow' || !!old?.Permissions,
     run: async () => {
-      await (Action
-        ? send('PUT', path, { body: { Action, Description: old?.Description } })
-        : send('DELETE', path));
+      await write({ source, destination }, Action, old);
       return t('Saved.');
     },
   });
 }
 
 /** The button for the other action.
- * @param {{source: string, destination: string}} names @param {string} action @param {MeshData} mesh */
+ * @param {IntentionNames} names @param {string} action @param {MeshData} mesh */
 export const toggle = (names, action, mesh) =>
   !(names.source + names.destination).includes('/') &&
   html`
@@ -140,11 +182,11 @@ export function intentionList(mesh, list) {
   const rows = mesh.intentions.filter((row) => isFound(row.SourceName, row.DestinationName));
   /** @param {Intention} row */
   const id = (row) => JSON.stringify([row.SourcePeer, row.SourceName, row.DestinationName]);
-  const empty = howToAdd(
+  const advice = howToAdd(
     t('No intentions, so the default decides on all calls. To add one from a terminal:'),
     'tribune intention create SOURCE DESTINATION',
-    list,
   );
+  const empty = unlessHidden(list, 'service:read', advice);
   return html`
     ${!settings.isReadOnly && form(mesh)} ${searchField(mesh.intentions)}
     <div class="cards mesh-table">${paged(rows, columns, id, empty)}</div>

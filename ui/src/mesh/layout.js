@@ -12,7 +12,7 @@ const LOOP_HEIGHT = LABEL.height + 12;
 const TIP = { length: 8, halfWidth: 4.5 };
 /** A gap grows with the height that its arrows climb. */
 const GAP = { min: 28, max: 112, perClimb: 0.35 };
-const MARGIN = 16;
+export const MARGIN = 16;
 
 /** @typedef {{column: number, y: number}} Stop */
 /** @typedef {{stops: Stop[], label: Stop}} Track From the source's box to the destination's. */

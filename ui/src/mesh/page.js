@@ -1,13 +1,13 @@
 // The service mesh: the calls of the last minute, the intentions, or the HTTP rules of one.
 import { html, useEffect } from '../lib.js';
-import { useLive } from '../live.js';
+import { hasLeader, useLive } from '../live.js';
 import { Copy, refusal } from '../parts/basics.js';
 import { param, route, settings } from '../route.js';
 import { t } from '../text.js';
 import { Calls } from './calls.js';
-import { MeshHead, hiddenRows } from './frame.js';
+import { MeshHead, hiddenRows, waiting } from './frame.js';
 import { loadLibrary } from './graph.js';
-import { intentionList } from './intentions.js';
+import { findIntention, intentionList } from './intentions.js';
 import { warningOfSave } from './review.js';
 import { RulesPage } from './rules.js';
 
@@ -17,16 +17,32 @@ const meshOf = (traffic, list) => ({
   intentions: list.data ?? [],
 });
 
-/** @param {Loaded<MeshTraffic>} traffic */
-const policyOf = ({ data }) =>
-  data && (data.DefaultAction === 'deny' ? t('default deny') : t('default allow'));
+/** What decides on calls that have no intention of their own. `* → *` overrides the default policy.
+ * @param {Loaded<MeshTraffic>} traffic @param {Loaded<Intention[]>} list */
+function policyOf({ data }, list) {
+  if (!data || !list.data) return '';
+  const catchAll = findIntention(list.data, { source: '*', destination: '*' });
+  const action = catchAll?.Action ?? data.DefaultAction;
+  const policy = action === 'deny' ? t('default deny') : t('default allow');
+  if (catchAll) return t('{policy}, by the intention * → *', { policy });
+  return list.isPartial
+    ? t('{policy}, unless a hidden intention overrides it', { policy })
+    : policy;
+}
+
+const leaderless = () => html`
+  <p>
+    ${t('The leader counts the calls, so this page has no current ones until there is a leader again.')}
+  </p>
+`;
 
 function CallsPage() {
   useEffect(() => void loadLibrary(), []);
   const [traffic, list] = useLive(['connect/traffic', 'connect/intentions']);
   return html`
-    <${MeshHead} title=${t('Mesh')} note=${policyOf(traffic)} />
-    ${refusal(traffic.error ? traffic : list)} ${hiddenRows(traffic)}
+    <${MeshHead} title=${t('Mesh')} note=${policyOf(traffic, list)} />
+    ${refusal(traffic.error ? traffic : list)} ${hiddenRows(traffic, 'calls')}
+    ${hasLeader.value ? waiting(traffic) : leaderless()}
     ${
       traffic.data &&
       html`
@@ -43,8 +59,9 @@ function CallsPage() {
 function IntentionsPage() {
   const [list, traffic] = useLive(['connect/intentions', 'connect/traffic']);
   return html`
-    <${MeshHead} title=${t('Intentions')} note=${policyOf(traffic)} />
-    ${refusal(list.error ? list : traffic)} ${hiddenRows(list)} ${warningOfSave()}
+    <${MeshHead} title=${t('Intentions')} note=${policyOf(traffic, list)} />
+    ${refusal(list.error ? list : traffic)} ${waiting(list)}
+    ${!!list.data?.length && hiddenRows(list, 'intentions')} ${warningOfSave()}
     ${list.data && intentionList(meshOf(traffic, list), list)}
   `;
 }

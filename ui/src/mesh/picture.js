@@ -7,50 +7,70 @@ const COLUMN_PAIRS_MAX = 10;
 
 /** @type {Record<Condition, number>} */
 const SEVERITY = {
-  failing: 4,
-  errors: 3,
+  failing: 5,
+  errors: 4,
+  doubtful: 3,
   denials: 2,
   blocked: 1,
   working: 0,
+  arriving: 0,
   idle: 0,
   unknown: 0,
 };
 
 /** @param {MeshPair} pair */
-export const pairId = ({ Source, Destination }) => JSON.stringify([Source, Destination]);
+export const pairId = ({ Source, Destination, Datacenter }) =>
+  JSON.stringify([Source, Destination, Datacenter]);
+
+/** A service of the same name in another datacenter is another one.
+ * @param {MeshPair} pair @param {string} name */
+const leadsTo = ({ Destination, Datacenter }, name) => Destination === name && !Datacenter;
+
+/** @param {MeshPair} pair @param {string} name */
+export const involves = (pair, name) => pair.Source === name || leadsTo(pair, name);
 
 /** @param {JudgedPair} pair */
 export const severityOf = (pair) => SEVERITY[pair.condition];
 
-/** @param {MeshPair} pair @param {boolean} isCounted @returns {JudgedPair} */
-function judged(pair, isCounted) {
+/** @param {MeshPair} pair @param {PairEnds} ends @returns {JudgedPair} */
+function judged(pair, ends) {
   /** @returns {Condition} */
   function conditionOf() {
     if (pair.Action === 'deny') return 'blocked';
     if (pair.FailingSince) return 'failing';
     if (pair.Errors) return 'errors';
+    if (ends.hasNoInstance) return 'doubtful';
     if (pair.Denied) return 'denials';
-    if (!isCounted) return 'unknown';
+    if (!ends.isCounted) return 'unknown';
+    if (!ends.isSourceCounted) return pair.Requests ? 'arriving' : 'unknown';
     return pair.Requests ? 'working' : 'idle';
   }
-  return { ...pair, isCounted, condition: conditionOf() };
+  return { ...pair, ...ends, condition: conditionOf() };
+}
+
+/** Only the destination's proxy reports calls that succeed, and only in its own datacenter. The
+ * source's proxy reports nothing until a call fails, so it may be an Envoy unless it has counted
+ * calls to its own service.
+ * @param {MeshPair} pair @param {Map<string, MeshService>} services @returns {PairEnds} */
+function endsOf({ Source, Destination, Datacenter, Requests, Errors }, services) {
+  const destination = Datacenter ? undefined : services.get(Destination);
+  return {
+    isCounted: !Datacenter && (Requests > Errors || !!destination?.IsCounted),
+    isSourceCounted: !!services.get(Source)?.IsCounted,
+    hasNoInstance: destination?.Status === 'critical',
+  };
 }
 
 /** The worst first. @param {MeshPair[]} pairs @param {Map<string, MeshService>} services */
-export function judge(pairs, services) {
-  /** Only the destination's proxy reports calls that succeed. @param {MeshPair} pair */
-  const isCounted = ({ Destination, Requests, Errors }) =>
-    Requests > Errors || !!services.get(Destination)?.IsCounted;
-  return pairs
-    .map((pair) => judged(pair, isCounted(pair)))
+export const judge = (pairs, services) =>
+  pairs
+    .map((pair) => judged(pair, endsOf(pair, services)))
     .sort((one, other) => severityOf(other) - severityOf(one));
-}
 
 /** One pair that stands for several. @param {JudgedPair[]} pairs @returns {JudgedPair} */
 function sumOf(pairs) {
   /** @param {'Requests' | 'Errors' | 'Denied'} field */
   const total = (field) => pairs.reduce((sum, pair) => sum + pair[field], 0);
-  const isCounted = pairs.every((pair) => pair.isCounted);
   const sum = {
     Source: '',
     Destination: '',
@@ -61,7 +81,11 @@ function sumOf(pairs) {
     Denied: total('Denied'),
     FailingSince: pairs.find((pair) => pair.FailingSince)?.FailingSince,
   };
-  return judged(sum, isCounted);
+  return judged(sum, {
+    isCounted: pairs.every((pair) => pair.isCounted),
+    isSourceCounted: pairs.every((pair) => pair.isSourceCounted),
+    hasNoInstance: pairs.some((pair) => pair.hasNoInstance),
+  });
 }
 
 /** The worst pairs, then the busiest. One that is drawn gives way only to a worse one, so that the
@@ -84,15 +108,28 @@ function choose(pairs, drawn) {
 
 /** Its order depends only on the names. @param {JudgedPair[]} pairs @returns {Picture} */
 function pictureOf(pairs) {
-  const names = [...new Set(pairs.flatMap((pair) => [pair.Source, pair.Destination]))].sort();
+  /** @param {string} name */
+  const idOf = (name, datacenter = '') => JSON.stringify([name, datacenter]);
+  /** @type {Map<string, GraphNode>} */
+  const nodes = new Map();
+  for (const { Source, Destination, Datacenter } of pairs) {
+    nodes.set(idOf(Source), { name: Source });
+    nodes.set(idOf(Destination, Datacenter), { name: Destination, datacenter: Datacenter });
+  }
+  const ids = [...nodes.keys()].sort();
   const links = pairs.map((pair) => ({
-    from: names.indexOf(pair.Source),
-    to: names.indexOf(pair.Destination),
+    from: ids.indexOf(idOf(pair.Source)),
+    to: ids.indexOf(idOf(pair.Destination, pair.Datacenter)),
     pair,
   }));
   links.sort((one, other) => one.from - other.from || one.to - other.to);
-  return { nodes: names.map((name) => ({ name })), links };
+  return { nodes: ids.flatMap((id) => nodes.get(id) ?? []), links };
 }
+
+/** The place of a service of the shown datacenter, or -1.
+ * @param {GraphNode[]} nodes @param {string} name */
+export const placeOf = (nodes, name) =>
+  nodes.findIndex((node) => node.name === name && !node.datacenter);
 
 /** All pairs if they fit, and else the worst of those with trouble.
  * @param {JudgedPair[]} pairs @param {Set<string>} drawn The ids of the last picture's pairs. */
@@ -106,11 +143,11 @@ export const overview = (pairs, drawn) =>
 export function closeUp(pairs, focus, drawn) {
   const [callers, callees] = [
     pairs.filter((pair) => pair.Source !== focus),
-    pairs.filter((pair) => pair.Destination !== focus),
+    pairs.filter((pair) => !leadsTo(pair, focus)),
   ].map((side) => choose(side, drawn));
-  const toItself = pairs.filter((pair) => pair.Source === pair.Destination);
+  const toItself = pairs.filter((pair) => leadsTo(pair, pair.Source));
   const { nodes, links } = pictureOf([...callers.chosen, ...callees.chosen, ...toItself]);
-  const middle = nodes.findIndex((node) => node.name === focus);
+  const middle = placeOf(nodes, focus);
   if (callers.rest.length) {
     links.push({ from: nodes.length, to: middle, pair: sumOf(callers.rest) });
     nodes.push({ others: callers.rest.length });

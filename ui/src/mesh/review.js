@@ -7,9 +7,11 @@ import { refresh } from '../live.js';
 import { Head, failure } from '../parts/basics.js';
 import { ask, say } from '../parts/dialog.js';
 import { dropDraft } from '../parts/draft.js';
-import { go } from '../route.js';
+import { go, shownDatacenter } from '../route.js';
 import { t, user } from '../text.js';
+import { absentTargetWarnings } from './absent.js';
 import { textOf } from './entries.js';
+import { hasSeveralDatacenters, reachNotice, staleEntryError } from './frame.js';
 
 /** The answer of an agent whose servers have no dry run for entries. */
 const OLD_SERVERS_STATUS = 501;
@@ -34,7 +36,8 @@ async function review(base, text) {
   try {
     const { data } = await send('PUT', 'dry-run/config', { body: new Blob([text]) });
     if (data.Refused) throw new Error(data.Refused);
-    return { base, text, stored: textOf(data.Entry), warnings: data.Warnings, isChecked: true };
+    const warnings = [...data.Warnings, ...(await absentTargetWarnings(data.Entry))];
+    return { base, text, stored: textOf(data.Entry), warnings, isChecked: true };
   } catch (error) {
     if (!(error instanceof ApiError) || error.status !== OLD_SERVERS_STATUS) throw error;
     return { base, text, stored: text, warnings: [], isChecked: false };
@@ -48,15 +51,19 @@ async function save({ base, text }) {
   return isSaved ? (headers.get('x-tribune-warning') ?? '') : null;
 }
 
+/** The check asks only the shown datacenter, which may be a secondary. @param {Review} reviewed */
+const verdictView = ({ isChecked, warnings }) =>
+  isChecked
+    ? html`
+        <p class="notice ${warnings.length ? '' : 'passing'}">
+          ${t('The servers of {name} find this entry valid. It is not saved yet.', { name: shownDatacenter })}${' '}
+          ${hasSeveralDatacenters() && t('Saving needs the primary datacenter, which checks it again.')}
+        </p>
+      `
+    : warning(t('The servers run an earlier version, and check the entry only when you save it.'));
+
 /** @param {Review} reviewed */
-const reviewView = ({ base, stored, warnings, isChecked }) => html`
-  ${
-    isChecked
-      ? html`
-          <p class="notice passing">${t('The servers accept this entry. It is not saved yet.')}</p>
-        `
-      : warning(t('The servers run an earlier version, and check the entry only when you save it.'))
-  }
+const reviewView = ({ base, stored, warnings }) => html`
   ${warnings.map(warning)}
   <h2>${t('Your change')}</h2>
   <${Difference} before=${textOf(base)} after=${stored} />
@@ -92,7 +99,7 @@ function useSteps({ place, base, text, isChanged, back, conflict, verify }) {
     if (warned === null) {
       setReviewed(null);
       refresh();
-      throw new Error(t('Somebody else changed this entry meanwhile. Nothing was saved.'));
+      throw staleEntryError();
     }
     lateWarning.value = { address: warned && !reviewed.isChecked ? back : '', text: warned };
     leave();
@@ -155,6 +162,7 @@ export function EntryForm(props) {
             `
           : failure(error)
       }
+      ${reviewed && !error && verdictView(reviewed)} ${reachNotice()}
       ${reviewed ? reviewView(reviewed) : props.children}
     </form>
   `;

@@ -6,14 +6,19 @@ import { draftOf, useKeptDraft } from '../parts/draft.js';
 import { useKeptFocus } from '../parts/table.js';
 import { link, query } from '../route.js';
 import { t, user } from '../text.js';
-import { entryLink, findEntry, textOf } from './entries.js';
+import {
+  INTENTIONS_KIND,
+  entryLink,
+  findEntry,
+  findSource,
+  textOf,
+  withDecision,
+} from './entries.js';
+import { waiting } from './frame.js';
 import { ruleText } from './intentions.js';
 import { EntryForm } from './review.js';
-import { RuleFields, without } from './rule.js';
+import { RuleFields } from './rule.js';
 
-const KIND = 'service-intentions';
-
-/** @typedef {{source: string, destination: string}} Names */
 /** @typedef {{id: number, rule: IntentionRule}} Row Its id stays when it moves. */
 /** @typedef {{base: IntentionSource | null, rows: Row[]}} RulesDraft */
 
@@ -78,11 +83,9 @@ const conflictNotice = (theirs, keepMine, takeTheirs) => html`
   </div>
 `;
 
-/** @param {Names & {entry: ConfigEntry | null, title: string, children: View}} props */
+/** @param {IntentionNames & {entry: ConfigEntry | null, title: string, children: View}} props */
 function RulesForm({ source, destination, entry, title, children }) {
-  /** @type {IntentionSource[]} */
-  const sources = entry?.Sources ?? [];
-  const own = sources.find(({ Name, Peer }) => Name === source && !Peer) ?? null;
+  const own = findSource(entry, source);
   const place = `rules ${JSON.stringify([source, destination])}`;
   const [draft, setDraft] = useState(
     /** @returns {RulesDraft} */ () => draftOf(place) ?? draftFrom(own),
@@ -90,15 +93,13 @@ function RulesForm({ source, destination, entry, title, children }) {
   const isChanged = differ(draft, draftFrom(draft.base));
   useKeptDraft(place, isChanged && draft);
   const Permissions = draft.rows.map(({ rule }) => rule);
-  const next = { ...without(own ?? { Name: source }, 'Action'), Permissions };
-  const Sources = own ? sources.with(sources.indexOf(own), next) : [...sources, next];
   const keepMine = () => setDraft({ ...draft, base: own });
   return html`
     <${EntryForm}
       title=${title}
       place=${place}
       base=${entry}
-      text=${textOf({ ...(entry ?? { Kind: KIND, Name: destination }), Sources })}
+      text=${textOf(withDecision(entry, { source, destination }, { Permissions }))}
       isChanged=${isChanged}
       back=${link('intentions')}
       conflict=${differ(own, draft.base) && conflictNotice(own, keepMine, () => setDraft(draftFrom(own)))}
@@ -122,10 +123,10 @@ const protocolNotice = (destination) => html`
   </p>
 `;
 
-/** @param {Names} props */
+/** @param {IntentionNames} props */
 export function RulesPage({ source, destination }) {
   const [entries, chain, traffic] = useLive([
-    `config/${KIND}`,
+    `config/${INTENTIONS_KIND}`,
     /^\w[\w.-]*$/.test(destination) && `discovery-chain/${destination}`,
     `connect/traffic${query({ service: destination })}`,
   ]);
@@ -133,7 +134,7 @@ export function RulesPage({ source, destination }) {
   if (!entries.data)
     return html`
       <${Head} title=${title}><a href=${link('intentions')}>${t('Intentions')}</a><//>
-      ${refusal(entries)}
+      ${refusal(entries)} ${waiting(entries)}
     `;
   /** @type {Record<string, string>} */
   const fallbacks = {
@@ -144,7 +145,7 @@ export function RulesPage({ source, destination }) {
     <${RulesForm}
       source=${source}
       destination=${destination}
-      entry=${findEntry(entries.data, { kind: KIND, name: destination })}
+      entry=${findEntry(entries.data, { kind: INTENTIONS_KIND, name: destination })}
       title=${title}
     >
       ${chain.data?.Chain.Protocol === 'tcp' && protocolNotice(destination)}

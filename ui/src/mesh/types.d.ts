@@ -3,6 +3,8 @@
 interface MeshPair {
   Source: string;
   Destination: string;
+  /** That of the destination, unless it is the shown one. */
+  Datacenter?: string;
   Requests: number;
   Errors: number;
   Denied: number;
@@ -29,11 +31,31 @@ interface MeshTraffic {
   Services?: Record<string, MeshService>;
 }
 
-type Condition = 'failing' | 'blocked' | 'errors' | 'denials' | 'working' | 'idle' | 'unknown';
-type JudgedPair = MeshPair & { isCounted: boolean; condition: Condition };
+type Condition =
+  | 'failing'
+  | 'errors'
+  | 'doubtful'
+  | 'denials'
+  | 'blocked'
+  | 'working'
+  | 'arriving'
+  | 'idle'
+  | 'unknown';
+
+/** What is known about the two ends of a pair. */
+interface PairEnds {
+  /** The proxies of the destination count the calls that arrive. */
+  isCounted: boolean;
+  /** Those of the source count the calls that do not. */
+  isSourceCounted: boolean;
+  hasNoInstance: boolean;
+}
+type JudgedPair = MeshPair & PairEnds & { condition: Condition };
 
 /** A service, or all the callers or callees for which the graph has no room. */
-type GraphNode = { name: string; others?: undefined } | { others: number; name?: undefined };
+type GraphNode =
+  | { name: string; datacenter?: string; others?: undefined }
+  | { others: number; name?: undefined; datacenter?: undefined };
 /** Its ends are places in a list of boxes. */
 type GraphLink = { from: number; to: number };
 interface Picture {
@@ -93,6 +115,7 @@ interface MeshData {
   intentions: Intention[];
 }
 
+type IntentionNames = { source: string; destination: string };
 type EntryId = { kind: string; name: string };
 
 interface ConfigEntry {

@@ -7,7 +7,6 @@ export default {
   'Who calls whom': '调用关系',
   'allowed': '允许',
   'denied': '拒绝',
-  'by request': '按请求决定',
   'Allow': '允许',
   'Deny': '拒绝',
   'It matches {n} calls of the last minute.': '它匹配最近一分钟内的 {n} 次调用。',
@@ -36,8 +35,8 @@ export default {
   'none counted': '未统计到调用',
   'intention': '访问意图',
   'No calls to or from this service are known.': '未发现该服务发出或收到的调用。',
-  'These are the calls of the last minute. Only Tribune’s own proxy counts calls, so failures inside Envoy are missing. A dash means that no proxy has reported any.':
-    '以上是最近一分钟的调用。只有 Tribune 自带的代理会统计调用，因此不含 Envoy 内部的失败。短横线表示没有代理上报过数据。',
+  'These are the calls of the last minute. Only Tribune’s own proxy counts calls, so failures inside Envoy are missing. A dash means that the number is not known: no proxy has reported any, or the caller may be an Envoy.':
+    '以上是最近一分钟的调用。只有 Tribune 自带的代理会统计调用，因此不含 Envoy 内部的失败。短横线表示数字未知：没有代理上报过数据，或调用方可能是 Envoy。',
   '{n} pairs are too many to draw. Choose a service, or search for one.':
     '共有 {n} 对调用关系，无法全部绘制。请选择或搜索一个服务。',
   'Open the service': '打开服务',
@@ -81,6 +80,25 @@ export default {
   'There is no such entry.': '该条目不存在。',
   'Configuration': '配置',
   'What this token may not read is left out.': '此令牌无权读取的内容已略去。',
+  'Calls need {service} on both services and their sidecars, and {node}.':
+    '查看调用需要对两端的服务及其 Sidecar 拥有 {service}，还需要 {node}。',
+  'An intention needs {service} on its destination.': '查看访问意图需要对其目标拥有 {service}。',
+  'An entry of a service or gateway needs {service} on it, and most others need {mesh}.':
+    '查看服务或网关的条目需要对其拥有 {service}，其他条目大多需要 {mesh}。',
+  '{policy}, by the intention * → *': '{policy}（由访问意图 * → * 决定）',
+  '{policy}, unless a hidden intention overrides it': '{policy}，除非被不可见的访问意图覆盖',
+  'may fail': '可能失败',
+  'calls arrive': '调用已到达',
+  'no errors at the destination': '目标端没有错误',
+  'another datacenter': '其他数据中心',
+  '← Scroll sideways for the rest of the graph →': '← 左右滚动可查看图的其余部分 →',
+  'Whether the targets of this entry exist could not be checked.': '无法检查该条目的目标是否存在。',
+  'This token sees no instance and no entry of {names} in {datacenter}. Check the spelling.':
+    '此令牌在 {datacenter} 中看不到 {names} 的任何实例或条目。请检查拼写。',
+  'There is no instance and no entry of {names} in {datacenter}, so requests sent there will fail. Check the spelling.':
+    '{datacenter} 中没有 {names} 的实例或条目，发往那里的请求会失败。请检查拼写。',
+  'The leader counts the calls, so this page has no current ones until there is a leader again.':
+    '调用由 leader 统计，因此在重新选出 leader 之前，本页没有最新数据。',
   'in the table': '见下表',
   'gateway': '网关',
   'The graph could not be loaded. Reload the page to try again.':
@@ -91,7 +109,17 @@ export default {
     '没有访问意图，所有调用均由默认策略决定。可在终端中添加：',
   'The mesh is off on this agent. To turn it on, add this to the configuration of the servers and of this agent:':
     '此 Agent 未启用服务网格。要启用，请在服务器和此 Agent 的配置中加入：',
-  'The servers accept this entry. It is not saved yet.': '该条目已通过服务器校验，但尚未保存。',
+  'The servers of {name} find this entry valid. It is not saved yet.':
+    '该条目已通过 {name} 的服务器校验，但尚未保存。',
+  'Saving needs the primary datacenter, which checks it again.':
+    '保存需要主数据中心，它会再次校验该条目。',
+  'This changes all datacenters that have the same primary, not only {name}.':
+    '此修改会影响主数据中心相同的所有数据中心，而不只是 {name}。',
+  'Somebody else changed this entry meanwhile, or the copy in {name} differs from the primary’s. Nothing was saved.':
+    '其他人在此期间修改了该条目，或 {name} 中的副本与主数据中心不一致。未保存任何内容。',
+  'Somebody else changed this intention meanwhile. Nothing was saved.':
+    '其他人在此期间修改了该访问意图。未保存任何内容。',
+  'The intention is now: {action}': '当前的访问意图：{action}',
   'The servers run an earlier version, and check the entry only when you save it.':
     '服务器运行的是较早的版本，只会在保存时校验该条目。',
   'Somebody else changed this entry meanwhile. Nothing was saved.':
