@@ -431,6 +431,7 @@ test('a route has callers and needs no instance, and its picture ends at a catch
 
 test('calls to another datacenter are not those of the local service', async (t) => {
   await addInstance(east, 'db', 'v1');
+  await east.put('connect/intentions/exact?source=far&destination=db', { Action: 'allow' });
   const Upstreams = [
     { DestinationName: 'db', Datacenter: 'west', LocalBindPort: 9000 },
     { DestinationName: 'alias', LocalBindPort: 9001 },
@@ -446,7 +447,7 @@ test('calls to another datacenter are not those of the local service', async (t)
     Redirect: { Service: 'db', Datacenter: 'west' },
   });
   await page.navigate('east/services/alias');
-  await page.locator('#via').getByRole('link', { name: 'db in west' }).waitFor();
+  await page.sees('Its calls are counted at the services that its routes lead to.');
   await page.navigate('east/services/far');
   await page.sees('Calls that reach another datacenter are counted there.');
   assert.deepEqual(await page.lines('#callees tbody tr'), ['db in west no calls counted – – – –']);

@@ -6,7 +6,6 @@ import { Table } from '../parts/table.js';
 import { go, here, link, linkIn, named, param, shownDatacenter } from '../route.js';
 import { clock, duration, number, rich, t, user, visible } from '../text.js';
 import { causeText } from './causes.js';
-import { datacentersOf } from './chain.js';
 import { code, joined } from './matches.js';
 import { MINUTE_S, countedMinutes, errorShare, latestMinutes, minutesOf } from './rates.js';
 import { sectionHead } from './section.js';
@@ -108,8 +107,8 @@ export function failingCalls(service, { data, error }) {
 }
 
 /** `isRoute`: the service has no instance, and its routes lead to others.
- * @param {{service: string, traffic: Loaded<ServiceTraffic>, chain?: Chain, isRoute: boolean}} props */
-export function Calls({ service, traffic, chain, isRoute }) {
+ * @param {{service: string, traffic: Loaded<ServiceTraffic>,  isRoute: boolean}} props */
+export function Calls({ service, traffic, isRoute }) {
   // Old figures would say that calls work.
   const data = traffic.error?.status ? undefined : traffic.data;
   const { callers, callees } = pairsOf(service, data);
@@ -137,7 +136,7 @@ export function Calls({ service, traffic, chain, isRoute }) {
             peerOf: (pair) => ({ service: pair.Source }),
             empty: empty.callers,
           }),
-        via.length > 0 && routedCallers(via, chain),
+        via.length > 0 && routedCallers(via),
         (callees.length > 0 || !isRoute) &&
           callTable(data, {
             id: 'callees',
@@ -182,10 +181,8 @@ function emptyTexts({ isPartial, isRoute }) {
 }
 
 /** The callers whose calls the routes of the service lead elsewhere.
- * @param {RoutedCaller[]} via @param {Chain} [chain] */
-function routedCallers(via, chain) {
-  const anchors = (/** @type {string} */ service) =>
-    datacentersOf(service, chain).map((datacenter) => peerAnchor({ service, datacenter }));
+ * @param {RoutedCaller[]} via */
+function routedCallers(via) {
   /** @type {Column<RoutedCaller>[]} */
   const columns = [
     {
@@ -195,7 +192,9 @@ function routedCallers(via, chain) {
     {
       title: t('calls are counted at'),
       cell: ({ Targets }) =>
-        Targets.length ? joined(Targets.flatMap(anchors)) : t('None that this token may read.'),
+        Targets.length
+          ? joined(Targets.map((service) => peerAnchor({ service })))
+          : t('None that this token may read.'),
     },
   ];
   return html`

@@ -218,9 +218,7 @@ function review({ entry, draft, health, callsPerMinute }) {
     async run() {
       const Splits = entry.Splits.map((split, at) => ({ ...split, Weight: rows[at].after }));
       const path = `config${query({ cas: entry.ModifyIndex })}`;
-      // `send` would take a header named "flags" for the flags of a key, which are a number.
-      const body = new Blob([JSON.stringify({ ...entry, Splits })]);
-      const { data: isSaved } = await send('PUT', path, { body });
+      const { data: isSaved } = await send('PUT', path, { body: { ...entry, Splits } });
       if (!isSaved) return t('Nothing was saved: somebody else changed this split first.');
       draft.reset();
       return t('Saved.');

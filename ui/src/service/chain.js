@@ -107,14 +107,6 @@ export function routedAway(chain) {
   return staying.includes(true) ? 'some' : 'all';
 }
 
-/** Where a chain leads to a service. The shown datacenter is an empty string.
- * @param {string} service @param {Chain} [chain] */
-export function datacentersOf(service, chain) {
-  const targets = chain ? Object.keys(chain.Targets).map((id) => targetOf(chain, id)) : [];
-  const found = targets.filter((it) => it.service === service).map((it) => it.datacenter);
-  return found.length ? [...new Set(found)] : [''];
-}
-
 /** The kinds of the service's own entries that certainly exist.
  * @param {Chain} chain @param {Route[]} routes */
 export function entryKinds(chain, routes) {

@@ -105,7 +105,7 @@ export function isInMesh(name, { isOff, chain, traffic, inbound, outbound }, ins
 
 /** @param {string} name @param {ServiceMesh} mesh @param {boolean} isRoute */
 export const meshSections = (name, mesh, isRoute) => html`
-  <${Calls} service=${name} traffic=${mesh.traffic} chain=${mesh.chain.data} isRoute=${isRoute} />
+  <${Calls} service=${name} traffic=${mesh.traffic} isRoute=${isRoute} />
   ${
     mesh.chain.data
       ? html`
