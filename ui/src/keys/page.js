@@ -25,7 +25,7 @@ import { Code } from './code.js';
 import { Edit } from './edit.js';
 import { History } from './history.js';
 import { read, toBytes, toText } from './store.js';
-import { isFolderName, viewTabs } from './versions.js';
+import { isFolderName, keyName, viewTabs } from './versions.js';
 
 const TREE_ROWS_STEP = 100;
 const TREE_DEPTH_MAX = 12;
@@ -187,7 +187,7 @@ function Folder({ prefix }) {
       title: t('key'),
       class: 'mono',
       cell: (row) => html`
-        <a href=${keyLink(row.Key)}>${user(row.Key.slice(prefix.length) || row.Key)}</a>
+        <a href=${keyLink(row.Key)}>${keyName(row.Key.slice(prefix.length) || row.Key)}</a>
         ${
           row.Locked &&
           html`

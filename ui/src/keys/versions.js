@@ -5,7 +5,7 @@ import { html, useRef } from '../lib.js';
 import { useLive } from '../live.js';
 import { Table } from '../parts/table.js';
 import { encodePath, fitsPath, folderLink, keyLink, param, query } from '../route.js';
-import { clock, t, user } from '../text.js';
+import { clock, t, user, visible } from '../text.js';
 import { author } from './author.js';
 import { commonFolder } from './store.js';
 
@@ -16,6 +16,20 @@ const LATEST_MAX = 5;
 
 /** As for the API, a final slash makes a folder. @param {string} name */
 export const isFolderName = (name) => !name || name.endsWith('/');
+
+/** A name that is too long for its column breaks after a slash. @param {string} name */
+export const keyName = (name, charsMax = 200) => html`
+  <bdi>
+    ${visible(name, charsMax)
+      .split(/(?<=\/)/)
+      .map(
+        (part) => html`
+          ${part}
+          <wbr />
+        `,
+      )}
+  </bdi>
+`;
 
 /** A view of a key or folder. @param {string} name @param {Params} params */
 export const viewLink = (name, params) =>
@@ -90,7 +104,7 @@ export const changeColumns = (name, href) => [
       versions.slice(0, NAMED_MAX).map(
         (it) => html`
           <div>
-            ${user(it.Key.slice(name.replace(/[^/]*$/, '').length) || it.Key, 80)}${' '}
+            ${keyName(it.Key.slice(name.replace(/[^/]*$/, '').length) || it.Key, 80)}${' '}
             ${
               tagOf(it) &&
               html`
