@@ -111,6 +111,34 @@ async function createCertificates() {
   return settings;
 }
 
+/** Copies the program with a higher version in it. Returns a function that starts a client agent
+ * of that, and returns one that makes it leave. */
+async function prepareNewerAgent(server) {
+  const version = (await run(['version'])).output.match(/v(\d+\.\d+\.\d+)/)[1];
+  const bytes = readFileSync(PROGRAM);
+  for (let at = bytes.indexOf(version); at >= 0; at = bytes.indexOf(version, at + 1))
+    bytes.write('9', at);
+  const program = join(folder, 'tribune');
+  writeFileSync(program, bytes, { mode: 0o700 });
+  const address = newAddress();
+  const flags = {
+    node: 'c3',
+    datacenter: 'east',
+    bind: address,
+    client: address,
+    'retry-join': server.address,
+    'data-dir': join(folder, address),
+    hcl: COMMON,
+  };
+  const args = Object.entries(flags).map(([name, value]) => `-${name}=${value}`);
+  return () => {
+    const child = spawn(program, ['agent', ...args], { stdio: 'ignore' });
+    child.unref();
+    process.on('exit', () => child.kill('SIGKILL'));
+    return () => child.kill('SIGINT');
+  };
+}
+
 export async function startSite() {
   const certificates = await createCertificates();
   const agents = await startAgents(certificates.long.hcl);
@@ -140,6 +168,7 @@ export async function startSite() {
     proxies,
     startProxy,
     reload,
+    prepareNewerAgent: () => prepareNewerAgent(home),
     run: (...args) => run(args, { env }),
     setResponseStatus: (status) => (responseStatus = status),
     shortCertificateEnd: certificates.short.end,

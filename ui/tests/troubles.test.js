@@ -1,6 +1,7 @@
 // Causes trouble in a real cluster. Each kind must appear once within ten seconds, on the page Now
 // and in `tribune status`, and disappear when it is fixed.
 import assert from 'node:assert/strict';
+import { renameSync } from 'node:fs';
 import { join } from 'node:path';
 import { after, test } from 'node:test';
 import { setTimeout as sleep } from 'node:timers/promises';
@@ -34,8 +35,10 @@ const idsOnPage = () =>
 
 async function awaitAllWell() {
   await until('the status is well', async () => {
-    const diagnosis = await status();
-    if (diagnosis.Status !== 'well') throw new Error(JSON.stringify(diagnosis));
+    // Each server notices a repair by itself, and the agent may change its server.
+    const all = await Promise.all([status(), ...servers.map((it) => it.get('status/problems'))]);
+    const unwell = all.find((diagnosis) => diagnosis.Status !== 'well');
+    if (unwell) throw new Error(JSON.stringify(unwell));
     return true;
   });
   await page.sees('All is well');
@@ -239,7 +242,7 @@ async function assertAllViewsAgree(diagnosis) {
   assert.deepEqual(idsOf(limited), ['node-check-failing/c2', 'node-maintenance/s1']);
   assert.doesNotMatch(JSON.stringify(limited), /api|mail|pay|jumpy/);
   const missing = limited.Unchecked.map(({ Detail }) => Detail);
-  assert.deepEqual(missing, ['key:read', 'operator:read', 'service:read']);
+  assert.deepEqual(missing, ['intention:read', 'key:read', 'operator:read', 'service:read']);
 }
 
 const crash = (...agents) => ({
@@ -271,6 +274,35 @@ test('a node, a server and a datacenter that are dead', async (t) => {
   ]);
 });
 
+test('a disk that is gone, and an agent of another release', async (t) => {
+  const leader = await home.get('status/leader');
+  const follower = servers.find((server) => !leader.startsWith(`${server.address}:`));
+  const dataDir = join(folder, follower.address);
+  const startNewer = await site.prepareNewerAgent();
+  let leave;
+  await play(t, [
+    {
+      id: `disk-failing/${follower.name}`,
+      async cause() {
+        renameSync(dataDir, `${dataDir}.away`);
+        await home.put('kv/written', 'now');
+      },
+      says: /The disk of the server s\d needs attention[^]*data directory was removed/,
+      async fix() {
+        await follower.kill();
+        renameSync(`${dataDir}.away`, dataDir);
+        await follower.restart();
+      },
+    },
+    {
+      id: 'releases-differ',
+      cause: () => (leave = startNewer()),
+      says: /The agents run 2 different releases[^]*v9\.[^;]*: c3/,
+      fix: () => leave(),
+    },
+  ]);
+});
+
 test('servers without a leader', (t) =>
   play(t, [
     {
@@ -293,6 +325,13 @@ test('an agent without servers', (t) =>
 
 test('what was not checked is not well', async () => {
   assert.equal((await status('-token=anonymous')).Status, 'unknown');
+  for (const flag of ['-bogus', '-allow-unchecked=bogus'])
+    assert.equal((await site.run('status', flag)).code, EXIT_CODES.unknown);
+  const rules = ['service', 'node'].map((kind) => `${kind}_prefix "" { policy = "read" }`);
+  const token = await home.tokenWith('no-keys', `${rules.join('\n')}\noperator = "read"`);
+  const codeFor = async (area) =>
+    (await site.run('status', `-token=${token}`, `-allow-unchecked=${area}`)).code;
+  assert.deepEqual([await codeFor('calls'), await codeFor('configuration')], [3, 0]);
   await home.kill();
   assert.equal((await site.run('status')).code, EXIT_CODES.unknown);
   await page.getByText('All is well').waitFor({ state: 'detached' });

@@ -160,8 +160,10 @@ fn run_command(console: &mut Console, command: &Command, rest: &[String]) -> Res
         Run::Agent(run) => run(console, rest),
         Run::Flags(run) => {
             let known = command.all_flags();
-            let parsed = flags::parse(&known, rest)
-                .map_err(|error| Failure::with_usage(error.to_string()))?;
+            let parsed = flags::parse(&known, rest).map_err(|error| Failure {
+                code: command.bad_flags_code,
+                ..Failure::with_usage(error.to_string())
+            })?;
             let misplaced = parsed.misplaced(&known).filter(|_| own_words == rest.len());
             run(console, &parsed).map_err(|failure| match (&failure.text, misplaced) {
                 (Some(text), Some(flag)) => {

@@ -1,7 +1,7 @@
 // Each kind of problem in the reader's language, with the page that explains it.
 import { viewLink } from '../keys/versions.js';
 import { bold } from '../parts/basics.js';
-import { link, nodeLink, serviceLink } from '../route.js';
+import { link, linkIn, nodeLink, serviceLink } from '../route.js';
 import { rich, t, user } from '../text.js';
 
 /** Without `why`, the cause is the server's own text.
@@ -23,6 +23,24 @@ export function nameList({ Names, Count }, show) {
   const n = Count - Names.length;
   return n > 0 ? rich('{names} and {n} more', { names, n }) : names;
 }
+
+/** @param {Problem} problem */
+const instanceValues = ({ ServiceID = '', Node = '', Output = '' }) => ({
+  id: user(ServiceID),
+  node: user(Node),
+  output: user(Output, 600),
+});
+
+/** @param {Problem} problem */
+const instanceOutput = (problem) =>
+  rich('Instance {id} on node {node}: {output}', instanceValues(problem));
+
+/** @param {Problem} problem */
+const checkOutput = (problem) =>
+  rich('Check “{check}” of {id} on node {node}: {output}', {
+    ...instanceValues(problem),
+    check: user(problem.Check ?? ''),
+  });
 
 /** @param {Problem} problem @returns {Wording | undefined} */
 function ofServers({ Kind, Node = '' }) {
@@ -101,7 +119,7 @@ function ofDatacenters({ Kind, Datacenter = '' }) {
 }
 
 /** @param {Problem} problem @returns {Wording | undefined} */
-function ofNodes({ Kind, Node = '', Service, Check = '', Total = 0 }) {
+function ofNodes({ Kind, Node = '', Service, Check = '', Output = '', Total = 0 }) {
   const [name, href] = [bold(Node), nodeLink(Node)];
   switch (Kind) {
     case 'node-lost':
@@ -117,6 +135,7 @@ function ofNodes({ Kind, Node = '', Service, Check = '', Total = 0 }) {
     case 'node-check-failing':
       return {
         what: rich('A check of the node {name} fails.', { name }),
+        why: rich('Check “{check}”: {output}', { check: user(Check), output: user(Output, 600) }),
         next: t('Fix what the check reports on that node.'),
         href,
       };
@@ -140,7 +159,8 @@ function ofNodes({ Kind, Node = '', Service, Check = '', Total = 0 }) {
 }
 
 /** @param {Problem} problem @returns {Wording | undefined} */
-function ofServices({ Kind, Service = '', Count = 0, Total = 0, Unavailable }) {
+function ofServices(problem) {
+  const { Kind, Service = '', Count = 0, Total = 0, Unavailable } = problem;
   const [values, href] = [{ name: bold(Service), n: Count, total: Total }, serviceLink(Service)];
   switch (Kind) {
     case 'service-failing':
@@ -151,6 +171,7 @@ function ofServices({ Kind, Service = '', Count = 0, Total = 0, Unavailable }) {
               '{name}: {n} of {total} instances does not pass.|{name}: {n} of {total} instances do not pass.',
               values,
             ),
+        why: checkOutput(problem),
         next: t('Fix what the check reports, and see which instances clients still get.'),
         href,
       };
@@ -160,12 +181,14 @@ function ofServices({ Kind, Service = '', Count = 0, Total = 0, Unavailable }) {
           '{name} has an instance in maintenance.|{name} has {n} instances in maintenance.',
           values,
         ),
+        why: instanceOutput(problem),
         next: t('When the work is done, end it on that node.'),
         href,
       };
     case 'service-drained':
       return {
         what: rich('{name} has a drained instance.|{name} has {n} drained instances.', values),
+        why: instanceOutput(problem),
         next: t('When the work is done, end the drain on the page of the service.'),
         href,
       };
@@ -173,7 +196,8 @@ function ofServices({ Kind, Service = '', Count = 0, Total = 0, Unavailable }) {
 }
 
 /** @param {Problem} problem @returns {Wording | undefined} */
-function ofMesh({ Kind, Service = '', Count = 0, Unavailable }) {
+function ofMesh(problem) {
+  const { Kind, Service = '', Datacenter, Count = 0, Unavailable } = problem;
   const [values, href] = [{ name: bold(Service), n: Count }, serviceLink(Service)];
   switch (Kind) {
     case 'sidecar-failing':
@@ -181,14 +205,20 @@ function ofMesh({ Kind, Service = '', Count = 0, Unavailable }) {
         what: Unavailable
           ? rich('{name} has no healthy sidecar.', values)
           : rich('{name} has a failing sidecar.|{name} has {n} failing sidecars.', values),
+        why: checkOutput(problem),
         next: t('Start the proxy on that node, or read its log.'),
         href,
       };
     case 'calls-failing':
       return {
-        what: rich('Calls to {name} fail.', values),
+        what: Datacenter
+          ? rich('Calls to {name} in {datacenter} fail.', {
+              ...values,
+              datacenter: bold(Datacenter),
+            })
+          : rich('Calls to {name} fail.', values),
         next: t('Find the step at which the calls fail.'),
-        href,
+        href: Datacenter ? linkIn(Datacenter) : href,
       };
     case 'proxy-outdated':
       return {
@@ -196,6 +226,7 @@ function ofMesh({ Kind, Service = '', Count = 0, Unavailable }) {
           '{name} has a proxy that is out of date.|{name} has {n} proxies that are out of date.',
           values,
         ),
+        why: instanceOutput(problem),
         next: t('Read the log of the proxy. For Envoy, ask the agent on that node.'),
         href,
       };

@@ -49,6 +49,12 @@ function entry(problem) {
       <div>
         <p class="what">${what}</p>
         <p class="quiet">${why}</p>
+        ${
+          problem.Calls &&
+          html`
+            <p class="quiet">${user(problem.Calls, 600)}</p>
+          `
+        }
         ${details(problem)}
         <p class="next">${next}</p>
         ${

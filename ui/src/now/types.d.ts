@@ -15,11 +15,13 @@ interface Problem {
   Severity: Health;
   Summary: string;
   Cause: string;
+  Output?: string;
   Since?: string;
   NextStep: string;
   Command?: string;
   Service?: string;
   Node?: string;
+  ServiceID?: string;
   Check?: string;
   Datacenter?: string;
   Prefix?: string;
@@ -31,6 +33,7 @@ interface Problem {
   Unavailable?: SomeNames;
   Affected?: SomeNames;
   Callers?: SomeNames;
+  Calls?: string;
   Copies?: SomeNames;
 }
 

@@ -50,6 +50,8 @@ function reason({ Reason, Detail = '' }) {
       return t('A server runs an older release. Upgrade it.');
     case 'server-behind':
       return t('The server that answers lacks recent changes.');
+    case 'not-reported':
+      return rich('Envoy reports no calls, and runs on {name}.', { name });
     case 'not-asked':
       return rich('The datacenter {name} has not been asked yet.', { name });
   }

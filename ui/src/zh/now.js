@@ -1,6 +1,9 @@
 // The Chinese texts of the page Now.
 export default {
   '{names} and {n} more': '{names} 及另外 {n} 个',
+  'Instance {id} on node {node}: {output}': '节点 {node} 上的实例 {id}：{output}',
+  'Check “{check}” of {id} on node {node}: {output}':
+    '节点 {node} 上 {id} 的检查“{check}”：{output}',
   'This agent reaches no server.': '此 agent 无法连接任何服务器。',
   'Check that the servers run, and that this agent reaches their server port.':
     '请确认服务器正在运行，且此 agent 能访问它们的服务器端口。',
@@ -34,6 +37,7 @@ export default {
   'Start its agent again. If the machine is gone for good, remove the node.':
     '请重新启动其 agent。如果机器已永久下线，请移除该节点。',
   'A check of the node {name} fails.': '节点 {name} 有检查未通过。',
+  'Check “{check}”: {output}': '检查“{check}”：{output}',
   'Fix what the check reports on that node.': '请在该节点上修复检查所报告的问题。',
   'The node {name} is in maintenance.': '节点 {name} 正在维护。',
   'When the work is done, end it on that node.': '完成后，请在该节点上结束维护。',
@@ -52,6 +56,7 @@ export default {
   '{name} has no healthy sidecar.': '{name} 没有健康的 Sidecar。',
   '{name} has {n} failing sidecars.': '{name} 有 {n} 个 Sidecar 异常。',
   'Start the proxy on that node, or read its log.': '请在该节点上启动代理，或查看其日志。',
+  'Calls to {name} in {datacenter} fail.': '对 {datacenter} 中 {name} 的调用失败。',
   'Calls to {name} fail.': '对 {name} 的调用失败。',
   'Find the step at which the calls fail.': '请找出调用在哪一步失败。',
   '{name} has {n} proxies that are out of date.': '{name} 有 {n} 个代理的配置已过时。',
@@ -104,6 +109,7 @@ export default {
   'The leader does not answer.': 'leader 没有响应。',
   'A server runs an older release. Upgrade it.': '有服务器运行着旧版本，请升级。',
   'The server that answers lacks recent changes.': '作出响应的服务器缺少最近的变更。',
+  'Envoy reports no calls, and runs on {name}.': 'Envoy 不报告调用，它运行在 {name} 上。',
   'The datacenter {name} has not been asked yet.': '尚未询问数据中心 {name}。',
   'services': '服务',
   'proxies': '代理',

@@ -21,6 +21,7 @@ use tribune_mesh_model::plan::Plan;
 use tribune_mesh_model::stream::{Report, Update};
 use tribune_mesh_rules::request::{intention_regex_bytes, route_regex_bytes};
 use tribune_pki::built_in::Lifetimes;
+use tribune_replica::agents::ENVOY;
 use tribune_server::mesh::{MeshSettings, MeshState};
 use tribune_sidecar::Options;
 use tribune_state::Caller;
@@ -28,6 +29,8 @@ use tribune_state::Caller;
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
 /// The changes of registrations are taken together for this time.
 const SCAN_PAUSE: Duration = Duration::from_millis(100);
+/// An Envoy that reconnects in between changes no tag.
+const ENVOY_INTERVAL: Duration = Duration::from_secs(5);
 /// An agent that stops gives the requests of its sidecars this long.
 const DRAIN_TIME_MAX: Duration = Duration::from_secs(2);
 
@@ -49,6 +52,22 @@ pub fn server_state(config: &RuntimeConfig) -> MeshState {
 pub async fn restore_roster(api: Arc<Api>, local: Local) -> Task {
     let data_dir = api.config.role.data_dir.as_deref();
     boxed(roster::restore(api.caches.mesh.clone(), local, data_dir).await)
+}
+
+/// Tells the gossip pool while this agent serves an Envoy. Nobody counts its calls, so the servers
+/// must not call them well.
+pub async fn announce_envoy(api: Arc<Api>) {
+    let network = &api.config.network;
+    if network.grpc.is_empty() && network.grpc_tls.is_empty() {
+        return;
+    }
+    loop {
+        let has_envoy = api.monitoring.xds.status().iter().any(|client| client.is_proxy);
+        if api.membership.lan.set_tags([(ENVOY, has_envoy.then_some("1"))]).await.is_err() {
+            return;
+        }
+        sleep(ENVOY_INTERVAL).await;
+    }
 }
 
 /// Runs a proxy for each sidecar of the agent, with the token of its registration.

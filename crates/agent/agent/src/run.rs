@@ -298,6 +298,7 @@ impl Agent {
         let reporting = sync::send::run(reports, node, access.clone(), cluster.clone());
         spawn_until(shutdown, tasks, reporting);
         spawn_until(shutdown, tasks, mesh::restore_roster(handle.api(), local.clone()).await);
+        spawn_until(shutdown, tasks, mesh::announce_envoy(handle.api()));
         let mut listeners = Listeners::open(&config, &handle, shutdown, tasks).await?;
         spawn_until(shutdown, tasks, expiry::warn(own_tls.clone(), pool.clone()));
         gauges::register(&registry, config.clone(), cluster.clone(), pool, own_tls);

@@ -17,6 +17,8 @@ pub struct Command {
     pub flags: &'static [Flag],
     /// The flags of the HTTP API that it has besides its own.
     pub api: Api,
+    /// The exit code if its flags cannot be read.
+    pub bad_flags_code: u8,
     pub run: Run,
 }
 
@@ -74,6 +76,7 @@ impl Command {
         help: "",
         flags: &[],
         api: Api::None,
+        bad_flags_code: 1,
         run: Run::Parent,
     };
 

@@ -5,9 +5,9 @@ use std::time::Duration;
 use serde::Deserialize as _;
 use tribune_api::visible;
 use tribune_cli_base::output::{FORMAT_FLAG, json, wants_json};
-use tribune_cli_base::{Command, Console, Failure, Parsed, Run};
+use tribune_cli_base::{Command, Console, Failure, Flag, Parsed, Run};
 use tribune_client::raw;
-use tribune_diagnosis::report::{Diagnosis, Omitted, Problem, Verdict};
+use tribune_diagnosis::report::{Area, Diagnosis, Omitted, Problem, Verdict};
 
 pub const COMMAND: Command = Command {
     name: "status",
@@ -22,7 +22,14 @@ The exit code is 0 if all is well, 1 for warnings, and 2 if a problem is
 critical. It is 3 if no problem was found but something could not be checked,
 or if the agent gives no answer.
 ",
-    flags: &[FORMAT_FLAG],
+    flags: &[
+        FORMAT_FLAG,
+        Flag::list(
+            "allow-unchecked",
+            "Exit with 0 although this area was not checked, such as calls. May be repeated.",
+        ),
+    ],
+    bad_flags_code: EXIT_UNKNOWN,
     run: Run::Flags(run),
     ..Command::FOR_SERVERS
 };
@@ -49,6 +56,7 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
 
 fn show(console: &mut Console, flags: &Parsed) -> Result<Verdict, Failure> {
     flags.no_words()?;
+    let allowed = allowed_areas(flags)?;
     let (as_json, client) = (wants_json(flags)?, console.client(flags)?);
     let request = async {
         let answer = raw::read(&client, (ROUTE, ""), &[]).timeout(ANSWER_WAIT_MAX).await;
@@ -66,7 +74,21 @@ fn show(console: &mut Console, flags: &Parsed) -> Result<Verdict, Failure> {
     } else {
         console.print(&text(&diagnosis));
     }
-    Ok(diagnosis.status)
+    let mut unchecked = diagnosis.unchecked.iter().flat_map(|gap| &gap.areas);
+    Ok(match diagnosis.status {
+        Verdict::Unknown if unchecked.all(|area| allowed.contains(area)) => Verdict::Well,
+        status => status,
+    })
+}
+
+fn allowed_areas(flags: &Parsed) -> Result<Vec<Area>, Failure> {
+    let area = |name: &String| {
+        Area::ALL.into_iter().find(|area| area.name() == *name).ok_or_else(|| {
+            let names = Area::ALL.map(Area::name).join(", ");
+            Failure::text(format!("Unknown area {name:?}. The areas are: {names}"))
+        })
+    };
+    flags.list("allow-unchecked").iter().map(area).collect()
 }
 
 /// The first line is the whole verdict, since a monitor may show only that.
@@ -110,6 +132,7 @@ fn problem_lines(problem: &Problem) -> Vec<String> {
         ("Down:", unavailable.unwrap_or_default()),
         ("Affects:", problem.affected.to_string()),
         ("Callers:", problem.callers.to_string()),
+        ("Calls:", problem.calls.clone()),
         ("Copies:", problem.copies.to_string()),
         ("Next:", problem.next_step.clone()),
         ("Run:", problem.command.clone()),

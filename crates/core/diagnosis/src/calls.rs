@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 use tribune_state::ServiceName;
 use tribune_state::acl::Resource;
 use tribune_state::config_entry::WILDCARD;
+use tribune_state::connect::FailureCause;
 
 use crate::facts::{Facts, FailingCalls};
 use crate::finding::{Finding, cut_name};
@@ -15,6 +16,27 @@ use crate::viewer::Viewer;
 
 /// A longer chain of failing calls gets more than one entry.
 const CHAIN_LENGTH_MAX: usize = 16;
+
+/// A service that is called. Its name is in lower case, and the own datacenter is empty.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+struct Callee<'a> {
+    datacenter: &'a str,
+    service: ServiceName,
+}
+
+impl<'a> Callee<'a> {
+    fn of(pair: &'a FailingCalls) -> Callee<'a> {
+        Callee { datacenter: &pair.datacenter, service: folded(&pair.destination) }
+    }
+
+    /// What must be broken to explain that calls to it fail.
+    fn dependency(&self) -> Dependency {
+        match self.datacenter {
+            "" => Dependency::Service(self.service.clone()),
+            name => Dependency::Datacenter(name.to_owned()),
+        }
+    }
+}
 
 pub(crate) fn add(
     findings: &mut Vec<Finding>,
@@ -29,70 +51,102 @@ pub(crate) fn add(
     // Nodes come first in the list, so the problem of a service itself replaces theirs.
     let mut explained = BTreeMap::new();
     for (position, finding) in findings.iter().enumerate() {
-        explained.extend(finding.effects.breaks.iter().map(|name| (name.clone(), position)));
+        explained.extend(Dependency::broken_by(finding).map(|broken| (broken, position)));
     }
-    let callees = pairs.iter().map(|pair| (folded(&pair.source), folded(&pair.destination)));
-    let callees = BTreeMap::from_iter(callees.filter(|(source, _)| source.as_str() != WILDCARD));
-    let mut by_origin = BTreeMap::<ServiceName, Vec<&FailingCalls>>::new();
+    let named = pairs.iter().filter(|pair| pair.source != WILDCARD);
+    let by_source = BTreeMap::from_iter(named.map(|pair| (folded(&pair.source), *pair)));
+    let mut by_origin = BTreeMap::<Callee<'_>, Vec<&FailingCalls>>::new();
     for pair in pairs {
-        let origin = origin(folded(&pair.destination), &callees, &explained);
-        by_origin.entry(origin).or_default().push(pair);
+        by_origin.entry(origin(pair, &by_source, &explained)).or_default().push(pair);
     }
     for (origin, mut pairs) in by_origin {
-        if let Some(cause) = explained.get(&origin).and_then(|at| findings.get_mut(*at)) {
+        let dependency = origin.dependency();
+        if let Some(cause) = explained.get(&dependency).and_then(|at| findings.get_mut(*at)) {
+            cause.effects.calls = worst(&origin, &pairs).map(describe).unwrap_or_default();
             add_callers(cause, &pairs);
             continue;
         }
-        let dependency = Dependency::Service(origin.clone());
         pairs.retain(|pair| !history.is_aftermath(&dependency, pair.since_ms));
         findings.extend(of_service(&origin, &pairs));
     }
 }
 
+/// As for `/v1/connect/traffic`, a pair also needs the intentions of its destination.
 fn shown_pairs<'a>(facts: &'a Facts, viewer: Viewer<'_>) -> Vec<&'a FailingCalls> {
     let filter = viewer.filter();
-    let shows = |name: &str| match name {
-        WILDCARD => viewer.reads_all(Resource::Service),
-        name => filter.shows(Resource::Service, name),
+    let shows = |resource, name: &str| match name {
+        WILDCARD => viewer.reads_all(resource),
+        name => filter.shows(resource, name),
     };
     let all = facts.leader.calls.iter().flatten().filter(|_| !viewer.audience.blocks_calls);
-    all.filter(|pair| shows(&pair.source) && shows(&pair.destination)).collect()
+    let shown = all.filter(|pair| {
+        shows(Resource::Service, &pair.source)
+            && shows(Resource::Service, &pair.destination)
+            && shows(Resource::Intention, &pair.destination)
+    });
+    shown.collect()
 }
 
-/// Follows failing calls from a service to the first one that has another problem, or whose own
-/// calls succeed. All services of a circle lead to the same one.
-fn origin(
-    mut service: ServiceName,
-    callees: &BTreeMap<ServiceName, ServiceName>,
-    explained: &BTreeMap<ServiceName, usize>,
-) -> ServiceName {
+/// Follows failing calls to the first service that has another problem, that is not reached at all,
+/// or whose own calls succeed. All services of a circle lead to the same one.
+fn origin<'a>(
+    mut pair: &'a FailingCalls,
+    by_source: &BTreeMap<ServiceName, &'a FailingCalls>,
+    explained: &BTreeMap<Dependency, usize>,
+) -> Callee<'a> {
     let mut chain = Vec::new();
-    while let Some(callee) = callees.get(&service)
-        && !explained.contains_key(&service)
-        && chain.len() < CHAIN_LENGTH_MAX
-    {
-        if let Some(start) = chain.iter().position(|earlier| *earlier == service) {
-            return chain.into_iter().skip(start).min().unwrap_or(service);
+    loop {
+        let callee = Callee::of(pair);
+        if let Some(start) = chain.iter().position(|earlier| *earlier == callee) {
+            return chain.into_iter().skip(start).min().unwrap_or(callee);
         }
-        chain.push(std::mem::replace(&mut service, callee.clone()));
+        let may_pass_on = callee.datacenter.is_empty()
+            && reaches_application(pair.cause)
+            && !explained.contains_key(&callee.dependency())
+            && chain.len() < CHAIN_LENGTH_MAX;
+        match by_source.get(&callee.service).filter(|_| may_pass_on) {
+            Some(next) => pair = next,
+            None => return callee,
+        }
+        chain.push(callee);
     }
-    service
 }
 
-fn of_service(service: &ServiceName, pairs: &[&FailingCalls]) -> Option<Finding> {
-    let is_direct = |pair: &FailingCalls| folded(&pair.destination) == *service;
-    let worst = pairs.iter().max_by_key(|pair| (is_direct(pair), pair.errors))?;
-    let FailingCalls { source, destination, errors, requests, cause, .. } = worst;
-    let cause = format!(
-        "{cause}: {errors} of {requests} calls from {} failed in the last minute",
-        cut_name(source)
-    );
-    let mut finding = Finding::warning(ProblemKind::CallsFailing, service.as_str()).because(&cause);
-    finding.subject.service.clone_from(destination);
-    finding.subject.caller.clone_from(source);
+/// Only an application that gets calls can fail them because its own calls fail.
+fn reaches_application(cause: FailureCause) -> bool {
+    !matches!(
+        cause,
+        FailureCause::NoInstance | FailureCause::Unreachable | FailureCause::ApplicationDown
+    )
+}
+
+fn of_service(callee: &Callee<'_>, pairs: &[&FailingCalls]) -> Option<Finding> {
+    let worst = worst(callee, pairs)?;
+    let key = match callee.datacenter {
+        "" => callee.service.to_string(),
+        datacenter => format!("{}@{datacenter}", callee.service),
+    };
+    let mut finding = Finding::warning(ProblemKind::CallsFailing, &key).because(&describe(worst));
+    finding.subject.service.clone_from(&worst.destination);
+    finding.subject.datacenter.clone_from(&worst.datacenter);
+    finding.subject.caller.clone_from(&worst.source);
     finding.note_time(pairs.iter().map(|pair| pair.since_ms).min());
     add_callers(&mut finding, pairs);
     Some(finding)
+}
+
+fn worst<'a>(callee: &Callee<'_>, pairs: &[&'a FailingCalls]) -> Option<&'a FailingCalls> {
+    pairs.iter().copied().max_by_key(|pair| (Callee::of(pair) == *callee, pair.errors))
+}
+
+fn describe(pair: &FailingCalls) -> String {
+    let (errors, source) = (pair.errors, cut_name(&pair.source));
+    // Another datacenter counts the calls that succeed there.
+    let share = match pair.datacenter.as_str() {
+        "" => format!("{errors} of {}", pair.requests),
+        _ => errors.to_string(),
+    };
+    format!("{}: {share} calls from {source} failed in the last minute", pair.cause.text())
 }
 
 /// Users notice failing calls, so these make any problem critical.

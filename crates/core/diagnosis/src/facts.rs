@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use tribune_state::catalog::CheckRow;
+use tribune_state::connect::FailureCause;
 use tribune_state::push::HeldReport;
 use tribune_state::{Index, View};
 
@@ -63,11 +64,13 @@ pub struct ServerHealth {
 pub struct FailingCalls {
     pub source: String,
     pub destination: String,
+    /// That of the destination; empty for the own one.
+    pub datacenter: String,
     /// Both cover the last minute.
     pub requests: u64,
     pub errors: u64,
     pub since_ms: u64,
-    pub cause: &'static str,
+    pub cause: FailureCause,
 }
 
 #[derive(Clone, Debug, Default)]
@@ -79,6 +82,8 @@ pub struct RunningAgent {
     pub disk: Option<DiskFault>,
     /// The day on which one of its certificates expires, while that is soon.
     pub certificate_end: Option<String>,
+    /// True if it serves an Envoy, which reports no calls.
+    pub has_envoy: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -21,6 +21,7 @@ pub(crate) struct Finding {
     pub key: String,
     pub severity: Severity,
     pub cause: String,
+    pub output: String,
     pub since_ms: Option<u64>,
     pub subject: Subject,
     pub is_flapping: bool,
@@ -36,6 +37,8 @@ pub(crate) struct Effects {
     pub unavailable: BTreeSet<String>,
     pub affected: BTreeSet<String>,
     pub callers: BTreeSet<String>,
+    /// How their calls fail.
+    pub calls: String,
     pub copies: BTreeSet<String>,
     /// The services to which calls may fail because of it, in lower case.
     pub breaks: BTreeSet<ServiceName>,
@@ -79,6 +82,7 @@ impl Finding {
             kind: self.kind,
             severity: self.severity,
             cause: self.cause,
+            output: cut(&self.output, CAUSE_BYTES_MAX),
             since: self.since_ms.map(|ms| GoTime::from_unix_ms(ms - ms % 1000)).unwrap_or_default(),
             subject: Subject {
                 service: cut_name(&self.subject.service),
@@ -97,6 +101,7 @@ impl Finding {
             unavailable: first_names(&self.effects.unavailable),
             affected: first_names(&self.effects.affected),
             callers: first_names(&self.effects.callers),
+            calls: self.effects.calls,
             copies: first_names(&self.effects.copies),
             ..Problem::default()
         };

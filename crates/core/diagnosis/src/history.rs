@@ -31,6 +31,20 @@ pub(crate) enum Dependency {
     Datacenter(String),
 }
 
+impl Dependency {
+    pub fn broken_by(finding: &Finding) -> impl Iterator<Item = Dependency> {
+        let is_datacenter = matches!(
+            finding.kind,
+            ProblemKind::DatacenterUnreachable
+                | ProblemKind::DatacenterNoLeader
+                | ProblemKind::DatacenterNameShared
+        );
+        let datacenter = is_datacenter.then(|| finding.subject.datacenter.clone());
+        let services = finding.effects.breaks.iter().cloned().map(Dependency::Service);
+        services.chain(datacenter.map(Dependency::Datacenter))
+    }
+}
+
 impl History {
     /// To be called with all facts, in their order.
     pub fn observe(&mut self, facts: &Facts) {
@@ -50,7 +64,7 @@ impl History {
         });
         self.since_ms = since.collect();
 
-        let broken = BTreeSet::from_iter(findings.iter().flat_map(broken_by));
+        let broken = BTreeSet::from_iter(findings.iter().flat_map(Dependency::broken_by));
         self.recovered_at_ms.retain(|_, at_ms| now_ms.abs_diff(*at_ms) < AFTERMATH_MS);
         let recovered = self.broken.difference(&broken).map(|cause| (cause.clone(), now_ms));
         self.recovered_at_ms.extend(recovered);
@@ -69,16 +83,4 @@ impl History {
     pub(crate) fn is_aftermath(&self, dependency: &Dependency, since_ms: u64) -> bool {
         self.recovered_at_ms.get(dependency).is_some_and(|at_ms| since_ms <= *at_ms)
     }
-}
-
-fn broken_by(finding: &Finding) -> impl Iterator<Item = Dependency> {
-    let is_datacenter = matches!(
-        finding.kind,
-        ProblemKind::DatacenterUnreachable
-            | ProblemKind::DatacenterNoLeader
-            | ProblemKind::DatacenterNameShared
-    );
-    let datacenter =
-        is_datacenter.then(|| Dependency::Datacenter(finding.subject.datacenter.clone()));
-    finding.effects.breaks.iter().cloned().map(Dependency::Service).chain(datacenter)
 }

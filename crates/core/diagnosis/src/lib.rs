@@ -14,6 +14,7 @@ mod datacenters;
 pub mod facts;
 mod finding;
 mod history;
+mod old_servers;
 pub mod report;
 mod servers;
 #[cfg(test)]
@@ -30,6 +31,7 @@ pub use self::configuration::failed_rollouts;
 use self::facts::Facts;
 use self::finding::Finding;
 pub use self::history::History;
+pub use self::old_servers::{FailingRows, of_old_servers};
 use self::report::{Diagnosis, Omitted, Problem, ProblemKind, Unchecked, UncheckedReason};
 pub use self::viewer::{Audience, Viewer};
 
@@ -63,9 +65,9 @@ pub fn diagnose(facts: &Facts, history: &History, viewer: Viewer<'_>) -> Diagnos
 fn find(facts: &Facts, history: &History, viewer: Viewer<'_>) -> Vec<Finding> {
     let mut findings = catalog::find(facts, viewer);
     servers::add(&mut findings, facts, history, viewer);
+    findings.extend(datacenters::find(facts, history, viewer));
     calls::add(&mut findings, facts, history, viewer);
     findings.extend(configuration::find(facts, viewer));
-    findings.extend(datacenters::find(facts, history, viewer));
     findings.extend(upkeep::find(facts, viewer));
     findings.sort_by(|one, other| one.order().cmp(&other.order()));
     findings
@@ -74,7 +76,7 @@ fn find(facts: &Facts, history: &History, viewer: Viewer<'_>) -> Vec<Finding> {
 /// The diagnosis of an agent that reaches no server of its own datacenter.
 pub fn without_servers(datacenter: &str, cause: &str) -> Diagnosis {
     let finding = Finding::critical(ProblemKind::NoServers, "").because(cause);
-    unanswered(datacenter, vec![finding.into_problem(None)], UncheckedReason::NoServers)
+    unanswered(datacenter, finding.into_problem(None))
 }
 
 /// The diagnosis of another datacenter, none of whose servers answers.
@@ -82,15 +84,10 @@ pub fn of_silent_datacenter(datacenter: &str) -> Diagnosis {
     let mut finding = Finding::critical(ProblemKind::DatacenterUnreachable, datacenter);
     datacenter.clone_into(&mut finding.subject.datacenter);
     let problem = finding.because(datacenters::NO_ANSWER).into_problem(None);
-    unanswered(datacenter, vec![problem], UncheckedReason::NoServers)
+    unanswered(datacenter, problem)
 }
 
-/// The diagnosis of a datacenter whose server is too old to make one.
-pub fn of_old_servers(datacenter: &str) -> Diagnosis {
-    unanswered(datacenter, Vec::new(), UncheckedReason::OldServers)
-}
-
-fn unanswered(datacenter: &str, problems: Vec<Problem>, reason: UncheckedReason) -> Diagnosis {
-    let unchecked = Unchecked::new(report::Area::ALL.to_vec(), reason, "");
-    Diagnosis::new(datacenter, problems, Vec::new(), vec![unchecked])
+fn unanswered(datacenter: &str, problem: Problem) -> Diagnosis {
+    let unchecked = Unchecked::new(report::Area::ALL.to_vec(), UncheckedReason::NoServers, "");
+    Diagnosis::new(datacenter, vec![problem], Vec::new(), vec![unchecked])
 }

@@ -71,6 +71,9 @@ pub struct Problem {
     pub summary: String,
     /// It may contain the output of a check, with any characters.
     pub cause: String,
+    /// That output alone.
+    #[serde(skip_serializing_if = "is_default")]
+    pub output: String,
     /// When it began or, if that is unknown, when the server first saw it.
     #[serde(skip_serializing_if = "is_default")]
     pub since: GoTime,
@@ -99,6 +102,9 @@ pub struct Problem {
     /// The services whose calls fail because of it.
     #[serde(skip_serializing_if = "is_default")]
     pub callers: Names,
+    /// How those calls fail, unless that is the cause.
+    #[serde(skip_serializing_if = "is_default")]
+    pub calls: String,
     /// The copies that do not follow their source because of it.
     #[serde(skip_serializing_if = "is_default")]
     pub copies: Names,
@@ -244,7 +250,7 @@ pub struct Omitted {
 pub struct Unchecked {
     pub areas: Vec<Area>,
     pub reason: UncheckedReason,
-    /// The permission that is missing, or the datacenter that was not asked.
+    /// The permission that is missing, the datacenter that was not asked, or nodes with an Envoy.
     #[serde(default, skip_serializing_if = "is_default")]
     pub detail: String,
     /// All of that in one sentence.
@@ -279,7 +285,7 @@ pub enum Area {
 }
 
 impl Area {
-    pub(crate) const ALL: [Area; 12] = [
+    pub const ALL: [Area; 12] = [
         Area::Services,
         Area::Nodes,
         Area::Proxies,
@@ -293,6 +299,10 @@ impl Area {
         Area::Datacenters,
         Area::Copies,
     ];
+
+    pub fn name(self) -> String {
+        format!("{self:?}").to_lowercase()
+    }
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -309,6 +319,8 @@ pub enum UncheckedReason {
     ServerBehind,
     /// A datacenter has joined a moment ago.
     NotAsked,
+    /// Some proxies report no calls.
+    NotReported,
     /// A reason of a later version.
     #[serde(other)]
     Other,

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use tribune_state::acl::Resource;
 
 use crate::facts::Facts;
+use crate::finding::first_names;
 use crate::report::Area::{
     self, Backups, Calls, Certificates, Configuration, Copies, Datacenters, Disks, Nodes, Proxies,
     Releases, Servers, Services,
@@ -26,7 +27,11 @@ impl<'a> Gaps<'a> {
 }
 
 pub(crate) fn find(facts: &Facts, viewer: Viewer<'_>) -> Vec<Unchecked> {
+    let with_envoy = nodes_with_envoy(facts, viewer);
     let mut gaps = Gaps::default();
+    if let Some(nodes) = &with_envoy {
+        gaps.add(&[Calls], UncheckedReason::NotReported, nodes);
+    }
     add_hidden(&mut gaps, viewer);
     let leader = &facts.leader;
     let of_leader = [
@@ -54,14 +59,23 @@ pub(crate) fn find(facts: &Facts, viewer: Viewer<'_>) -> Vec<Unchecked> {
     gaps.0.into_iter().map(unchecked).collect()
 }
 
+fn nodes_with_envoy(facts: &Facts, viewer: Viewer<'_>) -> Option<String> {
+    let filter = viewer.filter();
+    let names = facts.agents.iter().filter(|agent| agent.has_envoy).map(|agent| &agent.name);
+    let shown = names.filter(|name| filter.shows(Resource::Node, name.as_str()));
+    let shown = BTreeSet::from_iter(shown.cloned());
+    (!shown.is_empty()).then(|| first_names(&shown).to_string())
+}
+
 fn add_hidden(gaps: &mut Gaps<'_>, viewer: Viewer<'_>) {
-    let permissions: [(bool, &str, &[Area]); 4] = [
+    let permissions: [(bool, &str, &[Area]); 5] = [
         (viewer.reads_all(Resource::Service), "service:read", &[Services, Proxies, Calls]),
         (
             viewer.reads_all(Resource::Node),
             "node:read",
             &[Services, Nodes, Proxies, Configuration, Releases],
         ),
+        (viewer.reads_all(Resource::Intention), "intention:read", &[Calls]),
         (viewer.reads_all(Resource::Key), "key:read", &[Configuration]),
         (viewer.has_operator_permission(), "operator:read", OPERATOR_AREAS),
     ];

@@ -28,7 +28,8 @@ pub(crate) fn summary(problem: &Problem) -> String {
         ServiceFailing => format!("{share} {} not pass.", verb("does", "do")),
         SidecarFailing if is_unavailable => format!("{service} has no healthy sidecar."),
         SidecarFailing => format!("{share} {} a failing sidecar.", verb("has", "have")),
-        CallsFailing => format!("Calls to {service} fail."),
+        CallsFailing if datacenter.is_empty() => format!("Calls to {service} fail."),
+        CallsFailing => format!("Calls to {service} in {datacenter} fail."),
         ProxyOutdated => format!("{share} {} a proxy that is out of date.", verb("has", "have")),
         ConfigurationRefused if problem.nodes.count == 1 => {
             format!("The node {node} cannot apply its configuration from {prefix:?}.")
@@ -113,6 +114,9 @@ pub(crate) fn command(problem: &Problem, remote: Option<&str>) -> Option<String>
         SidecarFailing if problem.callers.count > 0 => {
             of_servers("why connection", &[problem.callers.names.first()?, service])
         }
+        CallsFailing if !datacenter.is_empty() => {
+            command_line("status", Some(format!("-datacenter={datacenter}")), &[])
+        }
         CallsFailing => of_servers("why connection", &[caller, service]),
         ProxyOutdated => of_agent("why xds"),
         ConfigurationRefused => of_servers("kv applied", &[prefix]),
@@ -162,12 +166,13 @@ pub(crate) fn unchecked(areas: &[Area], reason: UncheckedReason, detail: &str) -
         UncheckedReason::OldServers => "a server runs an older release; upgrade it".to_owned(),
         UncheckedReason::ServerBehind => "the server that answers lacks recent changes".to_owned(),
         UncheckedReason::NotAsked => format!("{detail} has not been asked yet"),
+        UncheckedReason::NotReported => format!("Envoy reports none, and runs on {detail}"),
         UncheckedReason::Other => String::new(),
     };
     if areas == Area::ALL {
         return format!("everything: {why}");
     }
-    let names = areas.iter().map(|area| format!("{area:?}").to_lowercase());
+    let names = areas.iter().map(|area| area.name());
     format!("{}: {why}", Vec::from_iter(names).join(", "))
 }
 

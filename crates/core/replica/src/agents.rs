@@ -33,6 +33,9 @@ const BUILD: &str = ":tribune";
 /// The tag with the day on which a certificate of the agent expires, while that is soon.
 pub const CERTIFICATE_END: &str = "cert_end";
 
+/// Set while the agent serves an Envoy of the mesh.
+pub const ENVOY: &str = "envoy";
+
 /// The tag of a keeper, with its port.
 pub const KEEPER: &str = "keeper";
 
@@ -45,8 +48,8 @@ pub const PROMOTION: &str = "promotion";
 pub const BAD_TOKEN: &str = "bad_token";
 
 /// The tags that only Tribune's agents have.
-pub const OWN_TAGS: [&str; 8] =
-    [BAD_TOKEN, CERTIFICATE_END, CLUSTER, DISK, KEEPER, PORT_VERSION, PRIMARY, PROMOTION];
+pub const OWN_TAGS: [&str; 9] =
+    [BAD_TOKEN, CERTIFICATE_END, CLUSTER, DISK, ENVOY, KEEPER, PORT_VERSION, PRIMARY, PROMOTION];
 
 /// A pool has the agents of one datacenter. Two agents with one name differ in their id.
 pub const TAG_RULES: TagRules = TagRules { same: Some("dc"), unique: Some("id") };

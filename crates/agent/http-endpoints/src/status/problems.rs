@@ -7,11 +7,17 @@ use std::time::Duration;
 
 use serde_json::Value;
 use tokio::time::timeout;
-use tribune_cluster::ClusterError;
+use tribune_base::clock::wall_ms;
 use tribune_cluster::server_call::{CallOutcome, ServerCall};
-use tribune_diagnosis::{Audience, of_old_servers, of_silent_datacenter, without_servers};
+use tribune_cluster::{ClusterError, Read};
+use tribune_diagnosis::{
+    Audience, FailingRows, PROBLEMS_OF_KIND_MAX, of_old_servers, of_silent_datacenter,
+    without_servers,
+};
 use tribune_http_api::{Api, Call, HttpError, access, options};
 use tribune_http_server::Reply;
+use tribune_state::listing::{List, ListQuery, Listed, StatusSelection};
+use tribune_state::{Caller, query};
 
 /// Enough for a link to replace a server that hangs, and for that one to wait for its leader.
 const SERVER_WAIT_MAX: Duration = Duration::from_secs(4);
@@ -21,9 +27,10 @@ const CONNECTION_WAIT_MAX: Duration = Duration::from_secs(1);
 pub async fn list(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     options::own_datacenter(&call.params, &api.config)?;
     let (layout, audience) = (api.layout(&call.params), audience(&api));
-    let request = api.cluster.call(ServerCall::Diagnose(audience), call.caller);
-    let outcome = if api.config.role.server && !audience.is_remote {
-        Ok(request.await?)
+    let request = api.cluster.call(ServerCall::Diagnose(audience), call.caller.clone());
+    let is_own_server = api.config.role.server && !audience.is_remote;
+    let outcome = if is_own_server {
+        request.await
     } else {
         let is_cut_off = !audience.is_remote && api.cluster.current_server().is_none();
         let wait = if is_cut_off { CONNECTION_WAIT_MAX } else { SERVER_WAIT_MAX };
@@ -37,15 +44,46 @@ pub async fn list(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
             let value = value.map_err(|error| HttpError::internal(error.to_string()))?;
             return Ok(Reply::json(&value, layout));
         }
-        Ok(_) | Err(ClusterError::UnknownRequest) => of_old_servers(datacenter),
+        Ok(_) | Err(ClusterError::UnknownRequest) => {
+            let rows = match audience.blocks_catalog {
+                true => FailingRows::default(),
+                false => failing_rows(&api, &call.caller).await?,
+            };
+            of_old_servers(datacenter, &rows, audience.is_remote.then_some(datacenter.as_str()))
+        }
         Err(ClusterError::NoLeader) if audience.is_remote => of_silent_datacenter(datacenter),
-        Err(ClusterError::NoLeader) => {
+        Err(ClusterError::NoLeader) if !is_own_server => {
             let cause = api.cluster.why_no_leader().await;
             without_servers(datacenter, cause.as_deref().unwrap_or("no server answers in time"))
         }
         Err(error) => return Err(error.into()),
     };
     Ok(Reply::json(&diagnosis, layout))
+}
+
+/// The lists of an older server.
+async fn failing_rows(api: &Api, caller: &Caller) -> Result<FailingRows, ClusterError> {
+    let mut rows = FailingRows::default();
+    for list in [List::Services, List::Nodes] {
+        let wanted = ListQuery {
+            status: Some(StatusSelection::Failing),
+            limit: PROBLEMS_OF_KIND_MAX,
+            now_s: u32::try_from(wall_ms() / 1000).unwrap_or(u32::MAX),
+            ..ListQuery::of(list)
+        };
+        let read = api.cluster.read(query::list(wanted), Read::stale(caller));
+        match timeout(SERVER_WAIT_MAX, read).await {
+            Ok(Ok(listed)) => match &*listed {
+                Listed::Services(page) => rows.services = Some(page.clone()),
+                Listed::Nodes(page) => rows.nodes = Some(page.clone()),
+                _ => {}
+            },
+            Ok(Err(denial @ ClusterError::Denied(_))) => return Err(denial),
+            // The diagnosis says anyway that it is not complete.
+            Ok(Err(_)) | Err(_) => break,
+        }
+    }
+    Ok(rows)
 }
 
 fn audience(api: &Api) -> Audience {
@@ -57,5 +95,39 @@ fn audience(api: &Api) -> Audience {
         blocks_calls: blocks(&["/v1/connect/traffic"]),
         blocks_keys: blocks(&["/v1/kv/"]),
         blocks_operator: blocks(&["/v1/operator/autopilot/state"]),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+    use tribune_diagnosis::report::{Diagnosis, UncheckedReason};
+
+    use crate::tests::memory::{api, ask};
+
+    /// The cluster in memory knows no calls, like a server of an earlier release.
+    #[tokio::test]
+    async fn with_an_old_server_the_failing_services_and_nodes_are_still_listed() {
+        let api = api("");
+        for (node, service, check) in [
+            ("n1", "web", json!({ "CheckID": "a", "ServiceID": "web" })),
+            (
+                "n1",
+                "web-sidecar-proxy",
+                json!({ "CheckID": "b", "ServiceID": "web-sidecar-proxy" }),
+            ),
+            ("n2", "db", json!({ "CheckID": "serfHealth" })),
+        ] {
+            let service = json!({ "Service": service });
+            let body =
+                json!({ "Node": node, "Address": "::1", "Service": service, "Check": check });
+            assert_eq!(ask(&api, "PUT /v1/catalog/register", &body.to_string()).await.0, 200);
+        }
+        let (_, text) = ask(&api, "GET /v1/status/problems", "").await;
+        let diagnosis: Diagnosis = serde_json::from_str(&text).unwrap();
+        let ids = Vec::from_iter(diagnosis.problems.iter().map(|problem| problem.id.as_str()));
+        assert_eq!(ids, ["node-lost/n2", "service-failing/web"]);
+        assert_eq!(diagnosis.problems[0].unavailable.names, ["db"]);
+        assert_eq!(diagnosis.unchecked[0].reason, UncheckedReason::OldServers);
     }
 }

@@ -9,14 +9,11 @@ use tribune_state::catalog::{CheckRow, ServiceRow};
 use tribune_state::{NodeName, ServiceName};
 
 use super::standing::{Standing, is_sidecar};
-use super::{is_critical, is_failing, is_flapping, of_check, proxy_note, since_ms};
+use super::{
+    ALIAS, SIDECAR_SUFFIX, is_critical, is_failing, is_flapping, of_check, proxy_note, since_ms,
+};
 use crate::finding::Finding;
 use crate::report::{ProblemKind, Severity};
-
-/// The type of a check that repeats the status of others.
-const ALIAS: &str = "alias";
-/// The default id of a sidecar is that of its instance with this ending.
-const SIDECAR_SUFFIX: &str = "-sidecar-proxy";
 
 /// What one check says about an instance.
 #[derive(Clone, Copy)]
@@ -130,7 +127,7 @@ fn of_service(symptoms: &[Symptom<'_>], standing: &Standing<'_>) -> Option<Findi
     if is_unavailable {
         finding.effects.unavailable.insert(service.to_string());
     }
-    if is_unavailable || worst.is_failure() {
+    if is_unavailable || worst.is_failure() && is_critical(worst.check) {
         finding.effects.breaks.insert(service.folded());
     }
     finding.severity = Severity::critical_if(is_unavailable && worst.is_failure());

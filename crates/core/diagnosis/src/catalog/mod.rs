@@ -2,6 +2,7 @@
 //!
 //! Invariant: nothing on a lost node is a problem of its own, since its checks are not current.
 
+mod aliases;
 mod instances;
 mod nodes;
 mod standing;
@@ -18,6 +19,11 @@ use crate::finding::{Finding, cut_name};
 use crate::report::{ProblemKind, Subject};
 use crate::viewer::Viewer;
 
+/// The type of a check that repeats the status of others.
+const ALIAS: &str = "alias";
+/// The default id and name of a sidecar are those of its instance with this ending.
+pub(crate) const SIDECAR_SUFFIX: &str = "-sidecar-proxy";
+
 /// The checks that fail, flap, or end with a note about a proxy. This visits all checks, but a
 /// check becomes notable only when the catalog changes.
 pub fn notable_checks(view: &View, now_ms: u64) -> Arc<[Arc<CheckRow>]> {
@@ -31,9 +37,11 @@ pub(crate) fn find(facts: &Facts, viewer: Viewer<'_>) -> Vec<Finding> {
     if viewer.audience.blocks_catalog {
         return Vec::new();
     }
-    let standing = Standing::new(facts, viewer);
+    let mut standing = Standing::new(facts, viewer);
+    let echoes = aliases::take(&mut standing);
     let mut findings = nodes::find(&standing);
     findings.extend(instances::find(&standing));
+    aliases::add_effects(&mut findings, &echoes, &standing);
     findings
 }
 
@@ -60,27 +68,27 @@ fn proxy_note(check: &CheckRow) -> Option<&str> {
 }
 
 /// A finding with the details of the check that shows it.
-fn of_check(kind: ProblemKind, key: &str, check: &CheckRow, now_ms: u64) -> Finding {
+pub(crate) fn of_check(kind: ProblemKind, key: &str, check: &CheckRow, now_ms: u64) -> Finding {
     let name = if check.name.is_empty() { check.id.as_str() } else { &check.name };
     let output = [&check.output, &check.notes].into_iter().find(|text| !text.is_empty());
     let output = output.map_or("no output yet", |output| output.trim());
     let (node, check_name) = (cut_name(check.node.as_str()), cut_name(name));
-    let place = match check.service_id.as_str() {
-        id if id == check.service_name.as_str() => node.clone(),
-        id => format!("{node}, {}", cut_name(id)),
+    let output = match kind {
+        ProblemKind::ProxyOutdated => proxy_note(check).unwrap_or(output),
+        _ => output,
     };
+    let place = format!("{} on {node}", cut_name(check.service_id.as_str()));
     let cause = match kind {
         ProblemKind::NodeLost => "its agent does not answer".to_owned(),
         ProblemKind::CheckFlapping => {
             "its status has changed at least four times in ten minutes".to_owned()
         }
         ProblemKind::NodeMaintenance => output.to_owned(),
-        ProblemKind::NodeCheckFailing => format!("{check_name}: {output}"),
-        ProblemKind::ServiceMaintenance | ProblemKind::ServiceDrained => {
-            format!("{place}: {output}")
-        }
-        ProblemKind::ProxyOutdated => format!("{place}: {}", proxy_note(check).unwrap_or(output)),
-        _ => format!("{place}, {check_name}: {output}"),
+        ProblemKind::NodeCheckFailing => format!("check {check_name:?}: {output}"),
+        ProblemKind::ServiceMaintenance
+        | ProblemKind::ServiceDrained
+        | ProblemKind::ProxyOutdated => format!("{place}: {output}"),
+        _ => format!("check {check_name:?} of {place}: {output}"),
     };
     // The status of a check says nothing about when these began.
     let is_timed = !matches!(kind, ProblemKind::ProxyOutdated | ProblemKind::CheckFlapping);
@@ -88,6 +96,7 @@ fn of_check(kind: ProblemKind, key: &str, check: &CheckRow, now_ms: u64) -> Find
     let finding = Finding {
         subject: Subject { node, service_id, check: check_name, ..Subject::default() },
         is_flapping: is_flapping(check, now_ms),
+        output: output.to_owned(),
         since_ms: since_ms(check).filter(|_| is_timed),
         ..Finding::warning(kind, key)
     };

@@ -4,7 +4,7 @@ use tribune_api::time::GoTime;
 
 use super::*;
 use crate::report::{ProblemKind, Severity, UncheckedReason, Verdict};
-use crate::{PROBLEMS_OF_KIND_MAX, of_old_servers, without_servers};
+use crate::{FailingRows, PROBLEMS_OF_KIND_MAX, of_old_servers, without_servers};
 
 #[test]
 fn a_service_is_one_problem_with_its_cause_time_and_command() {
@@ -17,7 +17,7 @@ fn a_service_is_one_problem_with_its_cause_time_and_command() {
     world.set_instance("n2", "web", "critical");
     world.now_ms += 5000;
     let first = world.expect(&["warning: web: 1 of 2 instances does not pass."]);
-    assert_eq!(first.cause, "n2, web: it is critical");
+    assert_eq!(first.cause, r#"check "web" of web on n2: it is critical"#);
     assert_eq!(first.since, GoTime::from_unix_ms(START_MS + 5000));
     assert_eq!(first.command, "tribune why service web");
 
@@ -117,7 +117,8 @@ fn only_the_note_of_a_proxy_says_that_it_is_outdated() {
     world.now_ms += 60_000;
     world.register("n1", Some(sidecar("db")), noted("db:1"));
     let problem = world.expect(&["warning: db: 1 of 1 instance has a proxy that is out of date."]);
-    assert_eq!(problem.cause, "n1: The proxy may have an old configuration: it is away.");
+    let note = "The proxy may have an old configuration: it is away.";
+    assert_eq!(problem.cause, format!("db-sidecar-proxy on n1: {note}"));
 }
 
 #[test]
@@ -133,6 +134,50 @@ fn failing_calls_are_one_problem_for_a_chain_and_for_a_circle() {
 }
 
 #[test]
+fn a_service_that_calls_do_not_reach_stays_listed_when_its_own_calls_fail() {
+    let mut world = World::new();
+    world.fail_calls("web", "api").cause = FailureCause::ApplicationDown;
+    world.fail_calls("api", "db");
+    world.expect(&["critical: Calls to api fail.", "critical: Calls to db fail."]);
+}
+
+#[test]
+fn only_a_critical_check_explains_failing_calls_and_keeps_their_cause() {
+    let mut world = World::new();
+    world.fail_calls("web", "db");
+    world.set_instance("n1", "db", "warning");
+    world.expect(&["critical: Calls to db fail.", "warning: db: 1 of 1 instance does not pass."]);
+    world.set_instance("n1", "db", "critical");
+    let problem = world.expect(&["critical: db has no healthy instance."]);
+    let calls = "no response in time: 9 of 10 calls from web failed in the last minute";
+    assert_eq!(problem.calls, calls);
+}
+
+#[test]
+fn a_service_that_is_an_alias_of_a_failing_one_is_its_effect() {
+    let mut world = World::new();
+    let output = tribune_api::messages::alias_failing("answers", "it is critical");
+    let alias = CheckRow { kind: "alias".into(), output, ..check("front", "critical") };
+    world.register("n1", Some(instance("front")), alias);
+    world.expect(&["critical: front has no healthy instance."]);
+    let origin = CheckRow { name: "answers".into(), ..check("store", "critical") };
+    world.register("n1", Some(instance("store")), origin);
+    let problem = world.expect(&["critical: store has no healthy instance."]);
+    assert_eq!(problem.affected.names, ["front"]);
+}
+
+#[test]
+fn calls_are_hidden_without_the_intentions_of_their_destination() {
+    let mut world = World::new();
+    world.fail_calls("web", "db");
+    let all = |resource, access| Rule { resource, is_prefix: true, name: String::new(), access };
+    assert_eq!(world.diagnose_by([all(Resource::Service, Access::Read)].into()).total, 1);
+    let rules = [all(Resource::Service, Access::Read), all(Resource::Intention, Access::Deny)];
+    let diagnosis = world.diagnose_by(rules.into());
+    assert_eq!((diagnosis.total, diagnosis.unchecked[0].detail.as_str()), (0, "intention:read"));
+}
+
+#[test]
 fn a_limited_token_learns_nothing_of_other_rows_and_is_told_so() {
     let mut world = World::new();
     world.set_instance("n1", "secret", "critical");
@@ -143,7 +188,10 @@ fn a_limited_token_learns_nothing_of_other_rows_and_is_told_so() {
     let diagnosis = world.diagnose_with(&readable);
     assert_eq!((diagnosis.status, diagnosis.total), (Verdict::Unknown, 0));
     let missing = Vec::from_iter(diagnosis.unchecked.iter().map(|gap| gap.detail.as_str()));
-    assert_eq!(missing, ["key:read", "node:read", "operator:read", "service:read"]);
+    assert_eq!(
+        missing,
+        ["intention:read", "key:read", "node:read", "operator:read", "service:read"]
+    );
 
     world.set_instance("n1", "web", "passing");
     world.set_node("n1", "disk", "critical");
@@ -199,7 +247,7 @@ fn an_agent_without_an_answer_is_never_well() {
     let cut_off = without_servers("east", "no server is known");
     assert_eq!(lines(&cut_off), ["critical: This agent reaches no server."]);
     assert_eq!(cut_off.unchecked[0].summary, "everything: no server answers");
-    assert_eq!(of_old_servers("east").status, Verdict::Unknown);
+    assert_eq!(of_old_servers("east", &FailingRows::default(), None).status, Verdict::Unknown);
 }
 
 #[test]

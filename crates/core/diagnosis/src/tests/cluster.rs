@@ -107,6 +107,27 @@ fn a_dead_datacenter_is_listed_once_and_not_for_each_copy() {
 }
 
 #[test]
+fn calls_to_another_datacenter_are_not_blamed_on_the_local_service() {
+    let mut world = World::new();
+    probe_west(&mut world, ProbeOutcome::Answered);
+    world.set_instance("n1", "db", "critical");
+    world.fail_calls("web", "db").datacenter = "west".to_owned();
+    let local = "critical: db has no healthy instance.";
+    world.expect(&[local, "critical: Calls to db in west fail."]);
+    probe_west(&mut world, ProbeOutcome::Silent);
+    world.expect(&["critical: The datacenter west does not answer.", local]);
+}
+
+#[test]
+fn the_calls_of_envoy_are_not_checked() {
+    let mut world = World::new();
+    world.agents = vec![agent("n1"), RunningAgent { has_envoy: true, ..agent("n2") }];
+    let diagnosis = world.diagnose();
+    assert_eq!(diagnosis.status, Verdict::Unknown);
+    assert_eq!(diagnosis.unchecked[0].summary, "calls: Envoy reports none, and runs on n2");
+}
+
+#[test]
 fn other_datacenters_have_one_problem_each() {
     let mut world = World::new();
     world.federation.others = vec![OtherDatacenter { name: "west".to_owned(), probe: None }];

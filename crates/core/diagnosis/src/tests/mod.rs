@@ -8,6 +8,7 @@ use std::sync::Arc;
 use tribune_api::catalog::rules::KIND_CONNECT_PROXY;
 use tribune_state::acl::{Access, AclSettings, NamedRules, Resolver, Resource, Rule, TokenRules};
 use tribune_state::catalog::{CatalogCommand, CheckRow, NodeRow, Register, ServiceRow};
+use tribune_state::connect::FailureCause;
 use tribune_state::level::LEVEL_MAX;
 use tribune_state::system::SystemCommand;
 use tribune_state::{Caller, Command, Entry, LogIndex, Outcome, Rights, Stamp, Store};
@@ -81,15 +82,18 @@ impl World {
         self.register(node, Some(sidecar(service)), alias);
     }
 
-    fn fail_calls(&mut self, source: &str, destination: &str) {
-        self.leader.calls.as_mut().unwrap().push(FailingCalls {
+    fn fail_calls(&mut self, source: &str, destination: &str) -> &mut FailingCalls {
+        let pairs = self.leader.calls.as_mut().unwrap();
+        pairs.push(FailingCalls {
             source: source.to_owned(),
             destination: destination.to_owned(),
+            datacenter: String::new(),
             requests: 10,
             errors: 9,
             since_ms: self.now_ms,
-            cause: "no response in time",
+            cause: FailureCause::Timeout,
         });
+        pairs.last_mut().unwrap()
     }
 
     fn diagnose_for(&mut self, viewer: Viewer<'_>) -> Diagnosis {
@@ -128,7 +132,10 @@ impl World {
             name: (*name).to_owned(),
             access: Access::Read,
         };
-        let rules: Arc<[Rule]> = readable.iter().map(rule).collect();
+        self.diagnose_by(readable.iter().map(rule).collect())
+    }
+
+    fn diagnose_by(&mut self, rules: Arc<[Rule]>) -> Diagnosis {
         let policies = vec![NamedRules { name: "policy".into(), rules }];
         let rules = TokenRules { policies, ..TokenRules::none(false) };
         let rights: Rights =

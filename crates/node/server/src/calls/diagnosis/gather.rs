@@ -12,7 +12,7 @@ use tribune_diagnosis::facts::{
 use tribune_diagnosis::report::UncheckedReason;
 use tribune_diagnosis::{failed_rollouts, notable_checks};
 use tribune_gossip::Member;
-use tribune_replica::agents::CERTIFICATE_END;
+use tribune_replica::agents::{CERTIFICATE_END, ENVOY};
 use tribune_replica::disk_health::DiskHealth;
 use tribune_replica::requests::ServerAccess as _;
 use tribune_state::connect::{PairCalls, PairSelection};
@@ -86,10 +86,11 @@ fn failing(pair: PairCalls) -> Option<FailingCalls> {
     Some(FailingCalls {
         source: pair.source,
         destination: pair.destination,
+        datacenter: pair.datacenter,
         requests: pair.minute.requests,
         errors: pair.minute.errors,
         since_ms: failing.since_ms,
-        cause: failing.cause.text(),
+        cause: failing.cause,
     })
 }
 
@@ -122,6 +123,7 @@ fn agents(server: &Server, view: &View) -> Vec<RunningAgent> {
             build: String::new(),
             disk: disk_fault(server.shared.role().disk),
             certificate_end: own_end.and_then(|end| end()),
+            has_envoy: false,
         }];
     };
     let agent = |member: &Member| RunningAgent {
@@ -129,6 +131,7 @@ fn agents(server: &Server, view: &View) -> Vec<RunningAgent> {
         build: member.tags.get("build").unwrap_or_default().to_owned(),
         disk: disk_fault(DiskHealth::of(member)),
         certificate_end: member.tags.get(CERTIFICATE_END).map(str::to_owned),
+        has_envoy: member.tags.get(ENVOY).is_some(),
     };
     let members = pool.members_in(&server.profile.datacenter);
     let running = members.iter().filter(|it| it.status == tribune_gossip::MemberStatus::Alive);

@@ -1,0 +1,75 @@
+//! Alias checks repeat the status of another service or node. A service that fails only by one is
+//! an effect of that problem. `instances` deals with the aliases of sidecars.
+
+use std::collections::BTreeMap;
+
+use tribune_api::messages::alias_failing;
+use tribune_state::catalog::CheckRow;
+
+use super::standing::{Standing, is_sidecar};
+use super::{ALIAS, is_critical, is_failing};
+use crate::finding::Finding;
+use crate::report::{ProblemKind, Severity};
+
+/// A failing alias check, and the check that it repeats.
+pub(super) struct Echo<'a> {
+    alias: &'a CheckRow,
+    origin: &'a CheckRow,
+}
+
+/// Takes the aliases whose origin is known out of the checks. Only their output names it.
+pub(super) fn take<'a>(standing: &mut Standing<'a>) -> Vec<Echo<'a>> {
+    let failing = || standing.checks.iter().copied().filter(|check| is_failing(check));
+    if !failing().any(|check| check.kind == ALIAS) {
+        return Vec::new();
+    }
+    let mut origins = BTreeMap::<String, Vec<&CheckRow>>::new();
+    for check in failing().filter(|check| check.kind != ALIAS) {
+        origins.entry(alias_failing(&check.name, "")).or_default().push(check);
+    }
+    let (tables, mut echoes) = (standing.tables, Vec::new());
+    standing.checks.retain(|alias| {
+        let row = tables.service(&alias.node, &alias.service_id);
+        if alias.kind != ALIAS || !is_failing(alias) || row.is_none_or(|row| is_sidecar(row)) {
+            return true;
+        }
+        let nearest = origins.range(..=alias.output.clone()).next_back();
+        let named = nearest.filter(|(start, _)| alias.output.starts_with(start.as_str()));
+        let origin = named.and_then(|(_, all)| all.iter().min_by_key(|it| it.node != alias.node));
+        echoes.extend(origin.map(|origin| Echo { alias, origin }));
+        origin.is_none()
+    });
+    echoes
+}
+
+pub(super) fn add_effects(findings: &mut [Finding], echoes: &[Echo<'_>], standing: &Standing<'_>) {
+    // By whether it is about a node, and its key. Failures come before planned work.
+    let mut positions = BTreeMap::new();
+    for (position, finding) in findings.iter().enumerate() {
+        if !matches!(finding.kind, ProblemKind::CheckFlapping | ProblemKind::ProxyOutdated) {
+            let is_of_node = finding.subject.service.is_empty();
+            positions.entry((is_of_node, finding.key.clone())).or_insert(position);
+        }
+    }
+    for Echo { alias, origin } in echoes {
+        let key = match standing.tables.service(&origin.node, &origin.service_id) {
+            None => (true, origin.node.folded().to_string()),
+            Some(row) if is_sidecar(row) => (false, row.proxy_destination.folded().to_string()),
+            Some(row) => (false, row.service.folded().to_string()),
+        };
+        let Some(cause) = positions.get(&key).and_then(|at| findings.get_mut(*at)) else {
+            continue;
+        };
+        let name = alias.service_name.to_string();
+        if name != cause.subject.service && !cause.effects.unavailable.contains(&name) {
+            cause.effects.affected.insert(name);
+        }
+        if is_critical(alias) {
+            cause.effects.breaks.insert(alias.service_name.folded());
+        }
+        let is_failure = matches!(cause.kind, ProblemKind::ServiceFailing);
+        if is_failure && standing.instances(&alias.service_name).count == 0 {
+            cause.severity = Severity::Critical;
+        }
+    }
+}
