@@ -19,9 +19,19 @@ pub struct Traffic {
     /// The services of the pairs, as far as they are registered.
     #[serde(default)]
     pub services: BTreeMap<String, TrafficService>,
-    /// Only in the response about one service.
+    /// This and the next are only in the response about one service.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub via: Vec<RoutedCaller>,
     #[serde(flatten)]
     pub span: Option<HistorySpan>,
+}
+
+/// A caller that asks for the service, and whose calls are counted at others.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub struct RoutedCaller {
+    pub source: String,
+    pub targets: Vec<String>,
 }
 
 /// The time that the history of the pairs covers, in seconds since 1970.
@@ -52,6 +62,9 @@ pub struct TrafficService {
 pub struct TrafficPair {
     pub source: String,
     pub destination: String,
+    /// That of the destination, if it is another one.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub datacenter: String,
     /// True if the plan of one of the source's proxies leads to the destination.
     #[serde(rename = "Declared")]
     pub is_declared: bool,

@@ -184,7 +184,9 @@ impl Planned {
         Ok(Planned {
             target: target.clone(),
             backend: backend.into(),
-            sent: caller.map(|own| monitor.sent_counters(&own.service, expected.clone())),
+            sent: caller.map(|own| {
+                monitor.sent_counters(&own.service, expected.clone(), &target.source.datacenter)
+            }),
             limits,
             identity: own.cloned(),
             expected,

@@ -60,10 +60,9 @@ impl Counters {
         self.errors.fetch_add(1, Relaxed);
     }
 
-    /// Says of an error that its caller had given up.
+    /// Says of an error that the proxy of its caller counts it too.
     pub fn add_late_error(&self) {
         self.late_errors.fetch_add(1, Relaxed);
-        self.note_cause(FailureCause::Timeout);
     }
 
     pub fn note_cause(&self, cause: FailureCause) {
@@ -139,6 +138,7 @@ impl Incoming {
 #[derive(Default)]
 pub(crate) struct SentCounters {
     answered: AtomicU64,
+    error_responses: AtomicU64,
     unreached: AtomicU64,
     unanswered: AtomicU64,
     cause: LastCause,
@@ -149,6 +149,10 @@ impl SentCounters {
         self.answered.fetch_add(1, Relaxed);
     }
 
+    pub fn add_error_response(&self) {
+        self.error_responses.fetch_add(1, Relaxed);
+    }
+
     pub fn add_failure(&self, cause: FailureCause) {
         self.cause.replace(Some(cause));
         let was_sent = matches!(cause, FailureCause::Timeout | FailureCause::Broken);
@@ -156,19 +160,22 @@ impl SentCounters {
     }
 
     fn read(&self) -> News {
-        let errors = self.unreached.load(Relaxed) + self.unanswered.load(Relaxed);
+        let failures = self.unreached.load(Relaxed) + self.unanswered.load(Relaxed);
+        let errors = failures + self.error_responses.load(Relaxed);
         News { calls: self.answered.load(Relaxed) + errors, errors }
     }
 
     fn take(&self) -> SentCalls {
         let (unreached, unanswered) =
             (self.unreached.swap(0, Relaxed), self.unanswered.swap(0, Relaxed));
+        let error_responses = self.error_responses.swap(0, Relaxed);
         SentCalls {
-            destination: String::new(),
-            calls: self.answered.swap(0, Relaxed) + unreached + unanswered,
+            calls: self.answered.swap(0, Relaxed) + error_responses + unreached + unanswered,
+            error_responses,
             unreached,
             unanswered,
             cause: self.cause.replace(None),
+            ..SentCalls::default()
         }
     }
 }
@@ -191,7 +198,8 @@ impl Outgoing {
             return None;
         }
         let sent = self.counters.take();
-        let news = News { calls: sent.calls, errors: sent.unreached + sent.unanswered };
+        let errors = sent.error_responses + sent.unreached + sent.unanswered;
+        let news = News { calls: sent.calls, errors };
         self.pace.note_report(second, news);
         if news.errors > 0 {
             self.quiet_from = second + AFTER_FAILURE_S;

@@ -12,6 +12,7 @@ mod headers;
 mod hygiene;
 mod listener;
 mod monitor;
+mod outcome;
 mod routing;
 mod session;
 pub mod stream;

@@ -51,6 +51,7 @@ struct Callee {
     source: String,
     /// It has the name of the destination, which a prepared query decides.
     expected: Arc<Expected>,
+    datacenter: String,
     calls: Outgoing,
 }
 
@@ -96,10 +97,16 @@ impl Monitor {
     }
 
     /// Counts the calls to a target of the plan, for as long as somebody holds the counters.
-    pub fn sent_counters(&self, source: &str, expected: Arc<Expected>) -> Arc<SentCounters> {
+    pub fn sent_counters(
+        &self,
+        source: &str,
+        expected: Arc<Expected>,
+        datacenter: &str,
+    ) -> Arc<SentCounters> {
         let calls = Outgoing::default();
         let counters = calls.counters.clone();
-        self.state().callees.push(Callee { source: source.to_owned(), expected, calls });
+        let (source, datacenter) = (source.to_owned(), datacenter.to_lowercase());
+        self.state().callees.push(Callee { source, expected, datacenter, calls });
         counters
     }
 
@@ -132,13 +139,13 @@ impl Monitor {
                 by_service.entry(key.destination.clone()).or_default().received.push(calls);
             }
         }
-        for Callee { source, expected, calls } in &mut state.callees {
+        for Callee { source, expected, datacenter, calls } in &mut state.callees {
             let Some(calls) = calls.report(state.seconds) else { continue };
             let destination = expected.service.borrow().clone();
             // The id of a prepared query that has never been answered lets anybody run it.
             if !is_uuid(&destination) {
                 let sent = &mut by_service.entry(source.clone()).or_default().sent;
-                sent.push(SentCalls { destination, ..calls });
+                sent.push(SentCalls { destination, datacenter: datacenter.clone(), ..calls });
             }
         }
         state.callees.retain(|callee| !callee.calls.has_ended());
@@ -268,7 +275,7 @@ mod tests {
             let service = tokio::sync::watch::Sender::new(name.to_owned());
             let expected = Arc::new(Expected { service, datacenter: String::new() });
             let cause = tribune_state::connect::FailureCause::NoInstance;
-            monitor.sent_counters("web", expected).add_failure(cause);
+            monitor.sent_counters("web", expected, "dc1").add_failure(cause);
         }
         let [Report::Traffic(report)] = &*monitor.tick() else { panic!() };
         let [sent] = &*report.sent else { panic!() };

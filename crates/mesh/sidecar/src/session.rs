@@ -18,14 +18,14 @@ use tribune_balancer::proxy::{Failure, Refusal};
 use tribune_mesh_model::identity::ServiceIdentity;
 use tribune_mesh_model::plan::{Role, SourceKind};
 use tribune_mesh_rules::intention::{Call, Decision};
-use tribune_state::connect::FailureCause;
 
 use crate::access_log::Access;
-use crate::counters::{Counters, SentCounters};
+use crate::counters::Counters;
 use crate::headers::{HeaderChanges, Sender};
 use crate::hygiene::remove_identity;
 use crate::listener::{Listener, Site, Sites, role_name};
 use crate::monitor::Monitor;
+use crate::outcome::{CallOutcome, has_grpc_error};
 use crate::routing::{Chosen, check_slashes, choose, with_request};
 
 pub(crate) struct Connection {
@@ -61,9 +61,7 @@ struct OpenExchange {
     began: Instant,
     /// None until there is a response.
     status: Cell<Option<StatusCode>>,
-    /// For a call into the mesh, until it is counted there.
-    sent: Cell<Option<Arc<SentCounters>>>,
-    is_for_application: bool,
+    outcome: CallOutcome,
 }
 
 impl Connection {
@@ -214,14 +212,14 @@ impl Session for Connection {
         let chosen = choose(&site.routes, request, Sender { addresses: self.addresses, origin });
         let Chosen { planned, key, retries, response_headers } =
             chosen.inspect_err(|why| self.log(head.as_deref(), Some(why.status), began))?;
+        let is_for_application = planned.target.source.kind == SourceKind::Address;
         let exchange = Rc::new(OpenExchange {
             connection: self.clone(),
             response_headers,
             head,
             began,
             status: Cell::new(None),
-            sent: planned.sent.clone().into(),
-            is_for_application: planned.target.source.kind == SourceKind::Address,
+            outcome: CallOutcome::new(planned.sent.clone(), is_for_application),
         });
         let mut open = self.open.borrow_mut();
         // Only before it would grow, since a connection may have a thousand.
@@ -249,44 +247,32 @@ impl Session for Connection {
     }
 }
 
-impl OpenExchange {
-    /// Only the destination of a call times it.
-    fn add_latency(&self) {
-        if self.connection.role == Role::Inbound && self.connection.is_http {
-            self.connection.counters.add_latency(self.began.elapsed());
-        }
-    }
-}
-
 impl Exchange for OpenExchange {
     fn fail(&self, failure: Failure) {
-        let cause = match failure {
-            Failure::NoInstance => FailureCause::NoInstance,
-            Failure::AtLimit => FailureCause::AtLimit,
-            Failure::Unreachable if self.is_for_application => FailureCause::ApplicationDown,
-            Failure::Unreachable => FailureCause::Unreachable,
-            Failure::Timeout => FailureCause::Timeout,
-            Failure::Broken => FailureCause::Broken,
-        };
-        match self.sent.take() {
-            Some(sent) => sent.add_failure(cause),
-            None => self.connection.counters.note_cause(cause),
-        }
+        self.outcome.fail(&self.connection.counters, failure, self.status.get().is_some());
     }
 
-    fn note_late_error(&self) {
-        self.connection.counters.add_late_error();
+    fn note_half_close(&self) {
+        self.outcome.leave(self.began.elapsed());
+    }
+
+    fn note_trailers(&self, trailers: &HeaderMap) {
+        if has_grpc_error(trailers) {
+            self.outcome.count_error(&self.connection.counters);
+        }
     }
 
     fn answer(&self, status: StatusCode, headers: &mut HeaderMap, problem: &str) {
+        let Connection { counters, is_http, role, .. } = &*self.connection;
         self.status.set(Some(status));
-        self.response_headers.apply(headers);
-        self.add_latency();
-        if let Some(sent) = self.sent.take() {
-            sent.add_answered();
+        if status.is_server_error() || has_grpc_error(headers) {
+            self.outcome.count_error(counters);
         }
-        if status.is_server_error() {
-            self.connection.counters.add_error();
+        self.response_headers.apply(headers);
+        if !is_http {
+            self.outcome.finish();
+        } else if *role == Role::Inbound {
+            counters.add_latency(self.began.elapsed());
         }
         if !problem.is_empty() {
             self.connection.monitor.warn(
@@ -300,10 +286,15 @@ impl Exchange for OpenExchange {
 
 impl Drop for OpenExchange {
     fn drop(&mut self) {
-        // The slowest requests are those whose callers give up.
-        if self.status.get().is_none() {
-            self.add_latency();
+        if self.connection.is_http && self.status.get().is_none() {
+            let waited = self.began.elapsed();
+            self.outcome.leave(waited);
+            // The slowest requests are those whose callers give up.
+            if self.connection.role == Role::Inbound {
+                self.connection.counters.add_latency(waited);
+            }
         }
+        self.outcome.finish();
         self.connection.log(self.head.as_deref(), self.status.get(), self.began);
     }
 }

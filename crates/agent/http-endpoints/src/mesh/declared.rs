@@ -18,12 +18,26 @@ pub(super) const PAIR_BYTES: usize = 512;
 pub(super) struct Pair {
     pub destination: String,
     pub source: String,
+    /// That of the destination; empty for the own one.
+    pub datacenter: String,
 }
 
 impl Pair {
-    fn has(&self, service: &str) -> bool {
-        self.source.eq_ignore_ascii_case(service) || self.destination.eq_ignore_ascii_case(service)
+    /// A destination in another datacenter is another service.
+    pub fn leads_to(&self, service: &str) -> bool {
+        self.datacenter.is_empty() && self.destination.eq_ignore_ascii_case(service)
     }
+
+    pub fn is_from(&self, service: &str) -> bool {
+        self.source.eq_ignore_ascii_case(service)
+    }
+}
+
+#[derive(Default)]
+pub(super) struct Declared {
+    pub pairs: BTreeSet<Pair>,
+    /// By source: the other services that its calls for the selected service go to.
+    pub via: BTreeMap<String, BTreeSet<String>>,
 }
 
 /// What the plans of a datacenter are made of.
@@ -39,7 +53,7 @@ impl Declarations<'_> {
         &self,
         service: Option<&str>,
         memory: &mut AnswerMemory,
-    ) -> Result<BTreeSet<Pair>, HttpError> {
+    ) -> Result<Declared, HttpError> {
         let inputs = PlanInputs {
             entries: self.entries,
             datacenter: self.datacenter,
@@ -49,7 +63,7 @@ impl Declarations<'_> {
             forbidden: &[],
             agent_memory_bytes: 0,
         };
-        let mut pairs = BTreeSet::new();
+        let mut declared = Declared::default();
         let mut last_upstreams = BTreeMap::new();
         for proxy in self.sidecars(service).chain(self.gateways()) {
             // Most sidecars of a service have the same upstreams, and each plan takes time.
@@ -61,13 +75,32 @@ impl Declarations<'_> {
             }
             let proxy = Registration { port: 0, ..proxy };
             for callee in plan::callees(&plan::build(&proxy, inputs)) {
-                let pair = Pair { destination: callee.to_owned(), source: proxy.service.clone() };
-                if service.is_none_or(|service| pair.has(service)) && pairs.insert(pair) {
-                    memory.add(PAIR_BYTES + 2 * (callee.len() + proxy.service.len()))?;
+                let is_local = callee.datacenter.eq_ignore_ascii_case(self.datacenter);
+                let pair = Pair {
+                    destination: callee.service.to_owned(),
+                    source: proxy.service.clone(),
+                    datacenter: if is_local {
+                        String::new()
+                    } else {
+                        callee.datacenter.to_lowercase()
+                    },
+                };
+                let is_routed = |own: &str| {
+                    is_local && callee.asked_for.eq_ignore_ascii_case(own) && !pair.leads_to(own)
+                };
+                let bytes = PAIR_BYTES + 2 * (callee.service.len() + proxy.service.len());
+                if service.is_some_and(is_routed) {
+                    memory.add(bytes)?;
+                    let targets = declared.via.entry(pair.source.clone()).or_default();
+                    targets.insert(pair.destination.clone());
+                }
+                let is_wanted = service.is_none_or(|own| pair.is_from(own) || pair.leads_to(own));
+                if is_wanted && declared.pairs.insert(pair) {
+                    memory.add(bytes)?;
                 }
             }
         }
-        Ok(pairs)
+        Ok(declared)
     }
 
     fn wildcard(&self) -> Vec<String> {

@@ -118,8 +118,13 @@ pub fn accept(api: Arc<Api>, caller: Caller, report: Report) -> Task<Result<(), 
 async fn report_calls(
     api: &Api,
     caller: Caller,
-    calls: Box<CallReport>,
+    mut calls: Box<CallReport>,
 ) -> Result<(), ClusterError> {
+    for sent in &mut calls.sent {
+        if sent.datacenter.eq_ignore_ascii_case(&api.config.node.datacenter) {
+            sent.datacenter.clear();
+        }
+    }
     let plain = Signal::ReportTraffic(calls.service.clone(), calls.counts());
     match api.cluster.signal(Signal::ReportCalls(calls), caller.clone()).await {
         Err(ClusterError::UnknownRequest) => api.cluster.signal(plain, caller).await.map(drop),

@@ -1,5 +1,5 @@
-//! `/v1/internal/ui/service-topology/<name>`: the registered services that a service is set up to
-//! call, and those that are set up to call it.
+//! `/v1/internal/ui/service-topology/<name>`: the services of this datacenter that a service is set
+//! up to call, and those that are set up to call it.
 //!
 //! Source: transcripts/internal/ui.txt, which has only a service without neighbours. Each neighbour
 //! has the recorded form of `ui/services`.
@@ -40,9 +40,9 @@ pub async fn service_topology(api: Arc<Api>, call: Call) -> Result<Reply, HttpEr
     let (entries, datacenter) = (&EntryTables::of(&rows), &api.config.node.datacenter);
     let mut memory = AnswerMemory::new(&api, &call);
     let declarations = Declarations { entries, catalog: &catalog, datacenter };
-    let pairs = declarations.pairs(Some(&name), &mut memory)?;
-    let outgoing = pairs.iter().filter(|pair| pair.source.eq_ignore_ascii_case(&name));
-    let incoming = pairs.iter().filter(|pair| pair.destination.eq_ignore_ascii_case(&name));
+    let pairs = declarations.pairs(Some(&name), &mut memory)?.pairs;
+    let outgoing = pairs.iter().filter(|pair| pair.is_from(&name) && pair.datacenter.is_empty());
+    let incoming = pairs.iter().filter(|pair| pair.leads_to(&name));
     let summarize = |names: Vec<&str>| summaries_of(&names, &catalog, datacenter);
     let own_protocol = entries.find_or_empty::<ServiceDefaults>(&name).protocol;
     let protocol = own_protocol.or(entries.proxy_defaults().protocol()).known();

@@ -12,7 +12,8 @@ use tribune_http_api::{Api, Call, HttpError, access, lookup};
 use tribune_http_server::Reply;
 use tribune_mesh_model::intention::Verdict;
 use tribune_mesh_model::traffic::{
-    CallPoint, HistorySpan, PairFailure, PairHistory, Traffic, TrafficPair, TrafficService,
+    CallPoint, HistorySpan, PairFailure, PairHistory, RoutedCaller, Traffic, TrafficPair,
+    TrafficService,
 };
 use tribune_mesh_model::{EntryTables, WILDCARD};
 use tribune_mesh_rules::intention::Intention;
@@ -46,20 +47,26 @@ pub async fn list(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     let (entries, datacenter) = (&EntryTables::of(&all.rows), &api.config.node.datacenter);
     let declarations = Declarations { entries, catalog: &catalog, datacenter };
     let mut pairs = BTreeMap::<Pair, Evidence>::new();
-    for pair in declarations.pairs(service, &mut all.memory)? {
+    let declared = declarations.pairs(service, &mut all.memory)?;
+    for pair in declared.pairs {
         pairs.entry(pair).or_default().is_declared = true;
     }
     let Reported { list, span } = reported(&api, &call.caller, service).await?;
     for calls in list.pairs {
         let points = calls.hour.as_ref().map_or(0, |hour| hour.points.len());
         all.memory.add(PAIR_BYTES + points * POINT_BYTES)?;
-        let pair = Pair { destination: calls.destination.clone(), source: calls.source.clone() };
+        let pair = Pair {
+            destination: calls.destination.clone(),
+            source: calls.source.clone(),
+            datacenter: calls.datacenter.clone(),
+        };
         pairs.entry(pair).or_default().calls = calls;
     }
     let filter = RowFilter::new(&rights);
     pairs.retain(|Pair { destination, .. }, _| {
         destination == WILDCARD || filter.shows(Resource::Intention, destination)
     });
+    let via = routed_callers(declared.via, &filter);
     let is_filtered =
         filter.is_filtered() || list.is_filtered || catalog.shared().answer().is_filtered;
     // Proxies and the leader count under a wildcard what they have no room for.
@@ -79,8 +86,20 @@ pub async fn list(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
         }
     }
     let pairs = judged(pairs, &EntryTables::of(&found.rows), default_action);
-    let reply = all.memory.json(&Traffic { default_action, pairs, incomplete, services, span })?;
+    let reply =
+        all.memory.json(&Traffic { default_action, pairs, incomplete, services, via, span })?;
     Ok(mark_filtered(reply, is_filtered))
+}
+
+fn routed_callers(
+    via: BTreeMap<String, BTreeSet<String>>,
+    filter: &RowFilter<'_>,
+) -> Vec<RoutedCaller> {
+    let shows = |name: &String| filter.shows(Resource::Service, name);
+    let callers = via.into_iter().filter(|(source, _)| shows(source)).map(|(source, targets)| {
+        RoutedCaller { source, targets: targets.into_iter().filter(shows).collect() }
+    });
+    callers.collect()
 }
 
 /// What the leader knows.
@@ -135,8 +154,9 @@ fn services(
     pairs: &BTreeMap<Pair, Evidence>,
     catalog: &[Instance],
 ) -> BTreeMap<String, TrafficService> {
-    let names =
-        BTreeSet::from_iter(pairs.keys().flat_map(|pair| [&pair.source, &pair.destination]));
+    let local =
+        pairs.keys().filter(|pair| pair.datacenter.is_empty()).map(|pair| &pair.destination);
+    let names = BTreeSet::from_iter(pairs.keys().map(|pair| &pair.source).chain(local));
     let mut registered: BTreeMap<String, Vec<&Instance>> =
         names.iter().map(|name| (name.to_lowercase(), Vec::new())).collect();
     for instance in catalog {
@@ -165,7 +185,7 @@ fn judged(
 ) -> Vec<TrafficPair> {
     // The pairs are sorted by destination.
     let (mut last_destination, mut intentions) = (None, Vec::new());
-    let judge = |(Pair { destination, source }, Evidence { calls, is_declared })| {
+    let judge = |(Pair { destination, source, datacenter }, Evidence { calls, is_declared })| {
         if last_destination.as_ref() != Some(&destination) {
             intentions = Intention::to(entries, &destination);
             last_destination = Some(destination.clone());
@@ -174,6 +194,7 @@ fn judged(
         TrafficPair {
             source,
             destination,
+            datacenter,
             is_declared,
             is_observed: calls.was_allowed,
             minute: calls.minute.into(),

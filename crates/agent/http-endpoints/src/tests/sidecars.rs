@@ -97,6 +97,20 @@ async fn why_service_has_the_details_and_the_sidecar_of_each_instance() {
 }
 
 #[tokio::test]
+async fn a_sidecar_is_not_blamed_for_the_state_that_its_alias_repeats() {
+    let api = mesh().await;
+    register(&api, json!({ "ID": "web", "Service": "web" }), "warning").await;
+    let alias =
+        json!({ "Name": "a", "ServiceID": "web-proxy", "Type": "alias", "Status": "warning" });
+    let body = json!({ "Node": "n", "Address": "10.0.0.1", "Check": alias });
+    assert_eq!(ask(&api, "PUT /v1/catalog/register", &body.to_string()).await.0, 200);
+    let row = &get(&api, "list/services?fold&service=web").await["Rows"][0];
+    assert_eq!([&row["Instances"]["Warning"], &row["Sidecars"]["Passing"]], [1, 1]);
+    let why = get(&api, "agent/why/service/web?fold").await;
+    assert_eq!(why["Instances"][0]["Sidecar"]["Status"], "passing");
+}
+
+#[tokio::test]
 async fn the_index_of_a_folded_service_moves_with_its_sidecars() {
     let api = mesh().await;
     let index = async || {

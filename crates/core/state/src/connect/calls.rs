@@ -45,7 +45,8 @@ impl CallReport {
 pub struct ReceivedCalls {
     pub source: String,
     pub calls: Calls,
-    /// Those of the errors that came after their caller had given up.
+    /// Those of the errors that the proxy of the caller counts too: it had given up before, or it
+    /// saw the response break.
     pub late_errors: u64,
     /// Up to the head of each response. Empty for TCP.
     pub latencies: Latencies,
@@ -53,16 +54,19 @@ pub struct ReceivedCalls {
     pub cause: Option<FailureCause>,
 }
 
-/// The calls to one destination, as the proxy of their source saw them. Only its own failures are
-/// here: an error that the destination returns is counted there.
+/// The calls to one destination, as the proxy of their source saw them.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SentCalls {
     pub destination: String,
+    /// That of the destination. The agent clears the name of its own.
+    pub datacenter: String,
     /// With those that failed.
     pub calls: u64,
+    /// They stand in if the proxy of the destination does not report, as without a valid token.
+    pub error_responses: u64,
     /// The calls that never arrived, so the destination has not counted them.
     pub unreached: u64,
-    /// The calls that were sent and got no response. The destination counts them as requests.
+    /// The calls that were sent and got no whole response. They are requests at the destination.
     pub unanswered: u64,
     /// Of the last failure.
     pub cause: Option<FailureCause>,
@@ -123,6 +127,8 @@ pub struct PairList {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PairCalls {
     pub destination: String,
+    /// That of the destination; empty for the own one.
+    pub datacenter: String,
     pub source: String,
     /// True if a proxy of the destination has reported the pair.
     pub is_received: bool,

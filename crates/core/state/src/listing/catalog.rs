@@ -12,7 +12,7 @@ use tribune_api::listing::{
 };
 
 use super::search::Search;
-use super::sidecars::{Sidecars, is_sidecar};
+use super::sidecars::{Sidecars, is_alias, is_sidecar};
 use super::{List, ListQuery, StatusSelection};
 use crate::acl::{Resource, Rights, RowFilter};
 use crate::catalog::{
@@ -114,11 +114,19 @@ impl<'a> Listing<'a> {
 
     fn count_sidecars(&self, service: &ServiceName) -> HealthCounts {
         let node = self.query.node.as_ref().map(|node| Folded(node.as_str()));
-        self.count(self.tables.endpoints(service).filter(|row| {
+        let sidecars = self.tables.endpoints(service).filter(|row| {
             is_sidecar(row)
                 && node.is_none_or(|node| node == Folded(row.node.as_str()))
                 && self.shows(row)
-        }))
+        });
+        let mut counts = HealthCounts::default();
+        for row in sidecars {
+            let of_node = self.failing.get(&row.node.folded()).and_then(|failing| failing.get(""));
+            let own = self.tables.checks_of(&row.node, &row.id).map(|check| &**check);
+            let checks = own.chain(of_node.copied()).filter(|check| !is_alias(check));
+            counts.add(health(checks.reduce(worse)));
+        }
+        counts
     }
 
     fn shows(&self, row: &ServiceRow) -> bool {

@@ -20,7 +20,7 @@ use tribune_api::listing::{
 pub(crate) use self::catalog::health_counts;
 pub use self::catalog::{instance_health, known_service};
 pub(crate) use self::read::answer;
-pub use self::sidecars::{Sidecars, is_sidecar};
+pub use self::sidecars::{Sidecars, is_alias, is_sidecar};
 use crate::codec::encoded_bytes;
 use crate::filter::Filter;
 use crate::ids::{Index, Key, NodeName, ServiceName};

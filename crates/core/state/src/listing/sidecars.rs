@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use serde::Deserialize;
 use tribune_api::catalog::rules::KIND_CONNECT_PROXY;
 
-use crate::catalog::ServiceRow;
+use crate::catalog::{CheckRow, ServiceRow};
 use crate::ids::{NodeName, ServiceId, ServiceName};
 
 /// Some sidecars, each with a value, by the instances that they serve. One that names no id serves
@@ -33,6 +33,11 @@ impl<T> Sidecars<T> {
         let named = |id| self.0.get(&(instance.node.folded(), instance.service.folded(), id));
         [instance.id.clone(), ServiceId::default()].map(named).into_iter().flatten().flatten()
     }
+}
+
+/// The alias check of a sidecar repeats the state of its instance, and says nothing about itself.
+pub fn is_alias(check: &CheckRow) -> bool {
+    check.kind == "alias"
 }
 
 pub fn is_sidecar(row: &ServiceRow) -> bool {

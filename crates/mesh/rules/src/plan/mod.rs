@@ -22,7 +22,7 @@ use self::builder::Builder;
 pub use self::defaults::{related_services, with_defaults};
 pub use self::direct::{DirectName, direct};
 pub use self::sidecar::{ClosedUpstream, check_upstream};
-pub use self::ways::{Way, callees};
+pub use self::ways::{Callee, Way, callees};
 
 /// What a plan depends on, apart from its proxy.
 #[derive(Clone, Copy)]

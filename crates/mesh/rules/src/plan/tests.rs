@@ -112,7 +112,9 @@ fn the_callees_are_where_routers_and_failovers_lead() {
         [("http", &["api", "billing", "spare"][..]), ("tcp", &["api", "spare"])]
     {
         let plan = plan_of(sidecar(json!({ "Upstreams": [upstream(protocol)] })), &entries);
-        assert_eq!(Vec::from_iter(callees(&plan)), expected);
+        let mut services = Vec::from_iter(callees(&plan).iter().map(|callee| callee.service));
+        services.dedup();
+        assert_eq!(services, expected);
     }
 }
 

@@ -60,10 +60,26 @@ impl Way {
 
 /// The services of the mesh that a proxy may call. Their intentions decide on its calls. A split
 /// without a weight counts, since a rollout is about to give it one.
-pub fn callees(plan: &Plan) -> BTreeSet<&str> {
-    let splits = live_routes(plan).into_iter().flat_map(|live| &live.route.splits);
-    let sources = splits.flat_map(|split| plan.targets_of(split)).map(|target| &target.source);
-    sources.filter(|source| source.kind == SourceKind::Mesh).map(|source| &*source.name).collect()
+pub fn callees(plan: &Plan) -> BTreeSet<Callee<'_>> {
+    let mut callees = BTreeSet::new();
+    for LiveRoute { route, .. } in live_routes(plan) {
+        let targets = route.splits.iter().flat_map(|split| plan.targets_of(split));
+        let in_mesh = targets.filter(|target| target.source.kind == SourceKind::Mesh);
+        callees.extend(in_mesh.map(|target| Callee {
+            service: &target.source.name,
+            datacenter: &target.source.datacenter,
+            asked_for: &route.service,
+        }));
+    }
+    callees
+}
+
+#[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Callee<'a> {
+    pub service: &'a str,
+    pub datacenter: &'a str,
+    /// The service whose chain leads there, which may be the same.
+    pub asked_for: &'a str,
 }
 
 impl<'a> LiveRoute<'a> {

@@ -12,6 +12,8 @@ use hyper::header::{CONTENT_TYPE, HeaderMap, HeaderName, HeaderValue};
 use super::instance::errors::BoxError;
 use super::instance::login::Logins;
 use super::instance::upstream::{InstanceBody, Upstreams};
+use super::refusal::Failure;
+use super::router::Exchange;
 use super::services::Service;
 use super::upload::RequestBody;
 use crate::target::OpenRequest;
@@ -102,6 +104,44 @@ impl Default for AnswerBody {
     fn default() -> AnswerBody {
         AnswerBody::Text(None)
     }
+}
+
+/// The body of an answer, which tells an exchange how it ends.
+pub struct WatchedBody<'a> {
+    pub body: &'a mut AnswerBody,
+    pub exchange: Option<&'a dyn Exchange>,
+}
+
+impl Body for WatchedBody<'_> {
+    type Data = Bytes;
+    type Error = BoxError;
+
+    fn poll_frame(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+    ) -> Poll<Option<Result<Frame<Bytes>, BoxError>>> {
+        let polled = Pin::new(&mut *self.body).poll_frame(context);
+        if let (Some(exchange), Poll::Ready(Some(frame))) = (self.exchange, &polled) {
+            match frame.as_ref().map(Frame::trailers_ref) {
+                Ok(Some(trailers)) => exchange.note_trailers(trailers),
+                Err(error) if !is_cancellation(error) => exchange.fail(Failure::Broken),
+                Ok(None) | Err(_) => {}
+            }
+        }
+        polled
+    }
+
+    fn is_end_stream(&self) -> bool {
+        self.body.is_end_stream()
+    }
+
+    fn size_hint(&self) -> SizeHint {
+        self.body.size_hint()
+    }
+}
+
+fn is_cancellation(error: &BoxError) -> bool {
+    error.downcast_ref::<h2::Error>().and_then(h2::Error::reason) == Some(h2::Reason::CANCEL)
 }
 
 fn grpc_status(code: &'static str, message: &'static str) -> HeaderMap {

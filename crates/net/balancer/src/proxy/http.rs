@@ -1,10 +1,11 @@
 //! Passes requests of HTTP/1.1 and HTTP/2 on to instances.
 
-use std::cell::RefCell;
+use std::cell::{OnceCell, RefCell};
 use std::collections::BTreeMap;
-use std::future::pending;
+use std::future::{pending, poll_fn};
 use std::rc::Rc;
 use std::sync::{Arc, Weak};
+use std::task::Poll;
 use std::time::Duration;
 
 use hyper::body::Body as _;
@@ -138,7 +139,7 @@ impl Worker {
         let (mut parts, body) = request.into_parts();
         let (interim, is_connect) =
             (Interim::new(way, &mut parts), parts.method == hyper::Method::CONNECT);
-        let (mut exchange, mut deadline) = (None, None);
+        let (exchange, mut deadline) = (OnceCell::new(), None);
         let request = Request::from_parts(parts, body.clone());
         let asks_for_body = async {
             if interim.awaits_continue() {
@@ -151,9 +152,11 @@ impl Worker {
         };
         let forwarded = tokio::select! {
             biased;
-            it = self.forward(request, client, &interim, &mut exchange, &mut deadline) => it,
+            it = self.forward(request, client, &interim, &exchange, &mut deadline) => it,
             never = asks_for_body => never,
+            never = note_half_close(&interim, &exchange) => never,
         };
+        let exchange = exchange.into_inner();
         let (mut answer, problem) = match forwarded {
             Ok(response) => {
                 let ends_connection = interim.awaits_continue() && !body.has_begun();
@@ -169,11 +172,6 @@ impl Worker {
             }
         };
         if let Some(exchange) = &exchange {
-            if answer.response.status().is_server_error()
-                && interim.link().is_some_and(|link| link.has_ended())
-            {
-                exchange.note_late_error();
-            }
             exchange.answer(answer.response.status(), answer.response.headers_mut(), &problem);
         }
         Answer { exchange, ..answer }
@@ -184,7 +182,7 @@ impl Worker {
         request: Request<RequestBody>,
         client: &Rc<Client>,
         interim: &Interim<'_>,
-        exchange: &mut Option<Rc<dyn Exchange>>,
+        exchange: &OnceCell<Rc<dyn Exchange>>,
         deadline: &mut Option<Box<Deadline>>,
     ) -> Result<Response<AnswerBody>, Refusal> {
         let (mut parts, body) = request.into_parts();
@@ -201,7 +199,9 @@ impl Worker {
                 None => prepare(&current.rules, &mut parts, client)?,
             },
         };
-        exchange.clone_from(&route.exchange);
+        if let Some(routed) = &route.exchange {
+            exchange.get_or_init(|| routed.clone());
+        }
         route.service.retries.earn();
         if parts.version != Version::HTTP_2 && body.size_hint().exact().is_none() {
             let gathered = Box::pin(body.gather()).await;
@@ -256,6 +256,16 @@ impl Worker {
         });
         Ok(Response::from_parts(head, AnswerBody::default()))
     }
+}
+
+/// Never ends. It needs no waker, because the task that polls it also reads from the client.
+async fn note_half_close<T>(interim: &Interim<'_>, exchange: &OnceCell<Rc<dyn Exchange>>) -> T {
+    let closed = poll_fn(|_| {
+        let has_ended = || interim.link().is_some_and(|link| link.has_ended());
+        exchange.get().filter(|_| has_ended()).map_or(Poll::Pending, Poll::Ready)
+    });
+    closed.await.note_half_close();
+    pending().await
 }
 
 /// The answer of an instance, for the client.

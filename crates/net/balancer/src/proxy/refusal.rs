@@ -16,7 +16,7 @@ pub struct Refusal {
     pub(in crate::proxy) failure: Option<Failure>,
 }
 
-/// Why the instances of a service have left a request or a connection without an answer.
+/// Why the instances of a service have left a request or a connection without a whole answer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Failure {
     /// None is healthy.

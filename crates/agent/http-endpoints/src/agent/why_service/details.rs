@@ -10,7 +10,7 @@ use tribune_api::listing::Health;
 use tribune_api::why::{Why, WhyInstance, WhyRemoval};
 use tribune_dns::locality;
 use tribune_state::catalog::{CheckStatus, Instance, Weights};
-use tribune_state::listing::{Sidecars, instance_health};
+use tribune_state::listing::{Sidecars, instance_health, is_alias};
 
 /// The output of a sidecar's check is cut after this length.
 const OUTPUT_BYTES_MAX: usize = 1024;
@@ -103,6 +103,8 @@ impl DetailedWhy {
 
 impl ShownSidecar {
     fn new(sidecar: &Instance) -> ShownSidecar {
+        let mut sidecar = sidecar.clone();
+        sidecar.checks.retain(|check| !is_alias(check));
         let failing = sidecar.checks.iter().filter(|check| check.status != CheckStatus::Passing);
         let worst = failing.min_by_key(|check| check.status != CheckStatus::Critical);
         let output = worst.map(|check| {
@@ -112,7 +114,7 @@ impl ShownSidecar {
         ShownSidecar {
             id: sidecar.service.id.to_string(),
             service: sidecar.service.service.to_string(),
-            status: instance_health(sidecar),
+            status: instance_health(&sidecar),
             port: sidecar.service.port,
             output,
         }

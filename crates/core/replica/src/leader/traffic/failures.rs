@@ -39,8 +39,9 @@ pub(super) struct Observation {
 }
 
 impl Failures {
-    /// `recent` has the last seconds of all proxies, with this report.
-    pub fn observe(&mut self, at: Moment, seen: &Observation, recent: Counts) {
+    /// `recent` has the last seconds of all proxies, with this report. Both ends may report one
+    /// error, which `minute_errors` has only once.
+    pub fn observe(&mut self, at: Moment, seen: &Observation, recent: Counts, minute_errors: u64) {
         let errors = seen.counts.errors();
         let has_success = seen.counts.requests() > errors;
         let earlier_in_a_row = if self.is_over(at.now) { 0 } else { self.in_a_row };
@@ -53,7 +54,7 @@ impl Failures {
         }
         let pause = at.now.saturating_sub(self.last_error);
         self.last_error = at.now;
-        if !self.is_trouble(recent) {
+        if minute_errors < ERRORS_MIN || !self.is_trouble(recent) {
             return;
         }
         // A service that calls rarely still fails between its calls.

@@ -1,6 +1,6 @@
 //! Who calls whom in the mesh, and how those calls go. The proxy of a called service counts what
 //! arrives, and repeats its callers each minute, so a new leader learns them again. The proxy of a
-//! caller adds the calls that it got no response for.
+//! caller adds the calls that it got no response for, and stands in for a silent destination.
 
 mod failures;
 mod pairs;
@@ -74,7 +74,7 @@ impl Traffic {
         self.advance(at);
         let room = self.pairs.room_for(&report.service);
         for ReceivedCalls { source, calls, late_errors, latencies, cause } in &report.received {
-            let pair = Pair { destination: report.service.clone(), source: source.clone() };
+            let pair = Pair::local(&report.service, source);
             let pair = self.pairs.receive(at.now, pair, room, calls.was_allowed);
             let counts = Counts {
                 received: calls.requests,
@@ -86,11 +86,17 @@ impl Traffic {
             let cause = cause.unwrap_or(FailureCause::ErrorResponses);
             self.count(at, pair, &Observation { counts, cause, repeats_within }, Some(latencies));
         }
-        for &SentCalls { ref destination, calls, unreached, unanswered, cause } in &report.sent {
-            let pair = Pair { destination: destination.clone(), source: report.service.clone() };
+        for sent in &report.sent {
+            let SentCalls { calls, unreached, unanswered, cause, .. } = *sent;
+            let pair = Pair {
+                datacenter: sent.datacenter.clone(),
+                ..Pair::local(&sent.destination, &report.service)
+            };
             let pair = self.pairs.send(at.now, pair);
-            let counts = Counts { sent: calls, unreached, unanswered, ..Counts::default() };
-            let cause = cause.unwrap_or(FailureCause::Unreachable);
+            let returned_errors = sent.error_responses;
+            let counts =
+                Counts { sent: calls, returned_errors, unreached, unanswered, ..Counts::default() };
+            let cause = cause.unwrap_or(FailureCause::ErrorResponses);
             self.count(at, pair, &Observation { counts, cause, repeats_within }, None);
         }
         self.trim_history(CALL_HISTORY_BYTES_MAX);
@@ -120,7 +126,14 @@ impl Traffic {
         self.hour.add(at.wall_ms / 1000, &pair, seen.counts, timed);
         if seen.counts.errors() > 0 || self.failures.contains_key(&pair) {
             let recent = self.recent.total(&pair).counts;
-            self.failures.entry(pair).or_default().observe(at, seen, recent);
+            // The destination knows better why it returns errors, as long as it reports them.
+            let is_echo = seen.counts.returned_errors == seen.counts.errors()
+                && seen.counts.returned_errors > 0
+                && recent.error_responses > 0;
+            if !is_echo {
+                let minute_errors = self.minute.total(&pair).counts.errors();
+                self.failures.entry(pair).or_default().observe(at, seen, recent, minute_errors);
+            }
         }
     }
 
@@ -140,16 +153,14 @@ impl Traffic {
         let failing = |pair: &Pair| self.failures.get(pair)?.current(at.now);
         let selected = self.pairs.select(|pair| match selection {
             PairSelection::All => true,
-            PairSelection::Service(name) => {
-                pair.source.eq_ignore_ascii_case(name)
-                    || pair.destination.eq_ignore_ascii_case(name)
-            }
+            PairSelection::Service(name) => pair.has(name),
             PairSelection::Failing => failing(pair).is_some(),
         });
         let step_s = 60 * (selected.len() as u64).div_ceil(PAIRS_BY_MINUTE_MAX).max(1);
         let has_history = matches!(selection, PairSelection::Service(_));
         let pairs = selected.into_iter().map(|(pair, sighting)| PairCalls {
             destination: pair.destination.clone(),
+            datacenter: pair.datacenter.clone(),
             source: pair.source.clone(),
             is_received: sighting.is_received,
             was_allowed: sighting.was_allowed,
@@ -181,6 +192,7 @@ impl Traffic {
             let (requests, errors, denied) = (minute.requests, minute.errors, minute.denied);
             (destination, source, Calls { requests, errors, denied, was_allowed })
         };
-        self.list(at, &PairSelection::All).pairs.into_iter().map(counts).collect()
+        let pairs = self.list(at, &PairSelection::All).pairs.into_iter();
+        pairs.filter(|pair| pair.datacenter.is_empty()).map(counts).collect()
     }
 }

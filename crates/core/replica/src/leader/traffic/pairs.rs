@@ -25,16 +25,30 @@ const UNCONFIRMED_SILENCE_MAX: Duration = Duration::from_secs(3600);
 pub(super) struct Pair {
     pub destination: String,
     pub source: String,
+    /// That of the destination; empty for the own one.
+    pub datacenter: String,
 }
 
 impl Pair {
+    /// A pair whose destination is in this datacenter.
+    pub fn local(destination: &str, source: &str) -> Pair {
+        let (destination, source) = (destination.to_owned(), source.to_owned());
+        Pair { destination, source, datacenter: String::new() }
+    }
+
+    /// A destination in another datacenter is another service.
+    pub fn has(&self, service: &str) -> bool {
+        self.source.eq_ignore_ascii_case(service)
+            || self.datacenter.is_empty() && self.destination.eq_ignore_ascii_case(service)
+    }
+
     fn fits(&self) -> bool {
-        self.destination.len().max(self.source.len()) <= NAME_BYTES_MAX
+        self.destination.len().max(self.source.len()).max(self.datacenter.len()) <= NAME_BYTES_MAX
     }
 
     /// It tells readers that the list is incomplete.
     fn of_wildcards() -> Pair {
-        Pair { destination: WILDCARD.to_owned(), source: WILDCARD.to_owned() }
+        Pair::local(WILDCARD, WILDCARD)
     }
 }
 
@@ -57,7 +71,7 @@ pub(super) struct Sighting {
 impl Pairs {
     /// How many pairs there may be while this service adds its callers.
     pub fn room_for(&self, destination: &str) -> usize {
-        let first = Pair { destination: destination.to_owned(), source: String::new() };
+        let first = Pair::local(destination, "");
         let from_first = self.received.range::<Pair, _>(&first..);
         let own = from_first.take_while(|(pair, _)| pair.destination == destination).count();
         PAIRS_MAX.min(self.received.len() - own + CALLERS_MAX)

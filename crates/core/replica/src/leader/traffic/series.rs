@@ -98,8 +98,9 @@ pub(super) struct Counts {
     pub error_responses: u64,
     pub late_errors: u64,
     pub denied: u64,
-    /// This and the next two are from the source, which reports only around its failures.
+    /// This and the next three are from the source, which reports only around its failures.
     pub sent: u64,
+    pub returned_errors: u64,
     pub unreached: u64,
     pub unanswered: u64,
 }
@@ -111,6 +112,7 @@ impl Counts {
         self.late_errors = self.late_errors.saturating_add(more.late_errors);
         self.denied = self.denied.saturating_add(more.denied);
         self.sent = self.sent.saturating_add(more.sent);
+        self.returned_errors = self.returned_errors.saturating_add(more.returned_errors);
         self.unreached = self.unreached.saturating_add(more.unreached);
         self.unanswered = self.unanswered.saturating_add(more.unanswered);
     }
@@ -119,7 +121,7 @@ impl Counts {
     /// if nobody counts there, as with Envoy or in another datacenter.
     pub fn requests(self) -> u64 {
         let is_counted = self.received > 0 || self.denied > 0;
-        let arrived = self.received.max(self.unanswered);
+        let arrived = self.received.max(self.failed_at_source());
         arrived.saturating_add(self.unreached).max(if is_counted { 0 } else { self.sent })
     }
 
@@ -129,6 +131,11 @@ impl Counts {
         let arrived = self.received.max(self.unanswered).max(self.error_responses);
         let only_unanswered = self.unanswered.saturating_sub(self.late_errors);
         let failed = self.error_responses.saturating_add(only_unanswered).min(arrived);
-        failed.saturating_add(self.unreached)
+        failed.max(self.failed_at_source()).saturating_add(self.unreached)
+    }
+
+    /// Of the calls that arrived.
+    fn failed_at_source(self) -> u64 {
+        self.unanswered.saturating_add(self.returned_errors)
     }
 }

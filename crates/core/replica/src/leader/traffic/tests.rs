@@ -27,7 +27,15 @@ fn received(requests: u64, errors: u64, times_ms: &[u64]) -> CallReport {
 /// The proxy of web reports calls to db.
 fn sent(calls: u64, unreached: u64, unanswered: u64) -> CallReport {
     let cause = Some(FailureCause::NoInstance);
-    let sent = vec![SentCalls { destination: "db".into(), calls, unreached, unanswered, cause }];
+    let destination = "db".to_owned();
+    let sent = vec![SentCalls {
+        destination,
+        calls,
+        unreached,
+        unanswered,
+        cause,
+        ..SentCalls::default()
+    }];
     CallReport { service: "web".into(), received: Vec::new(), sent }
 }
 
@@ -83,7 +91,9 @@ proptest! {
         let mut traffic = Traffic::default();
         let unanswered = lost + late;
         let arrived = good + error_responses + unanswered;
-        traffic.add(at(1), &sent(arrived + unreached, unreached, unanswered));
+        let mut report = sent(arrived + unreached, unreached, unanswered);
+        report.sent[0].error_responses = error_responses;
+        traffic.add(at(1), &report);
         let mut report = received(arrived, error_responses + late, &[]);
         report.received[0].late_errors = late;
         traffic.add(at(2), &report);
@@ -112,6 +122,26 @@ fn a_caller_counts_for_a_silent_destination_but_cannot_say_that_it_was_allowed()
 }
 
 #[test]
+fn a_caller_reports_the_error_responses_of_a_destination_that_has_fallen_silent() {
+    let returned = |errors| {
+        let mut report = sent(errors, 0, 0);
+        (report.sent[0].error_responses, report.sent[0].cause) = (errors, None);
+        report
+    };
+    let mut traffic = Traffic::default();
+    traffic.add(at(1), &received(79, 0, &[]));
+    traffic.add(at(5), &returned(9));
+    let pair = only_pair(&mut traffic, 6);
+    assert_eq!(pair.minute.errors, 9);
+    assert_eq!(pair.failing.unwrap().cause, FailureCause::ErrorResponses);
+    let two_at_both_ends = |second| match second {
+        5 => vec![returned(2), received(2, 2, &[])],
+        _ => Vec::new(),
+    };
+    assert_eq!(failing_seconds(two_at_both_ends), [0; 0]);
+}
+
+#[test]
 fn a_caller_with_many_destinations_displaces_no_other_pair() {
     let mut traffic = Traffic::default();
     let mut flood = sent(1, 1, 0);
@@ -126,6 +156,17 @@ fn a_caller_with_many_destinations_displaces_no_other_pair() {
     assert_eq!(pairs.len(), DESTINATIONS_MAX + 2);
     assert_eq!((&*pairs[0].destination, pairs[0].minute.errors), (WILDCARD, 5));
     assert_eq!(only_pair(&mut traffic, 0).minute.errors, 1);
+}
+
+#[test]
+fn a_destination_in_another_datacenter_is_another_service() {
+    let (mut traffic, mut remote) = (Traffic::default(), sent(5, 5, 0));
+    remote.sent[0].datacenter = "dc2".into();
+    traffic.add(at(1), &received(2, 0, &[]));
+    traffic.add(at(1), &remote);
+    assert_eq!(only_pair(&mut traffic, 2).minute.errors, 0);
+    assert_eq!(traffic.list(at(2), &PairSelection::Failing).pairs[0].datacenter, "dc2");
+    assert_eq!(traffic.list_counts(at(2)).len(), 1);
 }
 
 #[test]

@@ -20,10 +20,11 @@ use super::client::ClientRequest;
 use super::client_io::ClientIo;
 use super::{Client, Http1Link, until_end};
 use crate::limits::Limits;
-use crate::proxy::body::AnswerBody;
+use crate::proxy::body::{AnswerBody, WatchedBody};
 use crate::proxy::connection::Way;
 use crate::proxy::http::{Answer, Worker};
 use crate::proxy::instance::errors::BoxError;
+use crate::proxy::refusal::Failure;
 use crate::proxy::router::Exchange;
 use crate::proxy::tls::ClientStream;
 use crate::proxy::upload::{RequestBody, Source};
@@ -31,8 +32,8 @@ use crate::proxy::upload::{RequestBody, Source};
 /// The body of an answer, with what lasts until its end.
 struct ClientBody {
     body: AnswerBody,
-    _request: OpenRequest,
-    _exchange: Option<Rc<dyn Exchange>>,
+    request: OpenRequest,
+    exchange: Option<Rc<dyn Exchange>>,
     /// Ends the connection at the deadline, also while the client does not read.
     _timer: Option<AbortOnDropHandle<()>>,
 }
@@ -87,13 +88,16 @@ async fn answer(
         link.reset_unless_complete();
     }
     let timer = deadline.filter(|_| !response.body().is_end_stream()).map(|deadline| {
-        let client = client.clone();
+        let (client, exchange) = (client.clone(), exchange.as_ref().map(Rc::downgrade));
         AbortOnDropHandle::new(spawn_local(async move {
             deadline.reached().await;
+            if let Some(exchange) = exchange.and_then(|exchange| exchange.upgrade()) {
+                exchange.fail(Failure::Timeout);
+            }
             client.cut.notify_one();
         }))
     });
-    Ok(response.map(|body| ClientBody { body, _request: open, _exchange: exchange, _timer: timer }))
+    Ok(response.map(|body| ClientBody { body, request: open, exchange, _timer: timer }))
 }
 
 impl Drop for OpenRequest {
@@ -110,7 +114,10 @@ impl Body for ClientBody {
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, BoxError>>> {
-        Pin::new(&mut self.body).poll_frame(context)
+        let ClientBody { body, request, exchange, .. } = &mut *self;
+        // An instance may break off its answer to a client that has closed its side.
+        let exchange = exchange.as_deref().filter(|_| !request.link.has_ended());
+        Pin::new(&mut WatchedBody { body, exchange }).poll_frame(context)
     }
 
     fn is_end_stream(&self) -> bool {

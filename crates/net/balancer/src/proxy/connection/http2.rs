@@ -20,7 +20,7 @@ use tokio_util::task::AbortOnDropHandle;
 
 use super::client::ClientRequest;
 use super::{Client, ending, until_end};
-use crate::proxy::body::AnswerBody;
+use crate::proxy::body::{AnswerBody, WatchedBody};
 use crate::proxy::connection::Way;
 use crate::proxy::head::headers::prepare_for_http2;
 use crate::proxy::http::{Answer, Worker};
@@ -28,7 +28,7 @@ use crate::proxy::http2::{
     Inflow, PacedFrames, Peer, RESETS_MAX, is_too_large, send_body, with_limits,
 };
 use crate::proxy::instance::errors::BoxError;
-use crate::proxy::refusal::Refusal;
+use crate::proxy::refusal::{Failure, Refusal};
 use crate::proxy::room::PauseLimit;
 use crate::proxy::tls::ClientStream;
 use crate::proxy::upload::{RequestBody, Source};
@@ -130,7 +130,7 @@ async fn serve_stream(
         }
         worker.answer(request, client, Way::Http2(&stream)).await
     };
-    let Answer { response, deadline, exchange: _exchange, is_cancelled, .. } = tokio::select! {
+    let Answer { response, deadline, exchange, is_cancelled, .. } = tokio::select! {
         biased;
         _ = poll_fn(|context| stream.borrow_mut().poll_reset(context)) => return,
         answer = answering => answer,
@@ -152,10 +152,12 @@ async fn serve_stream(
         deadline.reached().await;
     };
     let on_pause = || stalled(&client.pause_limit, peer);
+    let mut watched = WatchedBody { body: &mut body, exchange: exchange.as_deref() };
     tokio::select! {
-        () = send_body(&mut stream, peer, &mut body, on_pause) => return,
+        () = send_body(&mut stream, peer, &mut watched, on_pause) => return,
         () = overdue => {}
     }
+    exchange.iter().for_each(|exchange| exchange.fail(Failure::Timeout));
     if body.status_of_timeout().is_none_or(|status| stream.send_trailers(status).is_err()) {
         stream.send_reset(Reason::CANCEL);
     }

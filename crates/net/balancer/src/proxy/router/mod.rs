@@ -79,11 +79,14 @@ pub trait Exchange {
     /// The client gets this response. A connection has 200 if it has reached an instance.
     fn answer(&self, status: StatusCode, headers: &mut HeaderMap, problem: &str);
 
-    /// Comes before `answer` if that is the balancer's own, because the instances have failed.
+    /// The instances have failed: before `answer` if that is the balancer's own, or after it if the
+    /// body does not reach its end.
     fn fail(&self, _failure: Failure) {}
 
-    /// Comes before `answer` if that is a server error, and the client has already closed its side.
-    fn note_late_error(&self) {}
+    /// A client with HTTP/1 has closed its side before `answer`. It may be gone, or may still wait.
+    fn note_half_close(&self) {}
+
+    fn note_trailers(&self, _trailers: &HeaderMap) {}
 }
 
 pub struct Choice {

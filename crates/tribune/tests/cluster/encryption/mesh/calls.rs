@@ -87,6 +87,48 @@ fn calls_that_fail_at_either_sidecar_count_once_and_have_their_cause() {
 }
 
 #[test]
+fn a_call_fails_if_its_client_gives_up_or_its_body_breaks_or_grpc_says_so() {
+    let agent = AgentCommand::dev(program_path()).config(CONFIG).start().unwrap();
+    let at = agent.http;
+    await_text(at, "", "/v1/discovery-chain/db", r#""http""#);
+    let application = TcpListener::bind("127.0.0.1:0").unwrap();
+    register(at, "db", json!({ "LocalServicePort": application.local_addr().unwrap().port() }));
+    let upstream = register_web(at, "db");
+    std::thread::spawn(move || {
+        let mut hanging = Vec::new();
+        for stream in application.incoming().flatten() {
+            let lines = BufReader::new(&stream).lines().map_while(Result::ok);
+            let head = String::from_iter(lines.take_while(|line| !line.is_empty()));
+            let rest = match head.split(' ').nth(1) {
+                Some("/hang") => {
+                    hanging.push(stream);
+                    continue;
+                }
+                Some("/cut") => "content-length: 9\r\n\r\nhalf",
+                Some("/grpc") => "grpc-status: 14\r\ncontent-length: 0\r\n\r\n",
+                _ => "content-length: 2\r\n\r\nok",
+            };
+            let _ = write!(&stream, "HTTP/1.1 200 OK\r\nconnection: close\r\n{rest}");
+        }
+    });
+    let mut early_errors = 0;
+    let is_ready = || {
+        let answer = send(upstream, "", "GET", "/", "")?;
+        early_errors += u64::from(answer.status != 200);
+        answer.good().map(drop)
+    };
+    wait_until("db", is_ready).unwrap();
+    let mut hung = std::net::TcpStream::connect(upstream).unwrap();
+    hung.set_read_timeout(Some(std::time::Duration::from_secs(1))).unwrap();
+    write!(hung, "GET /hang HTTP/1.1\r\nhost: db\r\n\r\n").unwrap();
+    std::io::Read::read(&mut hung, &mut [0]).unwrap_err();
+    drop(hung);
+    assert!(send(upstream, "", "GET", "/cut", "").is_err());
+    assert_eq!(send(upstream, "", "GET", "/grpc", "").unwrap().status, 200);
+    await_pair(at, "db", "Errors", &json!([early_errors + 3]));
+}
+
+#[test]
 fn a_token_reports_only_for_its_service_and_sees_only_its_pairs() {
     let agent = AgentCommand::dev(program_path()).config(CLOSED).start().unwrap();
     let at = agent.http;
@@ -97,8 +139,8 @@ fn a_token_reports_only_for_its_service_and_sees_only_its_pairs() {
     let token = eventually(at, "root", "PUT", "/v1/acl/token", r#"{"Policies":[{"Name":"web"}]}"#);
     let token = token["SecretID"].as_str().unwrap();
     let report = |service: &str, destination: &str| {
-        let sent =
-            json!({ "destination": destination, "calls": 9, "unreached": 4, "unanswered": 0 });
+        let sent = json!({ "destination": destination, "datacenter": "dc1",
+            "calls": 9, "error_responses": 0, "unreached": 4, "unanswered": 0 });
         let report = json!({ "Traffic": { "service": service, "received": [], "sent": [sent] } });
         send(at, token, "PUT", "/v1/agent/connect/report", &report.to_string()).unwrap().status
     };
@@ -159,4 +201,12 @@ fn a_service_has_the_callers_whose_chains_lead_to_it() {
     assert_eq!(changed["Downstreams"][0]["Name"], "web");
     let pair = &traffic(at, "", "?service=db")["Pairs"][0];
     assert_eq!(fields(pair, "Source Declared Points"), json!(["web", true, []]));
+    let via = json!([{ "Source": "web", "Targets": ["db"] }]);
+    assert_eq!(traffic(at, "", "?service=old")["Via"], via);
+
+    write_entry(at, "service-resolver", "old", r#"redirect { service = "db" datacenter = "dc2" }"#);
+    assert_eq!(traffic(at, "", "?service=db")["Pairs"], json!([]));
+    let of_web = traffic(at, "", "?service=web");
+    assert_eq!(fields(&of_web["Pairs"][0], "Destination Datacenter"), json!(["db", "dc2"]));
+    assert_eq!(of_web["Services"].get("db"), None);
 }

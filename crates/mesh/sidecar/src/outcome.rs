@@ -1,0 +1,149 @@
+//! Decides whether one call has failed, and which end reports that.
+//!
+//! Invariant: a proxy counts a call as failed at most once. If the proxies at both ends count it,
+//! that of the destination says so, and the leader counts it once.
+
+use std::cell::Cell;
+use std::sync::Arc;
+use std::time::Duration;
+
+use hyper::HeaderMap;
+use hyper::header::HeaderName;
+use tribune_balancer::proxy::Failure;
+use tribune_state::connect::FailureCause;
+
+use crate::counters::{Counters, SentCounters};
+
+/// A client that gives up sooner has changed its mind, as one that hedges its requests does.
+const PATIENCE_MIN: Duration = Duration::from_millis(500);
+const GRPC_STATUS: HeaderName = HeaderName::from_static("grpc-status");
+
+#[derive(Default)]
+pub(crate) struct CallOutcome {
+    /// For a call into the mesh, until it is counted there.
+    sent: Cell<Option<Arc<SentCounters>>>,
+    is_for_application: bool,
+    has_client_left: Cell<bool>,
+    has_error: Cell<bool>,
+}
+
+impl CallOutcome {
+    pub fn new(sent: Option<Arc<SentCounters>>, is_for_application: bool) -> CallOutcome {
+        CallOutcome { sent: sent.into(), is_for_application, ..CallOutcome::default() }
+    }
+
+    /// The target has given no response, or only the start of one.
+    pub fn fail(&self, counters: &Counters, failure: Failure, has_head: bool) {
+        let cause = match failure {
+            Failure::NoInstance => FailureCause::NoInstance,
+            Failure::AtLimit => FailureCause::AtLimit,
+            Failure::Unreachable if self.is_for_application => FailureCause::ApplicationDown,
+            Failure::Unreachable => FailureCause::Unreachable,
+            Failure::Timeout => FailureCause::Timeout,
+            Failure::Broken => FailureCause::Broken,
+        };
+        if let Some(sent) = self.sent.take() {
+            sent.add_failure(cause);
+        }
+        // The caller's proxy sees the response break too.
+        if has_head && !self.has_error.replace(true) {
+            counters.add_error();
+            counters.add_late_error();
+        }
+        counters.note_cause(cause);
+    }
+
+    /// The response is an error.
+    pub fn count_error(&self, counters: &Counters) {
+        if let Some(sent) = self.sent.take() {
+            sent.add_error_response();
+        }
+        if self.has_error.replace(true) {
+            return;
+        }
+        counters.add_error();
+        if self.has_client_left.get() {
+            counters.add_late_error();
+            counters.note_cause(FailureCause::Timeout);
+        }
+    }
+
+    /// The client has given up before the head of the response. Only the proxy next to it knows how
+    /// long it has waited.
+    pub fn leave(&self, waited: Duration) {
+        if !self.has_client_left.replace(true)
+            && waited >= PATIENCE_MIN
+            && let Some(sent) = self.sent.take()
+        {
+            sent.add_failure(FailureCause::Timeout);
+        }
+    }
+
+    /// Nothing more can go wrong that the caller's proxy has to report.
+    pub fn finish(&self) {
+        if let Some(sent) = self.sent.take() {
+            sent.add_answered();
+        }
+    }
+}
+
+/// True for the codes that blame the server: unknown, deadline exceeded, unimplemented, internal,
+/// unavailable and data loss.
+///
+/// Source: gRPC documentation, "Status codes and their use in gRPC".
+pub(crate) fn has_grpc_error(headers: &HeaderMap) -> bool {
+    let code = headers.get(&GRPC_STATUS).map(|code| code.as_bytes());
+    matches!(code, Some(b"2" | b"4" | b"12" | b"13" | b"14" | b"15"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::counters::{Incoming, Outgoing, PERIOD_S};
+
+    /// The unanswered calls that a caller's proxy reports after these events.
+    fn unanswered(events: impl Fn(&CallOutcome, &Counters)) -> u64 {
+        let mut outgoing = Outgoing::default();
+        let outcome = CallOutcome::new(Some(outgoing.counters.clone()), false);
+        events(&outcome, &Counters::default());
+        outcome.finish();
+        outgoing.report(PERIOD_S).map_or(0, |sent| sent.unanswered)
+    }
+
+    #[test]
+    fn a_caller_counts_a_client_that_gave_up_late_and_a_broken_success() {
+        let gives_up_after = |first| {
+            unanswered(|outcome, _| {
+                outcome.leave(first);
+                outcome.leave(Duration::from_secs(30));
+            })
+        };
+        assert_eq!([PATIENCE_MIN / 2, PATIENCE_MIN].map(gives_up_after), [0, 1]);
+        assert_eq!(unanswered(|outcome, all| outcome.fail(all, Failure::Broken, true)), 1);
+        let broken_error = unanswered(|outcome, all| {
+            outcome.count_error(all);
+            outcome.fail(all, Failure::Broken, true);
+        });
+        assert_eq!(broken_error, 0);
+    }
+
+    #[test]
+    fn a_destination_says_which_errors_its_caller_counts_too() {
+        let mut incoming = Incoming::default();
+        let [plain, late, broken] = [(); 3].map(|()| CallOutcome::default());
+        plain.count_error(&incoming.counters);
+        plain.fail(&incoming.counters, Failure::Broken, true);
+        late.leave(Duration::ZERO);
+        late.count_error(&incoming.counters);
+        broken.fail(&incoming.counters, Failure::Broken, true);
+        let report = incoming.report(1, "web").unwrap();
+        assert_eq!((report.calls.errors, report.late_errors), (3, 2));
+    }
+
+    #[test]
+    fn only_the_codes_of_servers_are_grpc_errors() {
+        let is_error =
+            |code: &u16| has_grpc_error(&[(GRPC_STATUS, (*code).into())].into_iter().collect());
+        assert_eq!(Vec::from_iter((0..=16).filter(is_error)), [2, 4, 12, 13, 14, 15]);
+    }
+}
