@@ -87,13 +87,13 @@ impl CallOutcome {
     }
 }
 
-/// True for the codes that blame the server: unknown, deadline exceeded, unimplemented, internal,
-/// unavailable and data loss.
+/// True for the codes that blame the server: unknown, deadline exceeded, internal, unavailable and
+/// data loss. Unimplemented is like 404, and clients probe for optional methods.
 ///
 /// Source: gRPC documentation, "Status codes and their use in gRPC".
 pub(crate) fn has_grpc_error(headers: &HeaderMap) -> bool {
     let code = headers.get(&GRPC_STATUS).map(|code| code.as_bytes());
-    matches!(code, Some(b"2" | b"4" | b"12" | b"13" | b"14" | b"15"))
+    matches!(code, Some(b"2" | b"4" | b"13" | b"14" | b"15"))
 }
 
 #[cfg(test)]
@@ -144,6 +144,6 @@ mod tests {
     fn only_the_codes_of_servers_are_grpc_errors() {
         let is_error =
             |code: &u16| has_grpc_error(&[(GRPC_STATUS, (*code).into())].into_iter().collect());
-        assert_eq!(Vec::from_iter((0..=16).filter(is_error)), [2, 4, 12, 13, 14, 15]);
+        assert_eq!(Vec::from_iter((0..=16).filter(is_error)), [2, 4, 13, 14, 15]);
     }
 }

@@ -7,7 +7,7 @@ use std::net::IpAddr;
 use std::pin::Pin;
 use std::rc::{Rc, Weak};
 use std::sync::Arc;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use hyper::header::HeaderValue;
 use hyper::http::request::Parts;
@@ -252,8 +252,8 @@ impl Exchange for OpenExchange {
         self.outcome.fail(&self.connection.counters, failure, self.status.get().is_some());
     }
 
-    fn note_half_close(&self) {
-        self.outcome.leave(self.began.elapsed());
+    fn note_departure(&self, since_upload: Option<Duration>) {
+        self.outcome.leave(since_upload.unwrap_or_else(|| self.began.elapsed()));
     }
 
     fn note_trailers(&self, trailers: &HeaderMap) {
@@ -299,4 +299,4 @@ impl Drop for OpenExchange {
     }
 }
 
-const GRACE_TIME: std::time::Duration = std::time::Duration::from_millis(500);
+const GRACE_TIME: Duration = Duration::from_millis(500);

@@ -150,12 +150,15 @@ impl Worker {
             }
             pending().await
         };
+        let mut waiting = WaitingClient { exchange: &exchange, body: &body, is_answered: false };
         let forwarded = tokio::select! {
             biased;
             it = self.forward(request, client, &interim, &exchange, &mut deadline) => it,
             never = asks_for_body => never,
-            never = note_half_close(&interim, &exchange) => never,
+            never = waiting.note_half_close(&interim) => never,
         };
+        waiting.is_answered = true;
+        drop(waiting);
         let exchange = exchange.into_inner();
         let (mut answer, problem) = match forwarded {
             Ok(response) => {
@@ -258,14 +261,31 @@ impl Worker {
     }
 }
 
-/// Never ends. It needs no waker, because the task that polls it also reads from the client.
-async fn note_half_close<T>(interim: &Interim<'_>, exchange: &OnceCell<Rc<dyn Exchange>>) -> T {
-    let closed = poll_fn(|_| {
-        let has_ended = || interim.link().is_some_and(|link| link.has_ended());
-        exchange.get().filter(|_| has_ended()).map_or(Poll::Pending, Poll::Ready)
-    });
-    closed.await.note_half_close();
-    pending().await
+/// Tells the exchange if the client leaves before its answer, which drops the future that has this.
+struct WaitingClient<'a> {
+    exchange: &'a OnceCell<Rc<dyn Exchange>>,
+    body: &'a RequestBody,
+    is_answered: bool,
+}
+
+impl WaitingClient<'_> {
+    /// Never ends. It needs no waker, because the task that polls it also reads from the client.
+    async fn note_half_close<T>(&self, interim: &Interim<'_>) -> T {
+        let closed = poll_fn(|_| {
+            let has_ended = || interim.link().is_some_and(|link| link.has_ended());
+            self.exchange.get().filter(|_| has_ended()).map_or(Poll::Pending, Poll::Ready)
+        });
+        closed.await.note_departure(self.body.time_since_upload());
+        pending().await
+    }
+}
+
+impl Drop for WaitingClient<'_> {
+    fn drop(&mut self) {
+        if let Some(exchange) = self.exchange.get().filter(|_| !self.is_answered) {
+            exchange.note_departure(self.body.time_since_upload());
+        }
+    }
 }
 
 /// The answer of an instance, for the client.

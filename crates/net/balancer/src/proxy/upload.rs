@@ -140,6 +140,12 @@ impl RequestBody {
         self.upload.as_ref().is_none_or(|upload| upload.completed_at.get().is_some())
     }
 
+    /// Zero while the client is still sending, and None without a body.
+    pub fn time_since_upload(&self) -> Option<Duration> {
+        let completed_at = self.upload.as_ref()?.completed_at.get();
+        Some(completed_at.map_or(Duration::ZERO, |at| at.elapsed()))
+    }
+
     /// True if the instance waits for the client.
     pub fn waits_for_client(&self) -> bool {
         self.upload.as_ref().is_some_and(|upload| upload.waits_for_client.get())

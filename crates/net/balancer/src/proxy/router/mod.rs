@@ -83,8 +83,9 @@ pub trait Exchange {
     /// body does not reach its end.
     fn fail(&self, _failure: Failure) {}
 
-    /// A client with HTTP/1 has closed its side before `answer`. It may be gone, or may still wait.
-    fn note_half_close(&self) {}
+    /// The client has left before `answer`, or has closed its side and may still wait. The argument
+    /// is the time since the end of its body: zero during the upload, and None without a body.
+    fn note_departure(&self, _since_upload: Option<Duration>) {}
 
     fn note_trailers(&self, _trailers: &HeaderMap) {}
 }

@@ -118,11 +118,16 @@ fn a_call_fails_if_its_client_gives_up_or_its_body_breaks_or_grpc_says_so() {
         answer.good().map(drop)
     };
     wait_until("db", is_ready).unwrap();
-    let mut hung = std::net::TcpStream::connect(upstream).unwrap();
-    hung.set_read_timeout(Some(std::time::Duration::from_secs(1))).unwrap();
-    write!(hung, "GET /hang HTTP/1.1\r\nhost: db\r\n\r\n").unwrap();
-    std::io::Read::read(&mut hung, &mut [0]).unwrap_err();
-    drop(hung);
+    // The time of an upload is the client's own, so only the second request fails.
+    for (head, rest) in
+        [("POST /hang HTTP/1.1\r\ncontent-length: 1", "x"), ("GET /hang HTTP/1.1", "")]
+    {
+        let mut hung = std::net::TcpStream::connect(upstream).unwrap();
+        hung.set_read_timeout(Some(std::time::Duration::from_secs(1))).unwrap();
+        write!(hung, "{head}\r\nhost: db\r\n\r\n").unwrap();
+        std::io::Read::read(&mut hung, &mut [0]).unwrap_err();
+        write!(hung, "{rest}").unwrap();
+    }
     assert!(send(upstream, "", "GET", "/cut", "").is_err());
     assert_eq!(send(upstream, "", "GET", "/grpc", "").unwrap().status, 200);
     await_pair(at, "db", "Errors", &json!([early_errors + 3]));
