@@ -274,12 +274,15 @@ test('a node, a server and a datacenter that are dead', async (t) => {
   ]);
 });
 
-test('a disk that is gone, and an agent of another release', async (t) => {
+test('a disk that is gone, another release, and a deleted token', async (t) => {
   const leader = await home.get('status/leader');
   const follower = servers.find((server) => !leader.startsWith(`${server.address}:`));
   const dataDir = join(folder, follower.address);
   const startNewer = await site.prepareNewerAgent();
   let leave;
+  const token = await home.put('acl/token', { ServiceIdentities: [{ ServiceName: 'job' }] });
+  const job = { Name: 'job', Check: { TTL: '1h', Status: 'passing' } };
+  await other.call('PUT', 'agent/service/register', job, token.SecretID);
   await play(t, [
     {
       id: `disk-failing/${follower.name}`,
@@ -295,12 +298,33 @@ test('a disk that is gone, and an agent of another release', async (t) => {
       },
     },
     {
+      id: 'token-refused/c2',
+      async cause() {
+        await home.call('DELETE', `acl/token/${token.AccessorID}`);
+        await other.put('agent/check/fail/service:job');
+      },
+      says: /The catalog may be wrong about the node c2/,
+      async fix() {
+        await other.put('agent/check/pass/service:job');
+        await other.put('agent/service/register', job);
+      },
+    },
+    {
       id: 'releases-differ',
       cause: () => (leave = startNewer()),
       says: /The agents run 2 different releases[^]*v9\.[^;]*: c3/,
       fix: () => leave(),
     },
   ]);
+});
+
+test('a change of the leader is no problem', async () => {
+  for (let round = 0; round < 3; round++) {
+    await awaitAllWell();
+    await home.call('POST', 'operator/raft/transfer-leader');
+    const all = await Promise.all(servers.map((server) => server.get('status/problems')));
+    assert.deepEqual(all.flatMap(idsOf), []);
+  }
 });
 
 test('servers without a leader', (t) =>

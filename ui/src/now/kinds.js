@@ -139,6 +139,13 @@ function ofNodes({ Kind, Node = '', Service, Check = '', Output = '', Total = 0 
         next: t('Fix what the check reports on that node.'),
         href,
       };
+    case 'token-refused':
+      return {
+        what: rich('The catalog may be wrong about the node {name}.', { name }),
+        why: t('A token of its agent, services or checks is refused, so old data stays.'),
+        next: t('Find the token. Replace it, or register again with a valid one.'),
+        href,
+      };
     case 'node-maintenance':
       return {
         what: rich('The node {name} is in maintenance.', { name }),
@@ -227,7 +234,7 @@ function ofMesh(problem) {
           values,
         ),
         why: instanceOutput(problem),
-        next: t('Read the log of the proxy. For Envoy, ask the agent on that node.'),
+        next: t('Restart the proxy, with a new token if it needs one. Its log has more.'),
         href,
       };
   }

@@ -39,6 +39,11 @@ export default {
   'A check of the node {name} fails.': '节点 {name} 有检查未通过。',
   'Check “{check}”: {output}': '检查“{check}”：{output}',
   'Fix what the check reports on that node.': '请在该节点上修复检查所报告的问题。',
+  'The catalog may be wrong about the node {name}.': '目录中节点 {name} 的信息可能不准确。',
+  'A token of its agent, services or checks is refused, so old data stays.':
+    '其 agent、服务或检查的某个令牌被拒绝，因此保留的是旧数据。',
+  'Find the token. Replace it, or register again with a valid one.':
+    '请找到该令牌并更换，或用有效的令牌重新注册。',
   'The node {name} is in maintenance.': '节点 {name} 正在维护。',
   'When the work is done, end it on that node.': '完成后，请在该节点上结束维护。',
   'The check {name} on {node} is flapping.': '{node} 上的检查 {name} 正在抖动。',
@@ -60,8 +65,8 @@ export default {
   'Calls to {name} fail.': '对 {name} 的调用失败。',
   'Find the step at which the calls fail.': '请找出调用在哪一步失败。',
   '{name} has {n} proxies that are out of date.': '{name} 有 {n} 个代理的配置已过时。',
-  'Read the log of the proxy. For Envoy, ask the agent on that node.':
-    '请查看代理的日志。如果是 Envoy，请询问该节点上的 agent。',
+  'Restart the proxy, with a new token if it needs one. Its log has more.':
+    '请重启代理，必要时使用新令牌。详情见其日志。',
   'The node {name} cannot apply its configuration from {prefix}.':
     '节点 {name} 无法应用来自 {prefix} 的配置。',
   '{n} nodes cannot apply their configuration from {prefix}.':

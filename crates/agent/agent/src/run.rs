@@ -381,6 +381,8 @@ fn run_with_acl(
     let report =
         tribune_backup::tokens::report(handle.config(), tokens(), cluster(), local.clone());
     spawn_until(shutdown, tasks, report);
+    let announce = local_services::refused_tokens::announce(handle.api(), local.clone());
+    spawn_until(shutdown, tasks, announce);
 }
 
 /// Starts what only a server does.

@@ -66,7 +66,10 @@ pub(crate) fn add(
             add_callers(cause, &pairs);
             continue;
         }
-        pairs.retain(|pair| !history.is_aftermath(&dependency, pair.since_ms));
+        // A problem also ends when its instances are removed, which repairs nothing.
+        let is_gone = origin.datacenter.is_empty()
+            && facts.view.catalog().instances(&origin.service).next().is_none();
+        pairs.retain(|pair| is_gone || !history.is_aftermath(&dependency, pair.since_ms));
         findings.extend(of_service(&origin, &pairs));
     }
 }

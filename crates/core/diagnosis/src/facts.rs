@@ -84,6 +84,8 @@ pub struct RunningAgent {
     pub certificate_end: Option<String>,
     /// True if it serves an Envoy, which reports no calls.
     pub has_envoy: bool,
+    /// True if it cannot write one of its services or checks to the catalog.
+    pub has_refused_token: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -63,7 +63,11 @@ fn of_node(node: &ListedNode, services: &[ListedService]) -> Option<Finding> {
 fn of_service(service: &ListedService, all: &[ListedService]) -> Option<Finding> {
     let check = service.problem.as_ref().filter(|check| !check.service_id.is_empty())?;
     let served = service.name.strip_suffix(SIDECAR_SUFFIX);
-    if served.is_some_and(|name| all.iter().any(|other| other.name == name)) {
+    let is_cause = |other: &ListedService| {
+        served == Some(other.name.as_str())
+            && other.instances.critical >= service.instances.critical
+    };
+    if all.iter().any(is_cause) {
         return None;
     }
     let kind = match &check.check_id {

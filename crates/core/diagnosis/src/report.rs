@@ -216,6 +216,7 @@ problem_kinds! {
     PrimaryDisputed "primary-disputed"
     NodeLost "node-lost"
     NodeCheckFailing "node-check-failing"
+    TokenRefused "token-refused"
     ServiceFailing "service-failing"
     SidecarFailing "sidecar-failing"
     CallsFailing "calls-failing"

@@ -36,6 +36,9 @@ pub const CERTIFICATE_END: &str = "cert_end";
 /// Set while the agent serves an Envoy of the mesh.
 pub const ENVOY: &str = "envoy";
 
+/// Set while the servers refuse the token of one of the agent's services or checks.
+pub const REFUSED_TOKEN: &str = "refused";
+
 /// The tag of a keeper, with its port.
 pub const KEEPER: &str = "keeper";
 
@@ -48,8 +51,18 @@ pub const PROMOTION: &str = "promotion";
 pub const BAD_TOKEN: &str = "bad_token";
 
 /// The tags that only Tribune's agents have.
-pub const OWN_TAGS: [&str; 9] =
-    [BAD_TOKEN, CERTIFICATE_END, CLUSTER, DISK, ENVOY, KEEPER, PORT_VERSION, PRIMARY, PROMOTION];
+pub const OWN_TAGS: [&str; 10] = [
+    BAD_TOKEN,
+    CERTIFICATE_END,
+    CLUSTER,
+    DISK,
+    ENVOY,
+    KEEPER,
+    PORT_VERSION,
+    PRIMARY,
+    PROMOTION,
+    REFUSED_TOKEN,
+];
 
 /// A pool has the agents of one datacenter. Two agents with one name differ in their id.
 pub const TAG_RULES: TagRules = TagRules { same: Some("dc"), unique: Some("id") };

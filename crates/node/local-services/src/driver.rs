@@ -45,6 +45,7 @@ pub(super) struct Driver {
     /// True if the last write was denied only as in a first installation: the cluster has no
     /// tokens yet, or this agent has just started without one.
     pub awaits_token: Arc<AtomicBool>,
+    pub denied: watch::Sender<()>,
 }
 
 /// The time in which the other agents of a new cluster usually start.
@@ -155,6 +156,9 @@ impl Driver {
             }
             Effect::Note(Note::Denied(_)) if self.awaits_token.load(Ordering::Relaxed) => {}
             Effect::Note(note) => {
+                if matches!(note, Note::Denied(_)) {
+                    self.denied.send_replace(());
+                }
                 if let Note::ServiceRemoved { service, name, check } = &note {
                     let (id, name, check) = (service.clone(), name.clone(), check.clone());
                     let removed = RemovedService { id, name, check, at: Instant::now() };

@@ -49,6 +49,7 @@ pub trait Prober: Send + Sync + 'static {
 pub struct Local {
     messages: mpsc::Sender<Message>,
     published: watch::Receiver<LocalRows>,
+    denials: watch::Receiver<()>,
 }
 
 /// One message to the task of the agent's core.
@@ -121,6 +122,7 @@ impl Local {
         let core = AgentCore::new(settings, &file)?;
         let (messages, inbox) = mpsc::channel(MESSAGES_MAX);
         let (publisher, published) = watch::channel(LocalRows::default());
+        let (denied, denials) = watch::channel(());
         let driver = Driver {
             core,
             cluster,
@@ -133,9 +135,15 @@ impl Local {
             answers: BTreeMap::new(),
             requests: 0,
             awaits_token: Arc::default(),
+            denied,
         };
         tasks.spawn(boxed(driver.run(inbox, access, shutdown)));
-        Ok(Local { messages, published })
+        Ok(Local { messages, published, denials })
+    }
+
+    /// Changes whenever the servers deny the write of a service or check.
+    pub fn denials(&self) -> watch::Receiver<()> {
+        self.denials.clone()
     }
 
     /// Changes services, checks or settings. When it returns, the change is on disk, and also in

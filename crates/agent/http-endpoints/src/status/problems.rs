@@ -116,6 +116,12 @@ mod tests {
                 "web-sidecar-proxy",
                 json!({ "CheckID": "b", "ServiceID": "web-sidecar-proxy" }),
             ),
+            ("n1", "api", json!({ "CheckID": "c", "ServiceID": "api", "Status": "warning" })),
+            (
+                "n1",
+                "api-sidecar-proxy",
+                json!({ "CheckID": "d", "ServiceID": "api-sidecar-proxy" }),
+            ),
             ("n2", "db", json!({ "CheckID": "serfHealth" })),
         ] {
             let service = json!({ "Service": service });
@@ -126,7 +132,8 @@ mod tests {
         let (_, text) = ask(&api, "GET /v1/status/problems", "").await;
         let diagnosis: Diagnosis = serde_json::from_str(&text).unwrap();
         let ids = Vec::from_iter(diagnosis.problems.iter().map(|problem| problem.id.as_str()));
-        assert_eq!(ids, ["node-lost/n2", "service-failing/web"]);
+        let critical = ["node-lost/n2", "service-failing/api-sidecar-proxy", "service-failing/web"];
+        assert_eq!(ids, [&critical[..], &["service-failing/api"]].concat());
         assert_eq!(diagnosis.problems[0].unavailable.names, ["db"]);
         assert_eq!(diagnosis.unchecked[0].reason, UncheckedReason::OldServers);
     }

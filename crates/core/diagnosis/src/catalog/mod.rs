@@ -11,6 +11,7 @@ use std::sync::Arc;
 
 use tribune_mesh_model::stream::NOTE_START;
 use tribune_state::View;
+use tribune_state::acl::Resource;
 use tribune_state::catalog::{CheckRow, CheckStatus};
 
 use self::standing::Standing;
@@ -42,7 +43,18 @@ pub(crate) fn find(facts: &Facts, viewer: Viewer<'_>) -> Vec<Finding> {
     let mut findings = nodes::find(&standing);
     findings.extend(instances::find(&standing));
     aliases::add_effects(&mut findings, &echoes, &standing);
+    findings.extend(refused_tokens(facts, viewer));
     findings
+}
+
+fn refused_tokens<'a>(facts: &'a Facts, viewer: Viewer<'a>) -> impl Iterator<Item = Finding> {
+    let filter = viewer.filter();
+    let refused = facts.agents.iter().filter(|agent| agent.has_refused_token);
+    refused.filter(move |agent| filter.shows(Resource::Node, &agent.name)).map(|agent| {
+        let mut finding = Finding::critical(ProblemKind::TokenRefused, &agent.name.to_lowercase());
+        finding.subject.node.clone_from(&agent.name);
+        finding.because("a token of its agent, services or checks is refused, so old data stays")
+    })
 }
 
 fn is_failing(check: &CheckRow) -> bool {

@@ -1,6 +1,7 @@
 //! Services, nodes, proxies and calls, and how their causes are folded.
 
 use tribune_api::time::GoTime;
+use tribune_state::catalog::Deregister;
 
 use super::*;
 use crate::report::{ProblemKind, Severity, UncheckedReason, Verdict};
@@ -175,6 +176,27 @@ fn calls_are_hidden_without_the_intentions_of_their_destination() {
     let rules = [all(Resource::Service, Access::Read), all(Resource::Intention, Access::Deny)];
     let diagnosis = world.diagnose_by(rules.into());
     assert_eq!((diagnosis.total, diagnosis.unchecked[0].detail.as_str()), (0, "intention:read"));
+}
+
+#[test]
+fn removing_a_lost_node_does_not_hide_the_calls_that_still_fail() {
+    let mut world = World::new();
+    world.set_instance("n1", "db", "passing");
+    world.set_node("n1", "serfHealth", "critical");
+    world.fail_calls("web", "db");
+    world.expect(&["critical: The node n1 is lost, with 1 instance."]);
+    let removal = Deregister { node: "n1".into(), ..Deregister::default() };
+    world.write(Command::Catalog(CatalogCommand::Deregister(removal)));
+    world.expect(&["critical: Calls to db fail."]);
+}
+
+#[test]
+fn a_node_whose_token_is_refused_is_not_well() {
+    let mut world = World::new();
+    let name = "n1".to_owned();
+    world.agents = vec![RunningAgent { name, has_refused_token: true, ..RunningAgent::default() }];
+    world.expect(&["critical: The catalog may be wrong about the node n1."]);
+    assert_eq!(world.diagnose_with(&[(Resource::Node, "n2")]).total, 0);
 }
 
 #[test]

@@ -12,7 +12,7 @@ use tribune_diagnosis::facts::{
 use tribune_diagnosis::report::UncheckedReason;
 use tribune_diagnosis::{failed_rollouts, notable_checks};
 use tribune_gossip::Member;
-use tribune_replica::agents::{CERTIFICATE_END, ENVOY};
+use tribune_replica::agents::{CERTIFICATE_END, ENVOY, REFUSED_TOKEN};
 use tribune_replica::disk_health::DiskHealth;
 use tribune_replica::requests::ServerAccess as _;
 use tribune_state::connect::{PairCalls, PairSelection};
@@ -24,8 +24,20 @@ use crate::{Server, copies};
 
 /// Followers elect another leader within this time.
 const LEADER_WAIT_MAX: Duration = Duration::from_secs(1);
+/// Enough for a second attempt after a split vote.
+const ELECTION_WAIT_MAX: Duration = Duration::from_millis(1500);
 
-pub(super) async fn of_leader(server: &Server) -> LeaderFacts {
+/// An election is no problem, so the first round that finds no leader waits for one.
+pub(super) async fn of_leader(server: &Server, was_leaderless: bool) -> LeaderFacts {
+    let facts = of_current_leader(server).await;
+    if facts.absence.is_none() || was_leaderless {
+        return facts;
+    }
+    drop(timeout(ELECTION_WAIT_MAX, server.await_writable()).await);
+    of_current_leader(server).await
+}
+
+async fn of_current_leader(server: &Server) -> LeaderFacts {
     if server.contact().known_leader {
         let facts = ask_leader(server).await;
         if server.contact().known_leader {
@@ -124,6 +136,7 @@ fn agents(server: &Server, view: &View) -> Vec<RunningAgent> {
             disk: disk_fault(server.shared.role().disk),
             certificate_end: own_end.and_then(|end| end()),
             has_envoy: false,
+            has_refused_token: false,
         }];
     };
     let agent = |member: &Member| RunningAgent {
@@ -132,6 +145,7 @@ fn agents(server: &Server, view: &View) -> Vec<RunningAgent> {
         disk: disk_fault(DiskHealth::of(member)),
         certificate_end: member.tags.get(CERTIFICATE_END).map(str::to_owned),
         has_envoy: member.tags.get(ENVOY).is_some(),
+        has_refused_token: member.tags.get(REFUSED_TOKEN).is_some(),
     };
     let members = pool.members_in(&server.profile.datacenter);
     let running = members.iter().filter(|it| it.status == tribune_gossip::MemberStatus::Alive);

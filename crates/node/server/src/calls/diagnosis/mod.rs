@@ -63,7 +63,8 @@ async fn fresh_round(server: &Server) -> Result<Arc<Round>, ClusterError> {
         return Ok(round);
     }
     let (began, basis) = (Instant::now(), basis(server));
-    let leader = gather::of_leader(server).await;
+    let leader = gather::of_leader(server, memory.was_leaderless).await;
+    let was_leaderless = leader.absence.is_some();
     let (server, mut checks, mut history) =
         (server.clone(), memory.checks.clone(), memory.history.clone());
     let work = move || {
@@ -75,7 +76,12 @@ async fn fresh_round(server: &Server) -> Result<Arc<Round>, ClusterError> {
     };
     let (round, checks) = spawn_blocking(work).await.map_err(|_| ClusterError::Stopping)?;
     let round = Arc::new(round);
-    *memory = Memory { round: Some(round.clone()), history: round.history.clone(), checks };
+    *memory = Memory {
+        round: Some(round.clone()),
+        history: round.history.clone(),
+        checks,
+        was_leaderless,
+    };
     Ok(round)
 }
 

@@ -41,6 +41,8 @@ pub(super) struct Memory {
     pub round: Option<Arc<Round>>,
     pub history: Arc<History>,
     pub checks: NotableChecks,
+    /// True if the last round found no leader.
+    pub was_leaderless: bool,
 }
 
 /// The facts of one moment, and the answers that were made of them.

@@ -1,6 +1,8 @@
 //! The agent's own services and checks, as the configuration declares them at the start and at a
 //! reload.
 
+pub mod refused_tokens;
+
 use std::sync::Arc;
 
 use arc_swap::ArcSwap;
