@@ -1,4 +1,4 @@
-// The address holds the state of a page. The paths are those of Consul's UI.
+// The address holds the state of a page. The paths match Consul's UI.
 import { signal } from './lib.js';
 
 /** @type {Settings} */

@@ -19,7 +19,7 @@ export const MARGIN = 16;
 /** @typedef {{left: number, width: number}} Column */
 
 /** @param {typeof import('@dagrejs/dagre')} dagre
- * @param {number[]} widths Those of the boxes, each at least 130. @param {GraphLink[]} links
+ * @param {number[]} widths One for each box, each at least 130. @param {GraphLink[]} links
  * @returns {GraphLayout} Its lists have the order of the arguments. */
 export function layOut(dagre, widths, links) {
   const heights = widths.map((_, box) => heightOf(box, links));

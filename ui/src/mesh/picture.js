@@ -139,7 +139,7 @@ export const overview = (pairs, drawn) =>
   );
 
 /** One service between its callers and its callees.
- * @param {JudgedPair[]} pairs Those of that service. @param {string} focus @param {Set<string>} drawn */
+ * @param {JudgedPair[]} pairs That service's pairs. @param {string} focus @param {Set<string>} drawn */
 export function closeUp(pairs, focus, drawn) {
   const [callers, callees] = [
     pairs.filter((pair) => pair.Source !== focus),

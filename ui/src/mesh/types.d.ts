@@ -46,7 +46,7 @@ type Condition =
 interface PairEnds {
   /** The proxies of the destination count the calls that arrive. */
   isCounted: boolean;
-  /** Those of the source count the calls that do not. */
+  /** The source's proxies count the calls that do not. */
   isSourceCounted: boolean;
   hasNoInstance: boolean;
 }

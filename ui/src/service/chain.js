@@ -55,7 +55,7 @@ function routeOf(chain, { node, definition, splitters }) {
 }
 
 /** The last route is the service's default. Without a router, it is the only one.
- * @param {Chain} chain @param {SplitterEntry[]} splitters Those of `unclearSplitters`. */
+ * @param {Chain} chain @param {SplitterEntry[]} splitters From `unclearSplitters`. */
 export function routesOf(chain, splitters = []) {
   const { Routes } = chain.Nodes[chain.StartNode];
   return (

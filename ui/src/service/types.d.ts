@@ -93,7 +93,7 @@ type CallCounts = {
   P50Ms?: number;
   P99Ms?: number;
 };
-/** Its own counts are those of the last minute. */
+/** Its own counts cover the last minute. */
 type ServicePair = CallCounts & {
   Source: string;
   Destination: string;

@@ -137,6 +137,6 @@ pub struct CopyState {
     /// None while it is current.
     pub behind_since_ms: Option<u64>,
     pub failure: Option<String>,
-    /// Which rows differ from those of the source.
+    /// Which rows differ from the source.
     pub differences: Option<String>,
 }

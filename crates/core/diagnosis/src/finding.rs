@@ -13,7 +13,7 @@ const CAUSE_BYTES_MAX: usize = 1000;
 const NAME_BYTES_MAX: usize = 256;
 const NAMES_MAX: usize = 5;
 
-/// The fields have the meaning of those of [`Problem`].
+/// The fields mean the same as in [`Problem`].
 #[derive(Debug, Default)]
 pub(crate) struct Finding {
     pub kind: ProblemKind,
@@ -117,7 +117,7 @@ pub(crate) fn first_names(all: &BTreeSet<String>) -> Names {
     Names { names, count: all.len() }
 }
 
-/// Ends a text that was cut.
+/// Marks a truncated string.
 pub(crate) const ELLIPSIS: char = '…';
 
 pub(crate) fn cut_name(name: &str) -> String {

@@ -31,7 +31,11 @@ pub fn of_old_servers(datacenter: &str, rows: &FailingRows, remote: Option<&str>
         (ProblemKind::ServiceFailing, rows.services.as_ref().map(unlisted)),
     ];
     let omitted = unlisted.into_iter().filter_map(|(kind, count)| {
-        Some(Omitted { kind, severity: Severity::Warning, count: count.filter(|it| *it > 0)? })
+        Some(Omitted {
+            kind,
+            severity: Severity::Warning,
+            count: count.filter(|count| *count > 0)?,
+        })
     });
     let problems = findings.into_iter().map(|finding| finding.into_problem(remote)).collect();
     let unchecked = Unchecked::new(Area::ALL.to_vec(), UncheckedReason::OldServers, "");

@@ -87,7 +87,8 @@ async fn failing_rows(api: &Api, caller: &Caller) -> Result<FailingRows, Cluster
 }
 
 fn audience(api: &Api) -> Audience {
-    let blocks = |paths: &[&str]| paths.iter().any(|it| access::refuse_blocked(api, it).is_err());
+    let blocks =
+        |paths: &[&str]| paths.iter().any(|path| access::refuse_blocked(api, path).is_err());
     let home = api.membership.federation.as_ref().map(|federation| federation.home());
     Audience {
         is_remote: home.is_some_and(|home| home != api.config.node.datacenter),

@@ -35,7 +35,8 @@ pub(super) fn take<'a>(standing: &mut Standing<'a>) -> Vec<Echo<'a>> {
         }
         let nearest = origins.range(..=alias.output.clone()).next_back();
         let named = nearest.filter(|(start, _)| alias.output.starts_with(start.as_str()));
-        let origin = named.and_then(|(_, all)| all.iter().min_by_key(|it| it.node != alias.node));
+        let origin =
+            named.and_then(|(_, all)| all.iter().min_by_key(|target| target.node != alias.node));
         echoes.extend(origin.map(|origin| Echo { alias, origin }));
         origin.is_none()
     });

@@ -1,4 +1,4 @@
-//! The problems that checks show: those of nodes, services and proxies.
+//! The problems that checks show, on nodes, services and proxies.
 //!
 //! Invariant: nothing on a lost node is a problem of its own, since its checks are not current.
 
@@ -22,7 +22,7 @@ use crate::viewer::Viewer;
 
 /// The type of a check that repeats the status of others.
 const ALIAS: &str = "alias";
-/// The default id and name of a sidecar are those of its instance with this ending.
+/// By default, a sidecar has its instance's id and name with this suffix.
 pub(crate) const SIDECAR_SUFFIX: &str = "-sidecar-proxy";
 
 /// The checks that fail, flap, or end with a note about a proxy. This visits all checks, but a

@@ -45,7 +45,7 @@ impl CallReport {
 pub struct ReceivedCalls {
     pub source: String,
     pub calls: Calls,
-    /// Those of the errors that the proxy of the caller counts too: it had given up before, or it
+    /// How many of the errors the caller's proxy counts too: it had given up before, or it
     /// saw the response break.
     pub late_errors: u64,
     /// Up to the head of each response. Empty for TCP.

@@ -1,4 +1,4 @@
-//! The times that calls took, as a small histogram. Those of several proxies and minutes add up.
+//! The times that calls took, as a small histogram. Histograms can be added together.
 //!
 //! Each doubling of the time has four buckets, so a quantile is off by an eighth at most.
 

@@ -417,7 +417,7 @@ pub fn known_service(rows: TopicRows, filter: &RowFilter<'_>, age_ms: u64) -> Op
     Some(KnownService { name: name?, status: instances.overall(), instances, age_ms })
 }
 
-/// By its own checks and those of its node.
+/// By its own checks and its node's.
 pub fn instance_health(instance: &Instance) -> Health {
     health(instance.checks.iter().map(|check| &**check).reduce(worse))
 }

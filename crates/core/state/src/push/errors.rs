@@ -21,7 +21,8 @@ const PURGED: &str = "the error may contain values that are purged or have no hi
 
 /// True if a rollout has ended early, although nobody asked for that.
 pub fn has_failed(rollout: &Rollout) -> bool {
-    let is_asked = |error: &str| [STOPPED_BY_HAND, RESTORED].iter().any(|it| error.starts_with(it));
+    let is_asked =
+        |error: &str| [STOPPED_BY_HAND, RESTORED].iter().any(|why| error.starts_with(why));
     rollout.end.as_ref().is_some_and(|end| !end.error.is_empty() && !is_asked(&end.error))
 }
 

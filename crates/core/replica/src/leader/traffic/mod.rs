@@ -27,7 +27,7 @@ const CALL_HISTORY_BYTES_MAX: usize = 32 << 20;
 const MINUTE_BYTES_MAX: usize = 16 << 20;
 /// With more pairs, each point of a response covers several minutes.
 const PAIRS_BY_MINUTE_MAX: u64 = 250;
-/// Proxies report errors every two seconds, and those of earlier versions every ten.
+/// Proxies report errors every two seconds, and older proxies every ten.
 const ERRORS_REPEAT_WITHIN: Duration = Duration::from_secs(5);
 const EARLIER_ERRORS_REPEAT_WITHIN: Duration = Duration::from_secs(12);
 const CLEANUP_INTERVAL: Duration = Duration::from_secs(10);

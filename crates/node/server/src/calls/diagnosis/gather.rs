@@ -72,7 +72,7 @@ async fn ask_leader(server: &Server) -> LeaderFacts {
 }
 
 async fn ask(server: &Server, signal: Signal) -> Result<SignalOutcome, UncheckedReason> {
-    // Not `signal`: the metrics of requests count those of clients.
+    // Not `signal`: the request metrics count only clients.
     let outcome = Box::pin(server.signal_here(signal, Caller::Server));
     match timeout(LEADER_WAIT_MAX, outcome).await {
         Ok(Ok(outcome)) => Ok(outcome),
