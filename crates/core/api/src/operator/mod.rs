@@ -6,6 +6,7 @@ pub mod copies;
 pub mod datacenter;
 pub mod feature;
 pub mod keys;
+pub mod mode;
 pub mod trends;
 
 use std::collections::BTreeMap;
