@@ -12,7 +12,6 @@ mod formats;
 pub mod get;
 pub mod history;
 pub mod import;
-mod letter_case;
 pub mod limits;
 pub mod lock;
 pub mod push;

@@ -18,7 +18,7 @@ use super::requests::{
     DRY_RUN, PUSH, Params, REASON, Requests, YES, all_flags, confirm, count, failure, left_out,
     params, quoted, with_params,
 };
-use super::{datacenters, formats, letter_case, steps};
+use super::{datacenters, formats, steps};
 
 pub const PUSH_COMMAND: Command = Command {
     name: "kv push",
@@ -356,8 +356,7 @@ fn pull(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     let files = if root.exists() { folder::read(root).map_err(failure)?.0 } else { Files::new() };
     let old: BTreeSet<String> = files.keys().filter(|_| flags.bool("delete")).cloned().collect();
     let kept = files.keys().filter(|name| !old.contains(*name)).map(String::as_str);
-    let ignores_case = |directory: &str| letter_case::ignores_case(&root.join(directory));
-    letter_case::check(values.keys().map(String::as_str), kept, ignores_case).map_err(failure)?;
+    tribune_file_sync::folder::check_spellings(root, &values, kept).map_err(failure)?;
     let names: BTreeSet<&String> = values.keys().chain(&old).collect();
     let shown = names.into_iter().map(|name| Difference {
         name,

@@ -66,6 +66,22 @@ pub fn check_names(files: &Files) -> Result<(), FolderError> {
     Ok(())
 }
 
+/// Refuses names that would share a file or a directory with each other, or with the files `kept`
+/// below `root`. It only reads, so it knows only of ASCII letters, and only if the disk already
+/// has a name to try. [`Folder::compare`] has the last word.
+///
+/// # Errors
+/// The first such name.
+pub fn check_spellings<'a>(
+    root: &Path,
+    files: &'a Files,
+    kept: impl Iterator<Item = &'a str>,
+) -> Result<(), FolderError> {
+    let ignores_case = |directory: &str| spelling::ignores_case(&root.join(directory));
+    spelling::check_case(files.keys().map(String::as_str), kept, ignores_case)
+        .map_err(|clash| FolderError(clash.to_string()))
+}
+
 /// An open directory.
 #[derive(Debug)]
 pub struct Folder {

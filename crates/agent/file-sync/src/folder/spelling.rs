@@ -1,14 +1,20 @@
 //! Keeps keys apart on a file system that ignores case or the form of accents, as a Mac's does.
 //!
-//! The rules differ between file systems, so this module never applies them itself: it creates
-//! empty files in the staging directory, and sees under which other names they are found.
+//! The rules differ between file systems, so an update creates empty files in the staging
+//! directory, and sees under which other names they are found. It takes those rules for the whole
+//! tree. A preview may not write, so it finds only clashes of ASCII letters.
 //! Invariant: a key never changes or deletes what belongs to another spelling.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
+use std::os::unix::fs::MetadataExt as _;
+use std::path::Path;
 
 use super::tree::{Tree, parents, split};
 use super::{Permissions, RESERVED};
+
+/// On a disk such as exFAT, macOS keeps the attributes of `NAME` in `._NAME`.
+const COMPANION_PREFIX: &str = "._";
 
 /// The calls that show how a file system compares names.
 pub(super) trait Names {
@@ -36,9 +42,20 @@ impl Names for Tree {
 #[derive(Debug, thiserror::Error)]
 pub(super) enum SpellingError {
     #[error("{key:?} cannot be a file: this file system cannot tell {path:?} from {other}")]
-    Clash { key: String, path: String, other: String },
+    Clash { key: String, path: String, other: Occupant },
     #[error(transparent)]
     Io(#[from] io::Error),
+}
+
+/// What already has the name that a key needs, and what the user can do about it.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum Occupant {
+    #[error("{path:?} of the key {key:?}. Rename or delete one of the keys")]
+    Key { path: String, key: String },
+    #[error("{0:?}, which already exists. Move that away, or rename the key")]
+    File(String),
+    #[error("a name that is reserved for Tribune. Rename the key")]
+    Reserved,
 }
 
 /// What an update removes.
@@ -105,7 +122,7 @@ impl<'a, N: Names> Spellings<'a, N> {
         }
         for (key, path, other) in taken {
             if !removals.respelled.contains_key(path) && !self.goes(&other, &removals.deleted) {
-                return Err(clash(key, path, format!("{other:?}, which already exists")));
+                return Err(clash(key, path, Occupant::File(other)));
             }
             removals.respelled.insert(path.to_owned(), other);
         }
@@ -130,7 +147,7 @@ impl<'a, N: Names> Spellings<'a, N> {
             for (path, key) in keys {
                 let part = split(path).1;
                 if looks_reserved(part) {
-                    return Err(clash(key, path, "a name that is reserved for Tribune".to_owned()));
+                    return Err(clash(key, path, Occupant::Reserved));
                 }
                 if !self.names.exists(&join(&together, part)) {
                     self.names.touch(&join(&together, part))?;
@@ -141,7 +158,8 @@ impl<'a, N: Names> Spellings<'a, N> {
                 if let Some((other, other_key)) =
                     others.find(|(other, _)| self.names.exists(&join(&alone, split(other).1)))
                 {
-                    return Err(clash(key, path, format!("{other:?} of the key {other_key:?}")));
+                    let other = Occupant::Key { path: (*other).into(), key: (*other_key).into() };
+                    return Err(clash(key, path, other));
                 }
             }
         }
@@ -175,11 +193,15 @@ impl<'a, N: Names> Spellings<'a, N> {
         // Some file systems store another spelling than they were given: HFS+ decomposes accents.
         let stored = names.list(&alone)?;
         let Some(entries) = self.listing(directory) else { return Ok(Found::Own(path.to_owned())) };
-        if let Some(own) = stored.intersection(entries).next() {
+        let is_candidate = |entry: &&String| {
+            entry.starts_with(COMPANION_PREFIX) == part.starts_with(COMPANION_PREFIX)
+        };
+        if let Some(own) = stored.intersection(entries).find(is_candidate) {
             return Ok(Found::Own(join(directory, own)));
         }
         let likely = entries.iter().filter(|entry| entry.eq_ignore_ascii_case(part));
-        Ok(match likely.chain(entries).find(|entry| names.exists(&join(&alone, entry))) {
+        let mut candidates = likely.chain(entries).filter(is_candidate);
+        Ok(match candidates.find(|entry| names.exists(&join(&alone, entry))) {
             Some(other) => Found::Other(join(directory, other)),
             // Somebody has created it since the directory was listed.
             None => Found::Own(path.to_owned()),
@@ -222,6 +244,54 @@ impl<'a, N: Names> Spellings<'a, N> {
     }
 }
 
+/// Refuses a key that differs only in the case of ASCII letters from another key, or from a file
+/// that is kept, if `ignores_case` holds for the directory of the two names.
+pub(super) fn check_case<'n>(
+    wanted: impl Iterator<Item = &'n str>,
+    kept: impl Iterator<Item = &'n str>,
+    ignores_case: impl Fn(&str) -> bool,
+) -> Result<(), SpellingError> {
+    let folded = |path: &'n str| (split(path).0, split(path).1.to_ascii_lowercase());
+    // The first spelling of each path, and its key if it has one.
+    let mut first: BTreeMap<_, _> =
+        kept.flat_map(paths).map(|path| (folded(path), (path, None))).collect();
+    let mut tried = BTreeSet::new();
+    for key in wanted {
+        for path in paths(key) {
+            let (other, other_key) = *first.entry(folded(path)).or_insert((path, Some(key)));
+            let directory = split(path).0;
+            if other != path && tried.insert(directory) && ignores_case(directory) {
+                let other = match other_key {
+                    Some(key) => Occupant::Key { path: other.into(), key: key.into() },
+                    None => Occupant::File(other.into()),
+                };
+                return Err(clash(key, path, other));
+            }
+        }
+    }
+    Ok(())
+}
+
+/// True if reading shows that a directory ignores case. For one that is empty or does not exist
+/// yet, the directories above it on the same disk answer.
+pub(super) fn ignores_case(directory: &Path) -> bool {
+    let absolute = std::path::absolute(directory).unwrap_or_default();
+    let Some(nearest) = absolute.ancestors().find_map(|path| path.canonicalize().ok()) else {
+        return false;
+    };
+    let device = |path: &Path| path.metadata().ok().map(|found| found.dev());
+    let mut on_disk = nearest.ancestors().take_while(|path| device(path) == device(&nearest));
+    on_disk.find_map(|path| finds_other_case(&Tree::existing(path).ok()?)).unwrap_or(false)
+}
+
+/// None if the top directory has no name to try.
+fn finds_other_case(names: &impl Names) -> Option<bool> {
+    let listed = names.list("").ok()?;
+    let name = listed.iter().find(|name| name.is_ascii() && name.contains(char::is_alphabetic))?;
+    let other = other_spellings(name).next()?;
+    Some(!listed.contains(&other) && names.exists(&other))
+}
+
 /// False if neither case nor accents can make one of these names equal to another, or to ours.
 fn may_clash<'n>(mut parts: impl Iterator<Item = &'n str>) -> bool {
     let mut seen = BTreeSet::new();
@@ -231,6 +301,7 @@ fn may_clash<'n>(mut parts: impl Iterator<Item = &'n str>) -> bool {
 }
 
 /// A file system that finds an ASCII name under any other spelling finds it under one of these.
+/// The other case comes first.
 ///
 /// Source: `UnicodeData.txt`, in which three characters are canonically equivalent to ASCII.
 fn other_spellings(part: &str) -> impl Iterator<Item = String> {
@@ -253,7 +324,7 @@ fn looks_reserved(part: &str) -> bool {
     part.get(..RESERVED.len()).is_some_and(|start| start.eq_ignore_ascii_case(RESERVED))
 }
 
-fn clash(key: &str, path: &str, other: String) -> SpellingError {
+fn clash(key: &str, path: &str, other: Occupant) -> SpellingError {
     SpellingError::Clash { key: key.to_owned(), path: path.to_owned(), other }
 }
 
@@ -284,6 +355,8 @@ mod tests {
         CaseSensitiveApfs,
         /// Like APFS, but it stores accents decomposed.
         Hfs,
+        /// Like HFS+, but each file has a companion.
+        MacExfat,
     }
 
     struct Volume {
@@ -302,7 +375,7 @@ mod tests {
             let fold = |name: &str| match self.format {
                 Format::Ext4 => name.to_owned(),
                 Format::CaseSensitiveApfs => decompose(name),
-                Format::Apfs | Format::Hfs => decompose(&name.to_lowercase()),
+                Format::Apfs | Format::Hfs | Format::MacExfat => decompose(&name.to_lowercase()),
             };
             fold(one) == fold(other)
         }
@@ -323,10 +396,15 @@ mod tests {
         }
 
         fn touch(&self, name: &str) -> io::Result<()> {
-            self.files.borrow_mut().push(match self.format {
-                Format::Hfs => name.replace(COMPOSED, DECOMPOSED),
+            let stored = match self.format {
+                Format::Hfs | Format::MacExfat => name.replace(COMPOSED, DECOMPOSED),
                 Format::Ext4 | Format::Apfs | Format::CaseSensitiveApfs => name.to_owned(),
-            });
+            };
+            if let Format::MacExfat = self.format {
+                let (directory, part) = split(&stored);
+                self.files.borrow_mut().push(join(directory, &format!("._{part}")));
+            }
+            self.files.borrow_mut().push(stored);
             Ok(())
         }
     }
@@ -400,10 +478,54 @@ mod tests {
         assert_eq!(
             update(Format::Apfs, &[], &["DB"], &["db"]),
             "\"db\" cannot be a file: this file system cannot tell \"db\" from \"DB\", which \
-             already exists"
+             already exists. Move that away, or rename the key"
         );
         assert!(update(Format::Apfs, &["A/x"], &["A/mine"], &["a/x"]).contains("already exists"));
         assert_eq!(update(Format::Apfs, &["db"], &["DB"], &[]), "{} {}");
+    }
+
+    #[test]
+    fn a_companion_file_is_not_taken_for_its_file() {
+        let update = |old: &[&str], new: &[&str]| update(Format::MacExfat, old, &[], new);
+        assert_eq!(update(&[COMPOSED], &[]), format!("{{{DECOMPOSED:?}}} {{}}"));
+        assert_eq!(update(&["a\u{e9}"], &["A\u{e9}"]), {
+            let old = format!("a{DECOMPOSED}");
+            format!("{{{old:?}}} {{\"A\u{e9}\": {old:?}}}")
+        });
+    }
+
+    #[test]
+    fn a_preview_refuses_what_an_update_refuses_in_the_same_words() {
+        let cases: [(&[&str], &[&str], Option<&str>); 4] = [
+            (&["DB", "Db"], &[], Some(r#""Db" from "DB" of the key "DB". Rename or delete one"#)),
+            (&["a/App/x", "a/app/y"], &[], Some(r#""a/app" from "a/App" of the key "a/App/x""#)),
+            (&["db/x"], &["DB"], Some(r#""db" from "DB", which already exists. Move that"#)),
+            (&["a/db", "a/x", "b/DB"], &["a/db", "c"], None),
+        ];
+        for (keys, kept, expected) in cases {
+            let preview =
+                |ignores| check_case(keys.iter().copied(), kept.iter().copied(), |_| ignores);
+            assert!(preview(false).is_ok());
+            let error = preview(true).err().map(|error| error.to_string());
+            assert_eq!(error.is_some(), expected.is_some(), "{keys:?}");
+            if let Some((error, expected)) = error.zip(expected) {
+                assert!(error.contains(expected), "{error}");
+                assert_eq!(error, update(Format::Apfs, &[], kept, keys));
+            }
+        }
+    }
+
+    #[test]
+    fn reading_tells_the_same_of_a_disk_as_writing() {
+        let root = tempfile::tempdir().unwrap();
+        let new = root.path().join("new/app");
+        let while_empty = ignores_case(&new);
+        assert_eq!(std::fs::read_dir(&root).unwrap().count(), 0);
+        std::fs::write(root.path().join("db"), "").unwrap();
+        let expected = root.path().join("DB").exists();
+        assert_eq!([while_empty, ignores_case(&new)], [expected; 2]);
+        std::fs::write(root.path().join("DB"), "").unwrap();
+        assert_eq!(ignores_case(root.path()), expected);
     }
 
     #[test]

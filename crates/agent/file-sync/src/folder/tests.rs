@@ -221,6 +221,9 @@ fn a_disk_that_ignores_case_loses_no_file() {
     let disk = ExfatDisk::mount();
     let root = disk.root();
     fs::write(root.join("MINE"), "0").unwrap();
+    let both = files(&[("DB", "1"), ("db", "2")]);
+    let error = check_spellings(&root.join("new"), &both, [].into_iter()).unwrap_err().0;
+    assert!(error.contains("cannot tell \"db\" from \"DB\""), "{error}");
     update(&root, &[], &[("app/x", "1"), ("db", "1")]).unwrap();
     for (added, other) in [("Db", "db"), ("App/y", "app/x"), ("DB/x", "db"), ("mine", "MINE")] {
         let new = [("app/x", "2"), ("db", "2"), (added, "2")];

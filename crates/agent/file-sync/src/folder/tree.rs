@@ -32,9 +32,6 @@ pub(super) struct Tree {
 impl Tree {
     /// Creates the directory if it is missing.
     pub fn open(path: &Path, permissions: Permissions) -> Result<Tree, FolderError> {
-        let open = |path| {
-            Ok(File::from(fs::open(path, OFlags::DIRECTORY | OFlags::CLOEXEC, Mode::empty())?))
-        };
         let create = || {
             let missing =
                 path.ancestors().take_while(|it| !it.as_os_str().is_empty() && !it.exists());
@@ -42,11 +39,17 @@ impl Tree {
                 std::fs::create_dir_all(directory)?;
                 let permissions =
                     if directory == path { permissions } else { permissions.defaults() };
-                permissions.set_on_directory(&open(directory)?)?;
+                permissions.set_on_directory(&Tree::existing(directory)?.root)?;
             }
-            open(path)
+            Tree::existing(path)
         };
-        Ok(Tree { path: path.to_owned(), root: create().map_err(|error| failure(path, &error))? })
+        create().map_err(|error| failure(path, &error))
+    }
+
+    /// Opens a directory without creating it.
+    pub fn existing(path: &Path) -> io::Result<Tree> {
+        let root = fs::open(path, OFlags::DIRECTORY | OFlags::CLOEXEC, Mode::empty())?;
+        Ok(Tree { path: path.to_owned(), root: root.into() })
     }
 
     pub fn directory(&self, name: &str) -> io::Result<File> {
