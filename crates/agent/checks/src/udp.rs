@@ -32,7 +32,8 @@ pub(super) enum UdpError {
 }
 
 /// Sends a datagram and waits for the answer or a refusal. Silence of the target passes, but not
-/// that of a name server: the lookup fails after `lookup_time_max`.
+/// that of a name server: the lookup fails after `lookup_time_max`. If all targets fail, the error
+/// is that of the resolver's first choice.
 pub(super) async fn probe(
     address: &str,
     resolver: &Resolver,
@@ -40,14 +41,14 @@ pub(super) async fn probe(
 ) -> Result<ProbeOutcome, UdpError> {
     let overdue = |_| UdpError::LookupTimedOut { host: host(address).to_owned() };
     let found = timeout(lookup_time_max, resolver.find(address)).await.map_err(overdue)??;
-    let mut failure = UdpError::NoAddress(address.to_owned());
+    let mut first_failure = None;
     for target in targets(&found) {
         match exchange(target).await {
             Ok(()) => return Ok(success(address)),
-            Err(error) => failure = error,
+            Err(error) => first_failure = first_failure.or(Some(error)),
         }
     }
-    Err(failure)
+    Err(first_failure.unwrap_or_else(|| UdpError::NoAddress(address.to_owned())))
 }
 
 pub(super) fn success(address: &str) -> ProbeOutcome {
@@ -96,5 +97,17 @@ mod tests {
             probe(&address, &resolver, LIMIT).await.unwrap();
             echo.join().unwrap();
         }
+    }
+
+    #[tokio::test]
+    async fn if_both_families_fail_the_error_names_the_first_address() {
+        let both = [Ipv6Addr::LOCALHOST.into(), IpAddr::from([127, 0, 0, 1])];
+        let resolver = Resolver::asking(move |_| Ok(both.to_vec()));
+        // Connected to itself, it keeps the port and refuses all others.
+        let refusing = std::net::UdpSocket::bind("127.0.0.1:0").unwrap();
+        refusing.connect(refusing.local_addr().unwrap()).unwrap();
+        let port = refusing.local_addr().unwrap().port();
+        let error = probe(&format!("both:{port}"), &resolver, LIMIT).await.unwrap_err();
+        assert!(error.to_string().contains(&format!("[::1]:{port}: ")), "{error}");
     }
 }

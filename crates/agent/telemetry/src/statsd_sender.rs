@@ -152,16 +152,17 @@ impl Collector {
     }
 }
 
-/// Sends datagrams to one of the addresses of a name.
+/// Sends datagrams to one of the addresses of a name. If all fail, the error is that of the
+/// resolver's first choice.
 async fn send_to_one_of(found: &[SocketAddr], packets: &[String]) -> io::Result<()> {
-    let mut failure = io::ErrorKind::NotFound.into();
+    let mut first_failure = None;
     for target in targets(found) {
         match send_datagrams(target, packets).await {
             Ok(()) => return Ok(()),
-            Err(error) => failure = error,
+            Err(error) => first_failure = first_failure.or(Some(error)),
         }
     }
-    Err(failure)
+    Err(first_failure.unwrap_or_else(|| io::ErrorKind::NotFound.into()))
 }
 
 /// Sends datagrams from a new socket, so that a change of this machine's addresses does no harm.
@@ -310,6 +311,18 @@ mod tests {
             udp.set_read_timeout(Some(Duration::from_secs(20))).unwrap();
             assert_eq!(udp.recv(&mut [0; 100]).unwrap(), 6);
         }
+    }
+
+    #[tokio::test]
+    async fn if_both_families_fail_the_error_is_that_of_the_first_address() {
+        let udp = std::net::UdpSocket::bind("127.0.0.1:0").unwrap();
+        let ipv4 = udp.local_addr().unwrap();
+        let ipv6 = SocketAddr::new(Ipv6Addr::LOCALHOST.into(), ipv4.port());
+        // IPv6 can carry this much and IPv4 cannot, so the two fail in different ways.
+        let packets = ["a".repeat(65_520)];
+        let first = send_datagrams(ipv6, &packets).await.unwrap_err();
+        let error = send_to_one_of(&[ipv6, ipv4], &packets).await.unwrap_err();
+        assert_eq!(error.to_string(), first.to_string());
     }
 
     #[tokio::test]
