@@ -30,7 +30,7 @@ pub struct Socket {
     closing: Option<Pin<Box<Sleep>>>,
 }
 
-/// Looks at a socket that somebody else owns. It is of use only while that is open.
+/// Monitors a [`Socket`] without owning it. It is valid only while that socket is open.
 #[derive(Clone)]
 pub struct Probe {
     observer: Observer,
