@@ -4,16 +4,17 @@ use std::io;
 use std::os::unix::process::ExitStatusExt as _;
 use std::process::ExitStatus;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::Duration;
 
-use rustix::io::Errno;
-use rustix::process::{Pid, Signal, getpid, kill_process_group, test_kill_process_group};
+use rustix::process::{Pid, Signal};
 use tokio::process::{Child, Command};
 use tokio::time::sleep;
 
-use super::groups::Groups;
-use super::process_table::{self, Table};
+use super::followed_groups::FollowedGroups;
+#[cfg(linux_forms)]
+use super::process_table;
+#[cfg(linux_forms)]
+use super::shared_terminal::StopFollower;
 use super::terminal::{self, Interrupt, JobSignals, TerminalLoan};
 
 /// How often to check whether the rest of the processes has ended.
@@ -34,7 +35,7 @@ enum Members {
     /// All below this process, which adopts the orphans among them. They share its group, and so
     /// its terminal.
     #[cfg(linux_forms)]
-    Descendants,
+    Descendants { _stops: StopFollower },
 }
 
 impl Processes {
@@ -47,16 +48,18 @@ impl Processes {
         let of = |members| Processes { members, has_sent_interrupt: AtomicBool::new(false) };
         #[cfg(linux_forms)]
         if reads_terminal && process_table::is_readable() {
-            rustix::process::set_child_subreaper(Some(getpid()))?;
-            return Ok((command.spawn()?, of(Members::Descendants)));
+            rustix::process::set_child_subreaper(Some(rustix::process::getpid()))?;
+            let _stops = StopFollower::start()?;
+            return Ok((command.spawn()?, of(Members::Descendants { _stops })));
         }
         let needs_loan = reads_terminal && terminal::has_job_control();
         let job_signals = needs_loan.then(JobSignals::listen).transpose()?;
         let child = command.process_group(0).spawn()?;
         let group = child.id().and_then(|id| Pid::from_raw(id.cast_signed()));
         let group = group.ok_or_else(|| io::Error::other("the program has no process id"))?;
-        let loan = job_signals.map(|signals| TerminalLoan::start(group, signals).into());
-        Ok((child, of(Members::Groups(FollowedGroups::new(group), loan))))
+        let groups = FollowedGroups::new(group);
+        let loan = job_signals.map(|signals| TerminalLoan::start(group, &groups, signals).into());
+        Ok((child, of(Members::Groups(groups, loan))))
     }
 
     /// Waits until none runs. Call it after the program itself has been waited for. From then on,
@@ -76,7 +79,7 @@ impl Processes {
         match &self.members {
             Members::Groups(groups, _) => groups.send(signal),
             #[cfg(linux_forms)]
-            Members::Descendants => {
+            Members::Descendants { .. } => {
                 for id in process_table::descendants() {
                     let _ = rustix::process::kill_process(id, signal);
                 }
@@ -116,7 +119,7 @@ impl Processes {
         match &self.members {
             Members::Groups(_, loan) => loan.as_deref(),
             #[cfg(linux_forms)]
-            Members::Descendants => None,
+            Members::Descendants { .. } => None,
         }
     }
 
@@ -125,82 +128,13 @@ impl Processes {
         match &self.members {
             Members::Groups(groups, _) => groups.poll(),
             #[cfg(linux_forms)]
-            Members::Descendants => !process_table::descendants().is_empty(),
+            Members::Descendants { .. } => !process_table::descendants().is_empty(),
         }
-    }
-}
-
-/// Keeps [`Groups`] up to date, and sends the signals that it decides on.
-struct FollowedGroups(Arc<Mutex<Groups>>);
-
-impl FollowedGroups {
-    fn new(first: Pid) -> FollowedGroups {
-        FollowedGroups(Arc::new(Groups::new(getpid().as_raw_pid(), first.as_raw_pid()).into()))
-    }
-
-    fn send(&self, signal: Signal) {
-        // The signal may end the parents, which are the only link to the other groups.
-        let (mut groups, table) = self.refresh();
-        for group in groups.recipients(&table, signal) {
-            send_to_group(group, signal);
-        }
-    }
-
-    /// Sends the signals that orphans have missed. True while any process runs.
-    fn poll(&self) -> bool {
-        let (mut groups, table) = self.refresh();
-        for (group, signal) in groups.take_missed(&table) {
-            send_to_group(group, signal);
-        }
-        // This form does not wait for zombies, which nobody may reap in a container.
-        if cfg!(linux_forms) && !table.is_empty() {
-            return table.values().any(|entry| groups.contains(entry.group));
-        }
-        !groups.is_empty()
-    }
-
-    fn refresh(&self) -> (MutexGuard<'_, Groups>, Table) {
-        let (mut groups, table) = (existing(&self.0), process_table::all());
-        let had_others = groups.has_others();
-        groups.extend(&table);
-        if groups.has_others() && !had_others {
-            tokio::spawn(forget_ended(Arc::downgrade(&self.0)));
-        }
-        (groups, table)
-    }
-}
-
-/// Hours may pass between two signals, and a stranger could get the id of a group meanwhile.
-async fn forget_ended(groups: Weak<Mutex<Groups>>) {
-    while groups.upgrade().is_some_and(|groups| existing(&groups).has_others()) {
-        sleep(POLL_INTERVAL).await;
-    }
-}
-
-/// Locks the groups, and forgets those that have ended.
-fn existing(groups: &Mutex<Groups>) -> MutexGuard<'_, Groups> {
-    let mut groups = groups.lock().unwrap_or_else(PoisonError::into_inner);
-    groups.retain(|group| Pid::from_raw(group).is_some_and(group_exists));
-    groups
-}
-
-fn send_to_group(group: i32, signal: Signal) {
-    // For the group 1, the call would signal every process.
-    if let Some(group) = Pid::from_raw(group).filter(|group| !group.is_init()) {
-        let _ = kill_process_group(group, signal);
     }
 }
 
 fn keyboard_signal(number: i32) -> Option<Signal> {
     KEYBOARD_SIGNALS.into_iter().find(|signal| signal.as_raw() == number)
-}
-
-/// EPERM counts as yes: the members belong to another user, as under `sudo`. macOS also returns it
-/// for a group of zombies, but launchd reaps those at once.
-///
-/// Source: the manual page kill(2); `killpg1` in XNU's bsd/kern/kern_sig.c.
-pub(super) fn group_exists(id: Pid) -> bool {
-    test_kill_process_group(id) != Err(Errno::SRCH)
 }
 
 #[cfg(test)]
@@ -209,6 +143,7 @@ mod tests {
 
     use tokio::time::timeout;
 
+    use super::super::followed_groups::group_exists;
     use super::*;
 
     #[tokio::test]

@@ -10,6 +10,9 @@ use rustix::process::Signal;
 
 use super::process_table::{Entry, Table, ancestors};
 
+/// No parent can pass these on: it cannot catch the first two, and may not have stopped itself.
+const FOR_ALL_GROUPS: [Signal; 3] = [Signal::KILL, Signal::STOP, Signal::CONT];
+
 pub(super) struct Groups {
     /// The id of this process.
     own_id: i32,
@@ -73,7 +76,7 @@ impl Groups {
         let with_parent = self.with_parent(table);
         let mut recipients = Vec::new();
         for (group, expected) in &mut self.noted {
-            let is_direct = signal == Signal::KILL || !with_parent.contains(group);
+            let is_direct = FOR_ALL_GROUPS.contains(&signal) || !with_parent.contains(group);
             if [Signal::INT, Signal::TERM].contains(&signal) {
                 *expected = (!is_direct).then_some(signal);
             }

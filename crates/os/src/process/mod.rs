@@ -1,11 +1,14 @@
 //! This process, its program, and the processes that it starts.
 
 mod family;
+mod followed_groups;
 mod groups;
 pub mod limits;
 mod process_table;
 pub mod program;
 pub mod service_manager;
+#[cfg(linux_forms)]
+mod shared_terminal;
 mod signal_action;
 mod terminal;
 

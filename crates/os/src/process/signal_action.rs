@@ -6,7 +6,7 @@
 
 use std::{mem, ptr};
 
-use rustix::process::Signal;
+use rustix::process::{Signal, kill_current_process_group};
 
 pub(super) fn is_ignored(signal: Signal) -> bool {
     exchange(signal, None).sa_sigaction == libc::SIG_IGN
@@ -18,6 +18,24 @@ pub(super) fn raise_with_default_action(signal: Signal) {
     let _default = TemporaryAction::set(signal, libc::SIG_DFL);
     // SAFETY: the call takes a number, and no handler runs.
     unsafe { libc::raise(signal.as_raw()) };
+}
+
+/// Stops this process and the rest of its group, and returns when it continues.
+///
+/// A parent that sees the group stop may stop and continue this process at any moment. The signal
+/// for this thread is pending by then, and SIGCONT discards it, so the process never stops twice.
+pub(super) fn stop_with_own_group(stop: Signal) {
+    let _default = TemporaryAction::set(stop, libc::SIG_DFL);
+    // SAFETY: the sets are valid, and no handler runs. The thread gets its earlier mask back.
+    unsafe {
+        let (mut blocked, mut earlier) = (mem::zeroed(), mem::zeroed());
+        libc::sigemptyset(&raw mut blocked);
+        libc::sigaddset(&raw mut blocked, stop.as_raw());
+        libc::pthread_sigmask(libc::SIG_BLOCK, &raw const blocked, &raw mut earlier);
+        libc::raise(stop.as_raw());
+        let _ = kill_current_process_group(stop);
+        libc::pthread_sigmask(libc::SIG_SETMASK, &raw const earlier, ptr::null_mut());
+    }
 }
 
 /// The earlier action returns when this is dropped.

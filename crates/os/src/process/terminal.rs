@@ -5,18 +5,22 @@
 //! Source: POSIX.1-2017, 11.1.4 "Terminal Access Control", and tcsetpgrp().
 
 use std::io::{self, IsTerminal as _, stdin};
+use std::time::Duration;
 
 use rustix::process::{
-    Pid, Signal, WaitId, WaitIdOptions, getpgrp, kill_current_process_group, kill_process_group,
-    waitid,
+    Pid, Signal, WaitId, WaitIdOptions, getpgrp, kill_current_process_group, waitid,
 };
 use rustix::termios::{tcgetpgrp, tcsetpgrp};
 use tokio::signal::unix::{self, SignalKind};
 use tokio::task::JoinHandle;
 use tokio::time::sleep;
 
-use super::family::{POLL_INTERVAL, group_exists};
+use super::family::POLL_INTERVAL;
+use super::followed_groups::{FollowedGroups, group_exists};
 use super::signal_action::{self, TemporaryAction};
+
+/// How often to look for new process groups. Ctrl-C ends their parents without any warning.
+const NOTE_INTERVAL: Duration = Duration::from_millis(250);
 
 /// True if the standard input is the controlling terminal. Any group may read another terminal.
 pub(super) fn has_job_control() -> bool {
@@ -48,10 +52,10 @@ pub(super) struct TerminalLoan {
 
 impl TerminalLoan {
     /// Call it after the program has started, which would otherwise inherit the ignored signals.
-    pub fn start(group: Pid, signals: JobSignals) -> TerminalLoan {
+    pub fn start(group: Pid, groups: &FollowedGroups, signals: JobSignals) -> TerminalLoan {
         let _ignored = [Signal::TTIN, Signal::TTOU].map(TemporaryAction::ignore);
         // In a pipeline, a pager may need the terminal. The program then gets it on first use.
-        let job = Job { group, wants_terminal: io::stdout().is_terminal() };
+        let job = Job { group, groups: groups.clone(), wants_terminal: io::stdout().is_terminal() };
         job.resume();
         TerminalLoan { group, follower: tokio::spawn(job.follow(signals)), _ignored }
     }
@@ -97,6 +101,8 @@ impl Interrupt {
 struct Job {
     /// Its leader is the program.
     group: Pid,
+    /// That group, and the others that the program has started.
+    groups: FollowedGroups,
     wants_terminal: bool,
 }
 
@@ -107,7 +113,10 @@ impl Job {
             let stop = tokio::select! {
                 Some(()) = signals.child_changed.recv() => self.stop_signal(),
                 Some(()) = signals.stop_requested.recv() => Some(Signal::TSTP),
-                else => return,
+                () = sleep(NOTE_INTERVAL) => {
+                    self.groups.note();
+                    None
+                }
             };
             let Some(stop) = stop else { continue };
             let needs_terminal = stop != Signal::TSTP;
@@ -133,13 +142,11 @@ impl Job {
 
     /// Returns when the shell continues this process, with `fg` or `bg`.
     fn suspend(&self, stop: Signal) {
-        // Some members may ignore Ctrl-Z.
-        let _ = kill_process_group(self.group, Signal::STOP);
+        // Some members may ignore Ctrl-Z, and it reaches no other group.
+        self.groups.send(Signal::STOP);
         take_back(self.group);
         // The shell waits for the whole job, which may include a script or a pipeline.
-        let _ignored = TemporaryAction::ignore(stop);
-        let _ = kill_current_process_group(stop);
-        signal_action::raise_with_default_action(stop);
+        signal_action::stop_with_own_group(stop);
     }
 
     fn resume(&self) {
@@ -147,7 +154,7 @@ impl Job {
             // This fails if the program has ended.
             let _ = tcsetpgrp(stdin(), self.group);
         }
-        let _ = kill_process_group(self.group, Signal::CONT);
+        self.groups.send(Signal::CONT);
     }
 }
 

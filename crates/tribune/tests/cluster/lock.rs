@@ -5,7 +5,7 @@ use std::process::{Child, Stdio};
 
 use tribune_os::posix::Pid;
 use tribune_os::process::is_running;
-use tribune_testkit::{Agent, AgentCommand, Process, Signal, command};
+use tribune_testkit::{Agent, AgentCommand, Process, Signal, command, wait_until_equal};
 
 use crate::commands::output;
 use crate::{program_path, start};
@@ -180,6 +180,53 @@ fn after_ctrl_c_the_lock_is_held_until_the_workers_have_ended() {
         assert!(!session.trim_end().ends_with('-'), "{session}");
         script.wait().unwrap();
     }
+}
+
+/// A line for a shell with job control. The worker runs in a process group of its own.
+fn lock_with_worker(agent: &Agent, worker: &str) -> String {
+    let tribune = program_path().display().to_string();
+    let lock = format!("{tribune} lock -http-addr={} -shell=false -pass-stdin job", agent.http);
+    let regroup = r#"perl -e "setpgrp; exec @ARGV""#;
+    format!(r#"set -m; {lock} sh -c '{regroup} sh -c "$0" & wait' '{worker}'"#)
+}
+
+#[test]
+#[ignore = "needs script and perl"]
+fn ctrl_z_stops_a_worker_in_another_process_group_until_fg() {
+    let agent = start(&AgentCommand::dev(program_path()));
+    let worker = r#"trap "echo continues; exit" CONT; echo worker=$$; \
+        for _ in $(seq 600); do sleep 0.1; done"#;
+    let line =
+        format!("{}; echo suspended; read a; fg >/dev/null", lock_with_worker(&agent, worker));
+    let mut script = on_terminal("/bin/bash", &line);
+    let mut keyboard = script.stdin.take().unwrap();
+    let mut screen = BufReader::new(script.stdout.take().unwrap()).lines().map(Result::unwrap);
+    let id = screen.find_map(|line| Some(line.strip_prefix("worker=")?.trim().to_owned())).unwrap();
+    keyboard.write_all(b"\x1a").unwrap();
+    assert!(screen.any(|line| line.trim_end().ends_with("suspended")));
+    let state = || command("ps").args(["-o", "state=", "-p", &id]).output().unwrap().stdout;
+    wait_until_equal("the worker's state", &Some(b'T'), || Ok(state().first().copied())).unwrap();
+    keyboard.write_all(b"\n").unwrap();
+    assert!(screen.any(|line| line.trim_end() == "continues"));
+    script.wait().unwrap();
+}
+
+#[test]
+#[ignore = "needs script and perl"]
+fn after_ctrl_c_the_lock_is_held_for_a_worker_in_another_process_group() {
+    let agent = start(&AgentCommand::dev(program_path()));
+    let show = format!("{} kv get -http-addr={} -detailed", program_path().display(), agent.http);
+    let worker = format!(
+        "sleep 1; echo holds; while kill -0 $PPID; do sleep 0.05; done; sleep 0.3; {show} job/.lock"
+    );
+    let mut script = on_terminal("/bin/bash", &lock_with_worker(&agent, &worker));
+    let mut keyboard = script.stdin.take().unwrap();
+    let mut screen = BufReader::new(script.stdout.take().unwrap()).lines().map(Result::unwrap);
+    assert!(screen.any(|line| line.contains("holds")));
+    keyboard.write_all(b"\x03").unwrap();
+    let session = screen.find(|line| line.starts_with("Session")).expect("the worker's output");
+    assert!(!session.trim_end().ends_with('-'), "{session}");
+    script.wait().unwrap();
 }
 
 #[test]

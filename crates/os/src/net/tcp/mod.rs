@@ -19,7 +19,7 @@ use self::info::Gauge;
 #[cfg(not(linux_forms))]
 use self::queue::Gauge;
 
-/// Looks at a socket that somebody else owns. It is of use only while that is open.
+/// Inspects a socket without owning it. It is valid only while that socket is open.
 #[derive(Clone)]
 pub struct Observer {
     fd: RawFd,
