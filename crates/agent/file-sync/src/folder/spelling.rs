@@ -208,12 +208,13 @@ impl<'a, N: Names> Spellings<'a, N> {
         })
     }
 
-    /// True if this file, or each file of this directory, is deleted.
+    /// True if this file, or each file of this directory, is deleted. A companion goes with it.
     fn goes(&self, name: &str, deleted: &BTreeSet<String>) -> bool {
-        match self.names.list(name) {
-            Ok(parts) => parts.iter().all(|part| self.goes(&join(name, part), deleted)),
-            Err(_) => deleted.contains(name),
-        }
+        let Ok(parts) = self.names.list(name) else { return deleted.contains(name) };
+        let is_companion = |part: &str| {
+            part.strip_prefix(COMPANION_PREFIX).is_some_and(|owner| parts.contains(owner))
+        };
+        parts.iter().all(|part| is_companion(part) || self.goes(&join(name, part), deleted))
     }
 
     fn is_alias(&mut self, path: &str) -> bool {
@@ -488,6 +489,7 @@ mod tests {
     fn a_companion_file_is_not_taken_for_its_file() {
         let update = |old: &[&str], new: &[&str]| update(Format::MacExfat, old, &[], new);
         assert_eq!(update(&[COMPOSED], &[]), format!("{{{DECOMPOSED:?}}} {{}}"));
+        assert_eq!(update(&["A/x"], &["a/x"]), r#"{"A/x"} {"a": "A"}"#);
         assert_eq!(update(&["a\u{e9}"], &["A\u{e9}"]), {
             let old = format!("a{DECOMPOSED}");
             format!("{{{old:?}}} {{\"A\u{e9}\": {old:?}}}")
