@@ -33,6 +33,8 @@ pub struct HttpError {
     pub hangs_up: bool,
     /// True if the cluster has no leader. The cause is added to the text later.
     pub lacks_leader: bool,
+    /// True if the leader was lost during a write, so that sending it again may apply it twice.
+    pub may_be_applied: bool,
     /// Why access control refuses the request.
     pub denial: Option<Denial>,
     /// Where a policy is wrong. It goes into a header, since the text is Consul's.
@@ -47,6 +49,7 @@ impl HttpError {
             has_meta: false,
             hangs_up: false,
             lacks_leader: false,
+            may_be_applied: false,
             denial: None,
             hint: None,
         }
@@ -151,6 +154,7 @@ impl From<ClusterError> for HttpError {
             ClusterError::NoLeader | ClusterError::LeadershipLost => {
                 return HttpError {
                     lacks_leader: true,
+                    may_be_applied: error == ClusterError::LeadershipLost,
                     ..HttpError::internal(messages::NO_LEADER)
                 };
             }
@@ -165,9 +169,9 @@ impl From<ClusterError> for HttpError {
                 StatusCode::INSUFFICIENT_STORAGE
             }
             // Consul sends 500 for these, and clients decide by the text.
-            ClusterError::NoPathToDatacenter | ClusterError::UnknownRequest => {
-                StatusCode::INTERNAL_SERVER_ERROR
-            }
+            ClusterError::NoPathToDatacenter
+            | ClusterError::UnknownRequest
+            | ClusterError::Standby => StatusCode::INTERNAL_SERVER_ERROR,
         };
         HttpError::new(status, error.to_string())
     }

@@ -23,8 +23,8 @@ pub struct SharedAnswer {
     for_agents: OnceLock<EncodedForAgents>,
     /// The contact of the server that answered, on a client agent.
     contact: Option<Contact>,
-    /// Locked while a request encodes.
-    encoder: Mutex<()>,
+    /// Locked while a request encodes. It holds the encodings that have a name.
+    encoder: Mutex<Vec<(&'static str, Bytes)>>,
 }
 
 /// The bytes for client agents, with the memory that they need if they are many.
@@ -114,6 +114,31 @@ impl SharedAnswer {
         let bytes = render(self.answer())?;
         self.answer.add_bytes(bytes.len());
         Ok(cell.get_or_init(|| bytes).clone())
+    }
+
+    /// The encoding with this name, if it exists and no request is encoding now.
+    pub fn named_encoding(&self, name: &str) -> Option<Bytes> {
+        let named = self.encoder.try_lock().ok()?;
+        named.iter().find(|(known, _)| *known == name).map(|(_, bytes)| bytes.clone())
+    }
+
+    /// The encoding with this name, made now if necessary. Protocols other than HTTP name theirs.
+    ///
+    /// # Errors
+    /// That of `render`.
+    pub fn encode_as<E>(
+        &self,
+        name: &'static str,
+        render: impl FnOnce() -> Result<Bytes, E>,
+    ) -> Result<Bytes, E> {
+        let mut named = self.encoder.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some((_, bytes)) = named.iter().find(|(known, _)| *known == name) {
+            return Ok(bytes.clone());
+        }
+        let bytes = render()?;
+        self.answer.add_bytes(bytes.len());
+        named.push((name, bytes.clone()));
+        Ok(bytes)
     }
 
     /// True if it is quick to encode. Others need a thread for blocking work.

@@ -216,24 +216,16 @@ pub(super) fn put_bytes(out: &mut Vec<u8>, bytes: &[u8]) -> io::Result<()> {
     Ok(())
 }
 
-/// Go counts seconds from the year 1.
-const SECONDS_BEFORE_1970: u64 = 62_135_596_800;
-
-/// A version, seconds, nanoseconds and the zone.
+/// Rows keep only milliseconds.
 pub(super) fn time(bytes: &[u8]) -> io::Result<GoTime> {
-    let Some((_, rest)) = bytes.split_first() else { return Ok(GoTime::default()) };
-    let parts =
-        rest.split_first_chunk().and_then(|(seconds, rest)| Some((*seconds, *rest.first_chunk()?)));
-    let (seconds, nanos) = parts.ok_or_else(|| invalid("a timestamp is too short"))?;
-    let (seconds, ms) = (u64::from_be_bytes(seconds), u32::from_be_bytes(nanos) / 1_000_000);
-    let unix_ms =
-        seconds.saturating_sub(SECONDS_BEFORE_1970).saturating_mul(1000).saturating_add(ms.into());
-    Ok(if seconds == 0 { GoTime::default() } else { GoTime::from_unix_ms(unix_ms) })
+    if bytes.is_empty() {
+        return Ok(GoTime::default());
+    }
+    let time = GoTime::from_binary(bytes).ok_or_else(|| invalid("a timestamp is invalid"))?;
+    Ok(time.unix_ms().map(GoTime::from_unix_ms).unwrap_or_default())
 }
 
 pub(super) fn put_time(out: &mut Vec<u8>, text: &str) -> io::Result<()> {
     let unix_ms = text.parse::<GoTime>().map_err(invalid)?.unix_ms().unwrap_or_default();
-    let seconds = (unix_ms / 1000 + SECONDS_BEFORE_1970).to_be_bytes();
-    let nanos = ((unix_ms % 1000) as u32 * 1_000_000).to_be_bytes();
-    put_bytes(out, &[&[1], &seconds[..], &nanos, &[0xff, 0xff]].concat())
+    put_bytes(out, &GoTime::from_unix_ms(unix_ms).to_binary())
 }

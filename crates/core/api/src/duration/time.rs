@@ -10,6 +10,9 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
 /// Go's text for a time that is not set.
 pub const ZERO_TIME: &str = "0001-01-01T00:00:00Z";
 
+/// Go counts seconds from the year 1.
+const SECONDS_BEFORE_1970: i64 = 62_135_596_800;
+
 /// A time in JSON; `None` is the zero time.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct GoTime(pub Option<Timestamp>);
@@ -27,6 +30,35 @@ impl GoTime {
     /// From seconds since 1970; a value out of range becomes the zero time.
     pub fn from_unix_secs(unix_secs: i64) -> Self {
         GoTime(Timestamp::from_second(unix_secs).ok())
+    }
+
+    /// Reads Go's binary form: a version, seconds since the year 1, nanoseconds, and the zone, for
+    /// which version 2 has one more byte. None for other bytes.
+    pub fn from_binary(bytes: &[u8]) -> Option<Self> {
+        let (([1, rest @ ..], 15) | ([2, rest @ ..], 16)) = (bytes, bytes.len()) else {
+            return None;
+        };
+        let (seconds, rest) = rest.split_first_chunk()?;
+        let (seconds, nanos) = (i64::from_be_bytes(*seconds), *rest.first_chunk()?);
+        if seconds == 0 {
+            return Some(GoTime(None));
+        }
+        let unix_secs = seconds.checked_sub(SECONDS_BEFORE_1970)?;
+        Timestamp::new(unix_secs, i32::from_be_bytes(nanos)).ok().map(|time| GoTime(Some(time)))
+    }
+
+    /// Go's binary form, in UTC.
+    pub fn to_binary(self) -> Vec<u8> {
+        const UTC: [u8; 2] = [0xff, 0xff];
+        let (seconds, nanos) = match self.0.map(|time| (time.as_second(), time.subsec_nanosecond()))
+        {
+            None => (0, 0),
+            Some((unix_secs, nanos @ 0..)) => (unix_secs + SECONDS_BEFORE_1970, nanos),
+            Some((unix_secs, nanos)) => {
+                (unix_secs + SECONDS_BEFORE_1970 - 1, nanos + 1_000_000_000)
+            }
+        };
+        [&[1], &seconds.to_be_bytes()[..], &nanos.to_be_bytes(), &UTC].concat()
     }
 }
 
@@ -90,6 +122,7 @@ mod tests {
         ) {
             let time = GoTime(Timestamp::from_millisecond(unix_ms).ok());
             prop_assert_eq!(time.to_string().parse::<GoTime>().unwrap(), time);
+            prop_assert_eq!(GoTime::from_binary(&time.to_binary()), Some(time));
         }
 
         #[test]

@@ -1,0 +1,79 @@
+//! The errors of calls. An agent gets only their text, and decides by it: whether to try again, and
+//! which HTTP status its own client gets.
+
+use hyper::StatusCode;
+use tribune_api::messages;
+use tribune_cluster::ClusterError;
+use tribune_http_api::HttpError;
+use tribune_state::Refusal;
+use tribune_state::acl::Denial;
+use tribune_state::filter::FilterError;
+
+use crate::msgpack::CodecError;
+
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum RpcError {
+    /// Nothing was written. The agent sends the call again, so the text must not be used otherwise.
+    #[error("{}", cause.as_deref().map_or(messages::NO_LEADER.to_owned(), messages::no_leader))]
+    NoLeader { cause: Option<String> },
+    #[error("leadership lost while committing log: the write may still have been applied")]
+    LeadershipLost,
+    #[error("the server is stopping: the write may still have been applied")]
+    Stopping,
+    /// The agent answers its client with status 429.
+    #[error("RPC rate limit exceeded: {0}")]
+    Busy(String),
+    #[error("rpc: can't find service {0}")]
+    UnknownService(String),
+    #[error("rpc: can't find method {0}")]
+    UnknownMethod(String),
+    #[error("msgpack error: {0}")]
+    Codec(#[from] CodecError),
+    /// Any other error, with the text that Consul's servers have for it.
+    #[error("{0}")]
+    Failed(String),
+}
+
+impl RpcError {
+    pub fn failed(text: impl Into<String>) -> RpcError {
+        RpcError::Failed(text.into())
+    }
+}
+
+impl From<HttpError> for RpcError {
+    fn from(error: HttpError) -> RpcError {
+        match error.status {
+            _ if error.may_be_applied => RpcError::LeadershipLost,
+            _ if error.lacks_leader => RpcError::NoLeader { cause: None },
+            StatusCode::SERVICE_UNAVAILABLE if error.text == ClusterError::Stopping.to_string() => {
+                RpcError::Stopping
+            }
+            StatusCode::TOO_MANY_REQUESTS => RpcError::Busy(error.text.into()),
+            _ => RpcError::failed(error.text),
+        }
+    }
+}
+
+impl From<ClusterError> for RpcError {
+    fn from(error: ClusterError) -> RpcError {
+        HttpError::from(error).into()
+    }
+}
+
+impl From<Denial> for RpcError {
+    fn from(denial: Denial) -> RpcError {
+        RpcError::Failed(denial.to_string())
+    }
+}
+
+impl From<Refusal> for RpcError {
+    fn from(refusal: Refusal) -> RpcError {
+        RpcError::Failed(refusal.to_string())
+    }
+}
+
+impl From<FilterError> for RpcError {
+    fn from(error: FilterError) -> RpcError {
+        HttpError::from(error).into()
+    }
+}

@@ -1,0 +1,23 @@
+//! Serves Consul's client agents on the server port, in the protocol of Consul's servers.
+//!
+//! Each method becomes a command or a query of the cluster, or a request to a route of the HTTP
+//! API. A new method is a function below `methods/`, and a row in the table of its noun.
+//! Invariant: a call has the permissions of its own token, never those of this server's tokens.
+
+#![deny(clippy::indexing_slicing, clippy::string_slice)]
+
+pub mod context;
+pub mod dispatch;
+pub mod error;
+mod methods;
+pub mod msgpack;
+pub mod options;
+pub mod reply;
+pub mod route;
+pub mod table;
+#[cfg(test)]
+mod testing;
+
+pub use self::context::{Context, Peer};
+pub use self::error::RpcError;
+pub use self::reply::{QueryMeta, Reply};

@@ -1,0 +1,5 @@
+//! The methods `ACL.*`.
+
+use crate::table::Method;
+
+pub(super) static METHODS: &[Method] = &[];

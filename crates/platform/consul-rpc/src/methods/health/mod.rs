@@ -1,0 +1,5 @@
+//! The methods `Health.*`.
+
+use crate::table::Method;
+
+pub(super) static METHODS: &[Method] = &[];

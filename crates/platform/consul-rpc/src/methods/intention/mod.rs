@@ -1,0 +1,5 @@
+//! The methods `Intention.*`.
+
+use crate::table::Method;
+
+pub(super) static METHODS: &[Method] = &[];

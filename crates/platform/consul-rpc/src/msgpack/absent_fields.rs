@@ -1,0 +1,10 @@
+//! The fields of Consul's structs that the types of `tribune-api` do not have. They are always
+//! empty here, so the encoder writes them as nil.
+
+/// By the name of the Rust type.
+pub(super) fn of(name: &str) -> &'static [&'static str] {
+    match name {
+        "NodeService" => &["LocallyRegisteredAsSidecar"],
+        _ => &[],
+    }
+}

@@ -1,0 +1,341 @@
+//! A serde deserializer with the rules of Go's decoder.
+//!
+//! A field that is nil keeps its default. Where text is wanted, a time becomes its RFC 3339 form,
+//! and bytes that are not UTF-8 become U+FFFD. `#[serde(flatten)]` hides which type is wanted, so
+//! it must not be used around bytes.
+
+use std::borrow::Cow;
+
+use serde::de::{self, DeserializeOwned, DeserializeSeed, Deserializer, IntoDeserializer, Visitor};
+use tribune_api::json::{Base64, encode_base64};
+use tribune_api::time::GoTime;
+
+use super::scan::{Head, split_value};
+use super::{CodecError, is_same_type};
+
+/// Deeper than any configuration of a proxy.
+pub(super) const DEPTH_MAX: usize = 64;
+/// The memory of the items of all lists and maps. One byte of input may become a large struct.
+pub(super) const ITEMS_BYTES_MAX: usize = 32 << 20;
+/// Above this, floats have no exact integers.
+const EXACT_MAX: f64 = 9e15;
+
+/// Reads values one after the other.
+#[derive(Debug)]
+pub struct Decoder<'de> {
+    input: &'de [u8],
+    depth: usize,
+    items_bytes: usize,
+}
+
+impl<'de> Decoder<'de> {
+    pub fn new(input: &'de [u8]) -> Decoder<'de> {
+        Decoder { input, depth: 0, items_bytes: 0 }
+    }
+
+    /// # Errors
+    /// If the next value is not a `T`, or exceeds a limit.
+    pub fn value<T: DeserializeOwned>(&mut self) -> Result<T, CodecError> {
+        T::deserialize(self)
+    }
+
+    fn skip(&mut self) -> Result<(), CodecError> {
+        (_, self.input) = split_value(self.input)?;
+        Ok(())
+    }
+
+    /// Reads the next value if it is nil.
+    fn takes_nil(&mut self) -> bool {
+        let rest = self.input.strip_prefix(&[rmp::Marker::Null.to_u8()]);
+        self.input = rest.unwrap_or(self.input);
+        rest.is_some()
+    }
+
+    /// Reads the next value if it is a string or nil.
+    fn string(&mut self) -> Result<Option<&'de [u8]>, CodecError> {
+        let mut rest = self.input;
+        let length = match Head::read(&mut rest)? {
+            Head::Nil => 0,
+            Head::Bytes(length) => length,
+            _ => return Ok(None),
+        };
+        let (bytes, rest) = rest.split_at_checked(length).ok_or(CodecError::Truncated)?;
+        self.input = rest;
+        Ok(Some(bytes))
+    }
+
+    /// Reads the head of any value. Nil becomes `zero`.
+    fn head_or(&mut self, zero: Head) -> Result<Head, CodecError> {
+        Head::read(&mut self.input).map(|head| if head == Head::Nil { zero } else { head })
+    }
+
+    fn scalar<V: Visitor<'de>>(&mut self, zero: Head, visitor: V) -> Result<V::Value, CodecError> {
+        match self.head_or(zero)? {
+            Head::Nil => visitor.visit_unit(),
+            Head::Bool(flag) => visitor.visit_bool(flag),
+            Head::Unsigned(number) => visitor.visit_u64(number),
+            Head::Signed(number) => visitor.visit_i64(number),
+            Head::Float(number) => match whole(number) {
+                Some(number) => visitor.visit_i64(number),
+                None => visitor.visit_f64(number),
+            },
+            other => Err(mismatch(other, &visitor)),
+        }
+    }
+
+    /// Begins a list or a map with so many items or pairs.
+    fn enter(&mut self, left: usize, skips_nil: bool) -> Result<Items<'_, 'de>, CodecError> {
+        if self.depth >= DEPTH_MAX {
+            return Err(CodecError::TooDeep);
+        }
+        self.depth += 1;
+        Ok(Items { decoder: self, left, skips_nil })
+    }
+
+    fn map<V: Visitor<'de>>(
+        &mut self,
+        skips_nil: bool,
+        visitor: V,
+    ) -> Result<V::Value, CodecError> {
+        let pairs = match self.head_or(Head::Map(0))? {
+            Head::Map(pairs) => pairs,
+            other => return Err(mismatch(other, &visitor)),
+        };
+        let mut items = self.enter(pairs, skips_nil)?;
+        let value = visitor.visit_map(&mut items)?;
+        items.leave().map(|()| value)
+    }
+
+    fn count_item(&mut self, bytes: usize) -> Result<(), CodecError> {
+        self.items_bytes += bytes;
+        if self.items_bytes > ITEMS_BYTES_MAX { Err(CodecError::TooManyItems) } else { Ok(()) }
+    }
+}
+
+macro_rules! numbers {
+    ($($method:ident)*) => {$(
+        fn $method<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, CodecError> {
+            self.scalar(Head::Unsigned(0), visitor)
+        }
+    )*};
+}
+
+impl<'de> Deserializer<'de> for &mut Decoder<'de> {
+    type Error = CodecError;
+
+    numbers! {
+        deserialize_i8 deserialize_i16 deserialize_i32 deserialize_i64 deserialize_u8
+        deserialize_u16 deserialize_u32 deserialize_u64 deserialize_f32 deserialize_f64
+    }
+
+    serde::forward_to_deserialize_any! { char tuple tuple_struct }
+
+    fn deserialize_any<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, CodecError> {
+        match Head::read(&mut { self.input })? {
+            Head::Array(_) => self.deserialize_seq(visitor),
+            Head::Map(_) => self.deserialize_map(visitor),
+            Head::Bytes(_) => {
+                let bytes = self.string()?.unwrap_or_default();
+                if is_same_type::<V::Value, Base64>() {
+                    return visitor.visit_str(&encode_base64(bytes));
+                }
+                visitor.visit_str(&text(bytes))
+            }
+            _ => self.scalar(Head::Nil, visitor),
+        }
+    }
+
+    fn deserialize_bool<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, CodecError> {
+        self.scalar(Head::Bool(false), visitor)
+    }
+
+    fn deserialize_str<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, CodecError> {
+        match self.string()? {
+            Some(bytes) => visitor.visit_str(&text(bytes)),
+            None => Err(mismatch(Head::read(&mut self.input)?, &visitor)),
+        }
+    }
+
+    fn deserialize_string<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, CodecError> {
+        self.deserialize_str(visitor)
+    }
+
+    fn deserialize_identifier<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, CodecError> {
+        self.deserialize_str(visitor)
+    }
+
+    fn deserialize_bytes<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, CodecError> {
+        match self.string()? {
+            Some(bytes) => visitor.visit_borrowed_bytes(bytes),
+            None => Err(mismatch(Head::read(&mut self.input)?, &visitor)),
+        }
+    }
+
+    fn deserialize_byte_buf<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, CodecError> {
+        self.deserialize_bytes(visitor)
+    }
+
+    fn deserialize_option<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, CodecError> {
+        if self.takes_nil() { visitor.visit_none() } else { visitor.visit_some(self) }
+    }
+
+    fn deserialize_ignored_any<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, CodecError> {
+        self.skip()?;
+        visitor.visit_unit()
+    }
+
+    /// A method without arguments of its own takes `()`.
+    fn deserialize_unit<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, CodecError> {
+        self.deserialize_ignored_any(visitor)
+    }
+
+    fn deserialize_unit_struct<V: Visitor<'de>>(
+        self,
+        _name: &'static str,
+        visitor: V,
+    ) -> Result<V::Value, CodecError> {
+        self.deserialize_ignored_any(visitor)
+    }
+
+    fn deserialize_newtype_struct<V: Visitor<'de>>(
+        self,
+        _name: &'static str,
+        visitor: V,
+    ) -> Result<V::Value, CodecError> {
+        visitor.visit_newtype_struct(self)
+    }
+
+    fn deserialize_seq<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, CodecError> {
+        let length = match self.head_or(Head::Array(0))? {
+            Head::Array(length) => length,
+            other => return Err(mismatch(other, &visitor)),
+        };
+        let mut items = self.enter(length, false)?;
+        let value = visitor.visit_seq(&mut items)?;
+        items.leave().map(|()| value)
+    }
+
+    fn deserialize_map<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, CodecError> {
+        self.map(false, visitor)
+    }
+
+    fn deserialize_struct<V: Visitor<'de>>(
+        self,
+        _name: &'static str,
+        _fields: &'static [&'static str],
+        visitor: V,
+    ) -> Result<V::Value, CodecError> {
+        self.map(true, visitor)
+    }
+
+    /// Go has no enums, only strings.
+    fn deserialize_enum<V: Visitor<'de>>(
+        self,
+        _name: &'static str,
+        _variants: &'static [&'static str],
+        visitor: V,
+    ) -> Result<V::Value, CodecError> {
+        visitor.visit_enum(self.value::<String>()?.into_deserializer())
+    }
+}
+
+/// The items of a list, or the pairs of a map.
+struct Items<'a, 'de> {
+    decoder: &'a mut Decoder<'de>,
+    left: usize,
+    /// True for the fields of a struct.
+    skips_nil: bool,
+}
+
+impl Items<'_, '_> {
+    /// Goes to the next item. False at the end.
+    fn advance(&mut self) -> Result<bool, CodecError> {
+        while self.left > 0 {
+            self.left -= 1;
+            if !self.skips_nil {
+                return Ok(true);
+            }
+            let (_, after_key) = split_value(self.decoder.input)?;
+            match after_key.strip_prefix(&[rmp::Marker::Null.to_u8()]) {
+                Some(rest) => self.decoder.input = rest,
+                None => return Ok(true),
+            }
+        }
+        Ok(false)
+    }
+
+    fn leave(self) -> Result<(), CodecError> {
+        self.decoder.depth -= 1;
+        match self.left {
+            0 => Ok(()),
+            left => Err(CodecError::Invalid(format!("a list has {left} items too many"))),
+        }
+    }
+}
+
+impl<'de> de::SeqAccess<'de> for Items<'_, 'de> {
+    type Error = CodecError;
+
+    fn next_element_seed<T: DeserializeSeed<'de>>(
+        &mut self,
+        seed: T,
+    ) -> Result<Option<T::Value>, CodecError> {
+        if !self.advance()? {
+            return Ok(None);
+        }
+        self.decoder.count_item(size_of::<T::Value>())?;
+        seed.deserialize(&mut *self.decoder).map(Some)
+    }
+}
+
+impl<'de> de::MapAccess<'de> for Items<'_, 'de> {
+    type Error = CodecError;
+
+    fn next_key_seed<K: DeserializeSeed<'de>>(
+        &mut self,
+        seed: K,
+    ) -> Result<Option<K::Value>, CodecError> {
+        if !self.advance()? {
+            return Ok(None);
+        }
+        self.decoder.count_item(size_of::<K::Value>())?;
+        seed.deserialize(&mut *self.decoder).map(Some)
+    }
+
+    fn next_value_seed<T: DeserializeSeed<'de>>(
+        &mut self,
+        seed: T,
+    ) -> Result<T::Value, CodecError> {
+        // The fields of a struct are part of its size.
+        if !self.skips_nil {
+            self.decoder.count_item(size_of::<T::Value>())?;
+        }
+        seed.deserialize(&mut *self.decoder)
+    }
+}
+
+/// A time begins with the bytes 1 and 0, and real text does not.
+fn text(bytes: &[u8]) -> Cow<'_, str> {
+    match GoTime::from_binary(bytes) {
+        Some(time) => time.to_string().into(),
+        None => String::from_utf8_lossy(bytes),
+    }
+}
+
+/// Go sends all numbers of free-form settings as floats, and shows whole ones without a fraction.
+#[expect(clippy::cast_possible_truncation, reason = "it is whole and in range")]
+fn whole(number: f64) -> Option<i64> {
+    (number.fract() == 0.0 && number.abs() < EXACT_MAX).then_some(number as i64)
+}
+
+fn mismatch(found: Head, wanted: &dyn de::Expected) -> CodecError {
+    let found = match found {
+        Head::Nil => "nil",
+        Head::Bool(_) => "a boolean",
+        Head::Unsigned(_) | Head::Signed(_) | Head::Float(_) => "a number",
+        Head::Bytes(_) => "a string",
+        Head::Array(_) => "a list",
+        Head::Map(_) => "a map",
+    };
+    de::Error::invalid_type(de::Unexpected::Other(found), wanted)
+}

@@ -1,0 +1,295 @@
+//! A serde serializer that writes what Go's decoder expects.
+//!
+//! `GoDuration`, `GoTime` and `Base64` get Go's binary forms in place of their text. A field that
+//! JSON leaves out is written as nil, since Consul sends every field.
+
+use std::fmt::Display;
+
+use rmp::{Marker, encode};
+use serde::ser::{self, Error as _, Impossible, Serialize, Serializer};
+use tribune_api::duration::GoDuration;
+use tribune_api::json::{Base64, decode_base64};
+use tribune_api::time::GoTime;
+
+use super::{CodecError, absent_fields, is_same_type};
+
+pub(super) struct Encoder<'a> {
+    out: &'a mut Vec<u8>,
+    /// True while the value is a `Base64`.
+    is_base64: bool,
+}
+
+impl<'a> Encoder<'a> {
+    pub fn new(out: &'a mut Vec<u8>) -> Encoder<'a> {
+        Encoder { out, is_base64: false }
+    }
+
+    pub fn value<T: Serialize + ?Sized>(&mut self, value: &T) -> Result<(), CodecError> {
+        let is_base64 = is_same_type::<T, Base64>() || is_same_type::<T, &Base64>();
+        value.serialize(Encoder { out: self.out, is_base64 })
+    }
+
+    /// Consul's decoder knows only the string types, also for bytes.
+    fn string(&mut self, bytes: &[u8]) -> Result<(), CodecError> {
+        let length = u32::try_from(bytes.len()).map_err(CodecError::custom)?;
+        written(encode::write_str_len(self.out, length))?;
+        self.out.extend_from_slice(bytes);
+        Ok(())
+    }
+
+    fn nil_field(&mut self, name: &str) -> Result<(), CodecError> {
+        self.string(name.as_bytes())?;
+        written(encode::write_nil(self.out))
+    }
+
+    /// Begins a list or a map with four bytes for its length, which is known only at its end.
+    fn begin(self, marker: Marker) -> Compound<'a> {
+        self.out.extend_from_slice(&[marker.to_u8(), 0, 0, 0, 0]);
+        Compound { items_at: self.out.len(), length: 0, encoder: self }
+    }
+}
+
+macro_rules! numbers {
+    ($($write:ident: $($method:ident $number:ty),*;)*) => {$($(
+        fn $method(self, number: $number) -> Result<(), CodecError> {
+            written(encode::$write(self.out, number.into()))
+        }
+    )*)*};
+}
+
+impl<'a> Serializer for Encoder<'a> {
+    type Ok = ();
+    type Error = CodecError;
+    type SerializeSeq = Compound<'a>;
+    type SerializeTuple = Compound<'a>;
+    type SerializeMap = Compound<'a>;
+    type SerializeStruct = Compound<'a>;
+    type SerializeTupleStruct = Impossible<(), CodecError>;
+    type SerializeTupleVariant = Impossible<(), CodecError>;
+    type SerializeStructVariant = Impossible<(), CodecError>;
+
+    numbers! {
+        write_bool: serialize_bool bool;
+        write_sint: serialize_i8 i8, serialize_i16 i16, serialize_i32 i32, serialize_i64 i64;
+        write_uint: serialize_u8 u8, serialize_u16 u16, serialize_u32 u32, serialize_u64 u64;
+        write_f32: serialize_f32 f32;
+        write_f64: serialize_f64 f64;
+    }
+
+    fn serialize_char(self, character: char) -> Result<(), CodecError> {
+        self.serialize_str(character.encode_utf8(&mut [0; 4]))
+    }
+
+    fn serialize_str(mut self, text: &str) -> Result<(), CodecError> {
+        if self.is_base64 {
+            return self.string(&decode_base64(text).map_err(CodecError::Invalid)?);
+        }
+        self.string(text.as_bytes())
+    }
+
+    fn collect_str<T: Display + ?Sized>(mut self, value: &T) -> Result<(), CodecError> {
+        let text = value.to_string();
+        if is_same_type::<T, GoDuration>() {
+            self.serialize_i64(text.parse::<GoDuration>().map_err(CodecError::custom)?.0)
+        } else if is_same_type::<T, GoTime>() {
+            self.string(&text.parse::<GoTime>().map_err(CodecError::custom)?.to_binary())
+        } else {
+            self.string(text.as_bytes())
+        }
+    }
+
+    fn serialize_bytes(mut self, bytes: &[u8]) -> Result<(), CodecError> {
+        if bytes.is_empty() { self.serialize_none() } else { self.string(bytes) }
+    }
+
+    fn serialize_none(self) -> Result<(), CodecError> {
+        written(encode::write_nil(self.out))
+    }
+
+    fn serialize_some<T: Serialize + ?Sized>(mut self, value: &T) -> Result<(), CodecError> {
+        self.value(value)
+    }
+
+    fn serialize_unit(self) -> Result<(), CodecError> {
+        self.serialize_none()
+    }
+
+    fn serialize_unit_struct(self, _name: &'static str) -> Result<(), CodecError> {
+        self.serialize_none()
+    }
+
+    fn serialize_unit_variant(
+        self,
+        _name: &'static str,
+        _number: u32,
+        variant: &'static str,
+    ) -> Result<(), CodecError> {
+        self.serialize_str(variant)
+    }
+
+    fn serialize_newtype_struct<T: Serialize + ?Sized>(
+        mut self,
+        _name: &'static str,
+        value: &T,
+    ) -> Result<(), CodecError> {
+        self.value(value)
+    }
+
+    fn serialize_seq(self, _length: Option<usize>) -> Result<Compound<'a>, CodecError> {
+        Ok(self.begin(Marker::Array32))
+    }
+
+    fn serialize_tuple(self, _length: usize) -> Result<Compound<'a>, CodecError> {
+        Ok(self.begin(Marker::Array32))
+    }
+
+    fn serialize_map(self, _length: Option<usize>) -> Result<Compound<'a>, CodecError> {
+        Ok(self.begin(Marker::Map32))
+    }
+
+    fn serialize_struct(
+        self,
+        name: &'static str,
+        _length: usize,
+    ) -> Result<Compound<'a>, CodecError> {
+        let mut fields = self.begin(Marker::Map32);
+        // They come first: of two fields with one name, Go keeps the later one.
+        for absent in absent_fields::of(name) {
+            ser::SerializeStruct::skip_field(&mut fields, absent)?;
+        }
+        Ok(fields)
+    }
+
+    fn serialize_newtype_variant<T: Serialize + ?Sized>(
+        self,
+        name: &'static str,
+        _number: u32,
+        _variant: &'static str,
+        _value: &T,
+    ) -> Result<(), CodecError> {
+        Err(unsupported(name))
+    }
+
+    fn serialize_tuple_struct(
+        self,
+        name: &'static str,
+        _length: usize,
+    ) -> Result<Self::SerializeTupleStruct, CodecError> {
+        Err(unsupported(name))
+    }
+
+    fn serialize_tuple_variant(
+        self,
+        name: &'static str,
+        _number: u32,
+        _variant: &'static str,
+        _length: usize,
+    ) -> Result<Self::SerializeTupleVariant, CodecError> {
+        Err(unsupported(name))
+    }
+
+    fn serialize_struct_variant(
+        self,
+        name: &'static str,
+        _number: u32,
+        _variant: &'static str,
+        _length: usize,
+    ) -> Result<Self::SerializeStructVariant, CodecError> {
+        Err(unsupported(name))
+    }
+}
+
+/// A list, a map or a struct that is being written.
+pub(super) struct Compound<'a> {
+    encoder: Encoder<'a>,
+    /// The position after the bytes for the length.
+    items_at: usize,
+    length: u32,
+}
+
+impl Compound<'_> {
+    fn item<T: Serialize + ?Sized>(&mut self, value: &T) -> Result<(), CodecError> {
+        self.length += 1;
+        self.encoder.value(value)
+    }
+
+    fn finish(self) -> Result<(), CodecError> {
+        let head = self.encoder.out.get_mut(..self.items_at).and_then(<[u8]>::last_chunk_mut);
+        *head.ok_or(CodecError::Truncated)? = self.length.to_be_bytes();
+        Ok(())
+    }
+}
+
+impl ser::SerializeSeq for Compound<'_> {
+    type Ok = ();
+    type Error = CodecError;
+
+    fn serialize_element<T: Serialize + ?Sized>(&mut self, value: &T) -> Result<(), CodecError> {
+        self.item(value)
+    }
+
+    fn end(self) -> Result<(), CodecError> {
+        self.finish()
+    }
+}
+
+impl ser::SerializeTuple for Compound<'_> {
+    type Ok = ();
+    type Error = CodecError;
+
+    fn serialize_element<T: Serialize + ?Sized>(&mut self, value: &T) -> Result<(), CodecError> {
+        self.item(value)
+    }
+
+    fn end(self) -> Result<(), CodecError> {
+        self.finish()
+    }
+}
+
+impl ser::SerializeMap for Compound<'_> {
+    type Ok = ();
+    type Error = CodecError;
+
+    fn serialize_key<T: Serialize + ?Sized>(&mut self, key: &T) -> Result<(), CodecError> {
+        self.item(key)
+    }
+
+    fn serialize_value<T: Serialize + ?Sized>(&mut self, value: &T) -> Result<(), CodecError> {
+        self.encoder.value(value)
+    }
+
+    fn end(self) -> Result<(), CodecError> {
+        self.finish()
+    }
+}
+
+impl ser::SerializeStruct for Compound<'_> {
+    type Ok = ();
+    type Error = CodecError;
+
+    fn serialize_field<T: Serialize + ?Sized>(
+        &mut self,
+        name: &'static str,
+        value: &T,
+    ) -> Result<(), CodecError> {
+        self.encoder.string(name.as_bytes())?;
+        self.item(value)
+    }
+
+    fn skip_field(&mut self, name: &'static str) -> Result<(), CodecError> {
+        self.length += 1;
+        self.encoder.nil_field(name)
+    }
+
+    fn end(self) -> Result<(), CodecError> {
+        self.finish()
+    }
+}
+
+fn written<T>(result: Result<T, impl Display>) -> Result<(), CodecError> {
+    result.map(drop).map_err(CodecError::custom)
+}
+
+fn unsupported(name: &str) -> CodecError {
+    CodecError::Invalid(format!("Go has no form for the type {name}"))
+}

@@ -1,0 +1,125 @@
+//! MessagePack as Consul's agents write it, for serde. The types of `tribune-api` work unchanged.
+//!
+//! Strings and bytes are one type on the wire, nil is the zero value of any type, a duration is a
+//! number of nanoseconds, and a time is a string of 15 bytes. General libraries do none of this.
+//! Invariant: any bytes give a value or an error, within bounded depth and memory.
+//!
+//! Source: the recordings in `testdata/`.
+
+mod absent_fields;
+mod decode;
+mod encode;
+pub mod scan;
+#[cfg(test)]
+mod tests;
+
+use std::any::type_name;
+use std::fmt::Display;
+
+use bytes::Bytes;
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
+
+pub use self::decode::Decoder;
+use self::encode::Encoder;
+
+/// # Errors
+/// If the `Serialize` of the value fails, or it has an enum variant with fields.
+pub fn encode<T: Serialize + ?Sized>(value: &T) -> Result<Bytes, CodecError> {
+    let mut out = Vec::new();
+    append(&mut out, value).map(|()| out.into())
+}
+
+/// The same at the end of `out`.
+///
+/// # Errors
+/// As [`encode()`].
+pub fn append<T: Serialize + ?Sized>(out: &mut Vec<u8>, value: &T) -> Result<(), CodecError> {
+    Encoder::new(out).value(value)
+}
+
+/// Reads the first value. Unknown fields are ignored, and a struct needs `#[serde(default)]`.
+///
+/// # Errors
+/// If the bytes are not a `T`, or exceed a limit.
+pub fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, CodecError> {
+    Decoder::new(bytes).value()
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum CodecError {
+    #[error("the data ends before the value is complete")]
+    Truncated,
+    #[error("no supported value begins with the byte {0:#04x}")]
+    UnknownMarker(u8),
+    #[error("values are nested deeper than {} levels", decode::DEPTH_MAX)]
+    TooDeep,
+    #[error("its lists and maps need more than {} MiB", decode::ITEMS_BYTES_MAX >> 20)]
+    TooManyItems,
+    #[error("{0}")]
+    Invalid(String),
+}
+
+impl serde::ser::Error for CodecError {
+    fn custom<T: Display>(message: T) -> CodecError {
+        CodecError::Invalid(message.to_string())
+    }
+}
+
+impl serde::de::Error for CodecError {
+    fn custom<T: Display>(message: T) -> CodecError {
+        CodecError::Invalid(message.to_string())
+    }
+
+    /// Does not quote a string, which may be long or secret.
+    fn invalid_type(found: serde::de::Unexpected<'_>, wanted: &dyn serde::de::Expected) -> Self {
+        let is_string = matches!(found, serde::de::Unexpected::Str(_));
+        let found = if is_string { "a string".to_owned() } else { found.to_string() };
+        CodecError::Invalid(format!("expected {wanted}, but found {found}"))
+    }
+}
+
+/// Borrowed bytes in a reply. As with [`Bytes`], no bytes are written as nil.
+#[derive(Clone, Copy, Debug)]
+pub struct RawBytes<'a>(pub &'a [u8]);
+
+impl Serialize for RawBytes<'_> {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.serialize_bytes(self.0)
+    }
+}
+
+/// Values one after the other, wrapped in a string. Configuration entries travel like this: first
+/// their kind, and then the struct.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Packed(Vec<u8>);
+
+impl Packed {
+    /// # Errors
+    /// As [`encode()`].
+    pub fn push<T: Serialize + ?Sized>(&mut self, value: &T) -> Result<(), CodecError> {
+        append(&mut self.0, value)
+    }
+
+    /// Each call of [`Decoder::value`] reads the next one.
+    pub fn values(&self) -> Decoder<'_> {
+        Decoder::new(&self.0)
+    }
+}
+
+impl Serialize for Packed {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.serialize_bytes(&self.0)
+    }
+}
+
+impl<'de> Deserialize<'de> for Packed {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Packed, D::Error> {
+        Bytes::deserialize(deserializer).map(|bytes| Packed(bytes.into()))
+    }
+}
+
+/// serde does not tell a format which type it handles, and `TypeId` excludes borrowed types.
+fn is_same_type<A: ?Sized, B>() -> bool {
+    type_name::<A>() == type_name::<B>()
+}

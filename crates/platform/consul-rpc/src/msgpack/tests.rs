@@ -1,0 +1,1 @@
+//! The codec against recorded bytes, and against any bytes.

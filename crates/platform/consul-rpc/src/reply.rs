@@ -1,0 +1,90 @@
+//! The encoded reply of a method, and the fields that all replies to reads have.
+
+use bytes::Bytes;
+use rmp::Marker;
+use serde::Serialize;
+use tribune_http_api::meta::Meta;
+
+use crate::RpcError;
+use crate::msgpack::scan::Head;
+use crate::msgpack::{self, CodecError};
+
+/// One value, in two parts, so that many calls can share the second.
+#[derive(Clone, Debug)]
+pub struct Reply {
+    pub(crate) start: Vec<u8>,
+    pub(crate) rest: Bytes,
+}
+
+impl Reply {
+    /// The reply of a method that returns nothing. It also follows an error.
+    pub fn empty() -> Reply {
+        Reply { start: vec![Marker::FixMap(0).to_u8()], rest: Bytes::new() }
+    }
+
+    /// # Errors
+    /// If the value cannot be encoded.
+    pub fn of<T: Serialize + ?Sized>(value: &T) -> Result<Reply, RpcError> {
+        Ok(Reply { start: Vec::new(), rest: msgpack::encode(value)? })
+    }
+
+    /// One struct with the fields of both.
+    ///
+    /// # Errors
+    /// If `fields` is not a struct, or cannot be encoded.
+    pub fn with_meta(meta: QueryMeta, fields: &impl Serialize) -> Result<Reply, RpcError> {
+        Reply::with_encoded(meta, &msgpack::encode(fields)?)
+    }
+
+    pub(crate) fn with_encoded(meta: QueryMeta, fields: &Bytes) -> Result<Reply, RpcError> {
+        let meta = msgpack::encode(&meta)?;
+        let ((meta_count, meta), (count, rest)) = (split_map(&meta)?, split_map(fields)?);
+        let mut start = vec![Marker::Map32.to_u8()];
+        start.extend_from_slice(&(meta_count + count).to_be_bytes());
+        start.extend_from_slice(&meta);
+        Ok(Reply { start, rest })
+    }
+}
+
+/// The index and the age of a read.
+///
+/// Source: the recordings in `testdata/`.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "PascalCase")]
+pub struct QueryMeta {
+    pub index: u64,
+    pub known_leader: bool,
+    #[serde(rename = "LastContact")]
+    pub last_contact_ns: u64,
+    #[serde(rename = "ResultsFilteredByACLs")]
+    pub is_filtered: bool,
+    /// The agent sets this and the backend itself.
+    consistency_level: &'static str,
+    backend: u8,
+    /// Every reply has its rows.
+    not_modified: bool,
+}
+
+impl From<Meta> for QueryMeta {
+    fn from(meta: Meta) -> QueryMeta {
+        QueryMeta {
+            // With index 0, the agent's next call would not block.
+            index: meta.index.max(1),
+            known_leader: meta.known_leader,
+            last_contact_ns: meta.last_contact_ms.saturating_mul(1_000_000).min(i64::MAX as u64),
+            is_filtered: meta.is_filtered,
+            ..QueryMeta::default()
+        }
+    }
+}
+
+/// The number of pairs of an encoded map, and their bytes.
+fn split_map(map: &Bytes) -> Result<(u32, Bytes), CodecError> {
+    let mut pairs = &map[..];
+    let count = match Head::read(&mut pairs)? {
+        Head::Map(count) => u32::try_from(count).ok(),
+        _ => None,
+    };
+    let count = count.ok_or_else(|| CodecError::Invalid("a reply must be a struct".to_owned()))?;
+    Ok((count, map.slice(map.len() - pairs.len()..)))
+}
