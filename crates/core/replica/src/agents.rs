@@ -12,6 +12,7 @@ use tribune_state::ids::is_same_datacenter;
 use uuid::Uuid;
 
 use crate::clusters::{CLUSTER, ClusterTag};
+use crate::consul_members::{Program, TRIBUNE_BUILD, is_consul};
 use crate::disk_health::{DISK, DiskHealth};
 use crate::leader::node_reconciliation::{PoolMember, PoolMembers, PoolStatus};
 
@@ -27,8 +28,18 @@ pub const PORT_VERSION: &str = "port_vsn";
 /// The version in which servers take requests from other datacenters. Since version 2, agents prove
 /// that they know the key of gossip.
 pub const PORT_VERSION_DATACENTERS: &str = "3";
-/// The end of the tag `build` of Tribune's agents. Consul's agents do not use the server port.
-const BUILD: &str = ":tribune";
+
+/// In a pool that Consul's agents can join: the true role of one of Tribune's agents. A server has
+/// the role of a client agent there while it does not offer itself.
+pub const TRIBUNE_ROLE: &str = "tribune_role";
+pub const TRIBUNE_ROLE_SERVER: &str = "server";
+pub const TRIBUNE_ROLE_CLIENT: &str = "client";
+
+/// Set on a server with `serve_consul_agents`.
+pub const SERVES_CONSUL: &str = "tribune_serves";
+
+/// On a server: the name of one of Consul's agents that has lately tried to stream from it.
+pub const STREAMING_AGENT: &str = "tribune_streams";
 
 /// The tag with the day on which a certificate of the agent expires, while that is soon.
 pub const CERTIFICATE_END: &str = "cert_end";
@@ -147,7 +158,8 @@ impl OldAgents {
     pub fn of(members: &Members, datacenter: &str) -> OldAgents {
         let mut old = OldAgents::default();
         for member in members.values().filter(|member| is_of(member, datacenter)) {
-            let is_ours = member.tags.get("build").is_some_and(|build| build.ends_with(BUILD));
+            let build = member.tags.get("build");
+            let is_ours = build.is_some_and(|build| build.ends_with(TRIBUNE_BUILD));
             let status = status(member);
             if !is_ours || member.tags.get(PORT_VERSION).is_some() || status == PoolStatus::Left {
                 continue;
@@ -203,6 +215,7 @@ pub fn agents(members: &Members, datacenter: &str) -> PoolMembers {
             cluster,
             disk,
             certificate_end,
+            program: Program::of(member),
         };
         (agent.name.folded(), agent)
     });
@@ -216,10 +229,21 @@ pub fn agents(members: &Members, datacenter: &str) -> PoolMembers {
     found
 }
 
-/// The address of a server for requests; none for another agent.
+/// True for one of Tribune's servers, whether it offers itself or not.
+pub fn is_server(member: &Member) -> bool {
+    match member.tags.get(TRIBUNE_ROLE) {
+        Some(role) => role == TRIBUNE_ROLE_SERVER,
+        None => member.tags.get(ROLE) == Some(ROLE_SERVER) && !is_consul(member),
+    }
+}
+
+/// The address of one of Tribune's servers for requests; none for another agent.
 pub fn server_address(member: &Member) -> Option<SocketAddr> {
-    let port = member.tags.get("port").filter(|_| member.tags.get(ROLE) == Some(ROLE_SERVER))?;
-    Some(SocketAddr::new(member.address.ip(), port.parse().ok()?))
+    is_server(member).then(|| port_address(member))?
+}
+
+pub(crate) fn port_address(member: &Member) -> Option<SocketAddr> {
+    Some(SocketAddr::new(member.address.ip(), member.tags.get("port")?.parse().ok()?))
 }
 
 pub(crate) fn is_of(member: &Member, datacenter: &str) -> bool {

@@ -235,6 +235,7 @@ mod tests {
                     cluster,
                     disk,
                     certificate_end: None,
+                    program: crate::consul_members::Program::Tribune,
                 },
             )
         };

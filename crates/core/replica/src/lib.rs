@@ -16,6 +16,7 @@ mod clock;
 pub mod clusters;
 mod config;
 mod consensus;
+pub mod consul_members;
 pub mod datacenters;
 pub mod disk_health;
 mod effect;

@@ -12,7 +12,7 @@ use tribune_state::kv::{KvCommand, KvQuery, KvSet};
 use tribune_state::level::{LEVEL_FIRST, LEVEL_MAX, Level};
 use tribune_state::session::{Behavior, SessionCommand, SessionCreate, SessionQuery};
 use tribune_state::system::{
-    AutopilotSet, AutopilotSettings, FeatureGatesSet, GateSource, ServerRow, SystemCommand,
+    AutopilotSet, AutopilotSettings, FeatureGatesSet, GateSource, Mode, ServerRow, SystemCommand,
 };
 use tribune_state::txn::{TxnCommand, TxnOp, Verb};
 use tribune_state::{
@@ -21,6 +21,7 @@ use tribune_state::{
 use tribune_storage::{HardState, LogEntry, LogEvent, Obstacle};
 
 use crate::clusters::ClusterTag;
+use crate::consul_members::Program;
 use crate::disk_health::DiskHealth;
 use crate::request_types::ClusterError;
 use crate::*;
@@ -285,6 +286,7 @@ fn the_catalog_follows_the_gossip_pool_within_a_second() {
             cluster,
             disk,
             certificate_end: None,
+            program: Program::Tribune,
         };
         let agents = [(agent.clone(), member)].into();
         rig.run(vec![Input::Pool { agents, is_complete: true }], true);
@@ -445,7 +447,7 @@ fn the_level_rises_no_further_than_this_program_knows() {
     let Outcome::Refused(why) = rig.write(raise(LEVEL_MAX.0 + 1)) else { panic!("refused") };
     assert_eq!(
         why.to_string(),
-        "the level cannot rise: level 16 is above 15, the highest that this program knows"
+        "the level cannot rise: level 17 is above 16, the highest that this program knows"
     );
     assert_eq!(rig.log.len(), last, "nothing is written");
     assert_eq!(rig.replica.view().system().level, LEVEL_FIRST);
@@ -473,7 +475,7 @@ fn a_log_that_a_later_program_has_written_stops_this_one() {
     assert_eq!(
         why.as_deref(),
         Some(
-            "committed entry 2 raises the level: level 16 is above 15, the highest that this \
+            "committed entry 2 raises the level: level 17 is above 16, the highest that this \
              program knows: run the later version that wrote it"
         )
     );
@@ -644,6 +646,7 @@ fn meet_another_cluster(age: Duration, commands: Vec<Command>) {
     let cluster = uuid::Uuid::from_u128(2).to_string().parse().expect("an id");
     let other = PoolMember {
         certificate_end: None,
+        program: Program::Tribune,
         name: name.clone(),
         node_id: String::new(),
         address: [10, 0, 0, 1].into(),
@@ -713,5 +716,92 @@ fn root() -> CaRoot {
         active: true,
         create_index: Index(0),
         modify_index: Index(0),
+    }
+}
+
+fn change_mode(mode: Mode) -> Command {
+    Command::System(SystemCommand::Mode(mode))
+}
+
+impl Rig {
+    fn at_highest_level() -> Rig {
+        let mut rig = start(Vec::new(), HardState::default());
+        rig.write(raise(LEVEL_MAX.0));
+        rig
+    }
+
+    fn refuses(&mut self, command: Command) -> bool {
+        self.send(command, true);
+        self.replies.pop().expect("an answer").1 == Err(ClusterError::Standby)
+    }
+
+    /// The pool has this many living servers of Consul, and nothing else.
+    fn meet_consul_servers(&mut self, count: u8) {
+        let server = |number: u8| {
+            let member = PoolMember {
+                name: format!("old{number}").into(),
+                node_id: String::new(),
+                address: [10, 0, 0, number].into(),
+                status: PoolStatus::Alive,
+                is_server: false,
+                cluster: ClusterTag::Unknown,
+                disk: DiskHealth::Good,
+                certificate_end: None,
+                program: Program::ConsulServer { leads_alone: false },
+            };
+            (member.name.clone(), member)
+        };
+        let agents = (0..count).map(server).collect();
+        self.run(vec![Input::Pool { agents, is_complete: true }], true);
+    }
+}
+
+#[test]
+fn no_write_follows_a_standby_that_is_not_yet_committed() {
+    let mut rig = Rig::at_highest_level();
+    rig.send(change_mode(Mode::Standby), false);
+    rig.send(put("a", "1"), false);
+    assert_eq!(rig.replies.pop().map(|reply| reply.1), Some(Err(ClusterError::Standby)));
+}
+
+#[test]
+fn sessions_outlast_a_standby_and_then_get_their_whole_time() {
+    let mut rig = Rig::at_highest_level();
+    rig.write(node("node1"));
+    rig.write(session(10_000));
+    rig.advance(Duration::from_secs(15));
+    rig.write(change_mode(Mode::Standby));
+    rig.advance(Duration::from_secs(30));
+    rig.write(change_mode(Mode::Serving));
+    rig.advance(Duration::from_secs(19));
+    assert_eq!(rig.sessions(), 1);
+    rig.advance(Duration::from_secs(2));
+    assert_eq!(rig.sessions(), 0);
+}
+
+#[test]
+fn a_new_cluster_that_meets_consul_stands_by_until_it_is_told_to_serve() {
+    let mut rig = Rig::at_highest_level();
+    rig.meet_consul_servers(1);
+    assert!(rig.refuses(put("a", "1")));
+    rig.meet_consul_servers(0);
+    let mut rig = start(rig.log, rig.hard_state);
+    assert_eq!(rig.replica.view().mode(), Some(Mode::Withdrawn));
+    assert!(rig.refuses(put("a", "1")));
+    rig.write(change_mode(Mode::Serving));
+    assert!(!rig.refuses(put("a", "1")));
+}
+
+#[test]
+fn a_cluster_with_data_pauses_only_while_consul_could_elect_a_leader() {
+    for mode in [None, Some(Mode::Serving)] {
+        let mut rig = Rig::at_highest_level();
+        rig.write(put("a", "1"));
+        mode.into_iter().for_each(|mode| drop(rig.write(change_mode(mode))));
+        for (servers, is_refused) in [(1, false), (2, true), (1, false)] {
+            rig.meet_consul_servers(servers);
+            assert_eq!(rig.refuses(put("a", "2")), is_refused, "{mode:?} {servers}");
+        }
+        assert_eq!(rig.replica.view().mode(), mode);
     }
 }

@@ -9,8 +9,8 @@ use crate::copies::CopyCommand;
 use crate::history::HistoryCommand;
 use crate::level::{
     LEVEL_ACL, LEVEL_BACKUP, LEVEL_COPIES, LEVEL_DELETIONS, LEVEL_FIRST, LEVEL_GATES,
-    LEVEL_HISTORY, LEVEL_MESH, LEVEL_OPERATOR, LEVEL_QUERIES, LEVEL_ROOTS, LEVEL_SAFETY, Level,
-    known,
+    LEVEL_HISTORY, LEVEL_MESH, LEVEL_OPERATOR, LEVEL_QUERIES, LEVEL_ROOTS, LEVEL_SAFETY,
+    LEVEL_STANDBY, Level, known,
 };
 use crate::outcome::Refusal;
 use crate::prepared_query::PreparedCommand;
@@ -76,6 +76,7 @@ fn level_of(command: &Command) -> Level {
             LEVEL_OPERATOR
         }
         Command::System(SystemCommand::FeatureGates(_)) => LEVEL_GATES,
+        Command::System(SystemCommand::Mode(_)) => LEVEL_STANDBY,
         Command::Copies(command)
             if matches!(**command, crate::copies::CopyCommand::DeleteIntention(_)) =>
         {
@@ -254,7 +255,7 @@ mod tests {
         let refused = may_write(LEVEL_FIRST, &raise(Level(LEVEL_MAX.0 + 1))).expect_err("refused");
         assert_eq!(
             refused.to_string(),
-            "the level cannot rise: level 16 is above 15, the highest that this program knows"
+            "the level cannot rise: level 17 is above 16, the highest that this program knows"
         );
     }
 }

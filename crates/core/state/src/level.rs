@@ -62,8 +62,11 @@ pub const LEVEL_LOCKS: Level = Level(14);
 /// those that fail in the proxy of their caller.
 pub const LEVEL_CALLS: Level = Level(15);
 
+/// At this level, a cluster can stand by.
+pub const LEVEL_STANDBY: Level = Level(16);
+
 /// The highest level that this program can apply.
-pub const LEVEL_MAX: Level = LEVEL_CALLS;
+pub const LEVEL_MAX: Level = LEVEL_STANDBY;
 
 /// State of a level that this program does not know: a later program wrote it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize, thiserror::Error)]

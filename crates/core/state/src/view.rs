@@ -363,6 +363,15 @@ impl View {
         self.tables.settings.feature_gates.as_ref()
     }
 
+    /// None in a cluster that has always served.
+    pub fn mode(&self) -> Option<system::Mode> {
+        self.mode_row().map(|row| row.mode)
+    }
+
+    pub fn mode_row(&self) -> Option<system::ModeRow> {
+        self.tables.settings.mode
+    }
+
     /// The servers of the cluster, by Raft id.
     pub fn servers(&self) -> impl Iterator<Item = &system::ServerRow> {
         self.tables.members.servers.values().map(|row| &**row)

@@ -21,8 +21,8 @@ use tribune_state::{Command, Key, Outcome, Source, Stamp, View, command, level};
 use crate::apply::Apply;
 use crate::consensus::members::Members;
 use crate::leader::writes::PendingWrite;
-use crate::leader::{LeaderState, leave};
-use crate::request_types::Write;
+use crate::leader::{LeaderState, leave, standby};
+use crate::request_types::{ClusterError, Write};
 
 /// Adds ids and the time to commands.
 #[derive(Debug)]
@@ -62,7 +62,7 @@ pub(crate) enum AdmissionResult {
     Entry(Stamp, Box<Command>),
     /// Answer at once, without an entry.
     Answer(Outcome),
-    Denied(Denial),
+    Failed(ClusterError),
 }
 
 impl Admission {
@@ -72,11 +72,22 @@ impl Admission {
 
     /// Checks and completes a command.
     pub fn admit(&mut self, leader: &AdmissionContext<'_>, write: PendingWrite) -> AdmissionResult {
+        // This comes first: before its restore, a cluster knows none of the clients' tokens.
+        if write.requester.is_some()
+            && !leader.leader_state.duty.accepts_writes()
+            && !standby::admits(leader.apply.view(), &write.command, write.options.source)
+        {
+            // Servers of earlier versions cannot read the more exact error.
+            let is_known =
+                leader.leader_state.next_level(leader.apply.view()) >= level::LEVEL_STANDBY;
+            let error = if is_known { ClusterError::Standby } else { ClusterError::NoLeader };
+            return AdmissionResult::Failed(error);
+        }
         let author = match self.authorize(leader.apply.view(), &write) {
             Ok((Rights::All, None)) => None,
             Ok((rights, None)) => rights.accessor().parse().ok(),
             Ok((_, Some(outcome))) => return AdmissionResult::Answer(outcome),
-            Err(why) => return AdmissionResult::Denied(why),
+            Err(why) => return AdmissionResult::Failed(why.into()),
         };
         let PendingWrite { mut command, options: Write { source, note, .. }, origin, .. } = write;
         let level = leader.leader_state.next_level(leader.apply.view());

@@ -18,6 +18,7 @@ pub(crate) mod registration;
 mod relay;
 mod restore;
 pub(crate) mod session_ttl;
+mod standby;
 pub(crate) mod tombstones;
 pub(crate) mod traffic;
 pub(crate) mod writes;
@@ -35,6 +36,7 @@ use tribune_state::{Command, Event, SessionId, View};
 use crate::apply::Apply;
 use crate::config::ReplicaConfig;
 use crate::consensus::Consensus;
+use crate::consul_members::Duty;
 use crate::leader::coordinates::Coordinates;
 use crate::leader::disk_space::DiskSpace;
 use crate::leader::node_reconciliation::PoolNodes;
@@ -53,6 +55,8 @@ pub(crate) struct Leader {
     pub pool: PoolNodes,
     tombstones: Tombstones,
     registration: OwnRegistration,
+    /// True if the cluster accepted no writes at the last tick.
+    was_in_standby: bool,
 }
 
 /// The parts of the replica that the leader's tasks need. `now` is the time of the replica's clock.
@@ -73,6 +77,7 @@ impl Leader {
             pool: PoolNodes::default(),
             tombstones: Tombstones::default(),
             registration: OwnRegistration::default(),
+            was_in_standby: false,
         }
     }
 
@@ -80,6 +85,7 @@ impl Leader {
     pub fn begin(&mut self, context: LeaderContext<'_>, config: &ReplicaConfig) {
         let view = context.apply.view().clone();
         self.state.reset(context.now, &view);
+        self.state.duty.rivals = self.pool.rivals();
         self.tombstones = Tombstones::default();
         self.registration = OwnRegistration::new(context.now, config.own.clone());
         self.pool.begin(context.now);
@@ -108,14 +114,20 @@ impl Leader {
             // The tasks will propose their commands again later.
             return;
         }
-        let now = context.now;
-        let expired = self.state.sessions.expired(now, EXPIRED_SESSIONS_MAX).into_iter();
-        let mut commands: Vec<Command> =
-            expired.map(|id| Command::Session(SessionCommand::Destroy(id))).collect();
-        if disk_space == DiskSpace::Ample {
+        let (now, view) = (context.now, context.apply.view());
+        let serves = self.state.duty.accepts_writes();
+        if serves && self.was_in_standby {
+            self.resume(now, view);
+        }
+        self.was_in_standby = !serves;
+        let mut commands = Vec::new();
+        if serves {
+            let expired = self.state.sessions.expired(now, EXPIRED_SESSIONS_MAX).into_iter();
+            commands.extend(expired.map(|id| Command::Session(SessionCommand::Destroy(id))));
+        }
+        if serves && disk_space == DiskSpace::Ample {
             commands.extend(self.state.coordinates.tick(now).into_iter().map(Command::Coordinate));
         }
-        let view = context.apply.view();
         if disk_space == DiskSpace::Ample {
             commands.extend(self.registration.tick(now, view));
         }
@@ -127,9 +139,22 @@ impl Leader {
         }
         commands.extend(self.state.deleted_keys.tick(disk_space, view));
         commands.extend(self.state.restore.tick(now, view));
-        commands.extend(self.state.pushes.tick(now, view));
-        commands.extend(self.registration.node().and_then(|node| self.pool.tick(now, view, node)));
+        if serves {
+            commands.extend(self.state.pushes.tick(now, view));
+            let own_node = self.registration.node();
+            commands.extend(own_node.and_then(|node| self.pool.tick(now, view, node)));
+        }
         self.propose_own(context, commands);
+    }
+
+    /// After a standby, sessions get their full time to live, and the catalog follows the pool.
+    fn resume(&mut self, now: Duration, view: &View) {
+        for row in view.sessions().iter() {
+            if !self.state.sessions.is_ending(row.id) {
+                self.state.sessions.arm(now, row.id, row.ttl_ms);
+            }
+        }
+        self.pool.begin(now);
     }
 
     /// Updates deadlines and tasks after changes of the state.
@@ -186,6 +211,8 @@ pub(crate) struct LeaderState {
     pub coordinates: Coordinates,
     /// The level that this leader has raised the cluster to. The state may not have it yet.
     pub level: Level,
+    /// With the mode after the last entry in the log. The state may not have it yet.
+    pub duty: Duty,
     /// The members that run, with this server; empty until the first tick.
     pub running: BTreeSet<u64>,
     /// The last entry with which this leader registered itself.
@@ -208,6 +235,7 @@ impl LeaderState {
     /// Resets everything for a new leader: every session gets its full time to live.
     pub fn reset(&mut self, now: Duration, view: &View) {
         *self = LeaderState { traffic: traffic::Traffic::new(now), ..LeaderState::default() };
+        self.duty.mode = view.mode();
         for row in view.sessions().iter() {
             self.sessions.arm(now, row.id, row.ttl_ms);
         }

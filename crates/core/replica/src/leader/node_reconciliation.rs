@@ -19,6 +19,7 @@ use tribune_state::system::ServerRow;
 use tribune_state::{Command, Event, NodeName, View};
 
 use crate::clusters::ClusterTag;
+use crate::consul_members::{Program, Rivals};
 use crate::disk_health::DiskHealth;
 
 /// The agents in the gossip pool, also those that failed or left a short time ago, by the names of
@@ -44,6 +45,7 @@ pub struct PoolMember {
     pub disk: DiskHealth,
     /// The day on which one of its certificates expires, if that is soon.
     pub certificate_end: Option<String>,
+    pub program: Program,
 }
 
 /// Whether an agent is in the gossip pool.
@@ -142,10 +144,17 @@ impl PoolNodes {
         &self.members
     }
 
-    /// The agents in the pool, and those that only the catalog has: a server that has just started
-    /// does not know the whole pool.
+    /// What Consul's living servers in the pool can do.
+    pub fn rivals(&self) -> Rivals {
+        let living = self.members.values().filter(|member| member.status == PoolStatus::Alive);
+        Rivals::among(living.map(|member| member.program))
+    }
+
+    /// Tribune's agents in the pool, and those that only the catalog has: a server that has just
+    /// started does not know the whole pool.
     pub fn agents(&self, view: &View) -> Vec<KnownAgent> {
         let in_pool = self.members.keys().filter_map(|name| self.member(view, name));
+        let in_pool = in_pool.filter(|member| member.program == Program::Tribune);
         let in_pool = in_pool.map(|member| KnownAgent {
             name: member.name.clone(),
             has_left: member.status == PoolStatus::Left,
@@ -250,7 +259,9 @@ fn update(view: &View, member: &PoolMember, datacenter: &str) -> Vec<CatalogComm
         let (id, member_id) = (&node.id, &member.node_id);
         id.is_empty() || member_id.is_empty() || id.eq_ignore_ascii_case(member_id)
     };
-    match (member.status, node) {
+    // A restored catalog has Consul's servers, with the service by which clients find servers.
+    let status = if member.program.is_consul_server() { PoolStatus::Left } else { member.status };
+    match (status, node) {
         (PoolStatus::Alive, Some(node)) if is_same(node) => {
             set_health(view, node, true, member.certificate_end.as_deref())
         }
@@ -368,6 +379,7 @@ mod tests {
             let (is_server, cluster, disk) = (false, ClusterTag::Unknown, DiskHealth::Good);
             let member = PoolMember {
                 certificate_end: None,
+                program: Program::Tribune,
                 name: name.clone(),
                 node_id,
                 address,

@@ -10,6 +10,7 @@ use bytes::Bytes;
 use tribune_state::codec::{decode_entry, encode_entry, encoded_bytes};
 use tribune_state::session::{SessionCommand, at_risk};
 use tribune_state::stamp::Origin;
+use tribune_state::system::SystemCommand;
 use tribune_state::{Caller, Command, Outcome};
 use tribune_storage::LogEntry;
 
@@ -165,7 +166,7 @@ impl Writes {
         if let AdmissionResult::Entry(stamp, command) = self.admit(context, write) {
             let _ =
                 self.append(context, encode_entry(&stamp, &command), None, None, Caller::Server);
-            note_ends(context, &command);
+            note_effects(context, &command);
         }
     }
 
@@ -184,7 +185,7 @@ impl Writes {
         let (requester, origin) = (write.requester, write.origin);
         let caller = write.options.caller.clone();
         match self.admit(context, write) {
-            AdmissionResult::Denied(why) => return Err(why.into()),
+            AdmissionResult::Failed(error) => return Err(error),
             AdmissionResult::Answer(outcome) => self.answer(requester, origin, Ok(outcome)),
             AdmissionResult::Entry(stamp, command) => {
                 let entry = encode_entry(&stamp, &command);
@@ -197,7 +198,7 @@ impl Writes {
                     return Err(ClusterError::Overloaded);
                 }
                 self.append(context, entry, requester, origin, caller)?;
-                note_ends(context, &command);
+                note_effects(context, &command);
             }
         }
         Ok(())
@@ -336,10 +337,14 @@ fn log_accepts(context: &WriteContext<'_>, bytes: usize) -> bool {
     unsynced_bytes == 0 || unsynced_bytes + bytes <= UNSYNCED_BYTES_MAX
 }
 
-/// Records which sessions end, or may end, by a write in the log.
-fn note_ends(context: &mut WriteContext<'_>, command: &Command) {
+/// Records what a write in the log means for later ones: the mode, and which sessions may end.
+fn note_effects(context: &mut WriteContext<'_>, command: &Command) {
     let sessions = context.apply.view().sessions();
     match command {
+        Command::System(SystemCommand::Mode(wanted)) => {
+            let duty = &mut context.leader_state.duty;
+            duty.mode = Some(wanted.after(duty.mode));
+        }
         Command::Session(SessionCommand::Destroy(id)) if sessions.get(*id).is_some() => {
             context.leader_state.sessions.note_ending(*id);
         }

@@ -2,14 +2,17 @@
 //! `formation` has the rules; this module finds the facts for them in the state and the pool.
 
 use tribune_state::catalog::{SERF_HEALTH, SERVER_SERVICE};
-use tribune_state::system::GateSource;
-use tribune_state::{Body, NodeName, Query, Rights, View};
+use tribune_state::level::LEVEL_STANDBY;
+use tribune_state::system::{GateSource, Mode, SystemCommand};
+use tribune_state::{Body, Command, NodeName, Query, Rights, View};
 
+use super::autopilot;
 use super::state::ReplicaState;
 use crate::bootstrap;
 use crate::bootstrap::{Formation, NewCluster, Obstacle, WantedCluster};
 use crate::clusters::{ClusterId, ClusterTag};
 use crate::consensus::members::Members;
+use crate::consul_members::Rivals;
 use crate::fatal::Fatal;
 use crate::foreign_servers::Refusal;
 use crate::leader::node_reconciliation::PoolStatus;
@@ -64,10 +67,29 @@ pub(super) fn tag(replica: &ReplicaState, members: &Members) -> ClusterTag {
 
 /// True if nobody can miss the cluster: it has just begun, and has no data of users.
 fn may_end(replica: &ReplicaState) -> bool {
-    let (view, clock) = (replica.log.view(), &replica.clock);
+    let moving = || knows_larger_cluster(replica).then_some(replica.config.id);
+    is_young(replica) && !has_user_data(replica.log.view(), moving())
+}
+
+fn is_young(replica: &ReplicaState) -> bool {
+    let (roots, clock) = (replica.log.view().connect().roots(), &replica.clock);
     let is_young = |began_s| bootstrap::is_young(began_s, clock.wall_ms, clock.now());
-    view.connect().roots().first().is_some_and(|root| is_young(root.not_before_s))
-        && !has_user_data(view, knows_larger_cluster(replica).then_some(replica.config.id))
+    roots.first().is_some_and(|root| is_young(root.not_before_s))
+}
+
+/// Puts a new cluster in standby if its leader finds Consul's servers in the pool. It stays so if
+/// they fail: they have the data, and may come back.
+pub(super) fn stand_by_if_new(replica: &mut ReplicaState) {
+    let duty = replica.leadership.tasks.state.duty;
+    if replica.leads()
+        && duty.mode.is_none()
+        && duty.rivals != Rivals::None
+        && autopilot::level(replica) >= LEVEL_STANDBY
+        && (is_young(replica) || !has_user_data(replica.log.view(), None))
+    {
+        let (leader, context) = replica.leader_context();
+        leader.propose_own(context, vec![Command::System(SystemCommand::Mode(Mode::Withdrawn))]);
+    }
 }
 
 /// True if this server is alone in its cluster, and the pool has a lasting one of several servers.

@@ -241,6 +241,7 @@ fn whole_ms(time: Duration) -> u64 {
 pub(super) fn begin_leading(replica: &mut ReplicaState, effects: &mut Vec<Effect>) {
     let members = replica.log.members().clone();
     change_members(replica, &members, replica.clock.now(), effects);
+    cluster::stand_by_if_new(replica);
     if let Some(registration) = replica.config.own.clone() {
         let (leader, context) = replica.leader_context();
         leader.register(context, &registration);

@@ -175,8 +175,11 @@ fn process(
         }
         Input::HandOver => replica.membership.is_leaving = true,
         Input::Pool { agents, is_complete } => {
-            replica.leadership.tasks.pool.is_complete = is_complete;
-            replica.leadership.tasks.pool.set_members(agents, replica.role.is_leader);
+            let Leader { pool, state, .. } = &mut replica.leadership.tasks;
+            pool.is_complete = is_complete;
+            pool.set_members(agents, replica.role.is_leader);
+            state.duty.rivals = pool.rivals();
+            cluster::stand_by_if_new(replica);
         }
         Input::Log(event) => log_event(replica, event, effects),
         Input::SnapshotSaved { index, bytes } => {
@@ -285,6 +288,8 @@ fn tick(replica: &mut ReplicaState, effects: &mut Vec<Effect>) {
     replica.log.disk.update(now, role::disk_health(replica));
     replica.log.apply.lock_delays.expire(now);
     if replica.role.is_leader {
+        // The level may have risen since the pool changed.
+        cluster::stand_by_if_new(replica);
         let (leader, context) = replica.leader_context();
         leader.tick(context);
         transfer::set_disk_space(replica, replica.disk_space());

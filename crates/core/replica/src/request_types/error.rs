@@ -67,4 +67,11 @@ pub enum ClusterError {
     /// [`ClusterError::UnknownRequest`].
     #[error(transparent)]
     Denied(#[from] tribune_state::acl::Denial),
+    /// The cluster accepts no writes for now. Nothing was written. Client agents get
+    /// [`ClusterError::NoLeader`], since earlier versions do not know this error.
+    #[error(
+        "No cluster leader: this cluster is in standby, and accepts no writes. Run `tribune \
+         status` to see why"
+    )]
+    Standby,
 }

@@ -55,6 +55,7 @@ pub fn admit(view: &View, rights: &Rights, command: &Command) -> Result<Option<O
         Command::System(
             SystemCommand::Autopilot(_)
             | SystemCommand::FeatureGates(_)
+            | SystemCommand::Mode(_)
             | SystemCommand::Leave { .. },
         ) => rights.require(Operator.write(""))?,
         Command::History(HistoryCommand::Undo { target, .. } | HistoryCommand::Purge(target)) => {

@@ -95,6 +95,9 @@ fn try_apply(writer: &mut Writer<'_>, command: &BackupCommand) -> Result<(), Res
                     if matches!(scope, RestoreScope::All(_)) {
                         copies::forget_undone_deletions(writer);
                         finish::all(writer, tables, highest);
+                        if let Some(row) = &mut writer.tables.settings.mode {
+                            row.restored_backup = Some(*saved_at);
+                        }
                         families.extend([RowFamily::Entries, RowFamily::Keys]);
                     } else {
                         finish::only_acl(writer, tables.acl, highest);

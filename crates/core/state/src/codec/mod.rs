@@ -33,7 +33,9 @@ use crate::query::{Answer, Query};
 use crate::session::{SavedDelay, SessionRow};
 use crate::stamp::Stamp;
 use crate::store::{Members, Tables};
-use crate::system::{AutopilotRow, FeatureGates, LeftServer, ServerRow, System, SystemCommand};
+use crate::system::{
+    AutopilotRow, FeatureGates, LeftServer, ModeRow, ServerRow, System, SystemCommand,
+};
 use crate::txn::TxnOp;
 use crate::write_results::{Process, WriteResult, WriteResults};
 
@@ -202,6 +204,7 @@ pub(crate) enum Record {
     Entry(Arc<EntryRow>),
     MeshCa(Box<MeshCa>),
     Copies(Box<CopyRecord>),
+    Mode(ModeRow),
 }
 
 /// Appends the bytes of a record.
@@ -280,6 +283,7 @@ fn records_after_keys(tables: &Tables) -> impl Iterator<Item = Record> {
         .chain(settings.has_acl_copies.then_some(Record::HasAclCopies))
         .chain(records_of_mesh(tables))
         .chain(copies::records(&tables.copies).map(Box::new).map(Record::Copies))
+        .chain(settings.mode.map(Record::Mode))
 }
 
 fn records_of_mesh(tables: &Tables) -> Vec<Record> {
@@ -340,6 +344,7 @@ pub(crate) fn load(tables: &mut Tables, record: Record) {
         Record::Entry(row) => config_entry::load(tables, Arc::unwrap_or_clone(row)),
         Record::MeshCa(ca) => Arc::make_mut(&mut tables.connect.mesh).ca = *ca,
         Record::Copies(record) => copies::load_record(Arc::make_mut(&mut tables.copies), *record),
+        Record::Mode(row) => tables.settings.mode = Some(row),
         Record::HasAclCopies => tables.settings.has_acl_copies = true,
         Record::Backup(history) => tables.backup.history = history,
         Record::Staged(progress) => tables.backup.load_progress(progress),

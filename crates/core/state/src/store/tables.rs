@@ -10,7 +10,7 @@ use crate::ids::Index;
 use crate::kv::KeyChanges;
 use crate::level::{LEVEL_LOCKS, LEVEL_SAFETY};
 use crate::prepared_query::PreparedTables;
-use crate::system::{AutopilotRow, FeatureGates, LeftServers, Servers, System};
+use crate::system::{AutopilotRow, FeatureGates, LeftServers, ModeRow, Servers, System};
 use crate::write_results::WriteResults;
 use crate::{acl, catalog, coordinate, history, kv, push, session};
 
@@ -47,6 +47,7 @@ pub(crate) struct Members {
 pub(crate) struct OperatorSettings {
     pub autopilot: Option<AutopilotRow>,
     pub feature_gates: Option<FeatureGates>,
+    pub mode: Option<ModeRow>,
     /// True once it has copied the tokens and policies of a primary datacenter.
     pub has_acl_copies: bool,
 }

@@ -3,6 +3,7 @@
 mod autopilot;
 mod feature_gates;
 mod left;
+mod mode;
 mod rows;
 
 use std::sync::Arc;
@@ -13,6 +14,7 @@ pub use self::autopilot::{AutopilotRow, AutopilotSet, AutopilotSettings};
 pub use self::feature_gates::{FeatureGates, FeatureGatesSet, GateSetting, GateSource};
 pub(crate) use self::left::LeftServers;
 pub use self::left::{LEFT_SERVERS_MAX, LeaveReason, LeftServer};
+pub use self::mode::{Mode, ModeRow};
 pub(crate) use self::rows::Servers;
 pub use self::rows::{Recovery, ServerRow, System};
 use crate::event::Event;
@@ -49,6 +51,8 @@ pub enum SystemCommand {
         reason: LeaveReason,
     },
     FeatureGates(Box<FeatureGatesSet>),
+    /// Lets the cluster serve or stand by.
+    Mode(Mode),
 }
 
 /// The cluster itself, for clients of the HTTP API and other agents.
@@ -110,6 +114,14 @@ pub(crate) fn apply(writer: &mut Writer<'_>, command: &SystemCommand) -> Outcome
         }
         SystemCommand::Autopilot(set) => {
             autopilot::set(&mut writer.tables.settings.autopilot, set, writer.index)
+        }
+        SystemCommand::Mode(wanted) => {
+            let is_changed = mode::set(&mut writer.tables.settings.mode, *wanted, writer.index);
+            if is_changed && *wanted == Mode::Serving {
+                // A restore from the standby must not replace what clients write from now on.
+                writer.tables.backup.staged = None;
+            }
+            is_changed
         }
         SystemCommand::FeatureGates(set) => {
             match feature_gates::set(&mut writer.tables.settings.feature_gates, set, writer.index) {

@@ -398,6 +398,7 @@ impl Answering {
         let error = match error {
             ClusterError::RateLimited => ClusterError::Overloaded,
             ClusterError::Unsaved => ClusterError::LeadershipLost,
+            ClusterError::Standby => ClusterError::NoLeader,
             ClusterError::Denied(_) if !self.agent.knows_tokens.load(Ordering::Relaxed) => {
                 ClusterError::UnknownRequest
             }

@@ -11,7 +11,7 @@ use tribune_state::codec::decode_entry;
 use tribune_storage::{Batch, LogEntry};
 
 use crate::server::invariants::lock::{LockContext, RunningTime};
-use crate::server::invariants::{RuleResult, Violation, atomic, hold};
+use crate::server::invariants::{RuleResult, Violation, atomic, hold, standby};
 use crate::server::model::{Change, Model};
 use crate::server::writes::Writes;
 
@@ -140,6 +140,9 @@ impl Oracle {
             let is_copy = stamp.origin.is_some_and(|origin| !self.writes.is_first_copy(&origin));
             if is_copy {
                 return Ok(CommittedEntry { term, given: given.clone(), context, changes });
+            }
+            if self.model.is_in_standby {
+                standby::committed(at, &command)?;
             }
             let expected = self.model.apply(at, &command, &mut changes);
             if stamp.source != Source::Server {

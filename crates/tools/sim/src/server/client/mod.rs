@@ -86,10 +86,13 @@ pub fn step(world: &mut World, who: usize) {
     let action = choose::action(memory, number, now, &mut world.rng.clients);
     let is_operator = who == 0 && world.setup.has_restores;
     let (operator, rng) = (&mut world.clients.operator, &mut world.rng.clients);
-    let action = is_operator
-        .then(|| operator::action(operator, &world.servers, number, rng))
-        .flatten()
-        .unwrap_or(action);
+    let (is_in_standby, has_faults) =
+        (world.oracle.model().is_in_standby, now < world.setup.duration);
+    let of_operator = || {
+        operator::change_of_mode(is_in_standby, has_faults, rng)
+            .or_else(|| operator::action(operator, &world.servers, number, rng))
+    };
+    let action = is_operator.then(of_operator).flatten().unwrap_or(action);
     // Clients may ask any server.
     let servers = world.servers.len();
     let server = if servers == 1 { 0 } else { world.rng.clients.place(servers) };
@@ -245,6 +248,7 @@ fn count(world: &mut World, op: &PendingRequest) {
             KvCommand::DeleteTree(_) => ("delete-tree", false),
         },
         Action::Write(Command::Backup(BackupCommand::Finish { .. })) => ("restore", false),
+        Action::Write(Command::System(_)) => ("change of mode", false),
         Action::Write(_) => ("other write", false),
     };
     world.stats.done(what);

@@ -1,5 +1,6 @@
 //! An operator who saves backups at any server, and restores one of them now and then. As an agent
 //! does, it repeats each entry until it has the outcome. Sometimes it stops in the middle.
+//! Now and then it puts the cluster in standby for a few of its requests.
 
 use std::collections::VecDeque;
 
@@ -7,6 +8,7 @@ use bytes::Bytes;
 use tribune_replica::requests::ServerAccess as _;
 use tribune_state::backup::{BackupCommand, RestoreScope};
 use tribune_state::level::LEVEL_BACKUP;
+use tribune_state::system::{Mode, SystemCommand};
 use tribune_state::{Command, Index, Outcome};
 
 use super::request::{Action, Response};
@@ -17,6 +19,9 @@ use crate::server::machine::Server;
 const BEGINS_PER_MILLE: u32 = 50;
 const STOPS_PER_MILLE: u32 = 10;
 const PARTS_MAX: usize = 12;
+/// The rates at which it begins a standby, and at which it ends one.
+const STANDBY_PER_MILLE: u32 = 10;
+const SERVES_PER_MILLE: u32 = 200;
 
 #[derive(Debug, Default)]
 pub struct Operator {
@@ -35,6 +40,20 @@ impl Operator {
             self.commands.clear();
         }
     }
+}
+
+/// A change of the mode, if one is due. After the faults, the cluster must serve.
+pub(super) fn change_of_mode(
+    is_in_standby: bool,
+    has_faults: bool,
+    rng: &mut Rng,
+) -> Option<Action> {
+    let mode = match is_in_standby {
+        true if !has_faults || rng.chance(SERVES_PER_MILLE) => Mode::Serving,
+        false if has_faults && rng.chance(STANDBY_PER_MILLE) => Mode::Standby,
+        _ => return None,
+    };
+    Some(Action::Write(Command::System(SystemCommand::Mode(mode))))
 }
 
 /// The next request of the operator, if it has one. `id` is unique.

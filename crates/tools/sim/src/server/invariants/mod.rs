@@ -20,6 +20,7 @@ pub mod progress;
 pub mod publish;
 pub mod resources;
 pub mod session;
+pub mod standby;
 pub mod wakeup;
 
 pub use crate::violation::{RuleResult, Violation, hold};

@@ -12,7 +12,7 @@ mod txn;
 use std::collections::BTreeMap;
 
 use tribune_state::session::{Behavior, SessionCommand, SessionCreate};
-use tribune_state::system::SystemCommand;
+use tribune_state::system::{Mode, SystemCommand};
 use tribune_state::{Command, Key, Outcome, SessionId};
 
 pub use self::kv::{Keys, Row};
@@ -30,6 +30,7 @@ pub struct Model {
     pub sessions: Sessions,
     /// The same after each earlier entry.
     pub past: Past,
+    pub is_in_standby: bool,
     restores: restore::Restores,
 }
 
@@ -94,6 +95,13 @@ impl Model {
             }
             Command::System(SystemCommand::Barrier | SystemCommand::ReapOldest { .. }) => {
                 Expected::Outcome(Outcome::Done)
+            }
+            Command::System(SystemCommand::Mode(mode)) => {
+                if self.is_in_standby && *mode == Mode::Serving {
+                    self.restores.staged = None;
+                }
+                self.is_in_standby = *mode != Mode::Serving;
+                Expected::Any
             }
             Command::System(_)
             | Command::Catalog(_)

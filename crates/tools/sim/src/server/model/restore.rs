@@ -12,7 +12,7 @@ use super::{Change, Expected, Model, Sessions};
 #[derive(Clone, Debug, Default)]
 pub struct Restores {
     /// The id of the restore under way, and its bytes so far.
-    staged: Option<(u64, u64)>,
+    pub staged: Option<(u64, u64)>,
     finished: Option<u64>,
     /// Every session that ever began.
     pub sessions: Sessions,

@@ -114,7 +114,7 @@ fn without_entry(world: &mut World, request: RequestId, outcome: &Outcome) -> Ru
     let Some(op) = world.clients.op(request) else { return Ok(()) };
     let may_refuse = match &op.action {
         // A server that is far behind does not know the level yet.
-        Action::Write(Command::Backup(_)) => {
+        Action::Write(Command::Backup(_) | Command::System(_)) => {
             matches!(outcome, Outcome::Refused(tribune_state::Refusal::Level { .. }))
         }
         Action::Write(Command::Kv(KvCommand::Lock(set, session)))

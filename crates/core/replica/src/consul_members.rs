@@ -1,0 +1,277 @@
+//! Consul's agents in the gossip pool, and what follows from them for a server: whether its cluster
+//! accepts writes, and whether it offers itself, which it does with the tag `role=consul`.
+//!
+//! Consul's agents use every member with that role, and Consul's leader adds it to Raft. So in a
+//! pool that they can join, a server has the role only while somebody needs it.
+//! Invariant: a cluster accepts no write while its leader sees Consul's servers that could elect
+//! a leader.
+
+use std::net::SocketAddr;
+
+use tribune_gossip::{Member, Members};
+use tribune_state::system::Mode;
+
+use crate::agents::{ROLE, ROLE_SERVER, TRIBUNE_ROLE, is_of, port_address, status};
+use crate::leader::node_reconciliation::PoolStatus;
+
+/// The end of the tag `build` of Tribune's agents.
+pub(crate) const TRIBUNE_BUILD: &str = ":tribune";
+
+/// Whose agent a member of the pool is.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Program {
+    Tribune,
+    ConsulClient,
+    ConsulServer {
+        /// True if it elects itself without any other server.
+        leads_alone: bool,
+    },
+}
+
+impl Program {
+    pub fn of(member: &Member) -> Program {
+        let tag = |name| member.tags.get(name);
+        if tag("build").is_none_or(|build| build.ends_with(TRIBUNE_BUILD)) {
+            Program::Tribune
+        } else if tag(ROLE) == Some(ROLE_SERVER) {
+            let leads_alone = tag("bootstrap") == Some("1") || tag("expect") == Some("1");
+            Program::ConsulServer { leads_alone }
+        } else {
+            Program::ConsulClient
+        }
+    }
+
+    pub fn is_consul_server(self) -> bool {
+        matches!(self, Program::ConsulServer { .. })
+    }
+}
+
+/// True for a client agent or a server of Consul.
+pub fn is_consul(member: &Member) -> bool {
+    Program::of(member) != Program::Tribune
+}
+
+/// One of Consul's servers that has not left the pool.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ConsulServer {
+    pub name: String,
+    /// Its server port.
+    pub address: Option<SocketAddr>,
+    pub is_alive: bool,
+}
+
+/// What Consul's living servers can do.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Rivals {
+    #[default]
+    None,
+    /// There is one, which needs others for a quorum.
+    WithoutQuorum,
+    /// They have a leader, or could elect one.
+    Electable,
+}
+
+impl Rivals {
+    /// The programs are those of the living members.
+    pub(crate) fn among(programs: impl Iterator<Item = Program>) -> Rivals {
+        programs.fold(Rivals::None, Rivals::with)
+    }
+
+    fn with(self, program: Program) -> Rivals {
+        match (self, program) {
+            (_, Program::Tribune | Program::ConsulClient) => self,
+            (Rivals::None, Program::ConsulServer { leads_alone: false }) => Rivals::WithoutQuorum,
+            (_, Program::ConsulServer { .. }) => Rivals::Electable,
+        }
+    }
+}
+
+/// The members of a pool that are not current agents of Tribune.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Census {
+    /// By name.
+    pub consul_servers: Vec<ConsulServer>,
+    pub rivals: Rivals,
+    /// The gossip addresses of Consul's living client agents.
+    pub consul_clients: Vec<SocketAddr>,
+    /// Those of Tribune's living agents that know a server only by `role=consul`.
+    pub earlier_agents: Vec<SocketAddr>,
+    /// The names of Tribune's agents that have not left.
+    pub tribune_agents: Vec<String>,
+}
+
+impl Census {
+    pub fn of(members: &Members, datacenter: &str) -> Census {
+        let mut census = Census::default();
+        for member in members.values().filter(|member| is_of(member, datacenter)) {
+            let (program, status) = (Program::of(member), status(member));
+            let is_alive = status == PoolStatus::Alive;
+            if program.is_consul_server() && status != PoolStatus::Left {
+                let (name, address) = (member.name.to_string(), port_address(member));
+                census.consul_servers.push(ConsulServer { name, address, is_alive });
+            }
+            if program == Program::Tribune && status != PoolStatus::Left {
+                census.tribune_agents.push(member.name.to_string());
+            }
+            if !is_alive {
+                continue;
+            }
+            census.rivals = census.rivals.with(program);
+            if program == Program::ConsulClient {
+                census.consul_clients.push(member.address);
+            } else if program == Program::Tribune && member.tags.get(TRIBUNE_ROLE).is_none() {
+                census.earlier_agents.push(member.address);
+            }
+        }
+        census
+    }
+
+    /// The names of Consul's living servers.
+    pub fn living_servers(&self) -> impl Iterator<Item = &str> {
+        let living = self.consul_servers.iter().filter(|server| server.is_alive);
+        living.map(|server| server.name.as_str())
+    }
+}
+
+/// What a cluster does for its clients.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Duty {
+    /// None in a cluster that has always served.
+    pub mode: Option<Mode>,
+    pub rivals: Rivals,
+}
+
+impl Duty {
+    pub fn accepts_writes(self) -> bool {
+        matches!(self.mode, None | Some(Mode::Serving)) && self.rivals != Rivals::Electable
+    }
+
+    /// False if Consul's agents have other servers, or are about to.
+    pub fn answers_consul_agents(self) -> bool {
+        match self.mode {
+            None => self.rivals == Rivals::None,
+            // After a move, an old server that returns alone must not take the fleet down.
+            Some(Mode::Serving | Mode::Standby) => self.rivals != Rivals::Electable,
+            Some(Mode::Withdrawn) => false,
+        }
+    }
+}
+
+/// A server in a pool that Consul's agents can join.
+#[derive(Clone, Copy, Debug)]
+pub struct Candidate {
+    pub mode: Option<Mode>,
+    /// True once a leader has confirmed its state. Before, its mode may be out of date.
+    pub is_current: bool,
+    pub serves_consul_agents: bool,
+}
+
+impl Candidate {
+    /// True if it should have the tag `role=consul`. The census must cover the whole pool.
+    pub fn offers_itself(self, census: &Census) -> bool {
+        if !(Duty { mode: self.mode, rivals: census.rivals }).answers_consul_agents() {
+            return false;
+        }
+        let has_earlier_agents = !census.earlier_agents.is_empty();
+        if self.mode.is_some() {
+            return self.is_current && (self.serves_consul_agents || has_earlier_agents);
+        }
+        // Servers that have only failed may come back, until an operator says otherwise.
+        let is_free = census.consul_servers.is_empty();
+        let is_needed = self.serves_consul_agents && !census.consul_clients.is_empty();
+        // Earlier servers need the tag in order to elect a leader with this one.
+        (is_needed && is_free && self.is_current)
+            || (has_earlier_agents && (is_free || self.is_current))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tribune_gossip::MemberStatus::{Alive, Failed, Left};
+    use tribune_gossip::{MemberStatus, NodeDescription, NodeName, Tags};
+    use tribune_state::system::Mode::{Serving, Standby, Withdrawn};
+
+    use super::*;
+    use crate::agents;
+
+    type Tagged = (&'static [(&'static str, &'static str)], MemberStatus);
+
+    const CONSUL: (&str, &str) = ("build", "1.8.7:");
+    const TRIBUNE: (&str, &str) = ("build", "2.1.0:v0.5.0:tribune");
+    const SERVER: &[(&str, &str)] = &[CONSUL, ("role", "consul"), ("expect", "3")];
+    const SINGLE: &[(&str, &str)] = &[CONSUL, ("role", "consul"), ("bootstrap", "1")];
+    const CLIENT: Tagged = (&[CONSUL, ("role", "node")], Alive);
+    const EARLIER: Tagged = (&[TRIBUNE, ("role", "node")], Alive);
+    const HIDDEN: Tagged = (&[TRIBUNE, ("role", "node"), (TRIBUNE_ROLE, "server")], Alive);
+
+    fn pool(members: &[Tagged]) -> Members {
+        let member = |((tags, status), number): (&Tagged, u8)| {
+            let tags = tags.iter().chain(&[("dc", "dc1"), ("port", "8300")]);
+            let tags = tags.map(|(name, value)| (name.to_string(), value.to_string())).collect();
+            let name = NodeName::from(format!("n{number}").as_str());
+            let description = NodeDescription {
+                name: name.clone(),
+                address: ([10, 0, 0, number], 8301).into(),
+                tags: Tags::new(&tags).unwrap(),
+                versions: [1, 5, 2, 2, 5, 4],
+            };
+            (name, Member { description: description.into(), status: *status })
+        };
+        members.iter().zip(1..).map(member).collect()
+    }
+
+    #[test]
+    fn a_hidden_server_is_ours_and_one_of_consul_is_not() {
+        let members = pool(&[(SERVER, Alive), HIDDEN, CLIENT]);
+        assert_eq!(agents::servers(&members, "dc1"), [([10, 0, 0, 2], 8300).into()].into());
+        assert!(agents::has_server(&members, "dc1", "n3"));
+        assert!(!agents::has_server(&members, "dc1", "n2"));
+        let is_server = agents::agents(&members, "dc1").into_values().map(|agent| agent.is_server);
+        assert_eq!(Vec::from_iter(is_server), [false, true, false]);
+    }
+
+    #[test]
+    fn writes_stop_while_consul_could_elect_a_leader() {
+        for (members, expected) in [
+            (&[CLIENT][..], true),
+            (&[(SERVER, Alive), (SERVER, Failed), (SERVER, Left)], true),
+            (&[(SERVER, Alive), (SERVER, Alive)], false),
+            (&[(SINGLE, Alive)], false),
+            (&[(SINGLE, Failed)], true),
+        ] {
+            let rivals = Census::of(&pool(members), "dc1").rivals;
+            for mode in [None, Some(Serving)] {
+                assert_eq!(Duty { mode, rivals }.accepts_writes(), expected, "{members:?}");
+            }
+            for mode in [Some(Standby), Some(Withdrawn)] {
+                assert!(!Duty { mode, rivals }.accepts_writes());
+            }
+        }
+    }
+
+    #[test]
+    fn a_server_offers_itself_only_when_that_is_needed_and_harmless() {
+        // The last two: whether it offers itself before it is current, and after.
+        for (mode, serves_consul_agents, members, expected) in [
+            (None, true, &[HIDDEN][..], [false, false]),
+            (None, true, &[CLIENT], [false, true]),
+            (None, false, &[CLIENT], [false, false]),
+            (None, true, &[CLIENT, (SERVER, Alive)], [false, false]),
+            (None, true, &[CLIENT, (SERVER, Failed)], [false, false]),
+            (None, false, &[EARLIER], [true, true]),
+            (None, false, &[EARLIER, (SERVER, Alive)], [false, false]),
+            (Some(Withdrawn), true, &[CLIENT, EARLIER], [false, false]),
+            (Some(Standby), true, &[CLIENT], [false, true]),
+            (Some(Serving), false, &[CLIENT], [false, false]),
+            (Some(Serving), true, &[CLIENT, (SERVER, Alive)], [false, true]),
+            (Some(Serving), true, &[CLIENT, (SERVER, Alive), (SERVER, Alive)], [false, false]),
+            (Some(Serving), true, &[CLIENT, (SINGLE, Alive)], [false, false]),
+        ] {
+            let census = Census::of(&pool(members), "dc1");
+            let offers = [false, true].map(|is_current| {
+                Candidate { mode, is_current, serves_consul_agents }.offers_itself(&census)
+            });
+            assert_eq!(offers, expected, "{mode:?} {serves_consul_agents} {members:?}");
+        }
+    }
+}
