@@ -24,6 +24,15 @@ pub(crate) fn send(state: &mut State, to: SocketAddr, messages: &[Message<'_>]) 
     send_packet(state, to, parts);
 }
 
+/// Sends encoded messages to every node that has not ended, in one packet each.
+pub(crate) fn send_to_all(state: &mut State, parts: Vec<Vec<u8>>) {
+    let present = state.nodes.iter().filter(|(_, node)| !node.is_gone());
+    let addresses = Vec::from_iter(present.map(|(_, node)| node.description.address));
+    for address in addresses {
+        send_packet(state, address, parts.clone());
+    }
+}
+
 /// Sends only news, in several packets if there is much.
 fn send_news(state: &mut State, to: SocketAddr) {
     let room = room(state);

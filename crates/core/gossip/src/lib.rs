@@ -45,6 +45,7 @@ pub use self::messages::EVENT_BYTES_MAX;
 pub use self::pool::{Input, Pool};
 pub use self::tags::{Tags, TagsError};
 pub use self::wire::WireError;
+pub use self::wire::consul_event::{CONSUL_EVENT_PREFIX, ConsulEvent};
 pub use self::wire::coordinate::Coordinate;
 pub use self::wire::envelope::{GossipKey, LABEL_BYTES_MAX, STREAM_BYTES_MAX};
 pub use self::wire::message::Versions;

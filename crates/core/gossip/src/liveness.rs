@@ -10,6 +10,7 @@ use crate::broadcasts::Topic;
 use crate::config::{is_name, is_reachable};
 use crate::dissemination::{spread, spread_as};
 use crate::effect::Notice;
+use crate::leave::urgent::ABSENCE;
 use crate::nodes::Node;
 use crate::state::{Conflict, State};
 use crate::suspicion::Suspicion;
@@ -181,7 +182,7 @@ pub(crate) fn on_suspicion_over(state: &mut State, name: &str) {
 
 /// A node has failed, or left if it says so itself.
 pub(crate) fn on_dead(state: &mut State, accusation: &Accusation<'_>) {
-    if !is_name(accusation.from) {
+    if !is_name(accusation.from) || accusation.from == ABSENCE {
         return;
     }
     if *accusation.node == *state.local.name {
@@ -216,7 +217,7 @@ pub(crate) fn on_dead(state: &mut State, accusation: &Accusation<'_>) {
 }
 
 fn on_accused(state: &mut State, accusation: &Accusation<'_>) {
-    if !state.local.stage.is_member() {
+    if !state.local.stage.is_member() || state.local.absence.is_some() {
         return;
     }
     if !is_later(state.local.incarnation, accusation.incarnation) {

@@ -9,6 +9,7 @@ use crate::broadcasts::Topic;
 use crate::config::{ConfigError, PoolConfig};
 use crate::effect::{Effect, ExchangeId, JoinId, Notice};
 use crate::keyring::Keyring;
+use crate::leave::urgent;
 use crate::member::{Member, NodeDescription, NodeName};
 use crate::nodes::below;
 use crate::state::State;
@@ -64,6 +65,12 @@ pub enum Input {
     Forget(NodeName),
     /// Replaces the tags of this node.
     SetTags(Tags),
+    /// The same, and tells every member at once.
+    AnnounceTags(Tags),
+    /// The same, after Consul's agents have seen this node fail. It takes 0.4 s.
+    Reappear(Tags),
+    /// Tells every member at once that this one has stopped for good.
+    Stopped(NodeName),
     /// Sends an event to all other members, of at most [`EVENT_BYTES_MAX`].
     /// [`Effect::EventSent`] follows in the same step.
     ///
@@ -151,6 +158,12 @@ impl Pool {
             }
             Input::Forget(name) => members::forget(state, &name),
             Input::SetTags(tags) => set_tags(state, tags),
+            Input::AnnounceTags(tags) => {
+                set_tags(state, tags);
+                urgent::announce(state);
+            }
+            Input::Reappear(tags) => urgent::reappear(state, tags),
+            Input::Stopped(name) => urgent::report_stopped(state, &name),
             Input::SendEvent { name, payload } => messages::send_event(state, &name, &payload),
             Input::SetKeyring(keyring) => state.envelope.keyring = keyring,
             Input::AskKeys { id, request, relay_factor } => {
@@ -209,6 +222,7 @@ fn on_timer(state: &mut State, timer: Timer) {
         }
         // `leave::advance` sees that it is no longer set.
         Timer::Leave => {}
+        Timer::Absence => urgent::continue_absence(state),
     }
 }
 
@@ -257,11 +271,10 @@ fn force_leave(state: &mut State, name: &str, prune: bool) {
 }
 
 fn set_tags(state: &mut State, tags: Tags) {
-    if state.local.tags != tags && state.local.stage.is_member() {
-        state.local.tags = tags;
-        state.local.incarnation = liveness::next_incarnation(state.local.incarnation);
-        members::update_self(state, crate::member::MemberStatus::Alive);
-        liveness::announce(state);
+    if let Some(absence) = &mut state.local.absence {
+        absence.tags = tags;
+    } else if state.local.tags != tags && state.local.stage.is_member() {
+        urgent::replace_tags(state, tags);
     }
 }
 

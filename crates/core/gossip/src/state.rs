@@ -11,6 +11,7 @@ use crate::broadcasts::{BroadcastId, Broadcasts};
 use crate::config::{AllowedNetworks, PoolConfig, TagRules, Timing};
 use crate::coordinates::Coordinates;
 use crate::effect::{Effect, ExchangeId, JoinId, JoinResult, Notice};
+use crate::leave::urgent::Absence;
 use crate::member::{NodeDescription, NodeName};
 use crate::members::Members;
 use crate::nodes::Nodes;
@@ -53,6 +54,7 @@ pub(crate) struct Local {
     pub stage: Stage,
     /// The living node that has this name in the pool, which ignores this one until then.
     pub name_holder: Option<SocketAddr>,
+    pub absence: Option<Absence>,
 }
 
 impl State {
@@ -65,6 +67,7 @@ impl State {
             awareness: 0,
             stage: Stage::Member,
             name_holder: None,
+            absence: None,
         };
         Self {
             now: Duration::ZERO,

@@ -27,6 +27,8 @@ pub(crate) enum Timer {
     Reap,
     /// The current stage of leaving ends.
     Leave,
+    /// This node reports its own failure again, or returns.
+    Absence,
 }
 
 #[derive(Clone, Debug, Default)]

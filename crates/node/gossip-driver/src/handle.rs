@@ -4,7 +4,10 @@ use std::collections::BTreeSet;
 
 use tokio::sync::{broadcast, mpsc, oneshot, watch};
 use tribune_base::task::ask;
-use tribune_gossip::{Input, Member, MemberStatus, Members, NodeName, Tags, UserEvent};
+use tribune_gossip::{
+    ConsulEvent, Input, Member, MemberStatus, Members, NodeName, Tags, UserEvent,
+};
+use tribune_replica::consul_members::is_consul;
 use tribune_replica::datacenters::{Datacenter, stored_coordinate};
 use tribune_replica::name_conflicts::NameConflict;
 use tribune_state::coordinate::Coordinate;
@@ -94,6 +97,11 @@ impl PoolHandle {
         self.send(|answer| Request::Step(input, answer)).await
     }
 
+    /// Tells every member at once that this one has stopped for good.
+    pub async fn report_stopped(&self, name: &str) {
+        self.send(|answer| Request::Step(Input::Stopped(name.into()), answer)).await;
+    }
+
     /// Sends an event to all agents, this one too.
     pub async fn send_event(&self, name: String, payload: Vec<u8>) -> Option<()> {
         let input = Input::SendEvent { name: name.clone(), payload: payload.clone() };
@@ -101,6 +109,28 @@ impl PoolHandle {
         // Nobody may be interested.
         let _ = self.events.send(UserEvent { time, name, payload });
         Some(())
+    }
+
+    /// Repeats a user event in the form of Consul's agents, if the pool has any. `json` is the
+    /// payload with which Tribune's agents have got it.
+    pub async fn copy_event_for_consul(&self, name: &str, json: &[u8]) {
+        if !self.members.borrow().values().any(is_consul) {
+            return;
+        }
+        let Ok(event) = serde_json::from_slice::<tribune_api::event::UserEvent>(json) else {
+            return;
+        };
+        let copy = ConsulEvent {
+            id: &event.id,
+            name,
+            payload: &event.payload.0,
+            node_filter: &event.node_filter,
+            service_filter: &event.service_filter,
+            tag_filter: &event.tag_filter,
+            is_copy: true,
+        };
+        let (name, payload) = copy.encode();
+        self.send(|answer| Request::SendEvent(Input::SendEvent { name, payload }, answer)).await;
     }
 
     pub(super) async fn send<T>(

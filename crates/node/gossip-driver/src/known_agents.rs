@@ -18,7 +18,7 @@ pub const WAN: &str = "known-wan-servers.json";
 /// The file of the names of datacenters that were removed.
 pub const REMOVED: &str = "removed-datacenters.json";
 /// One that answers is enough to join. An address has at most 64 bytes in the file.
-const AGENTS_MAX: usize = 64;
+pub const AGENTS_MAX: usize = 64;
 
 /// A server of another datacenter. With it, a datacenter that is down stays listed after a restart.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -48,9 +48,8 @@ pub fn others(members: &Members, own_name: &str) -> Vec<SocketAddr> {
     let others = members.values().filter(|member| {
         member.status == MemberStatus::Alive && !member.name.eq_ignore_ascii_case(own_name)
     });
-    let mut others: Vec<_> = others
-        .map(|member| (member.tags.get(agents::ROLE) != Some(agents::ROLE_SERVER), member.address))
-        .collect();
+    let mut others: Vec<_> =
+        others.map(|member| (!agents::is_server(member), member.address)).collect();
     others.sort_unstable();
     others.truncate(AGENTS_MAX);
     others.into_iter().map(|(_, address)| address).collect()

@@ -246,6 +246,22 @@ impl Gossip {
         self.send(|answer| Request::Step(Input::SetTags(tags), answer)).await
     }
 
+    /// The same, and tells every member at once.
+    ///
+    /// # Errors
+    /// If this agent has left the pool.
+    pub async fn announce_tags(&self, tags: Tags) -> Result<(), Stopped> {
+        self.send(|answer| Request::Step(Input::AnnounceTags(tags), answer)).await
+    }
+
+    /// The same, after Consul's agents have seen this agent fail. The tags change a moment later.
+    ///
+    /// # Errors
+    /// If this agent has left the pool.
+    pub async fn reappear(&self, tags: Tags) -> Result<(), Stopped> {
+        self.send(|answer| Request::Step(Input::Reappear(tags), answer)).await
+    }
+
     async fn send<T>(
         &self,
         request: impl FnOnce(oneshot::Sender<T>) -> Request,

@@ -733,3 +733,31 @@ fn after_any_faults_all_agree() {
         }
     }
 }
+
+#[test]
+fn urgent_news_reaches_a_whole_pool_before_gossip_could() {
+    let mut world = World::converged(0, 50, config);
+    let tags = Tags::new(&BTreeMap::from([("role".into(), "consul".into())])).unwrap();
+    world.kill(1);
+    world.step(0, Input::Stopped(name(1).as_str().into()));
+    world.step(0, Input::AnnounceTags(tags.clone()));
+    world.run(seconds(0.01));
+    assert!(world.all_see(&name(1), Some(Left)));
+    for node in world.nodes.iter().filter(|node| node.is_up) {
+        assert_eq!(node.pool.members().next().map(|member| &member.tags), Some(&tags));
+    }
+}
+
+#[test]
+fn a_node_that_reappears_changes_its_tags_later_and_fails_for_none_of_ours() {
+    let mut world = World::converged(0, 3, config);
+    let tags = |role: &str| Tags::new(&BTreeMap::from([("role".into(), role.into())])).unwrap();
+    let seen = |world: &World| world.nodes[1].pool.members().next().unwrap().tags.clone();
+    world.step(0, Input::Reappear(tags("first")));
+    world.step(0, Input::SetTags(tags("second")));
+    world.run(seconds(0.35));
+    assert_eq!(seen(&world), tags("node"));
+    world.run(seconds(0.1));
+    assert_eq!(seen(&world), tags("second"));
+    assert_eq!(world.count(MemberEvent::Failed), 0);
+}

@@ -4,6 +4,7 @@
 //! allocate. Nothing here knows the rules of membership.
 //! Not written, though read: compression and checksums, which every receiver accepts to lack.
 
+pub mod consul_event;
 pub mod coordinate;
 pub mod envelope;
 pub mod message;

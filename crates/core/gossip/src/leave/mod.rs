@@ -4,6 +4,8 @@
 //! A node whose name belongs to another one sends neither: the pool would think that the other one
 //! leaves.
 
+pub(crate) mod urgent;
+
 use std::time::Duration;
 
 use crate::broadcasts::{BroadcastId, Topic};
