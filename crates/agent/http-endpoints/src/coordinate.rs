@@ -10,7 +10,7 @@ use tribune_http_api::options::Options;
 use tribune_http_api::{Api, Call, HttpError, json_body, options};
 use tribune_http_server::Reply;
 use tribune_state::coordinate::{Coordinate, CoordinateQuery, CoordinateRow, DIMENSIONS};
-use tribune_state::{NodeName, query};
+use tribune_state::{Caller, NodeName, query};
 
 /// An update is one node and a dozen numbers.
 const BODY_BYTES_MAX: usize = 64 << 10;
@@ -20,7 +20,13 @@ const AREA_WAN: &str = "wan";
 
 /// The coordinates of each datacenter's servers, as one server of this datacenter knows them.
 pub async fn datacenters(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
-    enabled(&api)?;
+    Ok(Reply::json(&datacenter_maps(&api).await?, api.layout(&call.params)))
+}
+
+/// # Errors
+/// If coordinates are off.
+pub async fn datacenter_maps(api: &Api) -> Result<Vec<wire::DatacenterMap>, HttpError> {
+    enabled(api)?;
     // Names lack the datacenter, so that clients find them among the nodes. `rtt -wan` adds it.
     let of_node = |node: &str, coordinate| {
         entry(&CoordinateRow { node: node.into(), segment: String::new(), coordinate })
@@ -40,7 +46,7 @@ pub async fn datacenters(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> 
         let own = &api.config.node;
         maps.push(map(&own.datacenter, vec![of_node(&own.name, Coordinate::default())]));
     }
-    Ok(Reply::json(&maps, api.layout(&call.params)))
+    Ok(maps)
 }
 
 pub async fn nodes(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
@@ -75,7 +81,7 @@ async fn read(
     Ok(api.meta(rows.shared(), &options).put(reply))
 }
 
-fn entry(row: &CoordinateRow) -> wire::CoordinateEntry {
+pub fn entry(row: &CoordinateRow) -> wire::CoordinateEntry {
     let coordinate = &row.coordinate;
     wire::CoordinateEntry {
         node: row.node.to_string(),
@@ -94,11 +100,23 @@ pub async fn update(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     options::refuse_tenancy(&call)?;
     options::own_datacenter(&call.params, &api.config)?;
     let entry: wire::CoordinateEntry = json_body(call.body, BODY_BYTES_MAX).await?;
+    store(&api, entry, call.caller).await.map(|()| Reply::done())
+}
+
+/// Gives the leader a new coordinate of a node.
+///
+/// # Errors
+/// If it is invalid, or the cluster refuses it.
+pub async fn store(
+    api: &Api,
+    entry: wire::CoordinateEntry,
+    caller: Caller,
+) -> Result<(), HttpError> {
     let coordinate = coordinate(entry.coord)?;
     let node = NodeName::from(entry.node);
     let update = CoordinateRow { node, segment: entry.segment, coordinate };
-    api.cluster.signal(Signal::Coordinate(Box::new(update)), call.caller).await?;
-    Ok(Reply::done())
+    api.cluster.signal(Signal::Coordinate(Box::new(update)), caller).await?;
+    Ok(())
 }
 
 /// Source: transcripts/status/paths.txt.
@@ -114,7 +132,9 @@ fn coordinate(sent: Option<wire::Coordinate>) -> Result<Coordinate, HttpError> {
     Err(HttpError::internal(messages::INVALID_COORDINATE))
 }
 
-fn enabled(api: &Api) -> Result<(), HttpError> {
+/// # Errors
+/// 401 if coordinates are off.
+pub fn enabled(api: &Api) -> Result<(), HttpError> {
     if api.config.role.disable_coordinates {
         return Err(HttpError::new(StatusCode::UNAUTHORIZED, messages::COORDINATES_DISABLED));
     }

@@ -32,7 +32,7 @@ use crate::kv::RowJson;
 use crate::kv::audited_keys::ChangedKeys;
 
 /// Source: transcripts/txn/more.txt.
-const OPS_MAX: usize = 128;
+pub const OPS_MAX: usize = 128;
 
 pub async fn run(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     let options = Options::parse(&call, &api.config)?;
@@ -124,7 +124,10 @@ fn is_denied(body: &[u8]) -> bool {
 }
 
 /// About how many bytes of keys and values the answer will have.
-async fn answer_bytes(api: &Api, write: &Write, ops: &[TxnOp]) -> Result<usize, HttpError> {
+///
+/// # Errors
+/// If the cluster cannot answer.
+pub async fn answer_bytes(api: &Api, write: &Write, ops: &[TxnOp]) -> Result<usize, HttpError> {
     let reads =
         |op: &&TxnOp| matches!(op, TxnOp::Kv(KvOp::Get(_) | KvOp::GetOr(_) | KvOp::GetTree(_)));
     let reads: Vec<TxnOp> = ops.iter().filter(reads).cloned().collect();
@@ -173,8 +176,11 @@ async fn read(
     Ok(with_txn_reason(api, &options.read.caller, ops, &outcome, reply).await)
 }
 
+/// # Errors
+/// 413 for too many operations, or a long value.
+///
 /// Source: transcripts/txn/more.txt.
-fn check_sizes(ops: &[wire::TxnOp], value_bytes_max: usize) -> Result<(), HttpError> {
+pub fn check_sizes(ops: &[wire::TxnOp], value_bytes_max: usize) -> Result<(), HttpError> {
     if ops.len() > OPS_MAX {
         let text = messages::txn_too_many_ops(ops.len(), OPS_MAX);
         return Err(HttpError::new(StatusCode::PAYLOAD_TOO_LARGE, text));
@@ -190,15 +196,15 @@ fn check_sizes(ops: &[wire::TxnOp], value_bytes_max: usize) -> Result<(), HttpEr
 }
 
 /// The operations of a request, in the form of the state.
-struct TxnOperations {
-    ops: Vec<TxnOp>,
+pub struct TxnOperations {
+    pub ops: Vec<TxnOp>,
     /// The numbers of invalid operations, with the reasons.
-    refused: Vec<(usize, String)>,
-    writes: bool,
+    pub refused: Vec<(usize, String)>,
+    pub writes: bool,
 }
 
 impl TxnOperations {
-    fn of(ops: Vec<wire::TxnOp>, datacenter: &str) -> TxnOperations {
+    pub fn of(ops: Vec<wire::TxnOp>, datacenter: &str) -> TxnOperations {
         let mut plan = TxnOperations { ops: Vec::new(), refused: Vec::new(), writes: false };
         // An empty operation does nothing and has no number.
         let present = ops.into_iter().filter_map(|op| to_op(op, datacenter));
@@ -389,7 +395,7 @@ fn result(result: &TxnResult) -> ResultJson<'_> {
     }
 }
 
-fn error((number, why): &(usize, String)) -> wire::TxnError {
+pub fn error((number, why): &(usize, String)) -> wire::TxnError {
     wire::TxnError { op_index: u64::try_from(*number).unwrap_or(u64::MAX), what: why.clone() }
 }
 

@@ -1,8 +1,11 @@
 //! The encoded reply of a method, and the fields that all replies to reads have.
 
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+
 use bytes::Bytes;
 use rmp::Marker;
-use serde::Serialize;
+use serde::{Serialize, Serializer};
 use tribune_http_api::meta::Meta;
 
 use crate::RpcError;
@@ -75,6 +78,31 @@ impl From<Meta> for QueryMeta {
             is_filtered: meta.is_filtered,
             ..QueryMeta::default()
         }
+    }
+}
+
+/// Encodes a struct with one field.
+pub(crate) fn field(name: &str, value: &impl Serialize) -> Result<Bytes, CodecError> {
+    msgpack::encode(&BTreeMap::from([(name, value)]))
+}
+
+/// The same for a list, whose items are converted one at a time. Without items it is nil, by which
+/// an agent knows that nothing was found.
+pub(crate) fn list_field(
+    name: &str,
+    items: impl Iterator<Item: Serialize>,
+) -> Result<Bytes, CodecError> {
+    let mut items = items.peekable();
+    let list = items.peek().is_some().then(|| LazyList(RefCell::new(items)));
+    field(name, &list)
+}
+
+/// A list that can be serialized once.
+struct LazyList<I>(RefCell<I>);
+
+impl<I: Iterator<Item: Serialize>> Serialize for LazyList<I> {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.collect_seq(&mut *self.0.borrow_mut())
     }
 }
 

@@ -2,7 +2,7 @@
 //! use.
 //! Invariant: an answer has the headers for its consistency and for the cache.
 
-mod register;
+pub mod register;
 pub mod validation;
 
 use std::collections::BTreeMap;
@@ -96,7 +96,12 @@ async fn instances(api: &Arc<Api>, call: &Call, connect: bool) -> Result<Reply, 
 /// # Errors
 /// 400 for too many.
 pub fn tags_of(call: &Call) -> Result<Vec<String>, HttpError> {
-    let tags: Vec<String> = call.params.all("tag").map(str::to_owned).collect();
+    limit_tags(call.params.all("tag").map(str::to_owned).collect())
+}
+
+/// # Errors
+/// 400 for more tags than one read may require.
+pub fn limit_tags(tags: Vec<String>) -> Result<Vec<String>, HttpError> {
     if tags.len() > TAGS_MAX {
         let text = format!("more than {TAGS_MAX} tags in one request");
         return Err(HttpError::bad(text));

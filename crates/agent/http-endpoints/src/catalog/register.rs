@@ -6,7 +6,7 @@
 use std::sync::Arc;
 
 use tribune_api::catalog::{
-    CatalogDeregistration, CatalogRegistration, Node, definition_complaint,
+    CatalogDeregistration, CatalogRegistration, Node, NodeService, definition_complaint,
 };
 use tribune_api::health::HealthCheck;
 use tribune_api::json::Layout;
@@ -21,9 +21,9 @@ use tribune_state::catalog::{
 };
 use tribune_state::ids::ServiceId;
 use tribune_state::session::EndCause;
-use tribune_state::{Command, Outcome, Source};
+use tribune_state::{Caller, Command, Outcome, Source};
 
-use super::validation;
+use super::validation::{self, RegistrationError};
 
 /// The limit of a request body: one node, one service and its checks.
 const BODY_BYTES_MAX: usize = 1 << 20;
@@ -35,26 +35,62 @@ pub async fn register(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     call.notes.name("node", &body.node);
     body.service.iter().for_each(|service| call.notes.name("service", &service.service));
     let api = in_datacenter(api, &body.datacenter).await?;
-    let sent_service = body.service.as_ref();
-    let meta = sent_service
-        .map_or(Ok(()), |sent_service| validation::check_service_meta(&body.node, sent_service));
-    let command = to_register(body, &api.config.node.datacenter)?;
-    if let Err(meta) = meta {
-        // Consul refuses unsuitable checks first, by the rows that are registered now.
-        let node = lookup::node(&api, &call.caller, command.node.node.clone()).await?;
-        let services = node.map(|(_, services)| services).unwrap_or_default();
-        let has_service = |id: &ServiceId| services.iter().any(|row| row.id == *id);
-        let checks = refuse_strange_checks(has_service, &command);
-        let why = checks.err().map_or_else(|| meta.to_string(), |why| why.to_string());
-        return Err(HttpError::internal(why));
-    }
+    let command = checked_registration(&api, &call.caller, body).await?;
     let command = CatalogCommand::Register(Box::new(command));
     let write =
         Write { caller: call.caller, client: Some(call.transfer.client), ..Source::Http.into() };
     propose(&api, &call.notes, command, write, layout).await
 }
 
+/// The command for the registration of another program.
+///
+/// # Errors
+/// With its first mistake.
+pub async fn checked_registration(
+    api: &Api,
+    caller: &Caller,
+    body: CatalogRegistration,
+) -> Result<Register, HttpError> {
+    let sent_service = body.service.as_ref();
+    let meta = sent_service
+        .map_or(Ok(()), |sent_service| validation::check_service_meta(&body.node, sent_service));
+    let command = to_register(body, &api.config.node.datacenter)?;
+    if let Err(meta) = meta {
+        // Consul refuses unsuitable checks first, by the rows that are registered now.
+        let node = lookup::node(api, caller, command.node.node.clone()).await?;
+        let services = node.map(|(_, services)| services).unwrap_or_default();
+        let has_service = |id: &ServiceId| services.iter().any(|row| row.id == *id);
+        let checks = refuse_strange_checks(has_service, &command);
+        let why = checks.err().map_or_else(|| meta.to_string(), |why| why.to_string());
+        return Err(HttpError::internal(why));
+    }
+    Ok(command)
+}
+
 fn to_register(body: CatalogRegistration, datacenter: &str) -> Result<Register, HttpError> {
+    registration(body, datacenter, validation::check_service)
+}
+
+/// The command for a registration of a Consul agent on its own node. The agent has checked the
+/// service by the rules of its version, and would send a refused one again and again.
+///
+/// # Errors
+/// If the node or the service has no name, or a limit is exceeded.
+pub fn agent_registration(
+    body: CatalogRegistration,
+    datacenter: &str,
+) -> Result<Register, HttpError> {
+    registration(body, datacenter, |service| match service.service.is_empty() {
+        true => Err(RegistrationError::NoServiceName),
+        false => Ok(()),
+    })
+}
+
+fn registration(
+    body: CatalogRegistration,
+    datacenter: &str,
+    check_service: fn(&NodeService) -> Result<(), RegistrationError>,
+) -> Result<Register, HttpError> {
     validation::check_node(&body.node, &body.id)
         .map_err(|why| HttpError::internal(why.to_string()))?;
     if body.address.is_empty() && !body.skip_node_update {
@@ -65,7 +101,7 @@ fn to_register(body: CatalogRegistration, datacenter: &str) -> Result<Register, 
     let mut peers: Vec<&str> = checks.iter().map(|check| check.peer_name.as_str()).collect();
     peers.push(&body.peer_name);
     if let Some(service) = &body.service {
-        validation::check_service(service).map_err(|why| HttpError::internal(why.to_string()))?;
+        check_service(service).map_err(|why| HttpError::internal(why.to_string()))?;
         peers.insert(0, &service.peer_name);
     }
     let tags = body.service.as_ref().and_then(|service| service.tags.as_deref());
@@ -111,18 +147,24 @@ pub async fn deregister(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     call.notes.name("node", &request.node);
     call.notes.name("service", &request.service_id);
     call.notes.name("check", &request.check_id);
+    let command = CatalogCommand::Deregister(deregistration(request)?);
+    propose(&api, &call.notes, command, write, layout).await
+}
+
+/// # Errors
+/// Without a node, or for a partition or a peer.
+pub fn deregistration(request: CatalogDeregistration) -> Result<Deregister, HttpError> {
     if request.node.is_empty() {
         return Err(HttpError::internal(messages::MUST_PROVIDE_NODE));
     }
     validation::check_tenancy("", &request.partition, &request.peer_name)
         .map_err(|why| HttpError::bad(why.to_string()))?;
     let named = |text: String| (!text.is_empty()).then_some(text);
-    let command = Deregister {
+    Ok(Deregister {
         node: request.node.into(),
         service_id: named(request.service_id).map(Into::into),
         check_id: named(request.check_id).map(Into::into),
-    };
-    propose(&api, &call.notes, CatalogCommand::Deregister(command), write, layout).await
+    })
 }
 
 async fn propose(

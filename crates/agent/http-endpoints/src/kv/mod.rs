@@ -240,7 +240,7 @@ fn refuse_conflicts(call: &Call, names: &[&str]) -> Result<(), HttpError> {
 }
 
 /// The reason why a key is invalid, if it is.
-fn key_complaint(sent: &[u8]) -> Option<&'static str> {
+pub fn key_complaint(sent: &[u8]) -> Option<&'static str> {
     if sent.starts_with(b" ") || sent.ends_with(b" ") {
         Some(KEY_BLANKS)
     } else if sent.split(|byte| *byte == b'/').any(|segment| segment == b"..") {

@@ -25,28 +25,36 @@ use tribune_http_api::meta::Meta;
 use tribune_http_api::options::Options;
 use tribune_http_api::{Api, Call, HttpError, options};
 use tribune_http_server::Reply;
-use tribune_state::prepared_query::execute::Execute;
+use tribune_state::prepared_query::execute::{Execute, Execution};
 use tribune_state::prepared_query::{
     PreparedCommand, PreparedError, PreparedRead, PreparedRow, is_over_limit,
 };
-use tribune_state::{Command, Outcome, Refusal, query};
+use tribune_state::{Caller, Command, Outcome, Refusal, query};
 
 /// The limit of a definition: it has a few names and lists of tags.
-const DEFINITION_BYTES_MAX: usize = 64 << 10;
+pub const DEFINITION_BYTES_MAX: usize = 64 << 10;
 /// The approximate size of an instance as JSON.
 const INSTANCE_BYTES: usize = 2 << 10;
 
 pub async fn create(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     let write = options::write(&call, &api.config)?;
     let query: PreparedQuery = json_body(call.body, DEFINITION_BYTES_MAX).await?;
+    call.notes.name("query", &query.name);
+    let id = store_new(&api, query, write).await?;
+    Ok(Reply::json(&json!({ "ID": id }), api.layout(&call.params)))
+}
+
+/// Stores a query, and returns its id.
+///
+/// # Errors
+/// If it has an id already, or the cluster refuses it.
+pub async fn store_new(api: &Api, query: PreparedQuery, write: Write) -> Result<String, HttpError> {
     if !query.id.is_empty() {
         return Err(HttpError::internal("ID must be empty when creating a new prepared query"));
     }
-    call.notes.name("query", &query.name);
     let id = random_uuid().to_string();
     let row = PreparedRow::from(PreparedQuery { id: id.clone(), ..query });
-    propose(&api, PreparedCommand::Create(row.into()), write).await?;
-    Ok(Reply::json(&json!({ "ID": id }), api.layout(&call.params)))
+    propose(api, PreparedCommand::Create(row.into()), write).await.map(|()| id)
 }
 
 pub async fn update(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
@@ -54,15 +62,17 @@ pub async fn update(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     let query: PreparedQuery = json_body(call.body, DEFINITION_BYTES_MAX).await?;
     call.notes.name("query", &query.name);
     let row = PreparedRow::from(PreparedQuery { id, ..query });
-    propose(&api, PreparedCommand::Update(row.into()), write).await
+    propose(&api, PreparedCommand::Update(row.into()), write).await.map(|()| Reply::done())
 }
 
 pub async fn delete(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     let write = options::write(&call, &api.config)?;
-    propose(&api, PreparedCommand::Delete(call.rest_text()), write).await
+    propose(&api, PreparedCommand::Delete(call.rest_text()), write).await.map(|()| Reply::done())
 }
 
-async fn propose(api: &Api, command: PreparedCommand, write: Write) -> Result<Reply, HttpError> {
+/// # Errors
+/// If the cluster refuses the command.
+pub async fn propose(api: &Api, command: PreparedCommand, write: Write) -> Result<(), HttpError> {
     match api.cluster.propose(Command::Prepared(command), write).await {
         Ok(Outcome::Refused(Refusal::Level { .. })) | Err(ClusterError::UnknownRequest) => {
             Err(HttpError::internal("prepared queries need this version on all servers"))
@@ -71,7 +81,7 @@ async fn propose(api: &Api, command: PreparedCommand, write: Write) -> Result<Re
             Err(HttpError::bad(why))
         }
         Ok(Outcome::Refused(why)) => Err(HttpError::internal(why.to_string())),
-        outcome => Ok(outcome.map(|_| Reply::done())?),
+        outcome => Ok(outcome.map(drop)?),
     }
 }
 
@@ -106,7 +116,9 @@ pub async fn read(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     Ok(meta.put(Reply::json(&QueryExplanation { query, meta: in_body(&meta) }, layout)))
 }
 
-async fn definitions(
+/// # Errors
+/// If there is no such query, or the caller may not read it.
+pub async fn definitions(
     api: &Api,
     read: PreparedRead,
     options: &Options,
@@ -144,18 +156,9 @@ async fn execute(
     let (found, index) = if call.params.is_on("watch") {
         watch::next(api, &request, &Read { consistency, ..options.read.clone() }).await?
     } else {
-        let request = ServerCall::Execute(request.into(), consistency);
-        match api.cluster.call(request, call.caller.clone()).await? {
-            CallOutcome::Executed(found) => (found.map_err(|why| refused(&why))?, 1),
-            _ => return Err(ClusterError::UnknownRequest.into()),
-        }
+        (run(api, request, consistency, call.caller.clone()).await?, 1)
     };
-    let contact = Contact {
-        known_leader: found.last_contact_ms.is_some(),
-        last_contact_ms: found.last_contact_ms.unwrap_or_default(),
-    };
-    let (effective, is_filtered) = (Some(consistency), found.is_filtered);
-    let meta = Meta { effective, is_filtered, ..Meta::new(index, contact, consistency) };
+    let meta = meta_of(&found, index, consistency);
     let (layout, bytes) = (api.layout(&call.params), found.instances.len() * INSTANCE_BYTES);
     let encode = async move {
         let result = QueryResult {
@@ -171,6 +174,31 @@ async fn execute(
     };
     let reply = api.make_answer(&call.transfer, bytes, encode).await?;
     Ok(if options.cached { reply.with(CACHE, HeaderValue::from_static("MISS")) } else { reply })
+}
+
+/// Lets a server run a query.
+///
+/// # Errors
+/// If there is no such query, or the cluster cannot answer.
+pub async fn run(
+    api: &Api,
+    request: Execute,
+    consistency: Consistency,
+    caller: Caller,
+) -> Result<Execution, HttpError> {
+    match api.cluster.call(ServerCall::Execute(request.into(), consistency), caller).await? {
+        CallOutcome::Executed(found) => found.map_err(|why| refused(&why)),
+        _ => Err(ClusterError::UnknownRequest.into()),
+    }
+}
+
+pub fn meta_of(found: &Execution, index: u64, consistency: Consistency) -> Meta {
+    let contact = Contact {
+        known_leader: found.last_contact_ms.is_some(),
+        last_contact_ms: found.last_contact_ms.unwrap_or_default(),
+    };
+    let (effective, is_filtered) = (Some(consistency), found.is_filtered);
+    Meta { effective, is_filtered, ..Meta::new(index, contact, consistency) }
 }
 
 /// The address only decides the order of instances, so any caller may name one.

@@ -13,7 +13,7 @@ use tribune_api::decode::{DecodeError, Unknown, from_value};
 use tribune_api::duration::GoDuration;
 use tribune_api::messages;
 use tribune_api::session::{ServiceCheck, SessionCreate as SessionRequest, SessionCreated};
-use tribune_cluster::{Read, Signal, SignalOutcome};
+use tribune_cluster::{Read, Signal, SignalOutcome, Write};
 use tribune_http_api::audit_sessions::EndingSessions;
 use tribune_http_api::error::undecodable;
 use tribune_http_api::options::Options;
@@ -26,7 +26,7 @@ use tribune_state::ids::CheckId;
 use tribune_state::session::{
     Behavior, EndCause, LOCK_DELAY_NS_MAX, SessionCommand, SessionCreate, SessionQuery, SessionRow,
 };
-use tribune_state::{Command, NodeName, Outcome, Refusal, SessionId, query};
+use tribune_state::{Caller, Command, NodeName, Outcome, Refusal, SessionId, query};
 
 /// Source: Consul 2.1 documentation, "Session HTTP API".
 const TTL_MAX: Duration = Duration::from_secs(24 * 3600);
@@ -46,13 +46,24 @@ pub async fn create(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     let long_delay = request.lock_delay.map(|delay| delay.0).filter(|delay| *delay > delay_max);
     let warning =
         long_delay.map(|delay| format!("LockDelay is {delay}, but servers use {delay_max}"));
+    let id = begin(&api, with_default_checks(request), write).await?;
+    call.notes.name("session", &id.to_string());
+    let reply = Reply::json(&SessionCreated { id: id.to_string() }, layout);
+    Ok(warning.iter().fold(reply, |reply, why| access::with_warning(reply, why)))
+}
+
+/// Creates a session that depends on exactly the checks of the request.
+///
+/// # Errors
+/// If the request is invalid, or the cluster refuses it.
+pub async fn begin(
+    api: &Api,
+    request: SessionRequest,
+    write: Write,
+) -> Result<SessionId, HttpError> {
     let command = to_command(request, api.config.limits.session_ttl_min)?;
-    match wait_for_node::propose(&api, command, write).await? {
-        Outcome::SessionCreated(id) => {
-            call.notes.name("session", &id.to_string());
-            let reply = Reply::json(&SessionCreated { id: id.to_string() }, layout);
-            Ok(warning.iter().fold(reply, |reply, why| access::with_warning(reply, why)))
-        }
+    match wait_for_node::propose(api, command, write).await? {
+        Outcome::SessionCreated(id) => Ok(id),
         Outcome::Refused(why) => Err(refused(&why)),
         other => Err(HttpError::internal(format!("unexpected outcome {other:?}"))),
     }
@@ -83,6 +94,17 @@ fn read(body: &[u8], own_node: &str) -> Result<SessionRequest, DecodeError> {
     from_value(value, Unknown::Ignore)
 }
 
+/// An empty `Checks` empties `NodeChecks`; otherwise an empty `NodeChecks` empties `Checks`.
+/// `Checks` with the default alone counts as absent.
+fn with_default_checks(request: SessionRequest) -> SessionRequest {
+    let has_none = request.checks.as_ref().is_none_or(Vec::is_empty);
+    let has_none_of_node = request.node_checks.as_ref().is_none_or(Vec::is_empty);
+    let checks =
+        request.checks.filter(|checks| !has_none_of_node && checks.as_slice() != [CHECK_DEFAULT]);
+    let node_checks = if has_none { Some(Vec::new()) } else { request.node_checks };
+    SessionRequest { checks, node_checks, ..request }
+}
+
 fn to_command(request: SessionRequest, ttl_min: Duration) -> Result<SessionCommand, HttpError> {
     if request.node.is_empty() {
         return Err(HttpError::internal(messages::SESSION_MUST_PROVIDE_NODE));
@@ -96,13 +118,6 @@ fn to_command(request: SessionRequest, ttl_min: Duration) -> Result<SessionComma
     };
     let ttl_ms = ttl_ms(&request.ttl, ttl_min)?;
     let lock_delay = request.lock_delay.map_or(LOCK_DELAY_DEFAULT, |delay| delay.0);
-    // An empty `Checks` empties `NodeChecks`; otherwise an empty `NodeChecks` empties `Checks`.
-    // `Checks` with the default alone counts as absent.
-    let has_none = request.checks.as_ref().is_none_or(Vec::is_empty);
-    let has_none_of_node = request.node_checks.as_ref().is_none_or(Vec::is_empty);
-    let checks =
-        request.checks.filter(|checks| !has_none_of_node && checks.as_slice() != [CHECK_DEFAULT]);
-    let node_checks = if has_none { Some(Vec::new()) } else { request.node_checks };
     let ids = |checks: Vec<String>| checks.into_iter().map(CheckId::from).collect();
     let service_check = |check: ServiceCheck| (CheckId::from(check.id), check.namespace);
     Ok(SessionCommand::Create(SessionCreate {
@@ -112,8 +127,8 @@ fn to_command(request: SessionRequest, ttl_min: Duration) -> Result<SessionComma
         behavior,
         ttl: request.ttl,
         ttl_ms,
-        checks: checks.map(ids).unwrap_or_default(),
-        node_checks: node_checks.map(ids),
+        checks: request.checks.map(ids).unwrap_or_default(),
+        node_checks: request.node_checks.map(ids),
         service_checks: request
             .service_checks
             .map(|checks| checks.into_iter().map(service_check).collect()),
@@ -164,18 +179,27 @@ pub async fn renew(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     let text = call.rest_or(messages::MISSING_SESSION)?;
     options::own_datacenter(&call.params, &api.config)?;
     let missing = || HttpError::new(StatusCode::NOT_FOUND, messages::session_not_found(&text));
-    let id = parse_id(&text).ok_or_else(missing)?;
-    if api.cluster.signal(Signal::SessionRenew(id), call.caller.clone()).await?
+    let row = extend(&api, &text, &call.caller).await?.ok_or_else(missing)?;
+    Ok(Reply::json(&sessions_of(&[row]), api.layout(&call.params)))
+}
+
+/// Gives a session its full TTL again. None if there is no such session.
+///
+/// # Errors
+/// If the cluster fails the request.
+pub async fn extend(
+    api: &Api,
+    id: &str,
+    caller: &Caller,
+) -> Result<Option<Arc<SessionRow>>, HttpError> {
+    let Some(id) = parse_id(id) else { return Ok(None) };
+    if api.cluster.signal(Signal::SessionRenew(id), caller.clone()).await?
         == SignalOutcome::NotFound
     {
-        return Err(missing());
+        return Ok(None);
     }
     let query = query::sessions(SessionQuery::Info(id));
-    let sessions = sessions_of(&api.cluster.read(query, Read::of(&call.caller)).await?);
-    if sessions.is_empty() {
-        return Err(missing());
-    }
-    Ok(Reply::json(&sessions, api.layout(&call.params)))
+    Ok(api.cluster.read(query, Read::of(caller)).await?.first().cloned())
 }
 
 pub async fn info(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
@@ -208,11 +232,11 @@ async fn list_of(
     Ok(meta.put(encode(rows.shared(), 0, api.layout(&call.params), || sessions_of(&rows))))
 }
 
-fn sessions_of(rows: &[Arc<SessionRow>]) -> Vec<tribune_api::session::Session> {
+pub fn sessions_of(rows: &[Arc<SessionRow>]) -> Vec<tribune_api::session::Session> {
     rows.iter().map(|row| convert::session(row)).collect()
 }
 
-fn parse_id(text: &str) -> Option<SessionId> {
+pub fn parse_id(text: &str) -> Option<SessionId> {
     // Consul accepts only the hyphenated form.
     const HYPHENATED_BYTES: usize = 36;
     (text.len() == HYPHENATED_BYTES).then(|| text.parse().ok().map(SessionId)).flatten()
@@ -225,7 +249,7 @@ mod tests {
     const TTL_MIN: Duration = Duration::from_secs(10);
 
     fn command(body: &str) -> Result<SessionCommand, HttpError> {
-        to_command(read(body.as_bytes(), "node1").unwrap(), TTL_MIN)
+        to_command(with_default_checks(read(body.as_bytes(), "node1").unwrap()), TTL_MIN)
     }
 
     fn created(body: &str) -> SessionCreate {

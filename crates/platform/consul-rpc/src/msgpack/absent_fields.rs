@@ -5,6 +5,13 @@
 pub(super) fn of(name: &str) -> &'static [&'static str] {
     match name {
         "NodeService" => &["LocallyRegisteredAsSidecar"],
+        "ConnectProxy" => &["MutualTLSMode"],
+        "ServiceConnect" => &["SidecarService"],
+        "CoordinateEntry" => &["Partition"],
+        "CaRoot" => &["RotatedOutAt", "SigningCert", "SigningKey"],
+        "ChainRow" => &["EnvoyExtensions"],
+        "ChainTarget" => &["Locality", "PrioritizeByLocality"],
+        "IssuedCertificate" => &["PrivateKeyPEM", "Kind", "KindURI", "ServerURI"],
         _ => &[],
     }
 }

@@ -1,5 +1,184 @@
-//! The methods `Catalog.*`.
+//! The methods `Catalog.*`, except the one for gateways.
 
-use crate::table::Method;
+pub(super) mod request;
+pub(super) mod rows;
+#[cfg(test)]
+mod tests;
 
-pub(super) static METHODS: &[Method] = &[];
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use serde::Serialize;
+use tribune_api::catalog::{
+    CatalogDeregistration, CatalogRegistration, Node, NodeServiceList, NodeServices,
+};
+use tribune_cluster::Write;
+use tribune_http_endpoints::catalog::register::{
+    agent_registration, checked_registration, deregistration,
+};
+use tribune_state::catalog::{CatalogCommand, ServiceRow, VIRTUAL_TAG, service_node};
+use tribune_state::filter::{NODE, NODE_SERVICE, SERVICE_NODE};
+use tribune_state::{Command, Outcome, Source, query};
+
+use self::request::CatalogRequest;
+use crate::msgpack::CodecError;
+use crate::reply::{field, list_field};
+use crate::table::{Method, method};
+use crate::{Context, Reply, RpcError};
+
+pub(super) static METHODS: &[Method] = &[
+    method!(Write, "Catalog.Register", register),
+    method!(Write, "Catalog.Deregister", deregister),
+    method!(Read, "Catalog.ListDatacenters", datacenters),
+    method!(LongRead, "Catalog.ListNodes", nodes),
+    method!(LongRead, "Catalog.ListServices", services_with_tags),
+    method!(LongRead, "Catalog.ServiceList", service_names),
+    method!(Read, "Catalog.ServiceNodes", instances),
+    method!(Read, "Catalog.NodeServices", services_by_id),
+    method!(Read, "Catalog.NodeServiceList", services_of_node),
+];
+
+/// Anti-entropy calls this, and so does `PUT /v1/catalog/register`, which usually has no node id.
+async fn register(context: Context, request: CatalogRegistration) -> Result<Reply, RpcError> {
+    let api = &context.api;
+    let (command, source) = if !request.id.is_empty() && is_own_node(&context, &request.node) {
+        (agent_registration(request, &api.config.node.datacenter)?, Source::Agent)
+    } else {
+        (checked_registration(api, &context.caller, request).await?, Source::Http)
+    };
+    let write = Write { source, ..context.write() };
+    propose(&context, CatalogCommand::Register(Box::new(command)), write).await
+}
+
+async fn deregister(context: Context, request: CatalogDeregistration) -> Result<Reply, RpcError> {
+    let write = match is_own_node(&context, &request.node) {
+        true => Write { source: Source::Agent, ..context.write() },
+        false => context.write_of_keys(),
+    };
+    propose(&context, CatalogCommand::Deregister(deregistration(request)?), write).await
+}
+
+async fn propose(
+    context: &Context,
+    command: CatalogCommand,
+    write: Write,
+) -> Result<Reply, RpcError> {
+    match context.api.cluster.propose(Command::Catalog(command), write).await? {
+        Outcome::Refused(why) => Err(why.into()),
+        _ => Ok(Reply::empty()),
+    }
+}
+
+/// True if the call comes from the agent of this node. Such calls keep its services correct, so a
+/// loaded server refuses them last. They need the same permissions as any other.
+fn is_own_node(context: &Context, node: &str) -> bool {
+    let membership = &context.api.membership;
+    if node.is_empty() || membership.is_remote {
+        return false;
+    }
+    let address = membership.lan.watch().borrow().get(node).map(|member| member.address.ip());
+    address.is_some_and(|ip| ip.to_canonical() == context.peer.address.ip().to_canonical())
+}
+
+async fn datacenters(context: Context, (): ()) -> Result<Reply, RpcError> {
+    Reply::of(&context.home.datacenter_names().await)
+}
+
+async fn nodes(context: Context, request: CatalogRequest) -> Result<Reply, RpcError> {
+    request
+        .answer(&context, query::nodes(), &NODE, |rows| {
+            list_field("Nodes", rows.iter().map(|row| Node::from(row.as_ref())))
+        })
+        .await
+}
+
+async fn services_with_tags(context: Context, request: CatalogRequest) -> Result<Reply, RpcError> {
+    request.answer(&context, query::services(), &SERVICE_NODE, |tags| field("Services", tags)).await
+}
+
+/// Gateways watch this.
+async fn service_names(context: Context, request: CatalogRequest) -> Result<Reply, RpcError> {
+    #[derive(Serialize)]
+    #[serde(rename_all = "PascalCase")]
+    struct NamedService<'a> {
+        name: &'a str,
+    }
+    request
+        .answer(&context, query::services(), &SERVICE_NODE, |tags| {
+            list_field("Services", tags.keys().map(|name| NamedService { name: name.as_str() }))
+        })
+        .await
+}
+
+async fn instances(context: Context, request: CatalogRequest) -> Result<Reply, RpcError> {
+    if request.service_name.is_empty() && !request.service_address.is_empty() {
+        return instance_at_address(context, request).await;
+    }
+    let wanted = query::instances(request.service_read()?);
+    request
+        .answer(&context, wanted, &SERVICE_NODE, |rows| {
+            list_field("ServiceNodes", rows.iter().map(|row| service_node(&row.node, &row.service)))
+        })
+        .await
+}
+
+/// DNS asks for this if no node has the address, and uses only the first instance.
+async fn instance_at_address(context: Context, request: CatalogRequest) -> Result<Reply, RpcError> {
+    let address = request.service_address.parse();
+    let address = address.map_err(|_| RpcError::failed("ServiceAddress is not an IP address"))?;
+    let rows = context.read(query::node_at(address)).await?;
+    context
+        .shared_reply(&rows, |found| {
+            let instances = found
+                .iter()
+                .flat_map(|(node, services)| services.iter().map(|row| service_node(node, row)));
+            list_field("ServiceNodes", instances)
+        })
+        .await
+}
+
+async fn services_by_id(context: Context, request: CatalogRequest) -> Result<Reply, RpcError> {
+    let wanted = query::node(request.node_name()?);
+    request
+        .answer(&context, wanted, &NODE_SERVICE, |found| {
+            let with_id = |row: &Arc<ServiceRow>| (row.id.to_string(), rows::service(row));
+            let found = found.as_ref().map(|(node, services)| NodeServices {
+                node: Some(node.as_ref().into()),
+                services: Some(services.iter().map(with_id).collect::<BTreeMap<_, _>>()),
+            });
+            field("NodeServices", &found)
+        })
+        .await
+}
+
+/// Anti-entropy compares this with the agent's own services. An old agent would take a virtual
+/// address for a difference, and register its proxies again at each full sync.
+async fn services_of_node(context: Context, request: CatalogRequest) -> Result<Reply, RpcError> {
+    let wanted = query::node(request.node_name()?);
+    if request.is_from_old_agent() {
+        let context =
+            Context { method: "Catalog.NodeServiceList without virtual addresses", ..context };
+        let encode = |found: &query::NodeServices| service_list(found, Some(VIRTUAL_TAG));
+        return request.answer(&context, wanted, &NODE_SERVICE, encode).await;
+    }
+    request.answer(&context, wanted, &NODE_SERVICE, |found| service_list(found, None)).await
+}
+
+fn service_list(
+    found: &query::NodeServices,
+    hidden_address: Option<&str>,
+) -> Result<Bytes, CodecError> {
+    let service = |row: &Arc<ServiceRow>| {
+        let mut service = rows::service(row);
+        if let (Some(addresses), Some(tag)) = (&mut service.tagged_addresses, hidden_address) {
+            addresses.remove(tag);
+        }
+        service
+    };
+    let list = found.as_ref().map(|(node, services)| NodeServiceList {
+        node: Some(node.as_ref().into()),
+        services: (!services.is_empty()).then(|| services.iter().map(service).collect()),
+    });
+    field("NodeServices", &list.unwrap_or_default())
+}

@@ -1,5 +1,50 @@
 //! The methods `Coordinate.*`.
 
-use crate::table::Method;
+use serde::Deserialize;
+use tribune_api::coordinate::CoordinateEntry;
+use tribune_http_endpoints::coordinate::{datacenter_maps, enabled, entry, store};
+use tribune_state::coordinate::CoordinateQuery;
+use tribune_state::query;
 
-pub(super) static METHODS: &[Method] = &[];
+use crate::reply::list_field;
+use crate::table::{Method, method};
+use crate::{Context, Reply, RpcError};
+
+pub(super) static METHODS: &[Method] = &[
+    method!(Write, "Coordinate.Update", update),
+    method!(Read, "Coordinate.ListDatacenters", datacenters),
+    method!(LongRead, "Coordinate.ListNodes", nodes),
+    method!(Read, "Coordinate.Node", node),
+];
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+struct NodeRequest {
+    node: String,
+}
+
+async fn update(context: Context, entry: CoordinateEntry) -> Result<Reply, RpcError> {
+    enabled(&context.api)?;
+    store(&context.api, entry, context.caller).await?;
+    Ok(Reply::empty())
+}
+
+async fn datacenters(context: Context, (): ()) -> Result<Reply, RpcError> {
+    Reply::of(&datacenter_maps(&context.home).await?)
+}
+
+async fn nodes(context: Context, (): ()) -> Result<Reply, RpcError> {
+    read(&context, CoordinateQuery::Nodes(None)).await
+}
+
+async fn node(context: Context, request: NodeRequest) -> Result<Reply, RpcError> {
+    read(&context, CoordinateQuery::Node(request.node.into(), None)).await
+}
+
+/// The agent selects a segment itself.
+async fn read(context: &Context, which: CoordinateQuery) -> Result<Reply, RpcError> {
+    let rows = context.read(query::coordinates(which)).await?;
+    context
+        .shared_reply(&rows, |rows| list_field("Coordinates", rows.iter().map(|row| entry(row))))
+        .await
+}

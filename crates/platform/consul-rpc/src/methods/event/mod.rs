@@ -1,5 +1,44 @@
-//! The method that fires an event.
+//! The method `Internal.EventFire`. The agent has encoded the event, and the server spreads it.
 
-use crate::table::Method;
+use std::collections::BTreeMap;
 
-pub(super) static METHODS: &[Method] = &[];
+use bytes::Bytes;
+use serde::Deserialize;
+use tribune_cluster::server_call::ServerCall;
+use tribune_cluster::{ClusterError, Consistency};
+use tribune_gossip::{CONSUL_EVENT_PREFIX, EVENT_BYTES_MAX};
+use tribune_http_api::meta::Meta;
+use tribune_state::acl::Resource;
+
+use crate::table::{Method, method};
+use crate::{Context, Reply, RpcError};
+
+pub(super) static METHODS: &[Method] = &[method!(Write, "Internal.EventFire", fire)];
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+struct FireRequest {
+    name: String,
+    payload: Bytes,
+}
+
+async fn fire(context: Context, request: FireRequest) -> Result<Reply, RpcError> {
+    context.require(Resource::Event.write(&request.name)).await?;
+    let (name, payload) =
+        (format!("{CONSUL_EVENT_PREFIX}{}", request.name), Vec::from(request.payload));
+    let bytes = name.len() + payload.len();
+    if bytes > EVENT_BYTES_MAX {
+        return Err(RpcError::failed(format!(
+            "the event has {bytes} bytes with its name and filters, but the limit is \
+             {EVENT_BYTES_MAX}"
+        )));
+    }
+    let api = &context.api;
+    if api.membership.is_remote {
+        api.cluster.call(ServerCall::SendEvent { name, payload }, context.caller).await?;
+    } else if let Some(pool) = api.membership.lan.handle() {
+        pool.send_event(name, payload).await.ok_or(ClusterError::Stopping)?;
+    }
+    let meta = Meta::new(1, api.cluster.contact(), Consistency::Default);
+    Reply::with_meta(meta.into(), &BTreeMap::<&str, ()>::new())
+}

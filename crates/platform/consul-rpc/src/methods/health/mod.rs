@@ -1,5 +1,75 @@
 //! The methods `Health.*`.
 
-use crate::table::Method;
+use std::sync::Arc;
 
-pub(super) static METHODS: &[Method] = &[];
+use bytes::Bytes;
+use tribune_api::health::HealthCheck;
+use tribune_state::acl::Resource;
+use tribune_state::catalog::{CheckRow, Consumer, Instance, ServiceRead};
+use tribune_state::filter::{CHECK, INSTANCE};
+use tribune_state::query;
+
+use super::catalog::request::CatalogRequest;
+use super::catalog::rows;
+use crate::msgpack::CodecError;
+use crate::reply::list_field;
+use crate::table::{Method, method};
+use crate::{Context, Reply, RpcError};
+
+pub(super) static METHODS: &[Method] = &[
+    method!(Read, "Health.ServiceNodes", instances),
+    method!(Read, "Health.NodeChecks", checks_of_node),
+    method!(Read, "Health.ServiceChecks", checks_of_service),
+    method!(LongRead, "Health.ChecksInState", checks_in_state),
+];
+
+/// The values of `HealthFilterType`. Old agents do not send it, and filter the reply themselves.
+const WITHOUT_CRITICAL: u8 = 1;
+const ONLY_PASSING: u8 = 2;
+
+async fn instances(context: Context, request: CatalogRequest) -> Result<Reply, RpcError> {
+    let passing = request.health_filter_type == ONLY_PASSING;
+    let read = ServiceRead { passing, ..request.service_read()? };
+    // Without this permission the state finds nothing, which is what old agents expect.
+    if (request.connect || request.ingress) && !request.is_from_old_agent() {
+        context.require(Resource::Service.read(&read.service)).await?;
+    }
+    let wanted = if request.ingress { query::ingress(read) } else { query::instances(read) };
+    if request.health_filter_type == WITHOUT_CRITICAL {
+        let context = Context { method: "Health.ServiceNodes without critical ones", ..context };
+        return request
+            .answer(&context, wanted, &INSTANCE, |found| {
+                list_field("Nodes", found.iter().filter(|row| is_usable(row)).map(rows::instance))
+            })
+            .await;
+    }
+    request
+        .answer(&context, wanted, &INSTANCE, |found| {
+            list_field("Nodes", found.iter().map(rows::instance))
+        })
+        .await
+}
+
+fn is_usable(instance: &Instance) -> bool {
+    let dns = Consumer::Dns { only_passing: false };
+    !instance.checks.iter().any(|check| dns.excludes(&check.status))
+}
+
+async fn checks_of_node(context: Context, request: CatalogRequest) -> Result<Reply, RpcError> {
+    let wanted = query::node_checks(request.node.as_str().into());
+    request.answer(&context, wanted, &CHECK, |found| checks(found)).await
+}
+
+async fn checks_of_service(context: Context, request: CatalogRequest) -> Result<Reply, RpcError> {
+    let wanted = query::service_checks(request.service_read()?.service);
+    request.answer(&context, wanted, &CHECK, |found| checks(found)).await
+}
+
+async fn checks_in_state(context: Context, request: CatalogRequest) -> Result<Reply, RpcError> {
+    let wanted = query::checks_in(request.state.clone());
+    request.answer(&context, wanted, &CHECK, |found| checks(found)).await
+}
+
+fn checks(rows: &[Arc<CheckRow>]) -> Result<Bytes, CodecError> {
+    list_field("HealthChecks", rows.iter().map(|row| HealthCheck::from(row.as_ref())))
+}

@@ -1,5 +1,139 @@
-//! The methods `KVS.*`.
+//! The methods `KVS.*`. Keys and values are bytes.
 
-use crate::table::Method;
+#[cfg(test)]
+mod tests;
 
-pub(super) static METHODS: &[Method] = &[];
+use std::sync::Arc;
+
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+use tribune_api::messages;
+use tribune_config::RuntimeConfig;
+use tribune_http_endpoints::kv::key_complaint;
+use tribune_state::kv::{KvCommand, KvRow, KvSet};
+use tribune_state::{Command, Index, Key, Outcome, query};
+
+use crate::msgpack::{CodecError, RawBytes};
+use crate::reply::list_field;
+use crate::table::{Method, method};
+use crate::{Context, Reply, RpcError};
+
+pub(super) static METHODS: &[Method] = &[
+    method!(Write, "KVS.Apply", apply),
+    method!(Read, "KVS.Get", get),
+    method!(Read, "KVS.List", list),
+    method!(Read, "KVS.ListKeys", keys),
+];
+
+/// A key in a request, where `B` is [`Bytes`], or in a reply, where it is [`RawBytes`].
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[serde(default, rename_all = "PascalCase", bound(deserialize = "B: Default + Deserialize<'de>"))]
+pub(super) struct KvEntry<B> {
+    pub key: B,
+    pub value: B,
+    pub flags: u64,
+    pub session: String,
+    pub lock_index: u64,
+    pub create_index: u64,
+    pub modify_index: u64,
+}
+
+impl<'a> From<&'a KvRow> for KvEntry<RawBytes<'a>> {
+    fn from(row: &'a KvRow) -> Self {
+        KvEntry {
+            key: RawBytes(row.key()),
+            value: RawBytes(row.value()),
+            flags: row.flags(),
+            session: row.session().map(|id| id.to_string()).unwrap_or_default(),
+            lock_index: row.lock().lock_index,
+            create_index: row.create_index.0,
+            modify_index: row.modify_index.0,
+        }
+    }
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+struct WriteRequest {
+    op: String,
+    #[serde(rename = "DirEnt")]
+    entry: KvEntry<Bytes>,
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+struct ReadRequest {
+    key: Bytes,
+    prefix: Bytes,
+    /// Agents spell it like this.
+    #[serde(rename = "Seperator")]
+    separator: Bytes,
+}
+
+/// Replies whether the condition held. The agent ignores the reply to a write without one.
+async fn apply(context: Context, request: WriteRequest) -> Result<Reply, RpcError> {
+    let command = Command::Kv(command(request, &context.home.config)?);
+    match context.api.cluster.propose(command, context.write_of_keys()).await? {
+        Outcome::Refused(why) => Err(why.into()),
+        Outcome::Flag(is_done) => Reply::of(&is_done),
+        _ => Reply::of(&true),
+    }
+}
+
+fn command(
+    WriteRequest { op, entry }: WriteRequest,
+    config: &RuntimeConfig,
+) -> Result<KvCommand, RpcError> {
+    let KvEntry { key, value, flags, session, modify_index, .. } = entry;
+    let (key, index) = (Key(key), Index(modify_index));
+    if key.is_empty() && op != "delete-tree" {
+        return Err(RpcError::failed(messages::TXN_MUST_PROVIDE_KEY));
+    }
+    let set = |key| checked(KvSet { key, value, flags }, config);
+    Ok(match op.as_str() {
+        "set" => KvCommand::Set(set(key)?),
+        "cas" => KvCommand::Cas(set(key)?, index),
+        "lock" => KvCommand::Lock(set(key)?, session),
+        "unlock" => KvCommand::Unlock(set(key)?, session),
+        "delete" => KvCommand::Delete(key),
+        "delete-cas" => KvCommand::DeleteCas(key, index),
+        "delete-tree" => KvCommand::DeleteTree(key),
+        other => return Err(RpcError::failed(format!("unknown KV operation: {other:.32}"))),
+    })
+}
+
+fn checked(set: KvSet, config: &RuntimeConfig) -> Result<KvSet, RpcError> {
+    let (bytes, bytes_max) = (set.value.len(), config.limits.kv_value_bytes_max);
+    if bytes > bytes_max {
+        return Err(RpcError::failed(messages::kv_value_too_large(bytes, bytes_max)));
+    }
+    match key_complaint(set.key.as_bytes()) {
+        Some(why) if !config.http.disable_kv_key_validation => Err(RpcError::failed(format!(
+            "{why}: to accept such keys, set disable_kv_key_validation = true on the servers"
+        ))),
+        _ => Ok(set),
+    }
+}
+
+async fn get(context: Context, request: ReadRequest) -> Result<Reply, RpcError> {
+    let rows = context.read(query::kv_get(Key(request.key))).await?;
+    context.shared_reply(&rows, |rows| entries(rows)).await
+}
+
+async fn list(context: Context, request: ReadRequest) -> Result<Reply, RpcError> {
+    let rows = context.read(query::kv_list(Key(request.key))).await?;
+    context.shared_reply(&rows, |rows| entries(rows)).await
+}
+
+fn entries(rows: &[Arc<KvRow>]) -> Result<Bytes, CodecError> {
+    list_field("Entries", rows.iter().map(|row| KvEntry::from(row.as_ref())))
+}
+
+async fn keys(context: Context, request: ReadRequest) -> Result<Reply, RpcError> {
+    let keys = context.read(query::kv_keys(Key(request.prefix), request.separator.into())).await?;
+    context
+        .shared_reply(&keys, |keys| {
+            list_field("Keys", keys.iter().map(|key| RawBytes(key.as_bytes())))
+        })
+        .await
+}

@@ -1,5 +1,146 @@
 //! The methods `PreparedQuery.*`.
 
-use crate::table::Method;
+use serde::{Deserialize, Serialize};
+use tribune_api::health::CheckServiceNode;
+use tribune_api::prepared_query::{PreparedQuery, QueryDns};
+use tribune_http_api::meta::Meta;
+use tribune_http_endpoints::prepared_query::{
+    DEFINITION_BYTES_MAX, definitions, meta_of, propose, run, store_new,
+};
+use tribune_state::prepared_query::execute::{Execute, Execution};
+use tribune_state::prepared_query::{PreparedCommand, PreparedRead, PreparedRow};
 
-pub(super) static METHODS: &[Method] = &[];
+use super::catalog::request::QuerySource;
+use super::catalog::rows;
+use crate::reply::{field, list_field};
+use crate::table::{Method, method};
+use crate::{Context, QueryMeta, Reply, RpcError, msgpack};
+
+pub(super) static METHODS: &[Method] = &[
+    method!(Write, "PreparedQuery.Apply", apply),
+    method!(Read, "PreparedQuery.Get", get),
+    method!(LongRead, "PreparedQuery.List", list),
+    method!(Read, "PreparedQuery.Explain", explain),
+    method!(Read, "PreparedQuery.Execute", execute),
+];
+
+/// Results with more instances are encoded on the threads for long work.
+const QUICK_INSTANCES_MAX: usize = 64;
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+struct WriteRequest {
+    op: String,
+    query: PreparedQuery,
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+struct GetRequest {
+    #[serde(rename = "QueryID")]
+    id: String,
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+struct ExecuteRequest {
+    #[serde(rename = "QueryIDOrName")]
+    name: String,
+    limit: i64,
+    connect: bool,
+    /// Its node is the value of `near`, and its address that of the agent's client.
+    source: QuerySource,
+    agent: QuerySource,
+}
+
+/// Replies with the id of the query.
+async fn apply(
+    context: Context,
+    WriteRequest { op, query }: WriteRequest,
+) -> Result<Reply, RpcError> {
+    let bytes = msgpack::encode(&query)?.len();
+    if bytes > DEFINITION_BYTES_MAX {
+        return Err(RpcError::failed(format!(
+            "the query has {bytes} bytes, but the limit is {DEFINITION_BYTES_MAX}"
+        )));
+    }
+    let id = query.id.clone();
+    let command = match op.as_str() {
+        "create" => return Reply::of(&store_new(&context.api, query, context.write()).await?),
+        "update" => PreparedCommand::Update(PreparedRow::from(query).into()),
+        "delete" => PreparedCommand::Delete(query.id),
+        other => {
+            return Err(RpcError::failed(format!("Unknown prepared query operation: {other:.32}")));
+        }
+    };
+    propose(&context.api, command, context.write()).await?;
+    Reply::of(&id)
+}
+
+async fn get(context: Context, request: GetRequest) -> Result<Reply, RpcError> {
+    queries(&context, PreparedRead::Get(request.id)).await
+}
+
+async fn list(context: Context, (): ()) -> Result<Reply, RpcError> {
+    queries(&context, PreparedRead::List).await
+}
+
+async fn queries(context: &Context, which: PreparedRead) -> Result<Reply, RpcError> {
+    let (queries, meta) = definitions(&context.api, which, &context.read_options()).await?;
+    Reply::with_encoded(meta.into(), &list_field("Queries", queries.iter())?)
+}
+
+/// This and `execute` never block.
+async fn explain(context: Context, request: ExecuteRequest) -> Result<Reply, RpcError> {
+    let mut options = context.read_options();
+    options.read.wait = None;
+    let which = PreparedRead::Resolve(request.name);
+    let (mut queries, meta) = definitions(&context.api, which, &options).await?;
+    let query = queries.pop().unwrap_or_default();
+    Reply::with_encoded(Meta { index: 1, ..meta }.into(), &field("Query", &query)?)
+}
+
+async fn execute(context: Context, request: ExecuteRequest) -> Result<Reply, RpcError> {
+    let request = Execute {
+        name: request.name,
+        near: request.source.node,
+        agent: request.agent.node.into(),
+        agent_datacenter: request.agent.datacenter,
+        // The agent translates addresses itself.
+        uses_wan_addresses: false,
+        client: request.source.ip.parse().ok(),
+        limit: usize::try_from(request.limit).unwrap_or_default(),
+        connect: request.connect,
+    };
+    let consistency = context.options.consistency();
+    let found = run(&context.api, request, consistency, context.caller).await?;
+    let meta = meta_of(&found, 1, consistency).into();
+    if found.instances.len() <= QUICK_INSTANCES_MAX {
+        return execution_reply(found, meta);
+    }
+    context.api.long_work.run(async move { execution_reply(found, meta) }).await?
+}
+
+#[derive(Serialize)]
+#[serde(rename_all = "PascalCase")]
+struct ExecutionReply {
+    service: String,
+    nodes: Vec<CheckServiceNode>,
+    #[serde(rename = "DNS")]
+    dns: QueryDns,
+    datacenter: String,
+    peer_name: String,
+    failovers: usize,
+}
+
+fn execution_reply(found: Execution, meta: QueryMeta) -> Result<Reply, RpcError> {
+    let reply = ExecutionReply {
+        service: found.service,
+        nodes: found.instances.iter().map(rows::instance).collect(),
+        dns: QueryDns { ttl: found.dns_ttl },
+        datacenter: found.datacenter,
+        peer_name: String::new(),
+        failovers: found.failovers,
+    };
+    Reply::with_meta(meta, &reply)
+}

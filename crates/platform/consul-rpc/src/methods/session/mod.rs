@@ -1,5 +1,107 @@
-//! The methods `Session.*`.
+//! The methods `Session.*`. The agent has filled in the defaults of a new session.
 
-use crate::table::Method;
+use std::sync::Arc;
 
-pub(super) static METHODS: &[Method] = &[];
+use bytes::Bytes;
+use serde::Deserialize;
+use tribune_api::session::{LockDelay, Session, SessionCreate};
+use tribune_cluster::Consistency;
+use tribune_http_api::convert;
+use tribune_http_api::meta::Meta;
+use tribune_http_endpoints::session::{begin, extend, parse_id};
+use tribune_state::session::{SessionCommand, SessionQuery, SessionRow};
+use tribune_state::{Command, Outcome, query};
+
+use crate::msgpack::CodecError;
+use crate::reply::list_field;
+use crate::table::{Method, method};
+use crate::{Context, Reply, RpcError};
+
+pub(super) static METHODS: &[Method] = &[
+    method!(Write, "Session.Apply", apply),
+    // A second renewal does no harm, and a failed one may cost a lock.
+    method!(Read, "Session.Renew", renew),
+    method!(Read, "Session.Get", get),
+    method!(Read, "Session.NodeSessions", of_node),
+    method!(LongRead, "Session.List", list),
+];
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+struct WriteRequest {
+    op: String,
+    session: Session,
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+struct ReadRequest {
+    #[serde(rename = "SessionID")]
+    id: String,
+    node: String,
+}
+
+/// Replies with the id of a new session.
+async fn apply(
+    context: Context,
+    WriteRequest { op, session }: WriteRequest,
+) -> Result<Reply, RpcError> {
+    match op.as_str() {
+        "create" => create(&context, session).await,
+        "destroy" => destroy(&context, &session.id).await,
+        other => Err(RpcError::failed(format!("Invalid session operation {other:.32}"))),
+    }
+}
+
+async fn create(context: &Context, session: Session) -> Result<Reply, RpcError> {
+    let request = SessionCreate {
+        node: session.node,
+        name: session.name,
+        lock_delay: Some(LockDelay(session.lock_delay)),
+        checks: Some(session.checks),
+        node_checks: session.node_checks,
+        service_checks: session.service_checks,
+        behavior: session.behavior,
+        ttl: session.ttl,
+    };
+    Reply::of(&begin(&context.api, request, context.write()).await?.to_string())
+}
+
+/// Succeeds for an invalid id, as for an unknown one.
+async fn destroy(context: &Context, id: &str) -> Result<Reply, RpcError> {
+    let Some(id) = parse_id(id) else { return Reply::of("") };
+    let command = Command::Session(SessionCommand::Destroy(id));
+    match context.api.cluster.propose(command, context.write_of_keys()).await? {
+        Outcome::Refused(why) => Err(why.into()),
+        _ => Reply::of(""),
+    }
+}
+
+/// Without a session in the reply, the agent answers its client with status 404.
+async fn renew(context: Context, request: ReadRequest) -> Result<Reply, RpcError> {
+    let row = extend(&context.api, &request.id, &context.caller).await?;
+    let index = row.as_ref().map_or(0, |row| row.modify_index.0);
+    let meta = Meta::new(index, context.api.cluster.contact(), Consistency::Default);
+    Reply::with_encoded(meta.into(), &sessions(row.as_slice())?)
+}
+
+async fn get(context: Context, request: ReadRequest) -> Result<Reply, RpcError> {
+    read(&context, parse_id(&request.id).map_or(SessionQuery::None, SessionQuery::Info)).await
+}
+
+async fn of_node(context: Context, request: ReadRequest) -> Result<Reply, RpcError> {
+    read(&context, SessionQuery::Node(request.node.into())).await
+}
+
+async fn list(context: Context, (): ()) -> Result<Reply, RpcError> {
+    read(&context, SessionQuery::List).await
+}
+
+async fn read(context: &Context, which: SessionQuery) -> Result<Reply, RpcError> {
+    let rows = context.read(query::sessions(which)).await?;
+    context.shared_reply(&rows, |rows| sessions(rows)).await
+}
+
+fn sessions(rows: &[Arc<SessionRow>]) -> Result<Bytes, CodecError> {
+    list_field("Sessions", rows.iter().map(|row| convert::session(row)))
+}

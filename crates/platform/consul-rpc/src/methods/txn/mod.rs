@@ -1,5 +1,191 @@
-//! The methods `Txn.*`.
+//! The methods `Txn.*`. The operations are checked as those of `PUT /v1/txn` are.
+//! Invariant: a transaction whose reply would be too long is refused before it writes anything.
 
-use crate::table::Method;
+use bytes::Bytes;
+use serde::de::IgnoredAny;
+use serde::{Deserialize, Serialize};
+use tribune_api::catalog::{Node, NodeService};
+use tribune_api::health::HealthCheck;
+use tribune_api::json::Base64;
+use tribune_api::messages;
+use tribune_api::txn::{CheckOp, KvOp, NodeOp, ServiceOp, TxnError, TxnOp};
+use tribune_cluster::shared_answer::ANSWER_BYTES_MAX;
+use tribune_cluster::{ClusterError, Read};
+use tribune_http_api::meta::Meta;
+use tribune_http_endpoints::txn::{OPS_MAX, TxnOperations, answer_bytes, check_sizes, error};
+use tribune_state::codec::encode_ops;
+use tribune_state::txn::{TxnCommand, TxnOutcome, TxnResult};
+use tribune_state::{Command, Outcome, query};
 
-pub(super) static METHODS: &[Method] = &[];
+use super::catalog::rows;
+use super::kv::KvEntry;
+use crate::msgpack::{self, CodecError, RawBytes};
+use crate::table::{Method, method};
+use crate::{Context, Reply, RpcError};
+
+pub(super) static METHODS: &[Method] =
+    &[method!(Write, "Txn.Apply", apply), method!(Read, "Txn.Read", read)];
+
+/// Longer replies are encoded on the threads for long work.
+const QUICK_BYTES_MAX: usize = 64 << 10;
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+struct TxnRequest {
+    ops: Vec<SentOp>,
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+struct SentOp {
+    #[serde(rename = "KV")]
+    kv: Option<SentKvOp>,
+    node: Option<NodeOp>,
+    service: Option<Box<ServiceOp>>,
+    check: Option<Box<CheckOp>>,
+    session: Option<IgnoredAny>,
+    intention: Option<IgnoredAny>,
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+struct SentKvOp {
+    verb: String,
+    #[serde(rename = "DirEnt")]
+    entry: KvEntry<Bytes>,
+}
+
+impl TryFrom<SentOp> for TxnOp {
+    type Error = RpcError;
+
+    fn try_from(sent: SentOp) -> Result<TxnOp, RpcError> {
+        if sent.session.is_some() || sent.intention.is_some() {
+            return Err(RpcError::failed("a transaction cannot change sessions or intentions"));
+        }
+        let (service, check) = (sent.service.map(|op| *op), sent.check.map(|op| *op));
+        Ok(TxnOp { kv: sent.kv.map(Into::into), node: sent.node, service, check })
+    }
+}
+
+impl From<SentKvOp> for KvOp {
+    fn from(SentKvOp { verb, entry }: SentKvOp) -> KvOp {
+        KvOp {
+            verb,
+            // The agent has read it from JSON, so it is text.
+            key: String::from_utf8_lossy(&entry.key).into_owned(),
+            value: Base64(entry.value),
+            flags: entry.flags,
+            index: entry.modify_index,
+            session: entry.session,
+            ..KvOp::default()
+        }
+    }
+}
+
+async fn apply(context: Context, request: TxnRequest) -> Result<Reply, RpcError> {
+    let plan = plan(&context, request)?;
+    run(&context, plan).await
+}
+
+async fn read(context: Context, request: TxnRequest) -> Result<Reply, RpcError> {
+    let plan = plan(&context, request)?;
+    if plan.writes {
+        return Err(RpcError::failed("a read-only transaction has an operation that writes"));
+    }
+    run(&context, plan).await
+}
+
+fn plan(context: &Context, request: TxnRequest) -> Result<TxnOperations, RpcError> {
+    let limits = &context.home.config.limits;
+    // Before the conversion, which makes each operation several times larger.
+    if request.ops.len() > OPS_MAX {
+        return Err(RpcError::failed(messages::txn_too_many_ops(request.ops.len(), OPS_MAX)));
+    }
+    let ops = request.ops.into_iter().map(TxnOp::try_from).collect::<Result<Vec<_>, _>>()?;
+    check_sizes(&ops, limits.kv_value_bytes_max)?;
+    let kv_ops = ops.iter().filter_map(|op| op.kv.as_ref());
+    let bytes: usize = kv_ops.map(|op| op.key.len() + op.value.0.len()).sum();
+    let bytes_max = limits.txn_bytes_max.max(limits.kv_value_bytes_max);
+    if bytes > bytes_max {
+        return Err(RpcError::failed(messages::txn_too_large(bytes, bytes_max)));
+    }
+    Ok(TxnOperations::of(ops, &context.api.config.node.datacenter))
+}
+
+async fn run(context: &Context, plan: TxnOperations) -> Result<Reply, RpcError> {
+    let (api, write) = (&context.api, context.write_of_keys());
+    let read = Read { wait: None, ..context.read_options().read };
+    let mut meta = Meta::new(1, api.cluster.contact(), read.consistency);
+    if !plan.refused.is_empty() {
+        let outcome = TxnOutcome { errors: plan.refused, ..TxnOutcome::default() };
+        return Reply::with_encoded(meta.into(), &encode(&outcome)?);
+    }
+    let bytes = answer_bytes(api, &write, &plan.ops).await?;
+    if bytes > ANSWER_BYTES_MAX {
+        return Err(ClusterError::AnswerTooLong.into());
+    }
+    let outcome = if plan.writes {
+        match api.cluster.propose(Command::Txn(TxnCommand { ops: plan.ops }), write).await? {
+            Outcome::Txn(outcome) => *outcome,
+            Outcome::Refused(why) => return Err(why.into()),
+            _ => return Err(ClusterError::UnknownRequest.into()),
+        }
+    } else {
+        let found = api.cluster.read(query::txn(encode_ops(&plan.ops)), read).await?;
+        meta.is_filtered = found.shared().answer().is_filtered;
+        TxnOutcome::clone(&found)
+    };
+    let fields = match bytes > QUICK_BYTES_MAX {
+        true => api.long_work.run(async move { encode(&outcome) }).await??,
+        false => encode(&outcome)?,
+    };
+    Reply::with_encoded(meta.into(), &fields)
+}
+
+#[derive(Serialize)]
+#[serde(rename_all = "PascalCase")]
+struct TxnReply<'a> {
+    /// None if there are errors.
+    results: Option<Vec<OpResult<'a>>>,
+    errors: Option<Vec<TxnError>>,
+}
+
+#[derive(Default, Serialize)]
+#[serde(rename_all = "PascalCase")]
+struct OpResult<'a> {
+    #[serde(rename = "KV")]
+    kv: Option<KvEntry<RawBytes<'a>>>,
+    node: Option<Box<Node>>,
+    service: Option<Box<NodeService>>,
+    check: Option<Box<HealthCheck>>,
+}
+
+fn encode(outcome: &TxnOutcome) -> Result<Bytes, CodecError> {
+    let has_failed = !outcome.errors.is_empty();
+    msgpack::encode(&TxnReply {
+        results: (!has_failed).then(|| outcome.results.iter().map(result).collect()),
+        errors: has_failed.then(|| outcome.errors.iter().map(error).collect()),
+    })
+}
+
+fn result(result: &TxnResult) -> OpResult<'_> {
+    let mut shown = OpResult::default();
+    match result {
+        TxnResult::Kv(row) => shown.kv = Some(row.as_ref().into()),
+        TxnResult::NoKv(missing) => {
+            shown.kv = Some(KvEntry {
+                key: RawBytes(missing.key.as_bytes()),
+                value: RawBytes(&[]),
+                flags: missing.flags,
+                session: missing.session.clone(),
+                lock_index: 0,
+                create_index: 0,
+                modify_index: missing.index.0,
+            });
+        }
+        TxnResult::Node(row) => shown.node = Some(Box::new(row.as_ref().into())),
+        TxnResult::Service(row) => shown.service = Some(Box::new(rows::service(row))),
+        TxnResult::Check(row) => shown.check = Some(Box::new(row.as_ref().into())),
+    }
+    shown
+}

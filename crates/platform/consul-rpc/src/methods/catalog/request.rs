@@ -1,0 +1,112 @@
+//! The arguments of reads of the catalog and of health, and the queries that they stand for.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use serde::Deserialize;
+use tribune_api::catalog::TextMap;
+use tribune_api::messages;
+use tribune_http_endpoints::catalog::limit_tags;
+use tribune_state::catalog::{Catalog, CatalogQuery, ServiceRead};
+use tribune_state::filter::Model;
+use tribune_state::ids::is_same_datacenter;
+use tribune_state::query::{self, TypedQuery};
+use tribune_state::{NodeName, Query, Source};
+
+use crate::msgpack::CodecError;
+use crate::{Context, Reply, RpcError};
+
+/// The fields of all these reads. Each method gets only some of them.
+///
+/// Source: the recordings in `testdata/`, and calls of Consul 1.8.7.
+#[derive(Debug, Default, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub(crate) struct CatalogRequest {
+    pub node: String,
+    pub service_name: String,
+    /// In place of the name, for a reverse lookup in DNS.
+    pub service_address: String,
+    /// The tags count only with this. Without it, DNS sends one empty tag.
+    pub tag_filter: bool,
+    pub service_tag: String,
+    pub service_tags: Vec<String>,
+    pub connect: bool,
+    pub ingress: bool,
+    pub health_filter_type: u8,
+    pub state: String,
+    pub node_meta_filters: TextMap,
+    pub source: QuerySource,
+    /// Agents of versions without cluster peering do not send it.
+    pub peer_name: Option<String>,
+    pub sameness_group: String,
+}
+
+/// The node from which distances count.
+#[derive(Debug, Default, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub(crate) struct QuerySource {
+    pub datacenter: String,
+    pub node: String,
+    pub ip: String,
+}
+
+impl CatalogRequest {
+    /// True for an agent as old as 1.8, which knows neither peers nor virtual addresses.
+    pub fn is_from_old_agent(&self) -> bool {
+        self.peer_name.is_none()
+    }
+
+    pub fn node_name(&self) -> Result<NodeName, RpcError> {
+        if self.node.is_empty() {
+            return Err(RpcError::failed(messages::MUST_PROVIDE_NODE));
+        }
+        Ok(self.node.as_str().into())
+    }
+
+    /// The instances with the name and the tags, whatever their health is.
+    pub fn service_read(&self) -> Result<ServiceRead, RpcError> {
+        if self.service_name.is_empty() {
+            return Err(RpcError::failed("Must provide service name"));
+        }
+        if !self.sameness_group.is_empty() {
+            return Err(RpcError::failed(messages::SAMENESS_GROUPS_ENTERPRISE));
+        }
+        let tags = match (self.tag_filter, self.service_tag.is_empty()) {
+            (false, _) => Vec::new(),
+            (true, false) => vec![self.service_tag.clone()],
+            (true, true) => limit_tags(self.service_tags.clone())?,
+        };
+        let service = self.service_name.as_str().into();
+        Ok(ServiceRead { service, tags, passing: false, connect: self.connect })
+    }
+
+    /// Reads `rows` with the filters and the order of the request, and replies with them. `model`
+    /// has the fields that a filter may use.
+    pub async fn answer<T: 'static>(
+        self,
+        context: &Context,
+        rows: TypedQuery<T, Catalog>,
+        model: &'static Model,
+        encode: fn(&T) -> Result<Bytes, CodecError>,
+    ) -> Result<Reply, RpcError> {
+        // There are no peers, and so none of their rows.
+        if self.peer_name.as_ref().is_some_and(|name| !name.is_empty()) {
+            let nothing = context.read(query::nothing()).await?;
+            return Reply::with_meta(context.meta(nothing.shared()), &BTreeMap::<&str, ()>::new());
+        }
+        let mut options = context.read_options();
+        if context.options.allow_stale && super::is_own_node(context, &self.node) {
+            options.read.source = Source::Agent;
+        }
+        let QuerySource { datacenter, node, .. } = self.source;
+        let is_here = is_same_datacenter(&datacenter, &context.api.config.node.datacenter);
+        let query = Query::Catalog(CatalogQuery {
+            what: rows.query,
+            node_meta: self.node_meta_filters,
+            filter: context.filter(model)?,
+            near: (is_here && !node.is_empty()).then(|| node.into()),
+        });
+        let rows = context.api.read(TypedQuery { query, rows: rows.rows }, &options).await?;
+        context.shared_reply(&rows, encode).await
+    }
+}
