@@ -22,7 +22,9 @@ pub use tribune_state::backup::Row;
 use tribune_state::backup::RowDecoder;
 
 pub use self::comparison::{Change, Comparison, Difference, Side};
-pub use self::consul::write::convert as convert_for_consul;
+pub use self::consul::entries::{EntryRequest, put_entry};
+pub use self::consul::version::ConsulVersion;
+pub use self::consul::write::{convert as convert_for_consul, losses as losses_for_consul};
 use self::container::VERSION;
 pub use self::container::{ArchiveWriter, Meta};
 pub use self::contents::{Contents, Count};

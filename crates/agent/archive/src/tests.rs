@@ -74,7 +74,8 @@ fn rows_are_the_same_from_consul_to_tribune_and_back() {
     ours.write_all(&bytes).unwrap();
     let (ours, mut back) = (ours.finish().unwrap(), Vec::new());
     assert_eq!(rows_of(&ours).unwrap().0, rows);
-    convert_for_consul(&mut Cursor::new(&ours), verify(&*ours).unwrap(), &mut back).unwrap();
+    let meta = verify(&*ours).unwrap();
+    convert_for_consul(&mut Cursor::new(&ours), meta, ConsulVersion::NEWEST, &mut back).unwrap();
     let (rows, contents) = rows_of(&back).unwrap();
     assert_eq!(rows.iter().map(to_json).collect::<Vec<_>>(), shown);
     assert!(contents.report.is_from_consul && contents.meta.index == 7);

@@ -1,34 +1,35 @@
-//! Configuration entries, intentions and the built-in CA in Consul's archives.
+//! Reads the mesh's records in Consul's archives, and writes those of the built-in CA.
 //!
 //! Invariant: an intention is read whole, or the archive is refused.
 
 use std::collections::BTreeMap;
 use std::io;
 use std::sync::Arc;
+use std::time::{SystemTime, UNIX_EPOCH};
 
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use tribune_api::decode::{Unknown, from_value};
+use tribune_api::duration::GoDuration;
 use tribune_api::json::decode_base64;
 use tribune_api::time::GoTime;
-use tribune_mesh_model::entry::{self, Entry, ProxyDefaults, ServiceIntentions, read_row};
+use tribune_mesh_model::EntryRow;
+use tribune_mesh_model::entry::{Entry, ServiceIntentions};
 use tribune_mesh_model::intention::ApiIntention;
 use tribune_mesh_model::settings::RawConfig;
-use tribune_mesh_model::{EntryRow, kind};
-use tribune_mesh_rules::intention::Intention;
 use tribune_state::backup::Row;
 use tribune_state::connect::{CaRoot, MeshCa};
 use tribune_state::{Index, Secret};
 
-use super::msgpack::{Decoder, put, put_bytes};
-use super::{CA_CONFIG, CA_KEY, CA_ROOT, CONFIG_ENTRY, INTENTION, SYSTEM_METADATA};
+use super::entries::{EntryRequest, TIMES, put_with_times};
+use super::msgpack::{Decoder, put};
+use super::{CA_CONFIG, CA_KEY, CA_ROOT, CONFIG_ENTRY, INTENTION};
 use crate::Contents;
 use crate::error::invalid;
 
-/// The fields of these records that hold a time.
-const TIMES: &[&str] =
-    &["CreatedAt", "UpdatedAt", "LegacyCreateTime", "LegacyUpdateTime", "NotBefore", "NotAfter"];
+/// Consul's default.
+const LEAF_TTL: GoDuration = GoDuration::from_secs(72 * 3600);
 const OTHER_CA: &str = "the cluster keeps its own CA: only a primary's built-in one with a P-256 \
                         key is taken over";
 
@@ -55,8 +56,9 @@ struct RootRecord {
     not_before: GoTime,
     not_after: GoTime,
     root_cert: String,
-    #[serde(skip_serializing)]
     intermediate_certs: Vec<String>,
+    /// Consul stops trusting a root once all its leaves have expired.
+    rotated_out_at: GoTime,
     active: bool,
     private_key_type: String,
     private_key_bits: u32,
@@ -85,8 +87,13 @@ struct ConfigRecord {
     config: RawConfig,
 }
 
-#[derive(Default, Deserialize)]
-#[serde(default, rename_all = "PascalCase")]
+impl ConfigRecord {
+    fn leaf_ttl_s(&self) -> i64 {
+        let given = self.config.get("LeafCertTTL").and_then(|text| text.as_str()?.parse().ok());
+        given.unwrap_or(LEAF_TTL).to_std().as_secs().cast_signed()
+    }
+}
+
 struct Indexes {
     create_index: u64,
     modify_index: u64,
@@ -148,12 +155,16 @@ impl MeshRecords {
         if self.config.provider != "consul" || !is_p256 || cluster_id(&active.root_cert).is_none() {
             return None;
         }
-        let earlier = self.roots.iter().filter(|root| !root.active).map(|root| root_row(root, ""));
+        let mut earlier = Vec::from_iter(self.roots.iter().filter(|root| !root.active));
+        earlier.sort_by_key(|root| root.create_index);
+        let rotated_s = earlier.iter().map(|root| seconds(root.rotated_out_at)).max();
+        let earlier = earlier.into_iter().map(|root| root_row(root, ""));
         let mut rows = Vec::from_iter(earlier.chain([root_row(active, key)]));
         let mut config = self.config.config.clone();
         config.retain(|name, _| !self.config.added_by_tribune.contains(name));
         let ca = MeshCa {
             config: Some(Secret::new(Value::from(config).to_string())),
+            earlier_leaves_end_s: rotated_s.map_or(0, |at_s| at_s + 2 * self.config.leaf_ttl_s()),
             cross_signed: active.intermediate_certs.concat(),
             ..MeshCa::default()
         };
@@ -162,8 +173,11 @@ impl MeshRecords {
     }
 }
 
+fn seconds(time: GoTime) -> i64 {
+    (time.unix_ms().unwrap_or_default() / 1000).cast_signed()
+}
+
 fn root_row(root: &RootRecord, key: &str) -> Row {
-    let seconds = |time: GoTime| (time.unix_ms().unwrap_or_default() / 1000).cast_signed();
     Row::CaRoot(Arc::new(CaRoot {
         id: root.id.clone(),
         name: root.name.clone(),
@@ -181,34 +195,18 @@ fn root_row(root: &RootRecord, key: &str) -> Row {
     }))
 }
 
-/// An entry is a string that holds two values: its kind, and a request with its content.
-fn read_entry(mut bytes: &[u8], contents: &mut Contents) -> io::Result<Vec<Row>> {
-    let mut decoder = Decoder::new(&mut bytes);
-    decoder.times = TIMES;
-    let kind = String::from_utf8_lossy(&decoder.bytes()?).into_owned();
-    let mut fields = Value::Null;
-    if !tribune_api::connect::ENTRY_KINDS.contains(&kind.as_str()) {
-        return Err(invalid(format!("unknown kind of configuration entry \"{kind:.64}\"")));
-    }
-    for _ in 0..decoder.map()? {
-        match &*decoder.bytes()? {
-            b"Entry" => fields = decoder.embedded()?,
-            _ => drop(decoder.value()?),
-        }
-    }
-    if !Entry::KINDS.contains(&&*kind)
-        || ["bound-api-gateway", "sameness-group", "rate-limit"].contains(&&*kind)
+fn read_entry(bytes: &[u8], contents: &mut Contents) -> io::Result<Vec<Row>> {
+    let request = EntryRequest::decode(bytes)?;
+    let kind = request.kind.as_str();
+    if !Entry::KINDS.contains(&kind)
+        || ["bound-api-gateway", "sameness-group", "rate-limit"].contains(&kind)
     {
         contents.count_left_out(&format!("{kind} entries"), "Tribune does not have this kind");
         return Ok(Vec::new());
     }
-    let (entry, unknown_keys) = Entry::decode_as(&kind, &fields).map_err(invalid)?;
-    if kind == kind::INTENTIONS
-        && let Some(key) = unknown_keys.iter().find(|key| key.path.contains("Sources"))
-    {
-        return Err(invalid(key.to_string()));
-    }
-    Ok(vec![entry_row(&entry, typed(fields)?)])
+    let indexes =
+        Indexes { create_index: request.create_index(), modify_index: request.modify_index() };
+    Ok(vec![entry_row(&request.entry()?, indexes)])
 }
 
 fn entry_row(entry: &Entry, indexes: Indexes) -> Row {
@@ -219,38 +217,11 @@ fn entry_row(entry: &Entry, indexes: Indexes) -> Row {
     }))
 }
 
-pub(super) fn write_entry(out: &mut Vec<u8>, row: &EntryRow) -> io::Result<()> {
-    if kind::OWN.contains(&&*row.kind) {
-        return Ok(());
-    }
-    if row.kind == kind::INTENTIONS { Ok(()) } else { put_entry(out, row) }
-}
-
-fn put_entry(out: &mut Vec<u8>, row: &EntryRow) -> io::Result<()> {
-    let mut fields = json!(entry::archived(row).map_err(invalid)?);
-    if let Some(fields) = fields.as_object_mut().filter(|_| row.kind == kind::PROXY_DEFAULTS) {
-        fields.insert(
-            "Protocol".to_owned(),
-            read_row::<ProxyDefaults>(row).protocol().as_str().into(),
-        );
-    }
-    let mut body = Vec::new();
-    let mut record = Vec::new();
-    put_with_times(&mut body, &fields)?;
-    put_bytes(&mut record, row.kind.as_bytes())?;
-    rmp::encode::write_map_len(&mut record, 1)?;
-    put_bytes(&mut record, b"Entry")?;
-    match &*row.kind {
-        kind::PROXY_DEFAULTS => put_bytes(&mut record, &body)?,
-        _ => record.append(&mut body),
-    }
-    out.push(CONFIG_ENTRY);
-    put_bytes(out, &record)
-}
-
-/// What follows all entries and roots. Consul makes its own record of the key from the settings.
-pub(super) fn write_last(out: &mut Vec<u8>, rows: &[Row]) -> io::Result<()> {
-    write_intentions(out, rows)?;
+/// The roots and the settings. Consul makes its own record of the key from the settings.
+pub(super) fn write_authority(out: &mut Vec<u8>, rows: &[Row]) -> io::Result<()> {
+    // An earlier root may have signed until a moment ago.
+    let now_s = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();
+    let now = GoTime::from_unix_secs(now_s.cast_signed());
     let ca = rows
         .iter()
         .find_map(|row| if let Row::MeshCa(ca) = row { Some(*ca.clone()) } else { None })
@@ -259,6 +230,7 @@ pub(super) fn write_last(out: &mut Vec<u8>, rows: &[Row]) -> io::Result<()> {
         let Row::CaRoot(root) = row else { continue };
         let cluster = cluster_id(&root.root_cert).unwrap_or_default();
         out.push(CA_ROOT);
+        let is_cross_signed = root.active && !ca.cross_signed.is_empty();
         let record = RootRecord {
             id: root.id.clone(),
             name: root.name.clone(),
@@ -268,7 +240,8 @@ pub(super) fn write_last(out: &mut Vec<u8>, rows: &[Row]) -> io::Result<()> {
             not_before: GoTime::from_unix_secs(root.not_before_s),
             not_after: GoTime::from_unix_secs(root.not_after_s),
             root_cert: root.root_cert.clone(),
-            intermediate_certs: Vec::new(),
+            intermediate_certs: Vec::from_iter(is_cross_signed.then(|| ca.cross_signed.clone())),
+            rotated_out_at: if root.active { GoTime::default() } else { now },
             active: root.active,
             private_key_type: root.private_key_type.clone(),
             private_key_bits: root.private_key_bits,
@@ -297,44 +270,6 @@ fn config_record(ca: &MeshCa, root: &CaRoot, cluster_id: String) -> ConfigRecord
         .map(setting);
     let config = defaults.into_iter().chain(own).chain(pair).collect();
     ConfigRecord { cluster_id, provider: "consul".to_owned(), added_by_tribune, config }
-}
-
-/// If all have an id, they get the older form, which every version of Consul reads.
-fn write_intentions(out: &mut Vec<u8>, rows: &[Row]) -> io::Result<()> {
-    let rows = Vec::from_iter(rows.iter().filter_map(|row| match row {
-        Row::Entry(row) if row.kind == kind::INTENTIONS => Some(row.clone()),
-        _ => None,
-    }));
-    let all = Vec::from_iter(Intention::all(&rows).iter().map(Intention::shown));
-    if all.iter().all(|intention| !intention.id.is_empty()) {
-        for intention in all {
-            out.push(INTENTION);
-            put_with_times(out, &json!(ApiIntention { hash: Default::default(), ..intention }))?;
-        }
-        return Ok(());
-    }
-    rows.iter().try_for_each(|row| put_entry(out, row))?;
-    out.push(SYSTEM_METADATA);
-    put(out, &json!({ "Key": "intention-format", "Value": "config-entry" }))
-}
-
-fn put_with_times(out: &mut Vec<u8>, value: &Value) -> io::Result<()> {
-    let Value::Object(fields) = value else { return put(out, value) };
-    rmp::encode::write_map_len(out, fields.len().try_into().map_err(invalid)?)?;
-    for (name, value) in fields {
-        put_bytes(out, name.as_bytes())?;
-        match value {
-            Value::String(text) if TIMES.contains(&name.as_str()) => {
-                super::msgpack::put_time(out, text)?
-            }
-            Value::Array(sources) if name == "Sources" => {
-                rmp::encode::write_array_len(out, sources.len().try_into().map_err(invalid)?)?;
-                sources.iter().try_for_each(|source| put_with_times(out, source))?;
-            }
-            value => put(out, value)?,
-        }
-    }
-    Ok(())
 }
 
 /// The id in the URI of a root.

@@ -4,10 +4,13 @@
 //! Source: archives of Consul 1.8.7 and 1.23, compared with the answers of their HTTP API.
 
 mod acl;
+pub(crate) mod entries;
 mod mesh;
+mod mesh_export;
 pub(crate) mod msgpack;
 pub(crate) mod read;
 mod rows;
+pub(crate) mod version;
 pub(crate) mod write;
 
 /// The version of Consul's archives.

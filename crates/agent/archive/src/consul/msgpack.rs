@@ -135,7 +135,7 @@ impl<'a> Decoder<'a> {
             Marker::I16 => i16::from_be_bytes(self.take()?).into(),
             Marker::I32 => i32::from_be_bytes(self.take()?).into(),
             Marker::I64 => i64::from_be_bytes(self.take()?).into(),
-            Marker::F32 => float(f32::from_be_bytes(self.take()?).into()),
+            Marker::F32 => float(widened(f32::from_be_bytes(self.take()?))),
             Marker::F64 => float(f64::from_be_bytes(self.take()?)),
             Marker::FixStr(length) => return self.text(length.into()),
             Marker::Str8 | Marker::Bin8 => return self.length::<1>().and_then(|n| self.text(n)),
@@ -176,6 +176,11 @@ impl<'a> Decoder<'a> {
             _ => error,
         })
     }
+}
+
+/// Keeps the digits: a weight of 33.33 does not become 33.33000183105469.
+fn widened(number: f32) -> f64 {
+    number.to_string().parse().unwrap_or(number.into())
 }
 
 /// Consul stores all numbers of free settings as floats, and shows whole ones without a fraction.
@@ -226,6 +231,6 @@ pub(super) fn time(bytes: &[u8]) -> io::Result<GoTime> {
 }
 
 pub(super) fn put_time(out: &mut Vec<u8>, text: &str) -> io::Result<()> {
-    let unix_ms = text.parse::<GoTime>().map_err(invalid)?.unix_ms().unwrap_or_default();
-    put_bytes(out, &GoTime::from_unix_ms(unix_ms).to_binary())
+    let unix_ms = text.parse::<GoTime>().map_err(invalid)?.unix_ms();
+    put_bytes(out, &unix_ms.map(GoTime::from_unix_ms).unwrap_or_default().to_binary())
 }

@@ -7,50 +7,110 @@ use std::sync::Arc;
 use serde_json::{Value, json};
 use tribune_api::duration::GoDuration;
 use tribune_state::NodeName;
+use tribune_state::acl::{AclRow, Grant};
 use tribune_state::catalog::NodeRow;
 use tribune_state::kv::KvRow;
 
 use super::msgpack::{put, put_bytes};
+use super::version::ConsulVersion;
 use super::{AUTOPILOT, COORDINATES, INDEX, KEY, PREPARED_QUERY, REGISTER, SESSION, VERSION, acl};
 use crate::error::invalid;
 use crate::{ArchiveWriter, Meta, Row, to_json};
 
-/// Writes an archive that Consul restores. It reads the input twice, since the size comes first.
+/// The rows of Consul's index table that get the index of the archive, so that the index of no
+/// read goes back. The last is the counter of serial numbers: Consul takes an index for each
+/// certificate, so all that it has ever issued are lower.
+const INDEX_ROWS: [&str; 15] = [
+    "kvs",
+    "nodes",
+    "services",
+    "checks",
+    "sessions",
+    "coordinates",
+    "prepared-queries",
+    "acl-tokens",
+    "acl-policies",
+    "acl-roles",
+    "config-entries",
+    "connect-intentions",
+    "connect-ca-roots",
+    "gateway-services",
+    "connect-ca-builtin-serial",
+];
+
+/// Writes an archive that this version of Consul restores, and returns its [`losses`]. It reads
+/// the input twice, since the size comes first.
 ///
 /// # Errors
 /// What is wrong with the input, or the error of the output.
-pub fn convert(input: &mut (impl Read + Seek), meta: Meta, out: &mut dyn Write) -> io::Result<()> {
+pub fn convert(
+    input: &mut (impl Read + Seek),
+    meta: Meta,
+    version: ConsulVersion,
+    out: &mut dyn Write,
+) -> io::Result<Vec<String>> {
     input.rewind()?;
     if meta.version <= VERSION {
-        return io::copy(input, out).map(drop);
+        return io::copy(input, out).map(|_| Vec::new());
     }
-    let size = records(input, meta.index, &mut io::sink())?;
+    let Written { size, losses } = records(input, meta.index, version, &mut io::sink())?;
     input.rewind()?;
     let meta = Meta { version: VERSION, size, ..meta };
     let mut writer = BufWriter::new(ArchiveWriter::new(out, &meta)?);
-    records(input, meta.index, &mut writer)?;
-    writer.into_inner()?.finish().map(drop)
+    records(input, meta.index, version, &mut writer)?;
+    writer.into_inner()?.finish().map(|_| losses)
 }
 
-/// Returns the number of bytes.
-fn records(input: &mut dyn Read, index: u64, out: &mut dyn Write) -> io::Result<u64> {
+/// One sentence for each thing in an archive that this version of Consul cannot hold.
+///
+/// # Errors
+/// What is wrong with the archive.
+pub fn losses(input: &mut dyn Read, version: ConsulVersion) -> io::Result<Vec<String>> {
+    Ok(records(input, 0, version, &mut io::sink())?.losses)
+}
+
+struct Written {
+    /// In bytes.
+    size: u64,
+    losses: Vec<String>,
+}
+
+fn records(
+    input: &mut dyn Read,
+    index: u64,
+    version: ConsulVersion,
+    out: &mut dyn Write,
+) -> io::Result<Written> {
     let (mut size, mut bytes, mut nodes) = (0, Vec::new(), BTreeMap::new());
     put(&mut bytes, &json!({ "LastIndex": index }))?;
-    let mut of_mesh = Vec::new();
+    let (mut entries, mut authority, mut losses) = (Vec::new(), Vec::new(), Vec::new());
     crate::read(input, &mut |row| {
         put_row(&mut bytes, &row, &mut nodes)?;
-        if matches!(row, Row::Entry(_) | Row::CaRoot(_) | Row::MeshCa(_)) {
-            of_mesh.push(row);
+        match row {
+            Row::Entry(entry) => entries.push(entry),
+            Row::CaRoot(_) | Row::MeshCa(_) => authority.push(row),
+            Row::Acl(row) => losses.extend(lost_templates(&row, version)),
+            _ => {}
         }
         size += bytes.len() as u64;
         out.write_all(bytes.drain(..).as_slice())
     })?;
-    super::mesh::write_last(&mut bytes, &of_mesh)?;
-    for table in ["kvs", "nodes", "services", "checks", "sessions"] {
+    losses.append(&mut super::mesh_export::write(&mut bytes, &entries, version)?);
+    super::mesh::write_authority(&mut bytes, &authority)?;
+    for table in INDEX_ROWS {
         bytes.push(INDEX);
         put(&mut bytes, &json!({ "Key": table, "Value": index }))?;
     }
-    out.write_all(&bytes).map(|()| size + bytes.len() as u64)
+    out.write_all(&bytes)?;
+    Ok(Written { size: size + bytes.len() as u64, losses })
+}
+
+fn lost_templates(row: &AclRow, version: ConsulVersion) -> Option<String> {
+    let has_template = row.grants().iter().any(|grant| matches!(grant, Grant::Template { .. }));
+    (has_template && version < ConsulVersion::TEMPLATED_POLICIES).then(|| {
+        let noun = if row.token().is_some() { "token" } else { "role" };
+        format!("the {noun} {} loses its templated policies: Consul {version} has none", row.id)
+    })
 }
 
 type Nodes = BTreeMap<NodeName, Arc<NodeRow>>;
@@ -70,8 +130,8 @@ fn put_row(out: &mut Vec<u8>, row: &Row, nodes: &mut Nodes) -> io::Result<()> {
         Row::Acl(row) => return acl::write(out, row),
         Row::AclBootstrap(index) => (INDEX, json!({ "Key": acl::BOOTSTRAP, "Value": index })),
         Row::Key(row) => return put_key(out, row),
-        Row::Entry(row) => return super::mesh::write_entry(out, row),
-        Row::MeshCa(_)
+        Row::Entry(_)
+        | Row::MeshCa(_)
         | Row::FeatureGates(_)
         | Row::CaRoot(_)
         | Row::History(_)

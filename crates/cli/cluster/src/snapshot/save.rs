@@ -6,6 +6,7 @@ use std::io::{self, Read, Seek as _};
 use std::path::{Path, PathBuf};
 
 use tempfile::NamedTempFile;
+use tribune_archive::ConsulVersion;
 use tribune_cli_base::output::private_file;
 use tribune_cli_base::{Command, Console, Failure, Flag, Parsed, Run};
 use tribune_os::files::{sync_all, sync_data};
@@ -29,6 +30,11 @@ can read the file. With -stale it also works without a leader.
             "append-filename",
             "What to add to the name of the file, separated by commas: version, dc, node, status.",
         ),
+        Flag::text(
+            "consul-version",
+            "With -format=consul: the version that will restore the file, such as 1.8.7. What it \
+             cannot hold is left out and listed. The default is the newest.",
+        ),
         Flag::text("format", "tribune (the default), or consul for a file that Consul restores."),
     ],
     run: Run::Flags(run),
@@ -42,6 +48,13 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
         "tribune" => false,
         "consul" => true,
         other => return Err(Failure::text(format!("Unknown format: {other}"))),
+    };
+    let version = match flags.given("consul-version") {
+        Some(_) if !is_for_consul => {
+            return Err(Failure::with_usage("-consul-version needs -format=consul".to_owned()));
+        }
+        Some(text) => text.parse::<ConsulVersion>().map_err(Failure::text)?,
+        None => ConsulVersion::NEWEST,
     };
     let path = file_name(console, flags)?;
     // The new file would take the place of a device such as /dev/stdout.
@@ -61,8 +74,10 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     let index = meta.index;
     if is_for_consul {
         let mut ours = std::mem::replace(&mut file, temporary(&path, "converted")?);
-        tribune_archive::convert_for_consul(&mut ours, meta, file.as_file_mut())
-            .map_err(failed("Error converting snapshot file"))?;
+        let losses =
+            tribune_archive::convert_for_consul(&mut ours, meta, version, file.as_file_mut())
+                .map_err(failed("Error converting snapshot file"))?;
+        losses.iter().for_each(|loss| console.error(&format!("Warning: {loss}")));
     }
     keep(file, &path).map_err(failed("Error writing snapshot file"))?;
     console.line(&format!("Saved and verified snapshot to index {index}"));

@@ -1,0 +1,214 @@
+//! Writes the entries and intentions that one version of Consul can hold, and names what it loses.
+//!
+//! Invariant: no intention allows more in Consul than it did here.
+
+use std::io;
+use std::sync::Arc;
+
+use ring::digest;
+use serde_json::json;
+use tribune_mesh_model::codec::Field as _;
+use tribune_mesh_model::entry::{
+    Action, Entry, HeaderPermission, IntentionSource, ServiceIntentions, read_row,
+};
+use tribune_mesh_model::intention::ApiIntention;
+use tribune_mesh_model::{EntryRow, kind};
+use tribune_mesh_rules::intention::Intention;
+
+use super::entries::{put_record, put_with_times};
+use super::msgpack::put;
+use super::version::ConsulVersion;
+use super::{INTENTION, SYSTEM_METADATA};
+
+/// Returns one sentence for each loss.
+pub(super) fn write(
+    out: &mut Vec<u8>,
+    rows: &[Arc<EntryRow>],
+    version: ConsulVersion,
+) -> io::Result<Vec<String>> {
+    let (mut losses, mut intentions) = (Vec::new(), Vec::new());
+    for row in rows.iter().filter(|row| !kind::OWN.contains(&&*row.kind)) {
+        let EntryRow { kind, name, .. } = &**row;
+        if kind == kind::INTENTIONS {
+            intentions.extend(restricted(row, version, &mut losses));
+        } else if version.has_kind(kind) {
+            put_record(out, row)?;
+            losses.extend(ignored_fields(row, version).into_iter().map(|field| {
+                format!("{kind} {name:?} loses {field}: Consul {version} has no such field")
+            }));
+        } else {
+            losses.push(format!("{kind} {name:?} is left out: Consul {version} has no such kind"));
+        }
+    }
+    write_intentions(out, &intentions, version)?;
+    Ok(losses)
+}
+
+fn ignored_fields(row: &EntryRow, version: ConsulVersion) -> Vec<String> {
+    let mut ignored = Vec::new();
+    if let Ok(entry) = Entry::parse(row.json.expose()) {
+        entry.as_field().visit_fields("", &mut |path, _, _| {
+            if version.ignores_field(&row.kind, path) {
+                ignored.push(path.to_owned());
+            }
+        });
+    }
+    ignored
+}
+
+/// An entry of intentions without the conditions that the version would overlook. None if no
+/// intention remains.
+fn restricted(
+    row: &EntryRow,
+    version: ConsulVersion,
+    losses: &mut Vec<String>,
+) -> Option<Arc<EntryRow>> {
+    let entry = read_row::<ServiceIntentions>(row);
+    let mut sources = Vec::new();
+    for source in entry.sources.iter() {
+        let label = format!("the intention {} => {}", source.name, entry.name);
+        if !source.peer.is_empty() && version < ConsulVersion::PEERS {
+            losses.push(format!("{label} is left out: Consul {version} has no peers"));
+        } else if let Some(feature) = missing_feature(&entry, source, version) {
+            losses.push(format!("{label} denies all calls: Consul {version} has no {feature}"));
+            let (action, permissions) = (Action::Deny.into(), Vec::new());
+            sources.push(IntentionSource { action, permissions, ..source.clone() });
+        } else {
+            sources.push(source.clone());
+        }
+    }
+    if sources.is_empty() {
+        return None;
+    }
+    let entry = Entry::from(ServiceIntentions { sources: sources.into(), ..entry });
+    let (create_index, modify_index) = (row.create_index, row.modify_index);
+    Some(Arc::new(EntryRow { create_index, modify_index, ..entry.to_row() }))
+}
+
+fn missing_feature(
+    entry: &ServiceIntentions,
+    source: &IntentionSource,
+    version: ConsulVersion,
+) -> Option<&'static str> {
+    let conditions = source.permissions.iter().filter_map(|permission| permission.http.as_ref());
+    let is_loose = |header: &HeaderPermission| header.ignore_case || header.contains.is_set();
+    if version < ConsulVersion::JWT && entry.needs_jwt(source) {
+        Some("JWT requirements")
+    } else if version < ConsulVersion::INTENTION_ENTRIES && !source.permissions.is_empty() {
+        Some("HTTP permissions")
+    } else if version < ConsulVersion::LOOSE_HEADER_MATCHES
+        && conditions.flat_map(|http| &http.headers).any(is_loose)
+    {
+        Some("header matches with Contains or IgnoreCase")
+    } else {
+        None
+    }
+}
+
+/// Every version reads the older form, with one record and an id for each intention.
+fn write_intentions(
+    out: &mut Vec<u8>,
+    rows: &[Arc<EntryRow>],
+    version: ConsulVersion,
+) -> io::Result<()> {
+    let all = Intention::all(rows);
+    let fits_older_form = |Intention { source, needs_jwt, .. }: &Intention| {
+        let is_plain = source.permissions.is_empty() && source.peer.is_empty() && !needs_jwt;
+        is_plain && !source.legacy_id.is_empty()
+    };
+    if version >= ConsulVersion::INTENTION_ENTRIES && !all.iter().all(fits_older_form) {
+        rows.iter().try_for_each(|row| put_record(out, row))?;
+        out.push(SYSTEM_METADATA);
+        return put(out, &json!({ "Key": "intention-format", "Value": "config-entry" }));
+    }
+    for intention in all {
+        let mut record = ApiIntention { hash: Default::default(), ..intention.shown() };
+        if record.id.is_empty() {
+            record.id = id_of(&record);
+        }
+        out.push(INTENTION);
+        put_with_times(out, &json!(record))?;
+    }
+    Ok(())
+}
+
+/// The same in each export, so that two snapshots can be compared.
+fn id_of(intention: &ApiIntention) -> String {
+    let names = format!("{}\n{}", intention.source_name, intention.destination_name);
+    let hash = digest::digest(&digest::SHA256, names.as_bytes());
+    uuid::Uuid::from_bytes(hash.as_ref().first_chunk().copied().unwrap_or_default()).to_string()
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::Value;
+
+    use super::*;
+    use crate::{Contents, Row};
+
+    fn entries() -> Vec<Arc<EntryRow>> {
+        let by_path = json!([{ "Action": "allow", "HTTP": { "PathExact": "/a" } }]);
+        let sources = json!([
+            { "Name": "web", "Action": "allow" },
+            { "Name": "api", "Permissions": by_path },
+            { "Name": "far", "Action": "allow", "Peer": "east" },
+        ]);
+        let route = json!({ "Destination": { "Service": "b", "RetryOn": ["reset"] } });
+        let entries = [
+            json!({ "Kind": "service-intentions", "Name": "db", "Sources": sources }),
+            json!({ "Kind": "mesh", "TLS": { "Incoming": { "TLSMinVersion": "TLSv1_3" } } }),
+            json!({ "Kind": "service-router", "Name": "a", "Routes": [route] }),
+            json!({ "Kind": "service-resolver", "Name": "b", "LoadBalancer": { "Policy": "random" },
+                    "Subsets": { "v1": { "OnlyPassing": true } } }),
+        ];
+        entries.iter().map(|sent| Arc::new(Entry::decode(sent).unwrap().to_row())).collect()
+    }
+
+    /// The entries that an import of the export has, and the losses.
+    fn exported(version: &str) -> (Vec<Arc<EntryRow>>, Vec<String>) {
+        let (mut state, mut rows) = (vec![0x80], Vec::new());
+        let losses = write(&mut state, &entries(), version.parse().unwrap()).unwrap();
+        crate::consul::read::read(&mut &*state, &mut Contents::default(), &mut |row| {
+            rows.extend(if let Row::Entry(row) = row { Some(row) } else { None });
+            Ok(())
+        })
+        .unwrap();
+        (rows, losses)
+    }
+
+    #[test]
+    fn a_recent_version_gets_every_entry_unchanged() {
+        let (mut rows, losses) = exported("v1.21.4+ent");
+        rows.rotate_right(1);
+        assert_eq!((rows, losses), (entries(), Vec::new()));
+    }
+
+    #[test]
+    fn version_1_8_gets_ids_and_denies_what_it_cannot_check() {
+        let (rows, losses) = exported("1.8.7");
+        let intentions = Vec::from_iter(Intention::all(&rows).iter().map(Intention::shown));
+        let labels = Vec::from_iter(intentions.iter().map(ApiIntention::label));
+        assert_eq!(labels, ["api => db (deny)", "web => db (allow)"]);
+        assert!(intentions.iter().all(|intention| intention.id.parse::<uuid::Uuid>().is_ok()));
+        assert_ne!(intentions[0].id, intentions[1].id);
+        assert!(rows.iter().all(|row| row.kind != kind::MESH));
+        assert_eq!(
+            Value::from(losses),
+            json!([
+                "the intention api => db denies all calls: Consul 1.8 has no HTTP permissions",
+                "the intention far => db is left out: Consul 1.8 has no peers",
+                "mesh \"mesh\" is left out: Consul 1.8 has no such kind",
+                "service-router \"a\" loses Routes[0].Destination.RetryOn: Consul 1.8 has no such \
+                 field",
+                "service-resolver \"b\" loses LoadBalancer: Consul 1.8 has no such field",
+            ])
+        );
+    }
+
+    #[test]
+    fn a_version_needs_two_numbers_and_cannot_be_too_old() {
+        for text in ["", "1", "latest", "1.x", "1.7.14"] {
+            assert!(text.parse::<ConsulVersion>().is_err(), "{text}");
+        }
+    }
+}

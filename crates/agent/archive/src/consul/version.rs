@@ -1,0 +1,117 @@
+//! The version of Consul that an archive is written for, and what that version can hold.
+//!
+//! Source: Consul's release notes and configuration references; the entries that 1.8.7 sends.
+
+use std::fmt;
+use std::str::FromStr;
+
+use tribune_mesh_model::kind;
+
+/// A major and a minor version. Patch releases have the same records.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct ConsulVersion(u16, u16);
+
+impl ConsulVersion {
+    /// Stands for a version that has everything.
+    pub const NEWEST: ConsulVersion = ConsulVersion(u16::MAX, 0);
+    const OLDEST: ConsulVersion = ConsulVersion(1, 8);
+    pub(super) const INTENTION_ENTRIES: ConsulVersion = ConsulVersion(1, 9);
+    pub(super) const PEERS: ConsulVersion = ConsulVersion(1, 13);
+    pub(super) const JWT: ConsulVersion = ConsulVersion(1, 16);
+    pub(super) const TEMPLATED_POLICIES: ConsulVersion = ConsulVersion(1, 17);
+    pub(super) const LOOSE_HEADER_MATCHES: ConsulVersion = ConsulVersion(1, 21);
+
+    /// False for a kind of entry whose record would make this version crash.
+    pub(super) fn has_kind(self, kind: &str) -> bool {
+        let first = match kind {
+            _ if FIELDS_OF_OLDEST.iter().any(|(known, _)| *known == kind) => Self::OLDEST,
+            kind::INTENTIONS => Self::INTENTION_ENTRIES,
+            kind::MESH => ConsulVersion(1, 10),
+            kind::EXPORTS => Self::PEERS,
+            "api-gateway" | "bound-api-gateway" | "http-route" | "tcp-route"
+            | "inline-certificate" => ConsulVersion(1, 15),
+            "jwt-provider" | "sameness-group" => Self::JWT,
+            "file-system-certificate" => ConsulVersion(1, 19),
+            _ => ConsulVersion(2, 1),
+        };
+        self >= first
+    }
+
+    /// True for a field that this version is known to ignore, such as `Routes[0].Destination.X`.
+    /// Only the fields of 1.8 are listed. A field within an ignored one does not count again.
+    pub(super) fn ignores_field(self, kind: &str, path: &str) -> bool {
+        let fields = FIELDS_OF_OLDEST.iter().find(|(known, _)| *known == kind);
+        let Some((_, fields)) = fields.filter(|_| self == Self::OLDEST) else { return false };
+        let is_known = |path: &str| {
+            let mut known = fields.split_whitespace().chain(["Kind", "Name", "Meta"]);
+            known.any(|field| is_within(field, path) || is_within(path, field))
+        };
+        let path = without_positions(path);
+        !is_known(&path) && path.rsplit_once('.').is_none_or(|(parent, _)| is_known(parent))
+    }
+}
+
+/// True if `inner` is the field `outer`, or a part of it.
+fn is_within(inner: &str, outer: &str) -> bool {
+    inner.strip_prefix(outer).is_some_and(|rest| rest.is_empty() || rest.starts_with('.'))
+}
+
+fn without_positions(path: &str) -> String {
+    path.split('[').map(|part| part.split_once(']').map_or(part, |(_, rest)| rest)).collect()
+}
+
+impl FromStr for ConsulVersion {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<ConsulVersion, String> {
+        let mut numbers = text.trim().trim_start_matches('v').split('.').map(str::parse);
+        let (Some(Ok(major)), Some(Ok(minor))) = (numbers.next(), numbers.next()) else {
+            return Err(format!("{text:?} is not a version of Consul, such as 1.21.4"));
+        };
+        let version = ConsulVersion(major, minor);
+        if version < Self::OLDEST {
+            return Err(format!("Consul {version} is too old: use {} or later", Self::OLDEST));
+        }
+        Ok(version)
+    }
+}
+
+impl fmt::Display for ConsulVersion {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(out, "{}.{}", self.0, self.1)
+    }
+}
+
+/// The kinds of 1.8, with their fields. It knows each of these with all its parts.
+const FIELDS_OF_OLDEST: [(&str, &str); 7] = [
+    (kind::DEFAULTS, "Protocol MeshGateway Expose ExternalSNI"),
+    (kind::PROXY_DEFAULTS, "Config MeshGateway Expose"),
+    (
+        kind::RESOLVER,
+        "ConnectTimeout DefaultSubset Subsets Redirect.Service Redirect.ServiceSubset
+         Redirect.Namespace Redirect.Partition Redirect.Datacenter Failover.Service
+         Failover.ServiceSubset Failover.Namespace Failover.Datacenters",
+    ),
+    (
+        kind::SPLITTER,
+        "Splits.Weight Splits.Service Splits.ServiceSubset Splits.Namespace Splits.Partition",
+    ),
+    (
+        kind::ROUTER,
+        "Routes.Match.HTTP.PathExact Routes.Match.HTTP.PathPrefix Routes.Match.HTTP.PathRegex
+         Routes.Match.HTTP.Header Routes.Match.HTTP.QueryParam Routes.Match.HTTP.Methods
+         Routes.Destination.Service Routes.Destination.ServiceSubset Routes.Destination.Namespace
+         Routes.Destination.Partition Routes.Destination.PrefixRewrite
+         Routes.Destination.RequestTimeout Routes.Destination.NumRetries
+         Routes.Destination.RetryOnConnectFailure Routes.Destination.RetryOnStatusCodes",
+    ),
+    (
+        kind::INGRESS,
+        "TLS.Enabled Listeners.Port Listeners.Protocol Listeners.Services.Name
+         Listeners.Services.Hosts Listeners.Services.Meta",
+    ),
+    (
+        kind::TERMINATING,
+        "Services.Name Services.CAFile Services.CertFile Services.KeyFile Services.SNI",
+    ),
+];
