@@ -27,6 +27,8 @@ const LISTED_CAS_MAX: usize = 16;
 const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 /// Of a certificate that the agent renews itself.
 const AUTOMATIC: &str = "auto_encrypt";
+/// The use of those for connections between agents.
+pub(super) const INTERNAL_RPC: &str = "internal_rpc";
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct UsedCertificate {
@@ -55,7 +57,7 @@ impl UsedCertificate {
 
 /// The certificates in the files of a configuration. Others report a file that cannot be read.
 pub(super) fn of_files(config: &RuntimeConfig) -> Vec<UsedCertificate> {
-    let mut all = of_block("internal_rpc", &(&config.rpc_tls.files).into());
+    let mut all = of_block(INTERNAL_RPC, &(&config.rpc_tls.files).into());
     if !config.network.https.is_empty() {
         let of_https = of_block("https", &(&config.https).into());
         all.extend(of_https.into_iter().filter(|used| !used.is_ca || config.https.verify_incoming));

@@ -10,15 +10,19 @@ pub mod rotation;
 #[cfg(test)]
 mod tests;
 
+use std::collections::BTreeSet;
+use std::path::Path;
 use std::sync::Arc;
 
+use rustls::pki_types::CertificateDer;
+use rustls::pki_types::pem::PemObject as _;
 use rustls::{ALL_VERSIONS, RootCertStore, SupportedProtocolVersion, version};
 use tokio::sync::watch;
 use tribune_base::Failure;
-use tribune_client::tls::{TlsFiles, certified, identity, roots};
+use tribune_client::tls::{TlsFiles, certified, identity, read, roots};
 use tribune_config::{RuntimeConfig, TlsListener, tls_provider};
 use tribune_os::files::can_read;
-use tribune_pki::{OwnCertificate, PortTls, PortTlsSettings, server_name, trial};
+use tribune_pki::{OwnCertificate, PortTls, PortTlsSettings, keys, server_name, trial};
 
 use self::expiry::UsedCertificate;
 
@@ -71,6 +75,17 @@ impl AgentTls {
     pub fn certificates(&self) -> Vec<UsedCertificate> {
         let automatic = expiry::of_auto_encrypt(&self.automatic);
         self.of_files.borrow().iter().cloned().chain(automatic).collect()
+    }
+
+    /// The CAs of connections between agents, in PEM form. This reads their files again, and takes
+    /// nothing but certificates from them.
+    pub fn configured_cas(&self) -> Vec<String> {
+        let used = self.of_files.borrow().clone();
+        let cas = used.iter().filter(|used| used.is_ca && used.usage == expiry::INTERNAL_RPC);
+        let files: BTreeSet<_> = cas.map(|ca| Path::new(&ca.file)).collect();
+        let texts: Vec<_> = files.into_iter().flat_map(read).collect();
+        let certificates = texts.iter().flat_map(|text| CertificateDer::pem_slice_iter(text));
+        certificates.flatten().map(|der| keys::to_pem("CERTIFICATE", &der)).collect()
     }
 
     fn port_of(&self, config: &RuntimeConfig) -> Result<PortTls, Failure> {

@@ -1,5 +1,101 @@
 //! The methods `ACL.*`.
+//!
+//! Source: recordings of a Consul 1.8.7 client agent and its server, for each route below `/v1/acl/`.
 
-use crate::table::Method;
+mod legacy_rules;
+mod manage;
+mod resolve;
+#[cfg(test)]
+mod tests;
 
-pub(super) static METHODS: &[Method] = &[];
+use hyper::Method as Verb;
+use serde::{Deserialize, Serialize};
+use tribune_api::acl::{AuthMethod, BindingRule, Bootstrap, Login, Policy, Role, Token};
+use tribune_api::time::GoTime;
+use tribune_state::acl::Denial;
+
+use crate::route::RouteRequest;
+use crate::table::{Method, method};
+use crate::{Context, Reply, RpcError};
+
+pub(super) static METHODS: &[Method] = &[
+    method!(Read, "ACL.TokenRead", resolve::token),
+    method!(Read, "ACL.RoleResolve", resolve::roles),
+    method!(Read, "ACL.PolicyResolve", resolve::policies),
+    method!(LongRead, "ACL.GetPolicy", legacy_rules::of_token),
+    method!(LongRead, "ACL.TokenList", manage::list::<Token>),
+    method!(Write, "ACL.TokenSet", manage::set_token),
+    method!(Write, "ACL.TokenClone", manage::clone_token),
+    method!(Write, "ACL.TokenDelete", manage::delete::<Token>),
+    method!(Read, "ACL.PolicyRead", manage::read::<Policy>),
+    method!(LongRead, "ACL.PolicyList", manage::list::<Policy>),
+    method!(Write, "ACL.PolicySet", manage::set::<Policy>),
+    method!(Write, "ACL.PolicyDelete", manage::delete::<Policy>),
+    method!(Read, "ACL.RoleRead", manage::read::<Role>),
+    method!(LongRead, "ACL.RoleList", manage::list::<Role>),
+    method!(Write, "ACL.RoleSet", manage::set::<Role>),
+    method!(Write, "ACL.RoleDelete", manage::delete::<Role>),
+    method!(Read, "ACL.AuthMethodRead", manage::read::<AuthMethod>),
+    method!(LongRead, "ACL.AuthMethodList", manage::list::<AuthMethod>),
+    method!(Write, "ACL.AuthMethodSet", manage::set::<AuthMethod>),
+    method!(Write, "ACL.AuthMethodDelete", manage::delete::<AuthMethod>),
+    method!(Read, "ACL.BindingRuleRead", manage::read::<BindingRule>),
+    method!(LongRead, "ACL.BindingRuleList", manage::list::<BindingRule>),
+    method!(Write, "ACL.BindingRuleSet", manage::set::<BindingRule>),
+    method!(Write, "ACL.BindingRuleDelete", manage::delete::<BindingRule>),
+    method!(Write, "ACL.BootstrapTokens", bootstrap),
+    method!(Write, "ACL.Login", login),
+    method!(Write, "ACL.Logout", logout),
+    method!(Read, "ACL.ReplicationStatus", replication),
+];
+
+async fn bootstrap(context: Context, sent: Bootstrap) -> Result<Reply, RpcError> {
+    let request = RouteRequest::new(&context, Verb::PUT, "/v1/acl/bootstrap").json(&sent)?;
+    match request.send().await.json::<Token>() {
+        Ok(token) => Reply::of(&token),
+        // The agent puts these words before the refusal itself.
+        Err(RpcError::Failed(why)) => {
+            Err(RpcError::failed(why.trim_start_matches(&format!("{}: ", Denial::ServersOnly))))
+        }
+        Err(error) => Err(error),
+    }
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+struct LoginArguments {
+    auth: Login,
+}
+
+async fn login(context: Context, sent: LoginArguments) -> Result<Reply, RpcError> {
+    let request = RouteRequest::new(&context, Verb::POST, "/v1/acl/login").json(&sent.auth)?;
+    Reply::of(&request.send().await.json::<Token>()?)
+}
+
+async fn logout(context: Context, (): ()) -> Result<Reply, RpcError> {
+    if context.caller.is_anonymous() {
+        return Err(Denial::UnknownToken.into());
+    }
+    RouteRequest::new(&context, Verb::POST, "/v1/acl/logout").send().await.check()?;
+    Reply::of(&true)
+}
+
+#[derive(Default, Serialize, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+struct ReplicationStatus {
+    enabled: bool,
+    running: bool,
+    source_datacenter: String,
+    replication_type: String,
+    replicated_index: u64,
+    replicated_role_index: u64,
+    replicated_token_index: u64,
+    last_success: GoTime,
+    last_error: GoTime,
+    last_error_message: String,
+}
+
+async fn replication(context: Context, (): ()) -> Result<Reply, RpcError> {
+    let response = RouteRequest::new(&context, Verb::GET, "/v1/acl/replication").send().await;
+    Reply::of(&response.json::<ReplicationStatus>()?)
+}

@@ -1,5 +1,156 @@
-//! The methods `Internal.*`.
+//! The methods `Internal.*` for the agent's web UI and for keys, and the lists of mesh gateways.
+//!
+//! Source: the recordings in `testdata/`, and recordings of Consul 1.8.7.
 
-use crate::table::Method;
+mod keyring;
 
-pub(super) static METHODS: &[Method] = &[];
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+use tribune_api::catalog::{Node, NodeService, TextMap};
+use tribune_api::health::{CheckServiceNode, HealthCheck};
+use tribune_state::Query;
+use tribune_state::catalog::{CatalogQuery, Instance, NodeInfo};
+use tribune_state::filter::{INSTANCE, NODE_INFO};
+use tribune_state::query::{self, TypedQuery};
+
+use super::catalog::request::CatalogRequest;
+use super::catalog::rows;
+use crate::msgpack::{self, CodecError};
+use crate::table::{Method, method};
+use crate::{Context, Reply, RpcError};
+
+pub(super) static METHODS: &[Method] = &[
+    method!(LongRead, "Internal.NodeDump", all_nodes),
+    method!(Read, "Internal.NodeInfo", one_node),
+    method!(LongRead, "Internal.ServiceDump", all_instances),
+    method!(Write, "Internal.KeyringOperation", keyring::run),
+    method!(LongRead, "FederationState.ListMeshGateways", federation_gateways),
+];
+
+const MESH_GATEWAY: &str = "mesh-gateway";
+/// In the metadata of a mesh gateway that carries the traffic between servers.
+const WAN_FEDERATION: &str = "consul-wan-federation";
+
+async fn all_nodes(context: Context, request: CatalogRequest) -> Result<Reply, RpcError> {
+    let request = CatalogRequest { peer_name: request.peer_name, ..CatalogRequest::default() };
+    request.answer(&context, query::node_infos(), &NODE_INFO, |found| node_dump(found)).await
+}
+
+async fn one_node(context: Context, request: CatalogRequest) -> Result<Reply, RpcError> {
+    let wanted = query::node_info(request.node_name()?);
+    request.answer(&context, wanted, &NODE_INFO, |found| node_dump(found)).await
+}
+
+#[derive(Serialize)]
+#[serde(rename_all = "PascalCase")]
+struct NodeDump {
+    dump: Option<Vec<DumpedNode>>,
+    /// The nodes of peers.
+    imported_dump: (),
+}
+
+#[derive(Serialize)]
+#[serde(rename_all = "PascalCase")]
+struct DumpedNode {
+    #[serde(rename = "ID")]
+    id: String,
+    node: String,
+    partition: &'static str,
+    peer_name: &'static str,
+    address: String,
+    tagged_addresses: Option<TextMap>,
+    meta: Option<TextMap>,
+    services: Vec<NodeService>,
+    checks: Vec<HealthCheck>,
+}
+
+fn node_dump(found: &[NodeInfo]) -> Result<Bytes, CodecError> {
+    let dumped = |info: &NodeInfo| {
+        let Node { id, node, address, tagged_addresses, meta, .. } = info.node.as_ref().into();
+        DumpedNode {
+            id,
+            node,
+            partition: "",
+            peer_name: "",
+            address,
+            tagged_addresses,
+            meta,
+            services: info.services.iter().map(|row| rows::service(row)).collect(),
+            checks: info.checks.iter().map(|row| row.as_ref().into()).collect(),
+        }
+    };
+    let dump = (!found.is_empty()).then(|| found.iter().map(dumped).collect());
+    msgpack::encode(&NodeDump { dump, imported_dump: () })
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+struct InstanceSelection {
+    /// The kind counts only with this, since the usual kind is empty.
+    use_service_kind: bool,
+    service_kind: String,
+    peer_name: Option<String>,
+}
+
+#[derive(Serialize)]
+#[serde(rename_all = "PascalCase")]
+struct ServiceDump {
+    nodes: Vec<CheckServiceNode>,
+    /// The instances of peers.
+    imported_nodes: (),
+    /// Which gateway serves which service. The UI of a newer agent would show it in its list.
+    gateways: (),
+}
+
+/// Proxies ask for one kind, to find the mesh gateways.
+async fn all_instances(context: Context, selection: InstanceSelection) -> Result<Reply, RpcError> {
+    let InstanceSelection { use_service_kind, service_kind, peer_name } = selection;
+    let all = query::all_instances();
+    if !use_service_kind || peer_name.as_ref().is_some_and(|name| !name.is_empty()) {
+        let request = CatalogRequest { peer_name, ..CatalogRequest::default() };
+        return request.answer(&context, all, &INSTANCE, |found| service_dump(found.iter())).await;
+    }
+    let query = Query::Catalog(CatalogQuery {
+        what: all.query,
+        node_meta: TextMap::new(),
+        filter: context.filter(&INSTANCE)?,
+        near: None,
+    });
+    let found = context.read(TypedQuery { query, rows: all.rows }).await?;
+    let encode = move |found: &Vec<Instance>| {
+        service_dump(found.iter().filter(|instance| instance.service.kind == service_kind))
+    };
+    context.own_reply(&found, encode).await
+}
+
+fn service_dump<'a>(found: impl Iterator<Item = &'a Instance>) -> Result<Bytes, CodecError> {
+    let nodes = found.map(rows::instance).collect();
+    msgpack::encode(&ServiceDump { nodes, imported_nodes: (), gateways: () })
+}
+
+#[derive(Serialize)]
+#[serde(rename_all = "PascalCase")]
+struct FederationGateways {
+    datacenter_nodes: BTreeMap<String, Vec<CheckServiceNode>>,
+}
+
+/// Only those of this datacenter: Tribune's servers reach each other directly, so a gateway finds
+/// the others with `Internal.ServiceDump`.
+async fn federation_gateways(context: Context, (): ()) -> Result<Reply, RpcError> {
+    let found = context.read(query::all_instances()).await?;
+    let datacenter = context.api.config.node.datacenter.clone();
+    let encode = move |found: &Vec<Instance>| {
+        let gateways = found.iter().filter(|instance| carries_federation(instance));
+        let gateways: Vec<_> = gateways.map(rows::instance).collect();
+        let own = (!gateways.is_empty()).then_some((datacenter, gateways));
+        msgpack::encode(&FederationGateways { datacenter_nodes: own.into_iter().collect() })
+    };
+    context.own_reply(&found, encode).await
+}
+
+fn carries_federation(Instance { service, .. }: &Instance) -> bool {
+    let flag = service.meta.as_ref().and_then(|meta| meta.get(WAN_FEDERATION));
+    service.kind == MESH_GATEWAY && flag.is_some_and(|flag| flag == "1")
+}

@@ -1,0 +1,205 @@
+//! `ACL.GetPolicy`: all rules of a token, in the form of Consul before 1.4.
+//!
+//! An agent before 1.11 uses this after its start, until it notices that the servers are newer. That
+//! form has only rules for prefixes. So a rule for one name becomes a prefix, and each prefix that is
+//! one byte longer gets back what it had without that rule.
+
+use std::collections::BTreeSet;
+
+use bytes::Bytes;
+use serde::ser::SerializeMap as _;
+use serde::{Deserialize, Serialize, Serializer};
+use tribune_api::acl::Credential;
+use tribune_cluster::Consistency;
+use tribune_state::acl::{Access, Authorizer, Denial, NamedRules, Resource, TokenRules};
+
+use crate::msgpack::RawBytes;
+use crate::{Context, Reply, RpcError};
+
+/// Each rule for one name takes 257 rules here, or about 10 KiB.
+const EXACT_RULES_MAX: usize = 256;
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+pub(super) struct TokenSecret {
+    #[serde(rename = "ACL")]
+    secret: Credential,
+}
+
+#[derive(Serialize)]
+#[serde(rename_all = "PascalCase")]
+struct RulesReply {
+    e_tag: String,
+    /// The default policy. It never decides, since each kind has a rule for the empty prefix.
+    parent: &'static str,
+    policy: LegacyPolicy,
+    #[serde(rename = "TTL")]
+    ttl_ns: u64,
+}
+
+#[derive(Serialize)]
+#[serde(rename_all = "PascalCase")]
+struct LegacyPolicy {
+    #[serde(rename = "ID")]
+    id: String,
+    #[serde(rename = "ACL")]
+    acl: String,
+    keyring: String,
+    operator: String,
+    agents: Vec<PrefixRule>,
+    events: Vec<PrefixRule>,
+    keys: Vec<PrefixRule>,
+    nodes: Vec<PrefixRule>,
+    prepared_queries: Vec<PrefixRule>,
+    services: Vec<PrefixRule>,
+    sessions: Vec<PrefixRule>,
+}
+
+pub(super) async fn of_token(context: Context, token: TokenSecret) -> Result<Reply, RpcError> {
+    let caller = token.secret.expose().into();
+    let rights = context.api.cluster.rights(caller, Consistency::Default).await?;
+    let verdicts = Verdicts::new(rights.rules().ok_or(Denial::Disabled)?)?;
+    let id = format!("{:016x}", rights.fingerprint());
+    let single = |resource| access(&verdicts.by_all_rules, resource, b"").to_string();
+    let policy = LegacyPolicy {
+        id: id.clone(),
+        acl: single(Resource::Acl),
+        keyring: single(Resource::Keyring),
+        operator: single(Resource::Operator),
+        agents: verdicts.rules(Resource::Agent),
+        events: verdicts.rules(Resource::Event),
+        keys: verdicts.rules(Resource::Key),
+        nodes: verdicts.rules(Resource::Node),
+        prepared_queries: verdicts.rules(Resource::Query),
+        services: verdicts.rules(Resource::Service),
+        sessions: verdicts.rules(Resource::Session),
+    };
+    let ttl = context.home.config.security.acl_token_ttl;
+    let ttl_ns = u64::try_from(ttl.as_nanos()).unwrap_or_default();
+    Reply::of(&RulesReply { e_tag: id, parent: "deny", policy, ttl_ns })
+}
+
+struct Verdicts<'a> {
+    policies: &'a [NamedRules],
+    by_all_rules: Authorizer,
+    by_prefixes: Authorizer,
+}
+
+impl<'a> Verdicts<'a> {
+    fn new(token: &'a TokenRules) -> Result<Verdicts<'a>, RpcError> {
+        let rules = token.policies.iter().flat_map(|policy| policy.rules.iter());
+        if rules.filter(|rule| !rule.is_prefix).count() > EXACT_RULES_MAX {
+            return Err(RpcError::failed(format!(
+                "this token has more than {EXACT_RULES_MAX} rules for single names, and the agent \
+                 has just started: try again in 30 seconds"
+            )));
+        }
+        let only_prefixes = |policy: &NamedRules| NamedRules {
+            name: policy.name.clone(),
+            rules: policy.rules.iter().filter(|rule| rule.is_prefix).cloned().collect(),
+        };
+        let prefixes: Vec<_> = token.policies.iter().map(only_prefixes).collect();
+        Ok(Verdicts {
+            policies: &token.policies,
+            by_all_rules: Authorizer::new(&token.policies, token.allows_by_default),
+            by_prefixes: Authorizer::new(&prefixes, token.allows_by_default),
+        })
+    }
+
+    fn rules(&self, resource: Resource) -> Vec<PrefixRule> {
+        let (mut prefixes, mut exact) = (BTreeSet::from([Vec::new()]), BTreeSet::new());
+        let rules = self.policies.iter().flat_map(|policy| policy.rules.iter());
+        for rule in rules.filter(|rule| rule.resource == resource) {
+            let name = rule.name.as_bytes();
+            prefixes.insert(name.to_vec());
+            if !rule.is_prefix && exact.insert(name) {
+                prefixes.extend((0..=u8::MAX).map(|byte| [name, &[byte]].concat()));
+            }
+        }
+        let rule = |prefix: Vec<u8>| {
+            let judge = match exact.contains(prefix.as_slice()) {
+                true => &self.by_all_rules,
+                false => &self.by_prefixes,
+            };
+            let is_service = resource == Resource::Service;
+            PrefixRule {
+                resource,
+                access: access(judge, resource, &prefix),
+                intentions: is_service.then(|| access(judge, Resource::Intention, &prefix)),
+                prefix: prefix.into(),
+            }
+        };
+        prefixes.into_iter().map(rule).collect()
+    }
+}
+
+/// The most that is allowed for a name.
+fn access(authorizer: &Authorizer, resource: Resource, name: &[u8]) -> Access {
+    let exists = |access: &Access| *access != Access::List || resource == Resource::Key;
+    let mut levels = [Access::Write, Access::List, Access::Read].into_iter().filter(exists);
+    levels.find(|access| authorizer.allows(resource.need(*access, name))).unwrap_or(Access::Deny)
+}
+
+struct PrefixRule {
+    resource: Resource,
+    prefix: Bytes,
+    access: Access,
+    intentions: Option<Access>,
+}
+
+impl Serialize for PrefixRule {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        let name_field = match self.resource {
+            Resource::Agent | Resource::Session => "Node",
+            Resource::Event => "Event",
+            Resource::Node | Resource::Service => "Name",
+            _ => "Prefix",
+        };
+        let mut fields = serializer.serialize_map(None)?;
+        fields.serialize_entry(name_field, &RawBytes(&self.prefix))?;
+        fields.serialize_entry("Policy", &self.access.to_string())?;
+        if let Some(intentions) = self.intentions {
+            fields.serialize_entry("Intentions", &intentions.to_string())?;
+        }
+        fields.end()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+    use tribune_state::acl::Rule;
+
+    use super::*;
+
+    fn any_rule() -> impl Strategy<Value = Rule> {
+        let access =
+            prop::sample::select(&[Access::Read, Access::List, Access::Write, Access::Deny]);
+        ("[ab]{0,2}", any::<bool>(), access).prop_map(|(name, is_prefix, access)| Rule {
+            resource: Resource::Key,
+            is_prefix,
+            name,
+            access,
+        })
+    }
+
+    proptest! {
+        #![proptest_config(ProptestConfig::with_cases(64))]
+
+        #[test]
+        fn the_longest_prefix_has_the_verdict_of_the_servers(
+            rules in prop::collection::vec(any_rule(), 0..6),
+            allows_by_default: bool,
+            names in prop::collection::vec("[abé]{0,3}", 8),
+        ) {
+            let policies = vec![NamedRules { name: "test".into(), rules: rules.into() }];
+            let token = TokenRules { policies, ..TokenRules::none(allows_by_default) };
+            let verdicts = Verdicts::new(&token).unwrap();
+            let sent = verdicts.rules(Resource::Key);
+            for name in names.iter().map(String::as_bytes) {
+                let longest = sent.iter().rfind(|rule| name.starts_with(&rule.prefix)).unwrap();
+                prop_assert_eq!(longest.access, access(&verdicts.by_all_rules, Resource::Key, name));
+            }
+        }
+    }
+}

@@ -1,0 +1,143 @@
+//! Reads and writes tokens, policies, roles, auth methods and binding rules, through their routes.
+
+use std::collections::BTreeMap;
+
+use hyper::{Method, StatusCode};
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+use tribune_api::acl::{AuthMethod, BindingRule, Policy, Role, Token};
+
+use crate::route::RouteRequest;
+use crate::{Context, Reply, RpcError};
+
+/// A kind of row: its routes, and the fields of the replies that contain it.
+pub(super) trait Noun: Default + Serialize + DeserializeOwned + Send + Sync {
+    const PATH: &'static str;
+    const LIST_PATH: &'static str;
+    const FIELD: &'static str;
+    const LIST_FIELD: &'static str;
+
+    fn id(&self) -> &str;
+
+    /// The agent ignores this reply, but its type must be right.
+    fn deleted(id: &str) -> Result<Reply, RpcError>;
+}
+
+macro_rules! noun {
+    ($row:ident.$id:ident, $path:literal, $list_path:literal, $list_field:literal, $deleted:expr) => {
+        impl Noun for $row {
+            const PATH: &'static str = $path;
+            const LIST_PATH: &'static str = $list_path;
+            const FIELD: &'static str = stringify!($row);
+            const LIST_FIELD: &'static str = $list_field;
+
+            fn id(&self) -> &str {
+                &self.$id
+            }
+
+            fn deleted(id: &str) -> Result<Reply, RpcError> {
+                $deleted(id)
+            }
+        }
+    };
+}
+
+noun!(Token.accessor_id, "/v1/acl/token", "/v1/acl/tokens", "Tokens", Reply::of);
+noun!(Policy.id, "/v1/acl/policy", "/v1/acl/policies", "Policies", Reply::of);
+noun!(Role.id, "/v1/acl/role", "/v1/acl/roles", "Roles", Reply::of);
+noun!(AuthMethod.name, "/v1/acl/auth-method", "/v1/acl/auth-methods", "AuthMethods", done);
+noun!(BindingRule.id, "/v1/acl/binding-rule", "/v1/acl/binding-rules", "BindingRules", done);
+
+fn done(_id: &str) -> Result<Reply, RpcError> {
+    Reply::of(&true)
+}
+
+/// One row, by its id or else by its name.
+#[derive(Default, Deserialize)]
+#[serde(default)]
+pub(super) struct RowName {
+    #[serde(rename = "TokenID", alias = "PolicyID", alias = "RoleID")]
+    #[serde(alias = "BindingRuleID", alias = "AuthMethodName")]
+    id: String,
+    #[serde(rename = "PolicyName", alias = "RoleName")]
+    name: String,
+}
+
+pub(super) async fn read<N: Noun>(context: Context, row: RowName) -> Result<Reply, RpcError> {
+    let request = RouteRequest::get(&context, N::PATH);
+    let request = match row.name.as_str() {
+        "" => request.name(&row.id),
+        name => request.name("name").name(name),
+    };
+    let response = request.send().await;
+    let found = response.json_if_found::<N>()?;
+    Reply::with_meta(response.meta(), &BTreeMap::from([(N::FIELD, found)]))
+}
+
+/// What the rows of a list must be linked to.
+#[derive(Default, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub(super) struct ListFilter {
+    policy: String,
+    role: String,
+    auth_method: String,
+    service_name: String,
+}
+
+pub(super) async fn list<N: Noun>(context: Context, filter: ListFilter) -> Result<Reply, RpcError> {
+    let mut request = RouteRequest::get(&context, N::LIST_PATH);
+    for (parameter, value) in [
+        ("policy", filter.policy),
+        ("role", filter.role),
+        ("authmethod", filter.auth_method),
+        ("servicename", filter.service_name),
+    ] {
+        if !value.is_empty() {
+            request = request.param(parameter, value);
+        }
+    }
+    let response = request.send().await;
+    let rows = response.json::<Vec<N>>()?;
+    Reply::with_meta(response.meta(), &BTreeMap::from([(N::LIST_FIELD, rows)]))
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+pub(super) struct SentRow<N> {
+    #[serde(rename = "ACLToken", alias = "Policy", alias = "Role")]
+    #[serde(alias = "BindingRule", alias = "AuthMethod")]
+    row: N,
+    /// Only a token may be created with an id.
+    #[serde(rename = "Create")]
+    is_new: bool,
+}
+
+/// A row without an id is created.
+pub(super) async fn set<N: Noun>(context: Context, sent: SentRow<N>) -> Result<Reply, RpcError> {
+    put(RouteRequest::new(&context, Method::PUT, N::PATH).name(sent.row.id()), &sent.row).await
+}
+
+pub(super) async fn set_token(context: Context, sent: SentRow<Token>) -> Result<Reply, RpcError> {
+    match sent.is_new {
+        true => put(RouteRequest::new(&context, Method::PUT, Token::PATH), &sent.row).await,
+        false => set(context, sent).await,
+    }
+}
+
+pub(super) async fn clone_token(context: Context, sent: SentRow<Token>) -> Result<Reply, RpcError> {
+    let request = RouteRequest::new(&context, Method::PUT, Token::PATH).name(sent.row.id());
+    put(request.name("clone"), &sent.row).await
+}
+
+async fn put<N: Noun>(request: RouteRequest<'_>, row: &N) -> Result<Reply, RpcError> {
+    Reply::of(&request.json(row)?.send().await.json::<N>()?)
+}
+
+/// As on a server of Consul 1.8, deleting a row that does not exist succeeds.
+pub(super) async fn delete<N: Noun>(context: Context, row: RowName) -> Result<Reply, RpcError> {
+    let response = RouteRequest::new(&context, Method::DELETE, N::PATH).name(&row.id).send().await;
+    if response.status() != StatusCode::NOT_FOUND {
+        response.check()?;
+    }
+    N::deleted(&row.id)
+}

@@ -1,0 +1,266 @@
+//! Gives an agent a token, its roles and its policies, from which it decides on its own data.
+//!
+//! The agent must reach the verdict of the servers, whatever its version is. So a policy has the
+//! rules that the servers have parsed, printed in plain HCL, and a templated policy becomes a link
+//! to a stand-in policy with its rules.
+//! Invariant: without `acl:read`, a token shows only its own roles and policies.
+
+use std::collections::BTreeSet;
+
+use hyper::StatusCode;
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+use tribune_api::acl::{Credential, Link, Policy, Role, Token};
+use tribune_cluster::{Consistency, Read};
+use tribune_http_api::{Api, HttpError};
+use tribune_state::acl::templates::Template;
+use tribune_state::acl::{AclKind, AclQuery, AclRow, Denial, Details, Grant, to_hcl};
+use tribune_state::ids::is_same_datacenter;
+use tribune_state::secret::HIDDEN;
+use tribune_state::{Caller, Source, query};
+
+use crate::route::RouteRequest;
+use crate::{Context, QueryMeta, Reply, RpcError};
+
+/// The most roles or policies in one call. Each costs a read.
+const IDS_MAX: usize = 10_000;
+/// Between the template and its variable in the id of a stand-in policy. No stored id contains it.
+const STAND_IN_SEPARATOR: char = ':';
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+pub(super) struct TokenName {
+    #[serde(rename = "TokenID")]
+    id: Credential,
+    #[serde(rename = "TokenIDType")]
+    kind: IdKind,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(rename_all = "lowercase")]
+enum IdKind {
+    #[default]
+    Secret,
+    Accessor,
+}
+
+#[derive(Serialize)]
+#[serde(rename_all = "PascalCase")]
+struct TokenReply<'a> {
+    token: Option<Token>,
+    redacted: bool,
+    /// An agent accepts a local token only from its own datacenter.
+    source_datacenter: &'a str,
+}
+
+pub(super) async fn token(context: Context, name: TokenName) -> Result<Reply, RpcError> {
+    let datacenter = &context.api.config.node.datacenter;
+    let (token, meta) = match name.kind {
+        IdKind::Accessor => by_accessor(&context, name.id.expose()).await?,
+        IdKind::Secret => match own_token(&context, &context.api, name.id.expose().into()).await? {
+            // An agent resolves a token with a stale read. Other reads are for `acl/token/self`.
+            Some((row, meta)) if context.options.allow_stale => {
+                (Some(token_for_agent(&row, datacenter)?), meta)
+            }
+            Some((row, meta)) => (Some(in_api_form(&row)?), meta),
+            None => (None, tribune_http_api::meta::Meta::unread().into()),
+        },
+    };
+    let redacted = token.as_ref().is_some_and(|token| token.secret_id.expose() == HIDDEN);
+    Reply::with_meta(meta, &TokenReply { token, redacted, source_datacenter: datacenter })
+}
+
+async fn by_accessor(context: &Context, id: &str) -> Result<(Option<Token>, QueryMeta), RpcError> {
+    let response = RouteRequest::get(context, "/v1/acl/token").name(id).send().await;
+    let is_missing = response.status() == StatusCode::FORBIDDEN
+        && response.0.body.starts_with(b"token does not exist");
+    Ok((if is_missing { None } else { Some(response.json()?) }, response.meta()))
+}
+
+/// The token with the secret of `holder`. An agent asks for the anonymous one as `anonymous`.
+async fn own_token(
+    context: &Context,
+    api: &Api,
+    holder: Caller,
+) -> Result<Option<(AclRow, QueryMeta)>, RpcError> {
+    if holder.is_anonymous() {
+        return Ok(None);
+    }
+    let is_unknown =
+        |error: &HttpError| error.denial.as_ref().is_some_and(Denial::is_unknown_token);
+    let mut options = context.read_options();
+    options.read.caller = holder;
+    let mut found = api.read(query::acl(AclQuery::OwnToken), &options).await;
+    // The token may be newer than the state of this server, and the agent would cache its absence.
+    if found.as_ref().is_err_and(is_unknown)
+        && options.read.consistency == Consistency::Stale
+        && api.cluster.contact().known_leader
+    {
+        options.read.consistency = Consistency::Default;
+        found = api.read(query::acl(AclQuery::OwnToken), &options).await;
+    }
+    match found {
+        Ok(rows) => {
+            Ok(rows.first().map(|row| (row.clone(), api.meta(rows.shared(), &options).into())))
+        }
+        Err(error) if is_unknown(&error) => Ok(None),
+        Err(error) => Err(error.into()),
+    }
+}
+
+/// `acl/token/self?stale` shows this too, so identities stay unless an agent would misread them.
+fn token_for_agent(row: &AclRow, datacenter: &str) -> Result<Token, RpcError> {
+    let is_plain = |grant: &Grant| match grant {
+        Grant::Service { datacenters, .. } => {
+            datacenters.is_empty() || datacenters.iter().any(|name| name == datacenter)
+        }
+        Grant::Node { datacenter: name, .. } => name == datacenter,
+        Grant::Link { .. } | Grant::Template { .. } => false,
+    };
+    let mut token: Token = in_api_form(row)?;
+    token.templated_policies.clear();
+    let others = row.grants().iter().filter(|grant| !is_plain(grant));
+    token.policies.extend(others.filter_map(|grant| stand_in_link(grant, datacenter)));
+    Ok(token)
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+pub(super) struct Ids {
+    #[serde(rename = "RoleIDs", alias = "PolicyIDs")]
+    ids: BTreeSet<String>,
+}
+
+#[derive(Serialize)]
+#[serde(rename_all = "PascalCase")]
+struct RolesReply {
+    roles: Vec<Role>,
+}
+
+pub(super) async fn roles(context: Context, Ids { ids }: Ids) -> Result<Reply, RpcError> {
+    let (token, meta) = caller_token(&context, &ids).await?;
+    let own = linked_ids(&token, AclKind::Role).collect();
+    let rows = own_rows(&context, AclKind::Role, ids, own).await?;
+    let datacenter = &context.home.config.node.datacenter;
+    let roles = rows.iter().map(|row| role_for_agent(row, datacenter));
+    Reply::with_meta(meta, &RolesReply { roles: roles.collect::<Result<_, _>>()? })
+}
+
+/// No user sees this form, so it has only links.
+fn role_for_agent(row: &AclRow, datacenter: &str) -> Result<Role, RpcError> {
+    let mut role: Role = in_api_form(row)?;
+    role.service_identities.clear();
+    role.node_identities.clear();
+    role.templated_policies.clear();
+    role.policies.extend(row.grants().iter().filter_map(|grant| stand_in_link(grant, datacenter)));
+    Ok(role)
+}
+
+#[derive(Serialize)]
+#[serde(rename_all = "PascalCase")]
+struct PoliciesReply {
+    policies: Vec<Policy>,
+}
+
+pub(super) async fn policies(context: Context, Ids { mut ids }: Ids) -> Result<Reply, RpcError> {
+    let (token, meta) = caller_token(&context, &ids).await?;
+    let mut own: BTreeSet<_> = linked_ids(&token, AclKind::Policy).collect();
+    for id in linked_ids(&token, AclKind::Role) {
+        let role = stored_row(&context, AclKind::Role, id).await?;
+        own.extend(role.iter().flat_map(|role| linked_ids(role, AclKind::Policy)));
+    }
+    // These follow from their ids, so they tell the caller nothing.
+    let stand_ins: Vec<_> = ids.extract_if(.., |id| id.contains(STAND_IN_SEPARATOR)).collect();
+    let mut rows = own_rows(&context, AclKind::Policy, ids, own).await?;
+    rows.extend(stand_ins.iter().filter_map(|id| stand_in_policy(id)));
+    let encode = async move {
+        let policies = rows.into_iter().map(policy_for_agent).collect::<Result<_, _>>()?;
+        Reply::with_meta(meta, &PoliciesReply { policies })
+    };
+    // A policy may have thousands of rules.
+    context.home.long_work.run(encode).await?
+}
+
+/// The agent caches parsed rules by the hash, which follows from this text.
+fn policy_for_agent(mut row: AclRow) -> Result<Policy, RpcError> {
+    if let Details::Policy(policy) = &mut row.details {
+        policy.text = to_hcl(&policy.rules);
+        policy.datacenters.iter_mut().for_each(|name| name.make_ascii_lowercase());
+    }
+    in_api_form(&row)
+}
+
+/// The token that authorises a call for these ids. Only this datacenter's state is read for it.
+async fn caller_token(
+    context: &Context,
+    ids: &BTreeSet<String>,
+) -> Result<(AclRow, QueryMeta), RpcError> {
+    if ids.len() > IDS_MAX {
+        return Err(RpcError::failed(format!("a token has more than {IDS_MAX} roles or policies")));
+    }
+    let holder = context.caller.or(&"anonymous".into());
+    Ok(own_token(context, &context.home, holder).await?.ok_or(Denial::UnknownToken)?)
+}
+
+fn linked_ids(row: &AclRow, wanted: AclKind) -> impl Iterator<Item = String> {
+    row.grants().iter().filter_map(move |grant| match grant {
+        Grant::Link { kind, id, .. } if *kind == wanted => Some(id.clone()),
+        _ => None,
+    })
+}
+
+/// The wanted rows, without deleted ones. A row of others is refused, not left out: the agent would
+/// cache it as deleted for all tokens. After a refusal it reads the token again.
+async fn own_rows(
+    context: &Context,
+    kind: AclKind,
+    wanted: BTreeSet<String>,
+    own: BTreeSet<String>,
+) -> Result<Vec<AclRow>, RpcError> {
+    let mut rows = Vec::new();
+    for id in wanted {
+        match stored_row(context, kind, id).await? {
+            Some(row) if own.contains(&row.id) => rows.push(row),
+            Some(_) => return Err(Denial::ServersOnly.into()),
+            None => {}
+        }
+    }
+    Ok(rows)
+}
+
+/// Reads with the permissions of the server.
+async fn stored_row(
+    context: &Context,
+    kind: AclKind,
+    id: String,
+) -> Result<Option<AclRow>, RpcError> {
+    let consistency = context.options.consistency();
+    let read = Read { consistency, source: Source::Agent, ..Read::of(&Caller::Server) };
+    let rows = context.home.cluster.read(query::acl(AclQuery::Get(kind, id)), read).await?;
+    Ok(rows.first().cloned())
+}
+
+/// For an identity or a templated policy that holds in this datacenter.
+fn stand_in_link(grant: &Grant, datacenter: &str) -> Option<Link> {
+    let (template, variable, datacenters) = grant.template()?;
+    let holds = datacenters.is_empty()
+        || datacenters.iter().any(|name| is_same_datacenter(name, datacenter));
+    let id = format!("{template}{STAND_IN_SEPARATOR}{variable}");
+    holds.then(|| Link { id, name: template.to_owned() })
+}
+
+fn stand_in_policy(id: &str) -> Option<AclRow> {
+    let (template, variable) = id.split_once(STAND_IN_SEPARATOR)?;
+    let policy = Policy { id: id.to_owned(), name: template.to_owned(), ..Policy::default() };
+    let mut row = AclRow::from(policy);
+    if let Details::Policy(policy) = &mut row.details {
+        policy.rules = (Template::named(template)?.rules)(variable).into();
+    }
+    Some(row)
+}
+
+fn in_api_form<T: DeserializeOwned>(row: &AclRow) -> Result<T, RpcError> {
+    serde_json::from_value(row.into()).map_err(|error| {
+        RpcError::failed(format!("cannot convert the {} {}: {error}", row.kind().noun(), row.id))
+    })
+}

@@ -1,0 +1,97 @@
+//! What a token may see through the methods of access control.
+
+use serde_json::{Value, json};
+
+use crate::RpcError;
+use crate::testing::{ROOT_TOKEN, TestServer};
+
+async fn create(server: &TestServer, noun: &str, row: Value) -> Value {
+    server.http(&format!("PUT /v1/acl/{noun}"), &row.to_string()).await
+}
+
+async fn by_secret(server: &TestServer, secret: &Value) -> Value {
+    let arguments = json!({"TokenID": secret, "TokenIDType": "secret", "AllowStale": true});
+    server.call("ACL.TokenRead", &arguments).await.unwrap()["Token"].take()
+}
+
+#[tokio::test]
+async fn a_token_resolves_only_its_own_roles_and_policies() {
+    let server = TestServer::with_acl().await;
+    let rules = r#"{"KEY": {"a": {"policy": "READ"}}}"#;
+    let own = create(&server, "policy", json!({"Name": "own", "Rules": rules})).await;
+    let other = create(&server, "policy", json!({"Name": "other"})).await;
+    let role = create(&server, "role", json!({"Name": "own", "Policies": [{"Name": "own"}]})).await;
+    let other_role = create(&server, "role", json!({"Name": "other"})).await;
+    let token = create(&server, "token", json!({"Roles": [{"Name": "own"}]})).await;
+    let resolve = async |method: &str, field: &str, row: &Value, token: &Value| {
+        server.call(method, &json!({field: [row["ID"]], "Token": token})).await
+    };
+    let (secret, denied) = (&token["SecretID"], Err(RpcError::failed("Permission denied")));
+
+    let roles = resolve("ACL.RoleResolve", "RoleIDs", &role, secret).await.unwrap();
+    assert_eq!(roles["Roles"][0]["Policies"][0]["ID"], own["ID"]);
+    let policies = resolve("ACL.PolicyResolve", "PolicyIDs", &own, secret).await.unwrap();
+    assert_eq!(policies["Policies"][0]["Rules"], "\nkey \"a\" {\n\tpolicy = \"read\"\n}");
+    assert_eq!(resolve("ACL.RoleResolve", "RoleIDs", &other_role, secret).await, denied);
+    assert_eq!(resolve("ACL.PolicyResolve", "PolicyIDs", &other, secret).await, denied);
+    assert_eq!(resolve("ACL.PolicyResolve", "PolicyIDs", &own, &json!("")).await, denied);
+    let by_accessor = resolve("ACL.PolicyResolve", "PolicyIDs", &own, &token["AccessorID"]).await;
+    assert_eq!(by_accessor, Err(RpcError::failed("ACL not found")));
+
+    server.http(&format!("DELETE /v1/acl/policy/{}", own["ID"].as_str().unwrap()), "").await;
+    let deleted = resolve("ACL.PolicyResolve", "PolicyIDs", &own, secret).await.unwrap();
+    assert_eq!(deleted["Policies"], json!([]));
+}
+
+#[tokio::test]
+async fn only_the_holder_and_those_who_make_tokens_see_a_secret() {
+    let server = TestServer::with_acl().await;
+    create(&server, "policy", json!({"Name": "reader", "Rules": "acl = \"read\""})).await;
+    let reader = create(&server, "token", json!({"Policies": [{"Name": "reader"}]})).await;
+    let token = create(&server, "token", json!({})).await;
+    let by_accessor = async |caller: &Value| {
+        let name =
+            json!({"TokenID": token["AccessorID"], "TokenIDType": "accessor", "Token": caller});
+        server.call("ACL.TokenRead", &name).await
+    };
+
+    assert_eq!(by_secret(&server, &token["SecretID"]).await["AccessorID"], token["AccessorID"]);
+    for no_secret in [&token["AccessorID"], &json!(""), &json!("<hidden>")] {
+        assert_eq!(by_secret(&server, no_secret).await, Value::Null);
+    }
+    let shown = by_accessor(&json!(ROOT_TOKEN)).await.unwrap();
+    assert_eq!(
+        (&shown["Token"]["SecretID"], &shown["Redacted"]),
+        (&token["SecretID"], &json!(false))
+    );
+    let hidden = by_accessor(&reader["SecretID"]).await.unwrap();
+    assert_eq!(
+        (&hidden["Token"]["SecretID"], &hidden["Redacted"]),
+        (&json!("<hidden>"), &json!(true))
+    );
+    let list = server.call("ACL.TokenList", &json!({"Token": reader["SecretID"]})).await.unwrap();
+    assert!(list["Tokens"].as_array().unwrap().iter().all(|row| row["SecretID"] == "<hidden>"));
+    for refused in [by_accessor(&json!("")).await, server.call("ACL.TokenList", &json!({})).await] {
+        assert!(refused.unwrap_err().to_string().starts_with("Permission denied"));
+    }
+}
+
+#[tokio::test]
+async fn a_templated_policy_reaches_an_agent_as_a_policy_if_it_holds_in_its_datacenter() {
+    let server = TestServer::with_acl().await;
+    let templated = json!([
+        {"TemplateName": "builtin/node", "TemplateVariables": {"Name": "n1"}, "Datacenters": ["DC1"]},
+        {"TemplateName": "builtin/nomad-server", "Datacenters": ["dc2"]},
+    ]);
+    let sent =
+        json!({"ACLToken": {"TemplatedPolicies": templated}, "Create": true, "Token": ROOT_TOKEN});
+    let made = server.call("ACL.TokenSet", &sent).await.unwrap();
+    assert_eq!(made["TemplatedPolicies"][0]["TemplateVariables"], json!({"Name": "n1"}));
+
+    let token = by_secret(&server, &made["SecretID"]).await;
+    assert_eq!(token["Policies"], json!([{"ID": "builtin/node:n1", "Name": "builtin/node"}]));
+    let wanted = json!({"PolicyIDs": ["builtin/node:n1"], "Token": made["SecretID"]});
+    let reply = server.call("ACL.PolicyResolve", &wanted).await.unwrap();
+    let rules = reply["Policies"][0]["Rules"].as_str().unwrap();
+    assert!(rules.starts_with("\nnode \"n1\" {\n\tpolicy = \"write\""), "{rules}");
+}

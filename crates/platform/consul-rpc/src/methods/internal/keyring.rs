@@ -1,0 +1,56 @@
+//! `Internal.KeyringOperation`: lists and changes the keys of gossip, through their route.
+//!
+//! Source: the replies of a Consul 1.8.7 server. Client agents of that version do not call it.
+
+use hyper::Method;
+use serde::{Deserialize, Serialize};
+use tribune_api::acl::Credential;
+use tribune_api::operator::keys::{KeyringChange, PoolKeyring};
+
+use crate::route::RouteRequest;
+use crate::{Context, Reply, RpcError};
+
+#[derive(Default, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub(super) struct KeyringCall {
+    operation: Operation,
+    key: Credential,
+    relay_factor: u8,
+    local_only: bool,
+}
+
+#[derive(Clone, Copy, Default, PartialEq, Eq, Deserialize)]
+#[serde(rename_all = "lowercase")]
+enum Operation {
+    #[default]
+    List,
+    Install,
+    Use,
+    Remove,
+}
+
+#[derive(Serialize)]
+#[serde(rename_all = "PascalCase")]
+struct KeyringReply {
+    responses: Vec<PoolKeyring>,
+}
+
+/// If a pool fails, the whole call fails, with the text that names it.
+pub(super) async fn run(context: Context, call: KeyringCall) -> Result<Reply, RpcError> {
+    let method = match call.operation {
+        Operation::List => Method::GET,
+        Operation::Install => Method::POST,
+        Operation::Use => Method::PUT,
+        Operation::Remove => Method::DELETE,
+    };
+    let request = RouteRequest::new(&context, method, "/v1/operator/keyring")
+        .param("relay-factor", call.relay_factor)
+        .param("local-only", call.local_only);
+    let responses = if call.operation == Operation::List {
+        request.send().await.json()?
+    } else {
+        request.json(&KeyringChange { key: call.key })?.send().await.check()?;
+        Vec::new()
+    };
+    Reply::of(&KeyringReply { responses })
+}

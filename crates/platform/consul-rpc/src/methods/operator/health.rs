@@ -1,0 +1,162 @@
+//! The health of the servers, in the two forms from which agents make their responses.
+
+use std::collections::BTreeMap;
+
+use hyper::Method;
+use serde::Serialize;
+use tribune_api::operator as wire;
+use tribune_api::time::GoTime;
+
+use crate::route::RouteRequest;
+use crate::{Context, Reply, RpcError};
+
+/// The numbers of a member's status in the gossip pool.
+const SERF_ALIVE: u8 = 1;
+const SERF_FAILED: u8 = 4;
+/// The version of Raft in Consul's cluster.
+const RAFT_VERSION: u8 = 3;
+
+#[derive(Serialize)]
+#[serde(rename_all = "PascalCase")]
+struct ClusterHealth {
+    healthy: bool,
+    failure_tolerance: u64,
+    servers: Vec<ServerHealth>,
+}
+
+#[derive(Serialize)]
+#[serde(rename_all = "PascalCase")]
+struct ServerHealth {
+    #[serde(rename = "ID")]
+    id: String,
+    name: String,
+    address: String,
+    serf_status: u8,
+    version: String,
+    leader: bool,
+    #[serde(rename = "LastContact")]
+    last_contact_ns: i64,
+    last_term: u64,
+    last_index: u64,
+    healthy: bool,
+    voter: bool,
+    stable_since: GoTime,
+}
+
+impl From<wire::ServerState> for ServerHealth {
+    fn from(server: wire::ServerState) -> ServerHealth {
+        ServerHealth {
+            id: server.id,
+            name: server.name,
+            address: server.address,
+            serf_status: if server.node_status == "alive" { SERF_ALIVE } else { SERF_FAILED },
+            version: server.version,
+            leader: server.status == "leader",
+            last_contact_ns: server.last_contact.0,
+            last_term: server.last_term,
+            last_index: server.last_index,
+            healthy: server.healthy,
+            voter: server.status != "non-voter",
+            stable_since: server.stable_since,
+        }
+    }
+}
+
+pub(super) async fn of_servers(context: Context, (): ()) -> Result<Reply, RpcError> {
+    let wire::AutopilotState { healthy, failure_tolerance, servers, .. } = state(&context).await?;
+    let mut servers: Vec<_> = servers.into_values().map(ServerHealth::from).collect();
+    servers.sort_by(|one, other| one.name.cmp(&other.name));
+    Reply::of(&ClusterHealth { healthy, failure_tolerance, servers })
+}
+
+#[derive(Serialize)]
+#[serde(rename_all = "PascalCase")]
+struct AutopilotState {
+    healthy: bool,
+    failure_tolerance: u64,
+    /// By the ids of their nodes.
+    servers: BTreeMap<String, ServerState>,
+    leader: String,
+    voters: Vec<String>,
+    /// For Consul Enterprise.
+    ext: (),
+}
+
+#[derive(Serialize)]
+#[serde(rename_all = "PascalCase")]
+struct ServerState {
+    server: ServerIdentity,
+    state: String,
+    stats: RaftProgress,
+    health: Stability,
+}
+
+#[derive(Serialize)]
+#[serde(rename_all = "PascalCase")]
+struct ServerIdentity {
+    #[serde(rename = "ID")]
+    id: String,
+    name: String,
+    address: String,
+    node_status: String,
+    node_type: String,
+    version: String,
+    meta: BTreeMap<String, String>,
+    raft_version: u8,
+    is_leader: bool,
+    ext: (),
+}
+
+#[derive(Serialize)]
+#[serde(rename_all = "PascalCase")]
+struct RaftProgress {
+    #[serde(rename = "LastContact")]
+    last_contact_ns: i64,
+    last_term: u64,
+    last_index: u64,
+}
+
+#[derive(Serialize)]
+#[serde(rename_all = "PascalCase")]
+struct Stability {
+    healthy: bool,
+    stable_since: GoTime,
+}
+
+impl From<wire::ServerState> for ServerState {
+    fn from(server: wire::ServerState) -> ServerState {
+        ServerState {
+            server: ServerIdentity {
+                id: server.id,
+                name: server.name,
+                address: server.address,
+                node_status: server.node_status,
+                node_type: server.node_type,
+                version: server.version,
+                meta: server.meta,
+                raft_version: RAFT_VERSION,
+                is_leader: server.status == "leader",
+                ext: (),
+            },
+            state: server.status,
+            stats: RaftProgress {
+                last_contact_ns: server.last_contact.0,
+                last_term: server.last_term,
+                last_index: server.last_index,
+            },
+            health: Stability { healthy: server.healthy, stable_since: server.stable_since },
+        }
+    }
+}
+
+pub(super) async fn autopilot_state(context: Context, (): ()) -> Result<Reply, RpcError> {
+    let wire::AutopilotState { healthy, failure_tolerance, servers, leader, voters, .. } =
+        state(&context).await?;
+    let servers = servers.into_iter().map(|(id, server)| (id, server.into())).collect();
+    Reply::of(&AutopilotState { healthy, failure_tolerance, servers, leader, voters, ext: () })
+}
+
+/// Unlike `autopilot/health`, this route also succeeds while a server is not healthy.
+async fn state(context: &Context) -> Result<wire::AutopilotState, RpcError> {
+    RouteRequest::new(context, Method::GET, "/v1/operator/autopilot/state").send().await.json()
+}
