@@ -4,7 +4,7 @@
 use std::net::{SocketAddr, TcpListener};
 use std::sync::Arc;
 
-use tokio::sync::{oneshot, watch};
+use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 use tribune_agent_core::Request;
@@ -12,7 +12,7 @@ use tribune_auth::login::Logins;
 use tribune_base::Failure;
 use tribune_base::entropy::random_uuid;
 use tribune_base::listeners::{ENDING_TIME_MAX, cannot_listen, open_at_start};
-use tribune_base::task::boxed;
+use tribune_base::task::{Task, boxed};
 use tribune_certificates::auto_encrypt::AutoEncrypt;
 use tribune_certificates::expiry;
 use tribune_client_agent::federation::{Federation, FederationConfig};
@@ -22,16 +22,17 @@ use tribune_client_agent::{
 use tribune_cluster::Cluster;
 use tribune_config::RuntimeConfig;
 use tribune_gossip::GossipKey;
+use tribune_http_api::ApiHandle;
 use tribune_http_api::api::parts::{AgentParts, Membership, Security};
 use tribune_http_endpoints::operator::autopilot::first_settings;
 use tribune_local_services::Local;
-use tribune_membership::{free_space, own_cluster, self_registration};
+use tribune_membership::{consul_agents, free_space, own_cluster, self_registration};
 use tribune_metrics::Registry;
 use tribune_pki::built_in;
 use tribune_pki::built_in::Lifetimes;
 use tribune_replica::clusters::{ClusterTag, OwnCluster};
 use tribune_replica::disk_health::DiskHealth;
-use tribune_rpc::PortAccess;
+use tribune_rpc::{ConsulConnection, PortAccess};
 use tribune_server::copies::CopiesState;
 use tribune_server::{
     CallSettings, DataDir, DiagnosisState, Identity, RpcConfig, Server, ServerConfig,
@@ -49,6 +50,8 @@ pub enum Participant {
 pub struct ServerPart {
     server: Server,
     control: ServerControl,
+    /// The connections of Consul's agents, until the API is ready for them.
+    consul_agents: Option<mpsc::Receiver<ConsulConnection>>,
     /// Serves the client agents.
     tasks: JoinSet<()>,
     shutdown: CancellationToken,
@@ -76,6 +79,8 @@ impl Participant {
             return ClientPart::start(config, metrics, parts).await.map(Participant::Client);
         }
         let settings = server_config(config, identity.clone(), metrics, parts).await?;
+        let consul_agents =
+            config.join.serves_consul_agents.then(|| settings.rpc.access.admit_consul_agents());
         let (server, mut control) = start_server(settings, dir).await?;
         server.set_authenticator(Logins::new(&config.node.datacenter));
         let (mut tasks, shutdown) = (JoinSet::new(), CancellationToken::new());
@@ -90,9 +95,18 @@ impl Participant {
             let announce = shutdown.clone().run_until_cancelled_owned(announce);
             tasks.spawn(boxed(async { announce.await.unwrap_or_default() }));
         }
+        let offer = consul_agents::run_on_server(pool.clone(), server.clone(), config.clone());
+        let offer = shutdown.clone().run_until_cancelled_owned(offer);
+        tasks.spawn(boxed(async { offer.await.unwrap_or_default() }));
         tasks.spawn(boxed(own_cluster::publish(pool, config.clone(), cluster, disk, read)));
         tasks.spawn(boxed(parts.membership.wan.clone().describe(server.clone())));
-        Ok(Participant::Server(Box::new(ServerPart { server, control, tasks, shutdown })))
+        Ok(Participant::Server(Box::new(ServerPart {
+            server,
+            control,
+            consul_agents,
+            tasks,
+            shutdown,
+        })))
     }
 
     /// The interface of the cluster.
@@ -127,6 +141,13 @@ impl Participant {
             Participant::Server(running) => Some(running.server.clone()),
             Participant::Client(_) => None,
         }
+    }
+
+    /// The task that serves Consul's agents, if this server does that.
+    pub fn serve_consul_agents(&mut self, handle: &Arc<ApiHandle>) -> Option<Task> {
+        let Participant::Server(running) = self else { return None };
+        let connections = running.consul_agents.take()?;
+        Some(tribune_consul_rpc::serve(connections, running.server.clone(), handle.clone()))
     }
 
     /// What has to be ready before the start is complete.
@@ -255,6 +276,7 @@ impl ClientPart {
             datacenter: datacenter.clone(),
         };
         tasks.spawn(boxed(follow_pool(changes, list)));
+        tasks.spawn(boxed(consul_agents::warn_on_client(pool.clone())));
         Ok(ClientPart { agent, tasks })
     }
 }

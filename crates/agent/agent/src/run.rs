@@ -96,15 +96,16 @@ Start an agent with one of these:
 
 fn start(args: &[String], greeting: Greeting) -> Result<(), Failure> {
     let args = tribune_config::parse_agent_args(args)?;
-    let loaded = tribune_config::load(&args, &Machine)?;
+    let mut loaded = tribune_config::load(&args, &Machine)?;
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build()?;
     let threads = Threads::start(!loaded.config.network.dns.is_empty())?;
-    let data = Data::open(&loaded.config, &args.accept_missing)?;
+    let data = Data::open(&mut loaded.config, &args.accept_missing)?;
     let data_dir = loaded.config.role.data_dir.clone().unwrap_or_default();
     if matches!(greeting, Greeting::Banner) {
         banner(&loaded.config, &data.identity);
     }
     let log = Log::install(&loaded.config.log)?;
+    data.import.iter().for_each(tribune_takeover::Report::log);
     let ended = runtime.block_on(serve(args, loaded, data, log.clone(), &threads, greeting));
     log.flush();
     // Everything is saved. The lookup of a name may still wait for a silent DNS server.
@@ -144,6 +145,7 @@ async fn serve(
     let mut joining = pin!(async {
         tokio::select! {
             why = pool.keep_joining(&config.join, datacenter) => why,
+            why = data_dir::refuse_consul_servers(&config, &data.identity, &pool) => why,
             () = wan_pool.keep_joining(&config.join, datacenter, &pool) => pending().await,
         }
     });
@@ -314,6 +316,7 @@ impl Agent {
         if let Some(replica) = participant.replica() {
             run_on_server(replica, &handle, shutdown, tasks);
         }
+        tasks.extend(participant.serve_consul_agents(&handle));
         tasks.spawn(boxed(telemetry.run(Collector::all(&config.telemetry), shutdown.clone())));
         let (all, dns) = ((cluster, federation), (dns_threads, tasks));
         let dns = tribune_dns::open(config.clone(), all, access, &registry, shutdown, dns).await?;

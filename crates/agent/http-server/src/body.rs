@@ -13,6 +13,7 @@ use futures_util::FutureExt as _;
 use futures_util::stream::{self, BoxStream, StreamExt as _};
 use hyper::StatusCode;
 use hyper::body::{Body as _, Frame, Incoming};
+use tokio::sync::mpsc;
 use tokio::time::{Instant, timeout, timeout_at};
 use tokio_util::task::TaskTracker;
 use tribune_base::task::boxed;
@@ -52,6 +53,8 @@ pub enum RequestBody {
     Incoming(IncomingBody),
     /// A body from a caller inside the program.
     Whole(Bytes),
+    /// The same for one that arrives in parts, over another protocol.
+    Parts(mpsc::Receiver<io::Result<Bytes>>),
 }
 
 /// A body from a connection. One clone reads it; another discards the rest after the answer.
@@ -89,6 +92,9 @@ impl RequestBody {
     pub fn into_parts(self) -> BoxStream<'static, io::Result<Bytes>> {
         let incoming = match self {
             RequestBody::Whole(bytes) => return Box::pin(stream::iter([Ok(bytes)])),
+            RequestBody::Parts(mut parts) => {
+                return Box::pin(stream::poll_fn(move |context| parts.poll_recv(context)));
+            }
             RequestBody::Incoming(incoming) => incoming,
         };
         Box::pin(
@@ -120,6 +126,14 @@ impl RequestBody {
         match self {
             RequestBody::Whole(bytes) => check(bytes.len()).map(|_| bytes),
             RequestBody::Incoming(incoming) => incoming.read(bytes_max, check).await,
+            RequestBody::Parts(mut parts) => {
+                let mut read = BytesMut::new();
+                while let Some(part) = parts.recv().await {
+                    read.extend_from_slice(&part.map_err(|_| BodyError::EndedEarly)?);
+                    check(read.len())?;
+                }
+                Ok(read.freeze())
+            }
         }
     }
 }

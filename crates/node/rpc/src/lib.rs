@@ -12,8 +12,8 @@ pub mod frame;
 pub mod stream;
 
 pub use self::access::{
-    CERTIFICATES, CLIENT_AGENTS, OpenConnection, OtherKey, PROTOCOL, PortAccess, ReportedAddresses,
-    Session,
+    CERTIFICATES, CLIENT_AGENTS, ConsulConnection, ConsulProtocol, OpenConnection, OtherKey,
+    PROTOCOL, PortAccess, ReportedAddresses, Session, consul_node_at,
 };
 pub use self::dial::{ask_once, greet};
 pub use self::stream::Stream;

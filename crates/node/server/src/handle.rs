@@ -106,6 +106,12 @@ impl Server {
         }
     }
 
+    /// Counts a request that has failed before it became a command or a query.
+    pub fn count_unreadable_request(&self) {
+        self.metrics.request.incr();
+        self.metrics.request_error.incr();
+    }
+
     /// The most connections of client agents with one address.
     pub(super) fn agents_per_address_max(&self) -> usize {
         match self.shared.agents.per_address_max.load(Ordering::Relaxed) {

@@ -7,7 +7,10 @@ use bytes::Bytes;
 use tribune_cluster::shared_answer::{Rows, SharedAnswer};
 use tribune_cluster::{Consistency, Read, Write, WriteNote};
 use tribune_http_api::Api;
+use tribune_http_api::error::ANSWERS_BUSY;
 use tribune_http_api::options::Options;
+use tribune_http_server::memory::{Transfer, held};
+use tribune_http_server::reply::ANSWER_BYTES_FREE;
 use tribune_pki::{PeerRole, Purpose};
 use tribune_state::acl::Need;
 use tribune_state::filter::{Filter, Model};
@@ -85,8 +88,9 @@ impl Context {
         let fields = match answer.named_encoding(method) {
             Some(fields) => fields,
             None => {
-                let rows = rows.share();
-                let work = move || rows.shared().encode_as(method, || encode(&rows));
+                let (rows, context) = (rows.share(), self.clone());
+                let work =
+                    move || rows.shared().encode_as(method, || context.reserve(encode(&rows)?));
                 self.work_on(answer, work).await??
             }
         };
@@ -105,6 +109,19 @@ impl Context {
         let handle = rows.share();
         let fields = self.work_on(rows.shared(), move || encode(&handle)).await??;
         Reply::with_encoded(self.meta(rows.shared()), &fields)
+    }
+
+    /// Counts the memory of a long shared reply, until its last reader drops it.
+    fn reserve(&self, bytes: Bytes) -> Result<Bytes, RpcError> {
+        if bytes.len() <= ANSWER_BYTES_FREE {
+            return Ok(bytes);
+        }
+        let transfer = Arc::new(Transfer::of(self.peer.address));
+        let mut reservation = self.api.budgets.answer_reservation(&transfer);
+        match reservation.grow_to(bytes.len()) || reservation.grow_alone_to(bytes.len()) {
+            true => Ok(held(bytes, reservation)),
+            false => Err(RpcError::Busy(ANSWERS_BUSY.to_owned())),
+        }
     }
 
     /// Runs `work` here if the answer is short, and else on the threads for long work.

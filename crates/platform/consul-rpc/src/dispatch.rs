@@ -1,9 +1,15 @@
 //! Finds the method of a call, and applies the rules that all methods share.
+//!
+//! Invariant: a server that must not serve Consul's agents now answers `No cluster leader`. An
+//! agent then sends the call to its next server, and its client notices only a delay.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, LazyLock};
+use std::time::Duration;
 
 use bytes::Bytes;
+use tokio::time::{Instant, sleep, timeout};
+use tribune_api::duration::GoDuration;
 use tribune_cluster::ClusterError;
 use tribune_http_api::Api;
 use tribune_http_api::options::other_datacenter;
@@ -18,39 +24,104 @@ use crate::{Context, Peer, Reply, RpcError};
 
 /// The only method for an agent that has no certificate yet.
 const SIGN_CERTIFICATE: &str = "AutoEncrypt.Sign";
+/// How long a call waits for the end of standby. An agent repeats a call for only 7 seconds, and
+/// may have to try all of its servers in that time.
+const HOLD_TIME_MAX: Duration = Duration::from_millis(500);
+/// The pause before a write that standby has refused is proposed again.
+const RETRY_PAUSE: Duration = Duration::from_millis(50);
+const NO_LEADER: RpcError = RpcError::NoLeader { cause: None };
 
 static METHODS: LazyLock<BTreeMap<&str, &Method>> = LazyLock::new(|| {
     TABLES.iter().copied().flatten().map(|method| (method.name, method)).collect()
 });
 
-/// Answers one call.
+/// A call of a known method.
+pub struct Request {
+    method: &'static Method,
+    options: CallOptions,
+    arguments: Bytes,
+}
+
+impl Request {
+    /// # Errors
+    /// If the peer has no such method, or the options cannot be decoded.
+    pub fn new(name: &str, arguments: Bytes, peer: &Peer) -> Result<Request, RpcError> {
+        Ok(Request { method: find(name, peer)?, options: CallOptions::of(&arguments)?, arguments })
+    }
+
+    pub fn is_blocking(&self) -> bool {
+        self.options.min_query_index > 0
+    }
+
+    /// # Errors
+    /// If the arguments cannot be decoded, or the method fails.
+    pub async fn answer(self, home: Arc<Api>, peer: &Arc<Peer>) -> Result<Reply, RpcError> {
+        await_duty(&home).await?;
+        let (is_blocking, Request { method, options, arguments }) = (self.is_blocking(), self);
+        let mut context = context(home, peer.clone(), method.name, options).await?;
+        let result = match method.kind {
+            MethodKind::Write => write(method, &context, &arguments).await,
+            _ if is_blocking => wait(method, &mut context, &arguments).await,
+            _ => run(method, &context, &arguments).await,
+        };
+        match result {
+            Err(RpcError::NoLeader { cause: None }) => {
+                Err(RpcError::NoLeader { cause: Box::pin(context.api.why_no_leader()).await })
+            }
+            Err(RpcError::Stopping | RpcError::LeadershipLost)
+                if method.kind != MethodKind::Write =>
+            {
+                Err(NO_LEADER)
+            }
+            result => result,
+        }
+    }
+}
+
+async fn run(method: &Method, context: &Context, arguments: &[u8]) -> Result<Reply, RpcError> {
+    let work = (method.handler)(context.clone(), arguments)?;
+    if method.kind == MethodKind::LongRead || !context.options.filter.is_empty() {
+        return context.api.long_work.run(work).await?;
+    }
+    work.await
+}
+
+/// Runs a write, and runs it again if standby ends soon.
+async fn write(method: &Method, context: &Context, arguments: &[u8]) -> Result<Reply, RpcError> {
+    let deadline = Instant::now() + HOLD_TIME_MAX;
+    loop {
+        match run(method, context, arguments).await {
+            Err(RpcError::Standby) if Instant::now() < deadline => sleep(RETRY_PAUSE).await,
+            result => return result,
+        }
+    }
+}
+
+/// Runs a blocking call. It must not go on waiting here once the agents have other servers.
+async fn wait(method: &Method, context: &mut Context, arguments: &[u8]) -> Result<Reply, RpcError> {
+    let mut duty = context.home.membership.lan.duty();
+    tokio::select! {
+        biased;
+        result = run(method, context, arguments) => return result,
+        true = async { duty.wait_for(|duty| !duty.answers_consul_agents()).await.is_ok() } => {}
+    }
+    // An agent does not repeat a call that has waited long, so an error would reach its client.
+    // It gets the answer that it already has, and its next call goes to another server.
+    context.options.max_query_time = GoDuration(1);
+    run(method, context, arguments).await
+}
+
+/// Holds a call for a moment while this server does not serve Consul's agents.
 ///
 /// # Errors
-/// If the method is unknown, its arguments cannot be decoded, or it fails.
-pub async fn answer(
-    home: Arc<Api>,
-    peer: Arc<Peer>,
-    name: &str,
-    arguments: Bytes,
-) -> Result<Reply, RpcError> {
-    let method = find(name, &peer)?;
-    let context = context(home, peer, method.name, CallOptions::of(&arguments)?).await?;
-    let api = context.api.clone();
-    let is_long = method.kind == MethodKind::LongRead || !context.options.filter.is_empty();
-    let work = (method.handler)(context, &arguments)?;
-    // A blocking call may wait for minutes.
-    drop(arguments);
-    let result = if is_long { api.long_work.run(work).await? } else { work.await };
-    match result {
-        Err(RpcError::NoLeader { cause: None }) => {
-            Err(RpcError::NoLeader { cause: Box::pin(api.why_no_leader()).await })
-        }
-        // With this error the agent asks another server, and its client notices nothing.
-        Err(RpcError::Stopping | RpcError::LeadershipLost) if method.kind != MethodKind::Write => {
-            Err(RpcError::NoLeader { cause: None })
-        }
-        result => result,
+/// If it still does not serve them, or is stopping.
+pub(crate) async fn await_duty(home: &Api) -> Result<(), RpcError> {
+    let mut duty = home.membership.lan.duty();
+    let serves = async { duty.wait_for(|duty| duty.answers_consul_agents()).await.is_ok() };
+    if home.lifecycle.ending.is_cancelled() || timeout(HOLD_TIME_MAX, serves).await != Ok(true) {
+        return Err(NO_LEADER);
     }
+    Ok(())
 }
 
 fn find(name: &str, peer: &Peer) -> Result<&'static Method, RpcError> {

@@ -16,6 +16,9 @@ pub enum RpcError {
     /// Nothing was written. The agent sends the call again, so the text must not be used otherwise.
     #[error("{}", cause.as_deref().map_or(messages::NO_LEADER.to_owned(), messages::no_leader))]
     NoLeader { cause: Option<String> },
+    /// The same, because the cluster accepts no writes for now.
+    #[error("{}", ClusterError::Standby)]
+    Standby,
     #[error("leadership lost while committing log: the write may still have been applied")]
     LeadershipLost,
     #[error("the server is stopping: the write may still have been applied")]
@@ -27,6 +30,8 @@ pub enum RpcError {
     UnknownService(String),
     #[error("rpc: can't find method {0}")]
     UnknownMethod(String),
+    #[error("the arguments are larger than the limit of {bytes_max} bytes")]
+    TooLarge { bytes_max: usize },
     #[error("msgpack error: {0}")]
     Codec(#[from] CodecError),
     /// Any other error, with the text that Consul's servers have for it.
@@ -45,9 +50,8 @@ impl From<HttpError> for RpcError {
         match error.status {
             _ if error.may_be_applied => RpcError::LeadershipLost,
             _ if error.lacks_leader => RpcError::NoLeader { cause: None },
-            StatusCode::SERVICE_UNAVAILABLE if error.text == ClusterError::Stopping.to_string() => {
-                RpcError::Stopping
-            }
+            _ if error.text == ClusterError::Standby.to_string() => RpcError::Standby,
+            _ if error.text == ClusterError::Stopping.to_string() => RpcError::Stopping,
             StatusCode::TOO_MANY_REQUESTS => RpcError::Busy(error.text.into()),
             _ => RpcError::failed(error.text),
         }

@@ -12,6 +12,7 @@ pub mod error;
 mod methods;
 pub mod msgpack;
 pub mod options;
+mod port;
 pub mod reply;
 pub mod route;
 pub mod table;
@@ -20,4 +21,5 @@ mod testing;
 
 pub use self::context::{Context, Peer};
 pub use self::error::RpcError;
+pub use self::port::serve;
 pub use self::reply::{QueryMeta, Reply};

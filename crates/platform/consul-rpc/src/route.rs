@@ -15,6 +15,7 @@ use tribune_cluster::Consistency;
 use tribune_config::RuntimeConfig;
 use tribune_http_api::meta::{FILTERED, INDEX, KNOWN_LEADER, LAST_CONTACT, Meta};
 use tribune_http_api::{Api, Call, HttpError};
+use tribune_http_server::body::RequestBody;
 use tribune_http_server::memory::Transfer;
 
 use crate::{Context, QueryMeta, RpcError};
@@ -25,7 +26,7 @@ pub struct RouteRequest<'a> {
     method: Method,
     path: String,
     query: String,
-    body: Bytes,
+    body: RequestBody,
 }
 
 impl<'a> RouteRequest<'a> {
@@ -49,7 +50,8 @@ impl<'a> RouteRequest<'a> {
 
     /// A request with only the datacenter of the call.
     pub fn new(context: &'a Context, method: Method, path: &'static str) -> RouteRequest<'a> {
-        let (path, query, body) = (path.to_owned(), String::new(), Bytes::new());
+        let (path, query, body) =
+            (path.to_owned(), String::new(), RequestBody::Whole(Bytes::new()));
         let request = RouteRequest { context, method, path, query, body };
         match context.api.membership.is_remote {
             true => request.param("dc", &context.options.datacenter),
@@ -80,7 +82,12 @@ impl<'a> RouteRequest<'a> {
     /// If the body has no JSON form.
     pub fn json(self, body: &impl Serialize) -> Result<Self, RpcError> {
         let body = serde_json::to_vec(body).map_err(|error| RpcError::failed(error.to_string()))?;
-        Ok(RouteRequest { body: body.into(), ..self })
+        Ok(self.body(RequestBody::Whole(body.into())))
+    }
+
+    #[must_use]
+    pub fn body(self, body: RequestBody) -> Self {
+        RouteRequest { body, ..self }
     }
 
     pub async fn send(self) -> RouteResponse {
@@ -88,7 +95,8 @@ impl<'a> RouteRequest<'a> {
         let call = Call {
             caller: context.caller.clone(),
             transfer: Arc::new(Transfer::of(context.peer.address)),
-            ..Call::in_process(method, &query, body)
+            body,
+            ..Call::in_process(method, &query, Bytes::new())
         };
         let api = without_own_settings(&context.home);
         RouteResponse(Box::pin(tribune_http_api::answer(&api, &path, call)).await)

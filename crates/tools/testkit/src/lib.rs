@@ -2,6 +2,7 @@
 //! Not shipped. It has no code for single tests, and links no code of the server.
 
 mod agent;
+pub mod consul_agent;
 pub mod http;
 mod process;
 pub mod recording;

@@ -8,6 +8,7 @@ pub(crate) mod audit;
 mod backup;
 pub(crate) mod certificates;
 pub(crate) mod cluster;
+mod consul_agents;
 pub mod feature_gates;
 pub(crate) mod hardened;
 mod kv_replication;
@@ -154,6 +155,7 @@ pub fn complete(
     kv_replication::complete(config, settings, host, findings);
     cluster::role(&mut config.role, settings, host, findings);
     cluster::gossip(&config.join, findings);
+    consul_agents::complete(config, settings, findings);
     cluster::own_networks(config, host, findings);
     for agent in &mut config.join.agents {
         *agent = cluster::gossip_address(agent, &config.network);

@@ -99,6 +99,8 @@ settings! { JoinConfig "The agents to join, and gossip."
         : "as serf_lan_allowed_cidrs, for gossip between datacenters";
     label "gossip_label" Text "tribune"
         : "label of gossip messages; agents with another label are in another pool";
+    serves_consul_agents "serve_consul_agents" Bool "false"
+        : "serve Consul's client agents, and join their pool; a client agent only joins it";
     "encrypt" Secret "" flag("encrypt") used guards
         : "gossip encryption key: 16 or 32 bytes in base64";
     verifies_incoming "encrypt_verify_incoming" Bool "true" reload guards

@@ -33,10 +33,12 @@ pub fn debug_config(api: &Api) -> Map<String, Value> {
             *place = value;
         }
     }
-    match shown {
-        Value::Object(shown) => shown,
-        _ => Map::new(),
+    let Value::Object(mut shown) = shown else { return Map::new() };
+    // Consul has no such name, so it appears only for those who use it.
+    if api.config.join.serves_consul_agents {
+        shown.insert("ServeConsulAgents".to_owned(), true.into());
     }
+    shown
 }
 
 /// Replaces defaults by the values of their keys.
@@ -317,6 +319,7 @@ mod tests {
         "watches",
         "performance.raft_multiplier",
         "gossip_label",
+        "serve_consul_agents",
         "limits.request_limits.mode",
     ];
 }

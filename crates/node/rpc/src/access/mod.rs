@@ -5,6 +5,7 @@
 //! Invariants: nothing else is read from a peer before that, unless an agent of its kind that can
 //! prove nothing is in the pool at its address. Both ends log why they cannot use a connection.
 
+mod consul;
 mod proof;
 mod session;
 #[cfg(test)]
@@ -19,14 +20,15 @@ use std::time::{Duration, Instant};
 use rustls::pki_types::UnixTime;
 use tokio::io::{AsyncRead, AsyncReadExt};
 use tokio::net::{TcpStream, ToSocketAddrs};
-use tokio::sync::{Notify, watch};
+use tokio::sync::{Notify, mpsc, watch};
 use tokio_rustls::{TlsAcceptor, TlsConnector};
 use tribune_base::entropy::random_bytes;
 use tribune_gossip::{Keyring, Members};
-use tribune_pki::{PortTls, Purpose, TlsFault};
+use tribune_pki::{PeerRole, PortTls, Purpose, TlsFault};
 use tribune_replica::agents::OldAgents;
 use tribune_state::View;
 
+pub use self::consul::{ConsulConnection, ConsulProtocol, consul_node_at};
 use self::proof::{Claim, NUMBER_BYTES};
 pub use self::session::Session;
 use super::frame;
@@ -70,6 +72,8 @@ pub struct PortAccess {
     pub state: OnceLock<Box<dyn Fn() -> Arc<View> + Send + Sync>>,
     /// Notified when a server refuses the certificate of this agent.
     pub certificate_refused: Notify,
+    /// On a server that serves Consul's agents: where their connections go.
+    consul_agents: OnceLock<mpsc::Sender<ConsulConnection>>,
     datacenter: String,
     pool: Mutex<Pool>,
     reported: Mutex<ReportedAddresses>,
@@ -158,6 +162,7 @@ impl PortAccess {
             tls,
             state: OnceLock::new(),
             certificate_refused: Notify::new(),
+            consul_agents: OnceLock::new(),
             datacenter: datacenter.to_owned(),
             pool: Mutex::new(Pool { members, old: Arc::default(), read_at: None }),
             reported: Mutex::default(),
@@ -280,25 +285,34 @@ impl PortAccess {
         self.verify(&Claim { is_dialler: false, ..own_claim }, &proof, address.ip()).map(|()| true)
     }
 
-    /// Begins a connection that this server has accepted.
+    /// Admits Consul's agents from now on, and returns their connections.
+    pub fn admit_consul_agents(&self) -> mpsc::Receiver<ConsulConnection> {
+        let (sender, connections) = mpsc::channel(consul::WAITING_MAX);
+        self.consul_agents.get_or_init(|| sender);
+        connections
+    }
+
+    /// Begins a connection that this server has accepted. None for that of a Consul agent, which
+    /// it passes on.
     ///
     /// # Errors
     /// If the connection fails or has another protocol, or the other agent may not use the port.
-    pub async fn accept(&self, socket: TcpStream) -> io::Result<OpenConnection> {
+    pub async fn accept(&self, socket: TcpStream) -> io::Result<Option<OpenConnection>> {
         let peer = socket.peer_addr()?.ip().to_canonical();
         let ends = Ends { peer, own: socket.local_addr()?.ip() };
         let mut changes = self.tls.clone();
         let tls = changes.borrow_and_update().clone();
-        let mut stream = self.accept_tls(&tls, socket, ends.peer).await?;
+        let (mut stream, protocol) = self.accept_tls(&tls, socket, peer).await?;
+        if protocol != PROTOCOL {
+            return consul::accept(self, (&tls, changes), stream, protocol).await.map(|()| None);
+        }
         let (purpose, dialler) = read_purpose(&mut stream).await?;
         let wish = match purpose {
             CLIENT_AGENTS | WITH_WAN_KEY => Purpose::Requests,
             CERTIFICATES => Purpose::Certificate,
             _ => Purpose::Servers,
         };
-        let view = self.state.get().map(|state| state());
-        let built_in = view.as_ref().map_or(&[][..], |view| view.connect().roots());
-        let role = match tls.admit(stream.certificates(), wish, UnixTime::now(), built_in) {
+        let role = match self.admit(&tls, &stream, wish) {
             Ok(role) => role,
             Err(fault) => {
                 let why = fault.explain("the agent", &tls.settings.server_name);
@@ -307,7 +321,6 @@ impl PortAccess {
                 return Err(error);
             }
         };
-        drop(view);
         match dialler {
             Some(dialler) => {
                 let claim = Claim { purpose, is_dialler: false, dialler, acceptor: random_bytes() };
@@ -320,25 +333,38 @@ impl PortAccess {
         }
         let purpose = if purpose == WITH_WAN_KEY { CLIENT_AGENTS } else { purpose };
         let session = Session::new(&stream, changes, Some((wish, role)));
-        Ok(OpenConnection { stream, purpose, is_proven: dialler.is_some(), session })
+        Ok(Some(OpenConnection { stream, purpose, is_proven: dialler.is_some(), session }))
     }
 
-    /// Answers TLS if the peer begins with it.
+    fn admit(&self, tls: &PortTls, stream: &Stream, wish: Purpose) -> Result<PeerRole, TlsFault> {
+        let view = self.state.get().map(|state| state());
+        let built_in = view.as_ref().map_or(&[][..], |view| view.connect().roots());
+        tls.admit(stream.certificates(), wish, UnixTime::now(), built_in)
+    }
+
+    /// Answers TLS if the peer begins with it. Returns the byte that names the protocol.
     async fn accept_tls(
         &self,
         tls: &PortTls,
         mut socket: TcpStream,
         peer: IpAddr,
-    ) -> io::Result<Stream> {
+    ) -> io::Result<(Stream, u8)> {
         let mut first = [0];
         socket.peek(&mut first).await?;
         match first {
             [TLS] => drop(socket.read_u8().await?),
+            [consul::AUTO_ENCRYPT] if self.consul_agents.get().is_some() => {
+                socket.read_u8().await?;
+            }
             [TLS_HANDSHAKE] => {}
-            _ => return Ok(Stream::Plain(socket)),
+            _ => return socket.read_u8().await.map(|byte| (Stream::Plain(socket), byte)),
         }
         let error = match TlsAcceptor::from(tls.acceptor.clone()).accept(socket).await {
-            Ok(stream) => return Ok(Stream::Tls(Box::new(stream.into()))),
+            Ok(mut stream) => {
+                let is_named = first == [consul::AUTO_ENCRYPT];
+                let byte = if is_named { consul::AUTO_ENCRYPT } else { stream.read_u8().await? };
+                return Ok((Stream::Tls(Box::new(stream.into())), byte));
+            }
             Err(error) => error,
         };
         let lacks_own = tls.settings.own.0.borrow().is_none();
@@ -430,10 +456,6 @@ fn fault_of(error: &io::Error) -> Option<TlsFault> {
 
 /// The purpose of a connection, and the random number of a dialler that offers a proof.
 async fn read_purpose(stream: &mut Stream) -> io::Result<(u8, Option<[u8; NUMBER_BYTES]>)> {
-    let protocol = stream.read_u8().await?;
-    if protocol != PROTOCOL {
-        return Err(io::Error::new(ErrorKind::InvalidData, format!("unknown protocol {protocol}")));
-    }
     Ok(match stream.read_u8().await? {
         PROOFS => (stream.read_u8().await?, Some(read_number(stream).await?)),
         purpose => (purpose, None),

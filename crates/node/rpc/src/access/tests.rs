@@ -47,7 +47,8 @@ async fn connect(
             socket = listener.accept() => socket.unwrap().0,
             result = &mut dialling => return [result, accepted],
         };
-        let mut accepting = std::pin::pin!(acceptor.accept(socket));
+        let mut accepting =
+            std::pin::pin!(async { acceptor.accept(socket).await.map(Option::unwrap) });
         accepted = tokio::select! {
             result = &mut accepting => result,
             result = &mut dialling => {

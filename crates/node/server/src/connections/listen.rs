@@ -126,10 +126,15 @@ impl ServerPort {
             // A silent peer needs no turn.
             socket.peek(&mut [0]).await?;
             let _turns = (of_address.acquire().await, of_all.acquire().await);
-            let mut open = self.peers.access.accept(socket).await?;
-            self.greet(&mut open).await.map(|work| (open, work))
+            let open = self.peers.access.accept(socket).await?;
+            self.accepted.incr();
+            let Some(mut open) = open else { return Ok(None) };
+            self.greet(&mut open).await.map(|work| Some((open, work)))
         };
-        let (open, work) = timeout(HANDSHAKE_TIME_MAX, handshake).await??;
+        // The connection of a Consul agent is served elsewhere.
+        let Some((open, work)) = timeout(HANDSHAKE_TIME_MAX, handshake).await?? else {
+            return Ok(());
+        };
         let OpenConnection { mut stream, session, is_proven, .. } = open;
         match work {
             Work::Messages(channel) => tokio::select! {
@@ -189,7 +194,6 @@ impl ServerPort {
     /// Reads the first message of a connection, and answers that of a server. A connection for
     /// snapshots has none.
     async fn greet(&self, open: &mut OpenConnection) -> io::Result<Work> {
-        self.accepted.incr();
         let stream = &mut open.stream;
         let channel = match open.purpose {
             1 => Channel::Consensus,

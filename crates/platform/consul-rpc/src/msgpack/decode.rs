@@ -5,8 +5,11 @@
 //! it must not be used around bytes.
 
 use std::borrow::Cow;
+use std::collections::BTreeMap;
 
+use serde::de::value::MapDeserializer;
 use serde::de::{self, DeserializeOwned, DeserializeSeed, Deserializer, IntoDeserializer, Visitor};
+use tribune_api::acl::Variables;
 use tribune_api::json::{Base64, encode_base64};
 use tribune_api::time::GoTime;
 
@@ -225,6 +228,12 @@ impl<'de> Deserializer<'de> for &mut Decoder<'de> {
         _fields: &'static [&'static str],
         visitor: V,
     ) -> Result<V::Value, CodecError> {
+        // Go's field is `Name`. Only JSON spells it in lower case.
+        if is_same_type::<V::Value, Variables>() {
+            let name = self.value::<BTreeMap<String, String>>()?.remove("Name");
+            return visitor
+                .visit_map(MapDeserializer::new(name.map(|name| ("name", name)).into_iter()));
+        }
         self.map(true, visitor)
     }
 

@@ -272,6 +272,8 @@ impl ser::SerializeStruct for Compound<'_> {
         name: &'static str,
         value: &T,
     ) -> Result<(), CodecError> {
+        // The variable of a templated policy is the only field that JSON spells differently.
+        let name = if name == "name" { "Name" } else { name };
         self.encoder.string(name.as_bytes())?;
         self.item(value)
     }

@@ -9,6 +9,8 @@
 mod absent_fields;
 mod decode;
 mod encode;
+#[cfg(test)]
+mod properties;
 pub mod scan;
 #[cfg(test)]
 mod tests;

@@ -1,1 +1,113 @@
 //! The codec against recorded bytes, and against any bytes.
+
+use proptest::prelude::*;
+use proptest::test_runner::RngSeed;
+use serde_json::{Value, json};
+use tribune_api::duration::GoDuration;
+use tribune_api::duration::json::as_text;
+use tribune_api::health::HealthCheck;
+use tribune_api::json::Base64;
+use tribune_api::time::GoTime;
+
+use super::*;
+use crate::options::CallOptions;
+use crate::testing::{recordings, to_json};
+
+#[derive(Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+struct GoForms {
+    #[serde(serialize_with = "as_text")]
+    duration: GoDuration,
+    time: GoTime,
+    base64: Base64,
+    bytes: Bytes,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    skipped: Vec<String>,
+}
+
+#[test]
+fn the_types_of_the_api_have_the_binary_forms_of_go() {
+    // `NotBefore` of a recorded root.
+    let time = b"\x01\0\0\0\x0e\xe2\xb6\x14\xc3\0\0\0\0\xff\xff";
+    let forms = GoForms {
+        duration: GoDuration(200),
+        time: GoTime::from_unix_secs(0x0e_e2b6_14c3 - 62_135_596_800),
+        base64: Base64(Bytes::from_static(b"\xff")),
+        bytes: Bytes::from_static(time),
+        skipped: Vec::new(),
+    };
+    let parts: [&[u8]; 5] = [
+        b"\xdf\0\0\0\x05\xa8duration\xcc\xc8\xa4time\xaf",
+        time,
+        b"\xa6base64\xa1\xff\xa5bytes\xaf",
+        time,
+        b"\xa7skipped\xc0",
+    ];
+    assert_eq!(encode(&forms).unwrap(), parts.concat());
+    assert_eq!(decode::<GoForms>(&parts.concat()).unwrap(), forms);
+}
+
+#[test]
+fn nil_is_zero_and_unknown_fields_and_broken_text_are_accepted() {
+    let sent = b"\x84\xa4Node\xc0\xa5Later\x91\x80\xa6Output\xa2a\xc3\xabServiceTags\x91\xc0";
+    let (output, service_tags) = ("a\u{fffd}".to_owned(), Some(vec![String::new()]));
+    assert_eq!(decode(sent), Ok(HealthCheck { output, service_tags, ..HealthCheck::default() }));
+    assert_eq!(decode(b"\xc0"), Ok(HealthCheck::default()));
+}
+
+#[test]
+fn depth_and_memory_are_limited() {
+    assert_eq!(decode::<Value>(&[0x91; 100_000]), Err(CodecError::TooDeep));
+    let empty_checks = [&[0xdd, 0, 0x10, 0, 0][..], &[0x80; 1 << 20]].concat();
+    assert_eq!(decode::<Vec<HealthCheck>>(&empty_checks), Err(CodecError::TooManyItems));
+    assert_eq!(decode::<Vec<u8>>(&[0xdd, 0xff, 0xff, 0xff, 0xff]), Err(CodecError::Truncated));
+}
+
+#[test]
+fn an_error_does_not_repeat_a_string() {
+    let error = decode::<u64>(b"\xa6secret").unwrap_err();
+    assert_eq!(error.to_string(), "expected u64, but found a string");
+}
+
+#[test]
+fn recorded_values_are_read_back() {
+    for recording in recordings::all() {
+        let encoded = encode(&recording.arguments).unwrap();
+        assert_eq!(to_json(&mut &encoded[..]), recording.arguments);
+        assert_eq!(decode(&encoded), Ok(recording.arguments));
+    }
+}
+
+#[test]
+fn packed_arguments_have_their_options_in_the_last_value() {
+    let mut packed = Packed::default();
+    packed.push("service-defaults").unwrap();
+    packed.push(&json!({"Datacenter": "dc2"})).unwrap();
+    assert_eq!(CallOptions::of(&encode(&packed).unwrap()).unwrap().datacenter, "dc2");
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig { rng_seed: RngSeed::Fixed(64), ..Default::default() })]
+
+    #[test]
+    fn any_bytes_give_a_value_or_an_error(bytes: Vec<u8>) {
+        properties::check(&bytes);
+        let _ = CallOptions::of(&bytes);
+    }
+
+    #[test]
+    fn damaged_recordings_give_a_value_or_an_error(
+        which: prop::sample::Index,
+        damage: [(prop::sample::Index, u8); 2],
+    ) {
+        static ENCODED: std::sync::LazyLock<Vec<Bytes>> = std::sync::LazyLock::new(|| {
+            recordings::all().iter().map(|call| encode(&call.arguments).unwrap()).collect()
+        });
+        let mut bytes = which.get(&ENCODED).to_vec();
+        for (place, byte) in damage {
+            *place.get_mut(&mut bytes) = byte;
+        }
+        properties::check(&bytes);
+        let _ = CallOptions::of(&bytes);
+    }
+}

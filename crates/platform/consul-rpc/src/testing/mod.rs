@@ -1,6 +1,7 @@
 //! For tests: a real server that keeps its data in memory, and calls to it without a connection.
 
-mod recordings;
+mod malformed;
+pub mod recordings;
 
 use std::net::TcpListener;
 use std::sync::{Arc, OnceLock};
@@ -102,7 +103,8 @@ impl TestServer {
         let address = ([127, 0, 0, 4], 40_000).into();
         let peer = Arc::new(Peer { address, purpose: Purpose::Requests, role: PeerRole::Any });
         let arguments = msgpack::encode(arguments).unwrap();
-        let reply = dispatch::answer(self.api.clone(), peer, method, arguments).await?;
+        let request = dispatch::Request::new(method, arguments, &peer)?;
+        let reply = request.answer(self.api.clone(), &peer).await?;
         Ok([&reply.start[..], &reply.rest].concat())
     }
 

@@ -14,13 +14,13 @@ use crate::RpcError;
 use crate::msgpack::{Packed, RawBytes};
 
 #[derive(Deserialize)]
-struct Recording {
-    method: String,
-    arguments: Value,
+pub struct Recording {
+    pub method: String,
+    pub arguments: Value,
     reply: Value,
 }
 
-fn all() -> Vec<Recording> {
+pub fn all() -> Vec<Recording> {
     let lines = include_str!("../../testdata/consul-1.21.4.jsonl").lines();
     lines.map(|line| serde_json::from_str(line).unwrap()).collect()
 }

@@ -6,6 +6,7 @@ mod backup;
 mod balancer;
 pub mod catalog;
 mod checks;
+mod consul_agents;
 mod copies;
 pub mod dns;
 mod growth;
@@ -75,6 +76,7 @@ cases! { NAMED_CASES:
     "tls" => tls::cost,
     "reconnect" => tls::reconnect,
     "views" => views::one_change,
+    "consul-agents" => consul_agents::watchers,
     "fleet" => views::fleet,
     "mixed" => mixed::memory,
     "push" => push::last_node,

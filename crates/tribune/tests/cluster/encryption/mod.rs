@@ -2,6 +2,7 @@
 
 mod audit;
 mod chains;
+mod consul_port;
 mod datacenters;
 mod keyring;
 mod mesh;

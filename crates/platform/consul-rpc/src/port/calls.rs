@@ -1,0 +1,215 @@
+//! The calls of one stream, one after the other: a header and the arguments come in, and a header
+//! and the reply go out.
+//!
+//! Invariant: every call whose header can be read gets a reply, unless it is a blocking call and
+//! the agent closes the stream first.
+
+use std::io::{self, ErrorKind};
+use std::pin::pin;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use bytes::Buf as _;
+use serde::{Deserialize, Serialize};
+use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt as _, ReadHalf, WriteHalf};
+use tokio::sync::Semaphore;
+use tokio::time::timeout;
+use tokio_util::task::TaskTracker;
+use tribune_http_api::error::ANSWERS_BUSY;
+use tribune_http_server::body::BODY_BYTES_FREE;
+use tribune_http_server::memory::{SPEED_BYTES_MIN, Transfer, held};
+use tribune_http_server::reply::ANSWER_BYTES_FREE;
+use tribune_pki::Purpose;
+
+use super::Port;
+use super::messages::{MessageReader, invalid};
+use crate::dispatch::Request;
+use crate::{Peer, Reply, RpcError, msgpack};
+
+/// A header has only the name of a method and a number.
+const HEADER_BYTES_MAX: usize = 256;
+/// The largest entry of the log has 1 MiB, and the names of fields may take more than the values.
+const ARGUMENTS_BYTES_MAX: usize = 4 << 20;
+/// The time in which an agent must read a reply, plus the time for its bytes at the minimum speed.
+const REPLY_TIME_MAX: Duration = Duration::from_secs(60);
+/// The most bytes of one frame.
+const FRAME_BYTES_MAX: usize = 16 << 10;
+
+#[derive(Default, Serialize, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+struct Header {
+    service_method: String,
+    seq: u64,
+    /// Only in replies.
+    error: String,
+}
+
+/// What the streams of one connection share.
+pub(super) struct Connection {
+    pub port: Arc<Port>,
+    pub peer: Arc<Peer>,
+    /// The calls that have no reply yet.
+    pub calls: TaskTracker,
+    /// The bytes that streams may queue for the socket; none without yamux.
+    pub send_credit: Option<Arc<Semaphore>>,
+}
+
+/// Serves a stream until the agent closes it.
+pub(super) async fn serve_all(
+    connection: &Connection,
+    stream: impl AsyncRead + AsyncWrite,
+) -> io::Result<()> {
+    let mut calls = Calls::new(connection, stream);
+    while calls.reader.has_more().await? {
+        // A stream that waits for its next call needs little memory.
+        Box::pin(calls.serve_next()).await?;
+    }
+    calls.writer.shutdown().await
+}
+
+/// Serves a connection that has one call and no yamux.
+pub(super) async fn serve_one(
+    port: &Arc<Port>,
+    peer: &Arc<Peer>,
+    stream: impl AsyncRead + AsyncWrite,
+) -> io::Result<()> {
+    let (port, peer) = (port.clone(), peer.clone());
+    let connection = Connection { port, peer, calls: TaskTracker::new(), send_credit: None };
+    let mut calls = Calls::new(&connection, stream);
+    calls.serve_next().await?;
+    calls.writer.shutdown().await
+}
+
+struct Calls<'a, S> {
+    connection: &'a Connection,
+    reader: MessageReader<ReadHalf<S>>,
+    writer: WriteHalf<S>,
+}
+
+impl<'a, S: AsyncRead + AsyncWrite> Calls<'a, S> {
+    fn new(connection: &'a Connection, stream: S) -> Calls<'a, S> {
+        let (input, writer) = tokio::io::split(stream);
+        let budget = connection.port.handle.api().budgets.bodies.clone();
+        Calls {
+            connection,
+            reader: MessageReader::new(input, budget, connection.peer.address),
+            writer,
+        }
+    }
+
+    async fn serve_next(&mut self) -> io::Result<()> {
+        let Connection { port, peer, calls, .. } = self.connection;
+        let _call = calls.token();
+        let header = self.reader.value(HEADER_BYTES_MAX).await?.map_err(invalid)?;
+        let header: Header = msgpack::decode(&header).map_err(invalid)?;
+        let bytes_max = if peer.purpose == Purpose::Certificate {
+            BODY_BYTES_FREE
+        } else {
+            ARGUMENTS_BYTES_MAX
+        };
+        let arguments = match self.reader.value(bytes_max).await {
+            // The start of the next call cannot be found, so the stream ends.
+            Err(error) if error.kind() == ErrorKind::InvalidData => {
+                let failed = Err(msgpack::CodecError::Invalid(error.to_string()).into());
+                send(self.connection, &mut self.writer, header, failed).await?;
+                return Err(error);
+            }
+            arguments => arguments?,
+        };
+        let request = arguments.and_then(|bytes| Request::new(&header.service_method, bytes, peer));
+        let is_blocking = request.as_ref().is_ok_and(Request::is_blocking);
+        let mut answering = pin!(async {
+            let began = Instant::now();
+            let result = match request {
+                Ok(request) => request.answer(port.handle.api(), peer).await,
+                Err(error) => Err(error),
+            };
+            report(self.connection, &header.service_method, result.as_ref().err(), began);
+            send(self.connection, &mut self.writer, header, result).await
+        });
+        tokio::select! {
+            biased;
+            sent = &mut answering => sent,
+            closed = self.reader.closed() => match closed {
+                Ok(()) if !is_blocking => answering.await,
+                closed => closed,
+            },
+        }
+    }
+}
+
+/// Logs a call, and counts it if it has failed before the server could.
+fn report(connection: &Connection, method: &str, error: Option<&RpcError>, began: Instant) {
+    let Connection { port, peer, .. } = connection;
+    let (from, text) = (peer.address, error.map(tracing::field::display));
+    tracing::debug!(method, %from, error = text, latency = ?began.elapsed(), "call finished");
+    let problem = match error {
+        Some(RpcError::UnknownMethod(_) | RpcError::UnknownService(_)) => {
+            "which Tribune does not serve, so the feature that needs it fails on that agent"
+        }
+        Some(RpcError::Codec(_)) => "with arguments that this server cannot read",
+        Some(RpcError::TooLarge { .. }) => "with arguments that are too large",
+        _ => return,
+    };
+    port.server.count_unreadable_request();
+    port.warn(from.ip(), &format!("a Consul agent called {method:?}, {problem}"));
+}
+
+async fn send(
+    connection: &Connection,
+    writer: &mut (impl AsyncWrite + Unpin),
+    mut header: Header,
+    result: Result<Reply, RpcError>,
+) -> io::Result<()> {
+    let (reply, transfer) = match result.and_then(|reply| reserve(connection, reply)) {
+        Ok(reserved) => reserved,
+        Err(error) => {
+            header.error = error.to_string();
+            (Reply::empty(), None)
+        }
+    };
+    let Reply { start, mut rest } = reply;
+    let time_max = REPLY_TIME_MAX + Duration::from_secs(rest.len() as u64 / SPEED_BYTES_MIN);
+    let mut first = Vec::with_capacity(HEADER_BYTES_MAX + rest.len().min(FRAME_BYTES_MAX));
+    msgpack::append(&mut first, &header).map_err(invalid)?;
+    first.extend_from_slice(&start);
+    let room = FRAME_BYTES_MAX.saturating_sub(first.len()).min(rest.len());
+    first.extend_from_slice(rest.get(..room).unwrap_or_default());
+    rest.advance(room);
+    let write = async {
+        for frame in first.chunks(FRAME_BYTES_MAX).chain(rest.chunks(FRAME_BYTES_MAX)) {
+            if let Some(credit) = &connection.send_credit {
+                let bytes = u32::try_from(frame.len()).map_err(invalid)?;
+                credit.acquire_many(bytes).await.map_err(invalid)?.forget();
+            }
+            writer.write_all(frame).await?;
+            transfer.iter().for_each(|transfer| transfer.moved(frame.len()));
+        }
+        writer.flush().await
+    };
+    match &transfer {
+        None => timeout(time_max, write).await?,
+        Some(transfer) => tokio::select! {
+            written = timeout(time_max, write) => written?,
+            () = transfer.gives_way() => Err(io::Error::other("the agent reads too slowly")),
+        },
+    }
+}
+
+/// Counts the memory of a long reply until it is sent. A shared one is counted with its answer.
+fn reserve(
+    connection: &Connection,
+    reply: Reply,
+) -> Result<(Reply, Option<Arc<Transfer>>), RpcError> {
+    let bytes = reply.rest.len();
+    if bytes <= ANSWER_BYTES_FREE || !reply.rest.is_unique() {
+        return Ok((reply, None));
+    }
+    let transfer = Arc::new(Transfer::of(connection.peer.address));
+    let mut reservation = connection.port.handle.api().budgets.answers.reservation(&transfer);
+    // It does not wait for room, since the memory is already in use.
+    if !reservation.grow_to(bytes) && !reservation.grow_alone_to(bytes) {
+        return Err(RpcError::Busy(ANSWERS_BUSY.to_owned()));
+    }
+    Ok((Reply { rest: held(reply.rest, reservation), ..reply }, Some(transfer)))
+}

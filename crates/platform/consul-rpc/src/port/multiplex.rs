@@ -1,0 +1,102 @@
+//! A connection with yamux. The agent opens a stream for each call that it has under way, and keeps
+//! some for later calls. Each stream has a task of its own.
+//!
+//! Source: the specification of yamux.
+
+use std::future::poll_fn;
+use std::io;
+use std::pin::pin;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use futures_util::AsyncWriteExt as _;
+use tokio::sync::OwnedSemaphorePermit;
+use tokio::task::JoinSet;
+use tokio::time::{Instant, MissedTickBehavior, interval_at, sleep};
+use tokio_util::compat::FuturesAsyncReadCompatExt as _;
+use tokio_util::task::TaskTracker;
+use tribune_base::task::boxed;
+use tribune_rpc::Stream;
+
+use super::Port;
+use super::calls::{self, Connection};
+use super::socket::Socket;
+use crate::Peer;
+
+/// The most streams of one agent. Each blocking query has one.
+const AGENT_STREAMS_MAX: usize = 16 << 10;
+/// An agent sends a ping every 30 seconds. A connection that is silent for a whole interval ends.
+const SILENCE_INTERVAL: Duration = Duration::from_secs(45);
+/// A server that stops answers `No cluster leader` for this long. Agents that get this change to
+/// another server, while a closed connection would fail a request of their clients.
+const FAREWELL_TIME: Duration = Duration::from_millis(250);
+
+pub(super) async fn serve(port: Arc<Port>, peer: Arc<Peer>, stream: Stream) -> io::Result<()> {
+    let socket = Socket::new(stream);
+    let (send_credit, has_received) =
+        (Some(socket.send_credit.clone()), socket.has_received.clone());
+    let connection = Arc::new(Connection { port, peer, calls: TaskTracker::new(), send_credit });
+    let Connection { port, peer, calls, .. } = &*connection;
+    let mut session = yamux::Connection::new(socket, settings(), yamux::Mode::Server);
+    let mut silence = interval_at(Instant::now() + SILENCE_INTERVAL, SILENCE_INTERVAL);
+    silence.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let mut drained = pin!(async {
+        port.ending.cancelled().await;
+        sleep(FAREWELL_TIME).await;
+        calls.close();
+        calls.wait().await;
+    });
+    let mut streams = JoinSet::new();
+    loop {
+        let next = tokio::select! {
+            biased;
+            next = poll_fn(|context| session.poll_next_inbound(context)) => next,
+            Some(_) = streams.join_next() => continue,
+            () = &mut drained => break,
+            _ = silence.tick() => match has_received.swap(false, Ordering::Relaxed) {
+                true => continue,
+                false => return Err(io::Error::other("the agent does not answer")),
+            },
+        };
+        let Some(stream) = next.transpose().map_err(io::Error::other)? else { return Ok(()) };
+        while streams.try_join_next().is_some() {}
+        match port.streams.clone().try_acquire_owned() {
+            Ok(place) if streams.len() < AGENT_STREAMS_MAX => {
+                streams.spawn(boxed(serve_stream(connection.clone(), stream, place)));
+            }
+            // Dropping the stream resets it. The others go on.
+            _ => port.warn(peer.address.ip(), TOO_MANY_STREAMS),
+        }
+    }
+    poll_fn(|context| session.poll_close(context)).await.map_err(io::Error::other)
+}
+
+async fn serve_stream(
+    connection: Arc<Connection>,
+    mut stream: yamux::Stream,
+    _place: OwnedSemaphorePermit,
+) {
+    // yamux acknowledges a stream with its first frame, which a blocking call sends only after
+    // minutes. Go opens no further stream while 256 lack that, so an empty frame goes first.
+    let ended = match stream.write(&[]).await {
+        Ok(_) => calls::serve_all(&connection, stream.compat()).await,
+        Err(error) => Err(error),
+    };
+    if let Err(error) = ended {
+        tracing::debug!(address = %connection.peer.address, %error, "closed a stream of a Consul agent");
+    }
+}
+
+fn settings() -> yamux::Config {
+    // At its own limit, yamux ends the whole connection. Ours must come first.
+    let streams_max = 2 * AGENT_STREAMS_MAX;
+    // No stream gets more than its first window: requests are short.
+    let window_bytes = streams_max.saturating_mul(yamux::DEFAULT_CREDIT as usize);
+    let mut settings = yamux::Config::default();
+    settings.set_max_connection_receive_window(Some(window_bytes)).set_max_num_streams(streams_max);
+    settings
+}
+
+const TOO_MANY_STREAMS: &str = "refused a call of a Consul agent, since that agent or this server \
+    has too many calls under way: use fewer blocking queries there, or add servers";

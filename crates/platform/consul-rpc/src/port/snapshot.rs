@@ -1,0 +1,115 @@
+//! A connection for one snapshot: a request, and for a restore its archive; then a response, and
+//! for a save its archive. `/v1/snapshot` does the work.
+//!
+//! Source: a recording of `consul snapshot save` and `restore` through an agent of Consul 1.8.7.
+
+use std::io;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use http_body_util::BodyExt as _;
+use hyper::Method;
+use serde::{Deserialize, Serialize};
+use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt as _};
+use tokio::sync::mpsc;
+use tokio::time::timeout;
+use tribune_http_server::body::{BODY_BYTES_FREE, RequestBody};
+use tribune_rpc::Stream;
+
+use super::Port;
+use super::messages::{MessageReader, SILENCE_MAX, invalid};
+use crate::options::CallOptions;
+use crate::route::{RouteRequest, RouteResponse};
+use crate::{Peer, QueryMeta, RpcError, dispatch, msgpack};
+
+const SAVE: u8 = 0;
+const RESTORE: u8 = 1;
+const PATH: &str = "/v1/snapshot";
+/// The parts of an archive that wait to be unpacked.
+const PARTS_WAITING_MAX: usize = 16;
+
+#[derive(Default, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+struct SnapshotRequest {
+    op: u8,
+}
+
+#[derive(Serialize)]
+#[serde(rename_all = "PascalCase")]
+struct SnapshotResponse {
+    error: String,
+    #[serde(flatten)]
+    meta: QueryMeta,
+}
+
+pub(super) async fn serve(port: Arc<Port>, peer: Arc<Peer>, stream: Stream) -> io::Result<()> {
+    let (input, mut writer) = tokio::io::split(stream);
+    let budget = port.handle.api().budgets.bodies.clone();
+    let mut reader = MessageReader::new(input, budget, peer.address);
+    let request = reader.value(BODY_BYTES_FREE).await?;
+    let (header, archive) = match answer(&port, peer, request, &mut reader).await {
+        Ok(response) => {
+            (SnapshotResponse { error: String::new(), meta: response.meta() }, response.0.stream)
+        }
+        Err(error) => {
+            (SnapshotResponse { error: error.to_string(), meta: Default::default() }, None)
+        }
+    };
+    write(&mut writer, &msgpack::encode(&header).map_err(invalid)?).await?;
+    if let Some(mut archive) = archive {
+        while let Some(frame) = archive.frame().await {
+            write(&mut writer, &frame?.into_data().unwrap_or_default()).await?;
+        }
+    }
+    timeout(SILENCE_MAX, writer.shutdown()).await??;
+    // The agent reads the error of a refused restore only after it has sent the whole archive.
+    let discard = async {
+        while reader.raw().await?.is_some() {}
+        Ok(())
+    };
+    timeout(SILENCE_MAX, discard).await?
+}
+
+async fn answer(
+    port: &Port,
+    peer: Arc<Peer>,
+    request: Result<Bytes, RpcError>,
+    reader: &mut MessageReader<impl AsyncRead + Unpin>,
+) -> Result<RouteResponse, RpcError> {
+    let (request, home) = (request?, port.handle.api());
+    let SnapshotRequest { op } = msgpack::decode(&request)?;
+    dispatch::await_duty(&home).await?;
+    let context = dispatch::context(home, peer, "Snapshot", CallOptions::of(&request)?).await?;
+    let response = match op {
+        SAVE => RouteRequest::get(&context, PATH).send().await,
+        RESTORE => {
+            let (sender, parts) = mpsc::channel(PARTS_WAITING_MAX);
+            let request = RouteRequest::new(&context, Method::PUT, PATH);
+            tokio::select! {
+                response = request.body(RequestBody::Parts(parts)).send() => response,
+                never = pass_on(reader, sender) => never,
+            }
+        }
+        _ => return Err(RpcError::failed(format!("unrecognized snapshot op {op}"))),
+    };
+    response.check().map(|()| response)
+}
+
+/// Passes the archive to the route. It never returns, since the route goes on after the last part.
+async fn pass_on<T>(
+    reader: &mut MessageReader<impl AsyncRead + Unpin>,
+    parts: mpsc::Sender<io::Result<Bytes>>,
+) -> T {
+    while let Some(part) = reader.raw().await.transpose() {
+        let has_failed = part.is_err();
+        if parts.send(part).await.is_err() || has_failed {
+            break;
+        }
+    }
+    drop(parts);
+    std::future::pending().await
+}
+
+async fn write(writer: &mut (impl AsyncWrite + Unpin), bytes: &[u8]) -> io::Result<()> {
+    timeout(SILENCE_MAX, writer.write_all(bytes)).await?
+}

@@ -1,0 +1,106 @@
+//! The connection as yamux gets it. yamux flushes after every frame, and queues without regard to
+//! the socket. This collects frames into few writes, and tells streams when they may queue more.
+//!
+//! Invariant: nothing stays in the buffer while yamux waits. yamux reads once it has nothing more
+//! to send, so a read is the moment to flush.
+
+use std::io::{self, ErrorKind};
+use std::pin::Pin;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::task::{Context, Poll, ready};
+
+use tokio::io::{AsyncRead, AsyncWrite, BufReader, ReadBuf};
+use tokio::sync::Semaphore;
+use tribune_rpc::Stream;
+
+/// The most bytes that the streams of a connection queue while its socket is full.
+const QUEUED_BYTES_MAX: usize = 256 << 10;
+/// So many bytes are written without waiting for more.
+const WRITE_BYTES_MAX: usize = 64 << 10;
+/// The size of each buffer of an idle connection.
+const IDLE_BYTES_MAX: usize = 2 << 10;
+
+pub(super) struct Socket {
+    stream: BufReader<Stream>,
+    unsent: Vec<u8>,
+    /// True from a write until the next complete flush.
+    needs_flush: bool,
+    /// True while yamux has a frame for which there is no room.
+    is_full: bool,
+    /// A stream takes one permit for each byte before it queues a frame.
+    pub send_credit: Arc<Semaphore>,
+    /// Set whenever bytes arrive.
+    pub has_received: Arc<AtomicBool>,
+}
+
+impl Socket {
+    pub fn new(stream: Stream) -> Socket {
+        Socket {
+            stream: BufReader::with_capacity(IDLE_BYTES_MAX, stream),
+            unsent: Vec::new(),
+            needs_flush: false,
+            is_full: false,
+            send_credit: Arc::new(Semaphore::new(QUEUED_BYTES_MAX)),
+            has_received: Arc::default(),
+        }
+    }
+
+    fn poll_send(&mut self, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        while !self.unsent.is_empty() {
+            match ready!(Pin::new(&mut self.stream).poll_write(context, &self.unsent))? {
+                0 => return Poll::Ready(Err(ErrorKind::WriteZero.into())),
+                bytes => drop(self.unsent.drain(..bytes)),
+            }
+        }
+        if self.needs_flush {
+            ready!(Pin::new(&mut self.stream).poll_flush(context))?;
+            self.needs_flush = false;
+        }
+        Poll::Ready(Ok(()))
+    }
+}
+
+impl futures_util::AsyncRead for Socket {
+    fn poll_read(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        buffer: &mut [u8],
+    ) -> Poll<io::Result<usize>> {
+        if self.poll_send(context)?.is_ready() && !self.is_full {
+            self.unsent.shrink_to(IDLE_BYTES_MAX);
+            let used = QUEUED_BYTES_MAX.saturating_sub(self.send_credit.available_permits());
+            self.send_credit.add_permits(used);
+        }
+        let mut buffer = ReadBuf::new(buffer);
+        ready!(Pin::new(&mut self.stream).poll_read(context, &mut buffer))?;
+        self.has_received.store(true, Ordering::Relaxed);
+        Poll::Ready(Ok(buffer.filled().len()))
+    }
+}
+
+impl futures_util::AsyncWrite for Socket {
+    fn poll_write(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        bytes: &[u8],
+    ) -> Poll<io::Result<usize>> {
+        self.is_full =
+            self.unsent.len() >= WRITE_BYTES_MAX && self.poll_send(context)?.is_pending();
+        if self.is_full {
+            return Poll::Pending;
+        }
+        self.unsent.extend_from_slice(bytes);
+        self.needs_flush = true;
+        Poll::Ready(Ok(bytes.len()))
+    }
+
+    fn poll_flush(self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Poll::Ready(Ok(()))
+    }
+
+    fn poll_close(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        ready!(self.poll_send(context))?;
+        Pin::new(&mut self.stream).poll_shutdown(context)
+    }
+}
