@@ -18,6 +18,7 @@ use tribune_state::catalog::{
 use tribune_state::ids::{CheckId, ServiceId};
 use tribune_state::{Command, TextMap};
 
+use crate::check::history::Inheritance;
 use crate::effect::{Change, Effect, Note};
 use crate::input::{CatalogSnapshot, WriteResult};
 use crate::journal::Line;
@@ -169,10 +170,12 @@ fn read_catalog(state: &mut State, is_full: bool) {
 pub(crate) fn flush(state: &mut State) {
     let sync = &mut state.sync;
     let is_busy = !sync.under_way.is_empty() || sync.reading.is_some();
-    if is_busy || sync.is_held || sync.queue.is_empty() {
+    let awaits_results = matches!(state.inheritance, Inheritance::AwaitsResults(_));
+    if is_busy || awaits_results || sync.is_held || sync.queue.is_empty() {
         return;
     }
-    if sync.reads_first || sync.name_holder.is_some() {
+    let awaits_catalog = matches!(state.inheritance, Inheritance::AwaitsCatalog(_));
+    if awaits_catalog || sync.reads_first || sync.name_holder.is_some() {
         read_catalog(state, false);
         return;
     }

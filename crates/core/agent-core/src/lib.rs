@@ -49,7 +49,7 @@ pub use self::check::flap::FlapSettings;
 pub use self::check::probe::{
     DockerProbe, GrpcProbe, HttpProbe, ProbeOutcome, ProbeRequest, ProbeSpec, TcpProbe, TlsProbe,
 };
-use self::check::{alias, listeners, run, ttl};
+use self::check::{alias, inherit, listeners, run, ttl};
 pub use self::declare::refusals;
 pub use self::effect::{Change, Effect, Follow, Note};
 pub use self::error::RequestError;
@@ -57,7 +57,7 @@ pub use self::input::{
     CatalogSnapshot, Declarations, DeclaredService, FollowResult, FollowedNode, Input, ProbeResult,
     ProxyFacts, ReloadedSettings, Request, RequestId, SeenIndexes, TtlUpdate, WriteResult,
 };
-pub use self::journal::RestoreError;
+pub use self::journal::{RestoreError, import};
 pub use self::schedule::probe_limiter::ProbesMax;
 use self::schedule::timer_queue::Timer;
 pub use self::settings::{ProxyPorts, Scripts, Settings};
@@ -204,6 +204,8 @@ impl AgentCore {
                 anti_entropy::on_catalog(&mut self.state, &snapshot);
                 if self.state.sync.is_held {
                     self.answer_unsynced();
+                } else {
+                    inherit::on_catalog(&mut self.state, &snapshot);
                 }
             }
             Input::CatalogUnavailable => {
@@ -220,6 +222,7 @@ impl AgentCore {
         run::start_waiting(&mut self.state);
         run::watch_for_suspend(&mut self.state);
         alias::follow(&mut self.state);
+        inherit::count_results(&mut self.state);
         anti_entropy::flush(&mut self.state);
         journal::flush(&mut self.state);
         self.take_effects()
@@ -296,6 +299,7 @@ impl AgentCore {
             Timer::FullSync => anti_entropy::on_full_sync(state),
             Timer::RetryDenied => catalog_tokens::on_retry_due(state),
             Timer::Persist => journal::save(state),
+            Timer::FirstResults => inherit::complete(state),
         }
     }
 

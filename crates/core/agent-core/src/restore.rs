@@ -9,8 +9,8 @@ use std::collections::BTreeSet;
 
 use tribune_state::ids::{CheckId, ServiceId};
 
-use crate::check::PersistedCheck;
 use crate::check::plan::CheckScope;
+use crate::check::{PersistedCheck, inherit};
 use crate::effect::{Effect, Note};
 use crate::input::Declarations;
 use crate::journal::{Line, RestoreError, SavedRegistrations};
@@ -28,6 +28,7 @@ pub(crate) fn restore(
     persisted: SavedRegistrations,
     declared: Declarations,
 ) -> Result<(), RestoreError> {
+    let saved_states: BTreeSet<CheckId> = persisted.states.keys().cloned().collect();
     state.journal.restored = persisted.states;
     let known: BTreeSet<ServiceId> = persisted.services.keys().cloned().collect();
     for service in persisted.services.into_values() {
@@ -39,7 +40,15 @@ pub(crate) fn restore(
         service.has_new_tags &= known.contains(id);
     }
     for (id, check) in persisted.checks {
+        let is_orphan = !check.service.is_empty() && !state.services.contains_key(&check.service);
+        if is_orphan && persisted.inherits_statuses {
+            let why = format!("its service \"{}\" is not registered", check.service);
+            state.effects.push(Effect::Note(Note::NotRestored { check: id.clone(), why }));
+        }
         restore_check(state, id, check);
+    }
+    if persisted.inherits_statuses {
+        inherit::begin(state, &saved_states);
     }
     Ok(())
 }

@@ -10,6 +10,7 @@ use tribune_state::ids::{CheckId, ServiceId};
 
 use crate::anti_entropy::{AntiEntropy, ITEMS_PER_ENTRY_MAX, Item};
 use crate::catalog_tokens::SyncTokens;
+use crate::check::history::Inheritance;
 use crate::check::table::CheckTable;
 use crate::effect::{Change, Effects};
 use crate::input::ProxyFacts;
@@ -26,6 +27,7 @@ pub(crate) struct State {
     pub now: Duration,
     pub services: BTreeMap<ServiceId, Service>,
     pub checks: CheckTable,
+    pub inheritance: Inheritance,
     pub schedule: Schedule,
     pub sync: AntiEntropy,
     pub tokens: SyncTokens,
@@ -40,6 +42,7 @@ impl State {
             now: Duration::ZERO,
             services: BTreeMap::new(),
             checks: CheckTable::default(),
+            inheritance: Inheritance::default(),
             schedule: Schedule::new(settings.seed, settings.probes_max),
             sync: AntiEntropy::default(),
             tokens: SyncTokens::default(),

@@ -1,9 +1,11 @@
 //! The history of a check's runs: when the last one began, its delay, duration and result, and how
 //! often the status has changed. It decides nothing.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use tribune_state::catalog::CheckStatus;
+use tribune_state::ids::CheckId;
 
 use crate::input::SeenIndexes;
 
@@ -36,6 +38,15 @@ pub(crate) enum RunState {
     Queued { due: Duration },
     /// Its probe is under way.
     Running { due: Duration, began: Duration },
+}
+
+/// What the checks without a known status wait for: see `inherit.rs`.
+#[derive(Debug, Default)]
+pub(crate) enum Inheritance {
+    #[default]
+    Complete,
+    AwaitsCatalog(BTreeSet<CheckId>),
+    AwaitsResults(BTreeSet<CheckId>),
 }
 
 /// One run that has ended.

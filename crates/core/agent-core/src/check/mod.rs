@@ -5,6 +5,7 @@ pub(crate) mod alias;
 pub(crate) mod expose;
 pub(crate) mod flap;
 pub(crate) mod history;
+pub(crate) mod inherit;
 pub(crate) mod listeners;
 pub(crate) mod plan;
 pub(crate) mod probe;

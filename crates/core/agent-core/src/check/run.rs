@@ -305,6 +305,13 @@ pub(crate) fn follow(state: &mut State, id: &CheckId, status: CheckStatus, outpu
     on_report(state, id, status, output);
 }
 
+/// Gives a check without a result the status that another agent has found for it.
+pub(crate) fn inherit(state: &mut State, id: &CheckId, status: CheckStatus, output: String) {
+    let Some(check) = state.checks.get_mut(id) else { return };
+    check.judged = status;
+    publish_status(state, id, output);
+}
+
 /// Counts the result `found`, which leads to `status` by the thresholds, and publishes the status.
 /// A check that changes too often is held from now on.
 fn on_judged(

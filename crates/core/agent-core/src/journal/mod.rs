@@ -5,6 +5,7 @@
 //! Invariant: each prefix of the file that ends with a whole line is an earlier state of the agent.
 
 mod first_agents;
+pub mod import;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -15,6 +16,7 @@ use tribune_state::ids::{CheckId, ServiceId};
 use tribune_storage::DiskError;
 
 use crate::check::PersistedCheck;
+use crate::check::history::Inheritance;
 use crate::effect::Effect;
 use crate::error::RequestError;
 use crate::registration_file::{REGISTRATIONS_FILE, Save};
@@ -34,6 +36,8 @@ pub(crate) enum Line {
     Check(CheckId, Box<PersistedCheck>),
     CheckGone(CheckId),
     State(PersistedState),
+    /// True from an import until the checks have the status that Consul's agent last found.
+    InheritsStatuses(bool),
 }
 
 /// The state of a check.
@@ -74,6 +78,7 @@ pub(crate) struct SavedRegistrations {
     pub services: BTreeMap<ServiceId, PersistedService>,
     pub checks: BTreeMap<CheckId, PersistedCheck>,
     pub states: BTreeMap<CheckId, PersistedState>,
+    pub inherits_statuses: bool,
     /// The length of the torn end, which is ignored.
     pub torn_bytes: usize,
 }
@@ -171,6 +176,7 @@ pub(crate) fn read(bytes: &[u8]) -> Result<SavedRegistrations, RestoreError> {
                 return Err(RestoreError::Line { line: number + 1, why });
             }
             Line::Saved(_) => {}
+            Line::InheritsStatuses(inherits) => persisted.inherits_statuses = inherits,
             Line::Service(service) => {
                 persisted.services.insert(service.definition.id.as_str().into(), *service);
             }
@@ -283,6 +289,9 @@ pub(crate) fn unsaved(state: &State) -> Option<Save> {
 fn whole(state: &State) -> Vec<u8> {
     let mut bytes = Vec::new();
     write_line(&Line::Registrations(FORMAT), &mut bytes);
+    if !matches!(state.inheritance, Inheritance::Complete) {
+        write_line(&Line::InheritsStatuses(true), &mut bytes);
+    }
     for service in state.services.values() {
         write_line(&Line::Service(service.persisted.clone()), &mut bytes);
     }

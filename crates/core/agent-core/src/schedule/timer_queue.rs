@@ -29,6 +29,8 @@ pub(crate) enum Timer {
     RetryDenied,
     /// Changes are saved to disk.
     Persist,
+    /// Writes no longer wait for the first results of checks with an unknown status.
+    FirstResults,
 }
 
 pub(crate) type TimerQueue = Deadlines<Timer>;

@@ -6,6 +6,7 @@ mod checks;
 mod declare;
 mod denied_items;
 mod flap;
+mod inherit;
 mod journal;
 mod probes;
 mod quickstart;

@@ -1,0 +1,93 @@
+//! An agent that replaces Consul's on a node does not find the status of most checks on disk. They
+//! would begin as critical, and take healthy services out of discovery. So each one begins with its
+//! status in the catalog. Those that the catalog does not show run first: the agent's token may not
+//! read every service.
+//!
+//! Invariant: nothing is written to the catalog until each check has a status, or the wait ends.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use tribune_state::ids::CheckId;
+
+use crate::check::history::Inheritance;
+use crate::check::plan::{INTERVAL_MIN, Run};
+use crate::check::{Check, run};
+use crate::input::{CatalogSnapshot, SeenIndexes};
+use crate::journal::Line;
+use crate::schedule::timer_queue::Timer;
+use crate::state::State;
+
+/// How long first results may delay all writes: the default timeout of a probe.
+const RESULTS_WAIT_MAX: Duration = Duration::from_secs(10);
+/// No probe runs earlier after the start, because its target may be a port of this agent.
+const FIRST_RUN_AT: Duration = INTERVAL_MIN;
+
+/// Notes the checks whose status is unknown. A TTL check knows its own if it is among `saved`.
+pub(crate) fn begin(state: &mut State, saved: &BTreeSet<CheckId>) {
+    let mut unknown = BTreeSet::new();
+    for (id, check) in state.checks.by_id() {
+        match check.plan.run {
+            Run::Ttl(_) if saved.contains(id) => continue,
+            Run::Alias(_) | Run::Fixed => continue,
+            Run::Probe(_) | Run::Follow(..) | Run::Ttl(_) => unknown.insert(id.clone()),
+        };
+        let timer = Timer::Run(id.clone());
+        if let Some(due) = state.schedule.timers.get(&timer) {
+            state.schedule.timers.set(timer, due.max(FIRST_RUN_AT));
+        }
+    }
+    state.inheritance = Inheritance::AwaitsCatalog(unknown);
+}
+
+/// Takes the statuses from the first answer of the catalog.
+pub(crate) fn on_catalog(state: &mut State, snapshot: &CatalogSnapshot) {
+    let Inheritance::AwaitsCatalog(unknown) = &mut state.inheritance else { return };
+    let mut unknown = std::mem::take(unknown);
+    unknown.retain(|id| state.checks.get(id).is_some_and(lacks_result));
+    for id in &unknown {
+        // A read of another node may have failed only because no server was known yet.
+        if state.checks.get(id).is_some_and(|check| matches!(check.plan.run, Run::Follow(..))) {
+            state.schedule.timers.set(Timer::Follow(id.clone()), state.now);
+        }
+    }
+    for row in &snapshot.checks {
+        if unknown.remove(&row.id) {
+            run::inherit(state, &row.id, row.status.clone(), row.output.clone());
+        }
+    }
+    // Only its program can tell the status of a TTL check.
+    let is_ttl = |check: &Check| matches!(check.plan.run, Run::Ttl(_));
+    unknown.retain(|id| !state.checks.get(id).is_some_and(is_ttl));
+    for timer in unknown.iter().cloned().map(Timer::Run) {
+        if state.schedule.timers.get(&timer).is_some() {
+            state.schedule.timers.set(timer, state.now.max(FIRST_RUN_AT));
+        }
+    }
+    state.schedule.timers.set(Timer::FirstResults, state.now + RESULTS_WAIT_MAX);
+    state.inheritance = Inheritance::AwaitsResults(unknown);
+}
+
+/// Ends the wait once the last of the checks has a result.
+pub(crate) fn count_results(state: &mut State) {
+    let Inheritance::AwaitsResults(unknown) = &mut state.inheritance else { return };
+    while unknown.first().is_some_and(|id| !state.checks.get(id).is_some_and(lacks_result)) {
+        unknown.pop_first();
+    }
+    if unknown.is_empty() {
+        complete(state);
+    }
+}
+
+pub(crate) fn complete(state: &mut State) {
+    state.inheritance = Inheritance::Complete;
+    state.journal.put(&Line::InheritsStatuses(false));
+    state.schedule.timers.remove(&Timer::FirstResults);
+}
+
+fn lacks_result(check: &Check) -> bool {
+    match check.plan.run {
+        Run::Follow(..) => check.history.seen == SeenIndexes::default(),
+        _ => check.history.results == 0,
+    }
+}
