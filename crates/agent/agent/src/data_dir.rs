@@ -2,7 +2,9 @@
 //!
 //! A server that lost its log refuses writes itself. This only says so in the log.
 
-use std::path::{Path, PathBuf};
+use std::fmt::Display;
+use std::future::pending;
+use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 use tokio::time::sleep;
@@ -12,9 +14,11 @@ use tribune_base::listeners::{ENDING_INTERVAL, ENDING_TIME_MAX};
 use tribune_base::task::spawn_blocking;
 use tribune_config::RuntimeConfig;
 use tribune_disk::LockError;
+use tribune_membership::LanPool;
 use tribune_server::{
     DataDir, DataDirError, DataDirOptions, DirMonitor, Identity, Server, log_mark,
 };
+use tribune_takeover::{Report, Takeover, TakeoverError, has_taken_over, servers};
 
 /// How often the agent looks for its data directory.
 const MONITOR_INTERVAL: Duration = Duration::from_secs(1);
@@ -24,17 +28,24 @@ pub struct Data {
     pub identity: Identity,
     /// Absent if the agent stores nothing.
     pub dir: Option<DataDir>,
+    /// Present if this start has imported the files of a Consul agent.
+    pub import: Option<Report>,
 }
 
 impl Data {
-    /// Opens the data directory of the configuration, if it has one.
+    /// Opens the data directory of the configuration, if it has one. If that is a Consul client
+    /// agent's, takes it over and adapts the configuration.
     ///
     /// # Errors
     /// If it is in use, or lacks a file that is not accepted as missing.
-    pub fn open(config: &RuntimeConfig, accepted: &[String]) -> Result<Data, Failure> {
+    pub fn open(config: &mut RuntimeConfig, accepted: &[String]) -> Result<Data, Failure> {
+        let takeover = Takeover::find(config);
+        if let Some(takeover) = &takeover {
+            takeover.configure(config);
+        }
         let node_id = uuid::Uuid::try_parse(&config.node.id).ok();
         let Some(path) = config.role.data_dir.as_ref().filter(|_| !config.dev) else {
-            return Ok(Data { identity: Identity::fresh(node_id), dir: None });
+            return Ok(Data { identity: Identity::fresh(node_id), dir: None, import: None });
         };
         let options = DataDirOptions {
             node: config.node.name.as_str().into(),
@@ -42,19 +53,28 @@ impl Data {
             accepted: accepted.to_vec(),
             is_client: !config.role.server,
         };
-        let dir = open_dir(path, &options)?;
-        Ok(Data { identity: dir.identity.clone(), dir: Some(dir) })
+        let is_locked = |error: &_| matches!(error, DataDirError::Lock(LockError::Held { .. }));
+        let mut dir = await_exit(|| DataDir::open(path, &options), is_locked)?;
+        let consul_runs = |error: &_| matches!(error, TakeoverError::Running { .. });
+        let import = match takeover {
+            Some(takeover) => await_exit(|| takeover.import(config, &mut dir), consul_runs)?,
+            None => None,
+        };
+        Ok(Data { identity: dir.identity.clone(), dir: Some(dir), import })
     }
 }
 
-/// Opens a data directory. If another process uses it, that may be one that is ending.
+/// Repeats an attempt while another process uses the directory: it may be one that is ending.
 #[expect(clippy::print_stdout, reason = "the log is not there yet")]
-fn open_dir(path: &Path, options: &DataDirOptions) -> Result<DataDir, DataDirError> {
+fn await_exit<T, E: Display>(
+    mut attempt: impl FnMut() -> Result<T, E>,
+    is_in_use: impl Fn(&E) -> bool,
+) -> Result<T, E> {
     let until = Instant::now() + ENDING_TIME_MAX;
     let mut is_reported = false;
     loop {
-        match DataDir::open(path, options) {
-            Err(DataDirError::Lock(error @ LockError::Held { .. })) if Instant::now() < until => {
+        match attempt() {
+            Err(error) if is_in_use(&error) && Instant::now() < until => {
                 if !std::mem::replace(&mut is_reported, true) {
                     println!("==> {error}: waiting a few seconds for it to exit");
                 }
@@ -63,6 +83,24 @@ fn open_dir(path: &Path, options: &DataDirOptions) -> Result<DataDir, DataDirErr
             result => return result,
         }
     }
+}
+
+/// Returns only if this agent replaces Consul's too early, while the servers are still Consul's.
+pub async fn refuse_consul_servers(
+    config: &RuntimeConfig,
+    identity: &Identity,
+    pool: &LanPool,
+) -> Failure {
+    if has_taken_over(config)
+        && let Err(error) = servers::verify(pool).await
+    {
+        if !identity.is_complete {
+            return error.into();
+        }
+        // It has used Tribune's servers before, and they may return.
+        tracing::error!("{error}");
+    }
+    pending().await
 }
 
 /// Reports when a part of the data directory is removed, and when it is back. Runs until the

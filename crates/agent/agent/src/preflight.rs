@@ -13,6 +13,7 @@ use tribune_config::runtime::{ListenAddress, PortClaim};
 use tribune_gossip::{Tags, check_names};
 use tribune_membership::{self_registration, wan_pool};
 use tribune_server::{IDENTITY_FILE, Identity};
+use tribune_takeover::{Takeover, TakeoverError};
 
 use crate::local_services::ReloadableProber;
 use crate::{bootstrap_entries, load_balancers};
@@ -30,10 +31,19 @@ pub fn preflight(config: &RuntimeConfig) -> Result<Vec<String>, Failure> {
     gossip_names(config)?;
     balancer_ports(config)?;
     written_paths(config)?;
+    warnings.extend(consul_files(config)?);
     let missing = missing_addresses(config).into_iter().chain(missing_for_sockets(config));
     let missing = missing.chain(tribune_log::syslog_failure(&config.log));
     warnings.extend(missing.map(|why| format!("the agent would not start on this machine: {why}")));
     Ok(warnings)
+}
+
+/// Tries the data directory of a Consul agent, so that its faults are known before it is stopped.
+fn consul_files(config: &RuntimeConfig) -> Result<Vec<String>, TakeoverError> {
+    match Takeover::find(config).map_or(Ok(Vec::new()), |takeover| takeover.rehearse(config)) {
+        Err(TakeoverError::Io(why)) => Ok(vec![format!("data_dir was not checked: {why}")]),
+        result => result,
+    }
 }
 
 fn gossip_names(config: &RuntimeConfig) -> Result<(), Failure> {

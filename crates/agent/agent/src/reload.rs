@@ -77,7 +77,10 @@ impl Reloader {
         let (args, running) = (self.args.clone(), self.loaded.clone());
         self.files = FileWatch::start(&self.args, &self.loaded.config).await;
         let read = move || tribune_config::reload(&args, &Machine, &running);
-        let Reloaded { loaded, need_restart } = spawn_blocking(read).await??;
+        let Reloaded { mut loaded, need_restart } = spawn_blocking(read).await??;
+        // After a takeover from Consul, these differ from what the files say.
+        loaded.config.role.data_dir.clone_from(&self.loaded.config.role.data_dir);
+        loaded.config.join.label.clone_from(&self.loaded.config.join.label);
         let config = &loaded.config;
         let watchings = watches::of(config)?;
         let (api, tls) = (self.handle.api(), self.listeners.prepare(config)?);

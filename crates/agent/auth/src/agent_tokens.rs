@@ -17,7 +17,7 @@ use tribune_state::acl::{
 };
 
 /// In the data directory, with the fields of Consul's.
-const TOKENS_FILE: &str = "acl-tokens.json";
+pub const TOKENS_FILE: &str = "acl-tokens.json";
 /// There too: the secret that the agent has chosen for its node.
 const NODE_TOKEN_FILE: &str = "node-token";
 
@@ -38,6 +38,10 @@ impl TokenKind {
             name => name,
         };
         KINDS.into_iter().find(|kind| *kind == name).map(TokenKind)
+    }
+
+    pub fn name(self) -> &'static str {
+        self.0
     }
 }
 

@@ -105,7 +105,7 @@ pub(super) enum ExchangeError {
     Timeout(Duration),
     #[error(
         "it closed the connection without an answer: it may be in a pool with a different label \
-         or key"
+         or key. A pool that has or had Consul's agents needs gossip_label = \"\""
     )]
     Closed,
     #[error(transparent)]

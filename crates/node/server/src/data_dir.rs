@@ -18,11 +18,13 @@ use super::start::{ServerError, recover_identity};
 /// The directory of the log within the data directory.
 pub(super) const LOG_DIR: &str = "log";
 
-/// Files that only a server or client of Consul has in its data directory.
+/// Files that only a server of Consul has in its data directory.
 ///
 /// Source: Consul 2.1 documentation of `data_dir`, and directories that its agents have made.
-const CONSUL_FILES: [&str; 6] =
-    ["raft/raft.db", "raft/wal", "raft/peers.info", "serf", "node-id", "server_metadata.json"];
+pub const CONSUL_SERVER_FILES: [&str; 4] =
+    ["raft/raft.db", "raft/wal", "raft/peers.info", "server_metadata.json"];
+/// Those that its client agents have too.
+pub const CONSUL_CLIENT_FILES: [&str; 2] = ["serf", "node-id"];
 
 /// With this file, an operator tells Consul the servers that remain.
 ///
@@ -68,8 +70,9 @@ pub enum DataDirError {
     Identity(#[from] IdentityError),
     /// It belongs to Consul.
     #[error(
-        "data directory {path:?} belongs to Consul ({file} is in it), whose data Tribune cannot \
-         read: use an empty directory. To migrate the data, run `consul snapshot save` while \
+        "data directory {path:?} belongs to Consul ({file} is in it), and only a client agent can \
+         take over, from a client agent: give a server an empty directory. To move a running \
+         cluster, use `tribune migrate`. To copy only its data, run `consul snapshot save` while \
          Consul runs, and `tribune snapshot restore` afterwards"
     )]
     Consul {
@@ -238,7 +241,8 @@ impl DirMonitor {
 }
 
 fn refuse_consul(path: &Path) -> Result<(), DataDirError> {
-    let found = CONSUL_FILES.into_iter().find(|file| path.join(file).exists());
+    let mut files = CONSUL_SERVER_FILES.into_iter().chain(CONSUL_CLIENT_FILES);
+    let found = files.find(|file| path.join(file).exists());
     if let Some(file) = found.filter(|_| !path.join(IDENTITY_FILE).exists()) {
         return Err(DataDirError::Consul { path: path.to_owned(), file });
     }
@@ -515,6 +519,7 @@ mod tests {
         let refused = open(&path, &[]).unwrap_err();
         assert!(refused.contains("belongs to Consul (raft/raft.db is in it)"), "{refused}");
         assert!(refused.contains("`tribune snapshot restore`"), "{refused}");
+        assert!(refused.contains("`tribune migrate`"), "{refused}");
         assert_eq!(std::fs::read_dir(&path).unwrap().count(), 1, "nothing is written");
         std::fs::remove_dir_all(&path).unwrap();
     }

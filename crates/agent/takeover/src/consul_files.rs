@@ -1,0 +1,240 @@
+//! Reads the data directory of a Consul client agent. A file that the node needs and that cannot be
+//! used is an error. Whatever else is left out gets a warning.
+//!
+//! Source: directories of Consul 1.8.7; Consul 2.1 documentation of `data_dir` and `acl.tokens`.
+
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+use std::time::{Duration, UNIX_EPOCH};
+use std::{fs, io};
+
+use tribune_agent_core::import::{ImportedCheck, ImportedService, TtlReport};
+use tribune_api::text;
+use tribune_auth::agent_tokens::{TOKENS_FILE, TokenKind};
+use tribune_config::RuntimeConfig;
+use uuid::Uuid;
+
+use crate::record::Digest;
+use crate::registrations::{self, Decoded, FormatError};
+use crate::serf_snapshot::{SNAPSHOT_FILE, SerfSnapshot};
+use crate::{OWN_DIR, TakeoverError, read_file};
+
+const NODE_ID_FILE: &str = "node-id";
+const KEYRING_FILE: &str = "serf/local.keyring";
+const SERVICES_DIR: &str = "services";
+const CHECKS_DIR: &str = "checks";
+const REPORTS_DIR: &str = "checks/state";
+/// Copies of configuration entries, which the servers have.
+const DEFAULTS_DIR: &str = "services/configs";
+/// What may be at the top of the directory. The last three contain nothing about the node.
+const KNOWN_NAMES: [&str; 9] = [
+    NODE_ID_FILE,
+    SERVICES_DIR,
+    CHECKS_DIR,
+    TOKENS_FILE,
+    "serf",
+    OWN_DIR,
+    "checkpoint-signature",
+    "audit",
+    "lost+found",
+];
+
+/// The content of the directory. It has secrets, and so no `Debug`.
+pub struct ConsulFiles {
+    /// None if the configuration has an id, or Consul has saved none.
+    pub node_id: Option<Uuid>,
+    pub snapshot: SerfSnapshot,
+    /// The file of gossip keys, whose format is Tribune's too.
+    pub keyring: Option<Vec<u8>>,
+    /// The secrets by Tribune's name of their kind.
+    pub tokens: BTreeMap<String, String>,
+    /// The oldest file first, because a later one may have the same id.
+    pub services: Vec<(Digest, ImportedService)>,
+    pub checks: Vec<(Digest, ImportedCheck)>,
+    pub reports: Vec<(Digest, TtlReport)>,
+    pub warnings: Vec<String>,
+}
+
+impl ConsulFiles {
+    /// Like Consul, it skips the files that the configuration turns off.
+    pub fn read(
+        dir: &Path,
+        config: &RuntimeConfig,
+        snapshot: SerfSnapshot,
+    ) -> Result<ConsulFiles, TakeoverError> {
+        let mut reader = Reader { dir, warnings: Vec::new(), faults: Vec::new() };
+        reader.warn_of_unknown_names()?;
+        reader.warn_of_snapshot(&snapshot, &config.node.name);
+        let reports = reader.folder(REPORTS_DIR, registrations::report, "")?;
+        // Consul does not sync these files, and the catalog has the status too.
+        let damaged_reports = std::mem::take(&mut reader.faults).into_iter();
+        let consequence = |fault| format!("{fault}Its check begins with its status in the catalog");
+        reader.warnings.extend(damaged_reports.map(consequence));
+        let remedy = "Move it out of the data directory, and repeat its registration";
+        let has_tokens = config.security.acl_token_persistence;
+        let files = ConsulFiles {
+            node_id: if config.node.id.is_empty() { reader.node_id()? } else { None },
+            snapshot,
+            keyring: if config.join.disable_keyring_file { None } else { reader.keyring()? },
+            tokens: if has_tokens { reader.tokens()? } else { BTreeMap::new() },
+            services: reader.folder(SERVICES_DIR, registrations::service, remedy)?,
+            checks: reader.folder(CHECKS_DIR, registrations::check, remedy)?,
+            reports,
+            warnings: reader.warnings,
+        };
+        match reader.faults.is_empty() {
+            true => Ok(files),
+            false => Err(TakeoverError::Unusable(reader.faults)),
+        }
+    }
+}
+
+/// Collects all faults, so that one attempt names them.
+struct Reader<'a> {
+    dir: &'a Path,
+    warnings: Vec<String>,
+    faults: Vec<String>,
+}
+
+impl Reader<'_> {
+    fn warn_of_unknown_names(&mut self) -> io::Result<()> {
+        for path in list(self.dir)? {
+            if !KNOWN_NAMES.iter().any(|name| path.ends_with(name)) {
+                self.warn_of_unknown(&path);
+            }
+        }
+        Ok(())
+    }
+
+    fn warn_of_unknown(&mut self, path: &Path) {
+        self.warnings.push(format!(
+            "{path:?} is not taken over, because Tribune does not know it: check whether this node \
+             needs it"
+        ));
+    }
+
+    fn warn_of_snapshot(&mut self, snapshot: &SerfSnapshot, node: &str) {
+        let file = self.dir.join(SNAPSHOT_FILE);
+        if let Some(line) = snapshot.unknown_line {
+            self.warnings.push(format!(
+                "line {line} of {file:?} is damaged or unknown, and is skipped: this agent may \
+                 need retry_join to find the others"
+            ));
+        }
+        if snapshot.has_left {
+            self.warnings.push(
+                "Consul's agent left the cluster when it stopped, which ended this node's sessions \
+                 and removed its services until now. To avoid that, stop it with SIGKILL"
+                    .to_owned(),
+            );
+        } else if snapshot.knows_agents() && snapshot.address_of(node).is_none() {
+            self.warnings.push(format!(
+                "according to {file:?}, Consul's agent was not named {node:?}: to keep the node \
+                 and its sessions, set node_name to the earlier name"
+            ));
+        }
+    }
+
+    fn node_id(&mut self) -> io::Result<Option<Uuid>> {
+        let file = self.dir.join(NODE_ID_FILE);
+        let remedy = "Set node_id to this node's ID in the catalog";
+        let Some(bytes) = read_file(&file)? else {
+            self.warnings.push(format!("{file:?} is missing, so the ID may change. {remedy}"));
+            return Ok(None);
+        };
+        let id = text::read(&bytes).ok().and_then(|text| Uuid::try_parse(text.trim()).ok());
+        if id.is_none() {
+            self.faults.push(format!("{file:?} does not contain a UUID. {remedy}"));
+        }
+        Ok(id)
+    }
+
+    fn keyring(&mut self) -> io::Result<Option<Vec<u8>>> {
+        let file = self.dir.join(KEYRING_FILE);
+        if let Err(error) = tribune_gossip_driver::keys::read(&file) {
+            self.faults.push(error.to_string());
+            return Ok(None);
+        }
+        read_file(&file)
+    }
+
+    fn tokens(&mut self) -> io::Result<BTreeMap<String, String>> {
+        let (file, mut tokens) = (self.dir.join(TOKENS_FILE), BTreeMap::new());
+        let Some(bytes) = read_file(&file)? else { return Ok(tokens) };
+        // The error of the parser could quote a token.
+        let saved: Option<BTreeMap<String, String>> =
+            text::read(&bytes).ok().and_then(|text| serde_json::from_str(&text).ok());
+        if saved.is_none() {
+            self.faults.push(format!(
+                "{file:?} is damaged. Move it out of the data directory, and set the tokens again"
+            ));
+        }
+        for (name, secret) in saved.into_iter().flatten().filter(|(_, secret)| !secret.is_empty()) {
+            match TokenKind::parse(&name) {
+                Some(kind) => _ = tokens.insert(kind.name().to_owned(), secret),
+                None => self.warnings.push(format!(
+                    "the token {name:?} in {file:?} is not taken over: its kind is unknown"
+                )),
+            }
+        }
+        Ok(tokens)
+    }
+
+    /// Decodes the files of a folder, the oldest first.
+    fn folder<T>(
+        &mut self,
+        folder: &str,
+        decode: fn(&[u8]) -> Result<Decoded<T>, FormatError>,
+        remedy: &str,
+    ) -> io::Result<Vec<(Digest, T)>> {
+        let mut found = Vec::new();
+        for file in list(&self.dir.join(folder))? {
+            if [REPORTS_DIR, DEFAULTS_DIR].iter().any(|known| file.ends_with(known)) {
+                continue;
+            }
+            if file.is_dir() {
+                self.warn_of_unknown(&file);
+                continue;
+            }
+            if file.extension().is_some_and(|extension| extension == "tmp") {
+                self.warnings.push(format!("{file:?} is skipped: Consul has not finished it"));
+                continue;
+            }
+            // A rehearsal reads while Consul's agent runs.
+            let (modified, Some(bytes)) = (modified(&file), read_file(&file)?) else { continue };
+            match decode(&bytes) {
+                Ok(Decoded { item, unknown_field }) => {
+                    self.warnings.extend(unknown_field.map(|why| {
+                        format!("a setting in {file:?} has no effect in Tribune: {why}")
+                    }));
+                    let digest =
+                        Digest::of(&[&bytes[..], &modified.as_nanos().to_be_bytes()].concat());
+                    found.push((modified, digest, item));
+                }
+                Err(why) => self.faults.push(format!("{file:?} is damaged: {why}. {remedy}")),
+            }
+        }
+        found.sort_by_key(|(modified, ..)| *modified);
+        Ok(found.into_iter().map(|(_, digest, item)| (digest, item)).collect())
+    }
+}
+
+/// The entries of a directory by name; none if it does not exist.
+fn list(dir: &Path) -> io::Result<Vec<PathBuf>> {
+    let paths: io::Result<Vec<PathBuf>> =
+        fs::read_dir(dir).and_then(|entries| entries.map(|entry| Ok(entry?.path())).collect());
+    match paths {
+        Ok(mut paths) => {
+            paths.sort_unstable();
+            Ok(paths)
+        }
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Vec::new()),
+        Err(error) => Err(io::Error::new(error.kind(), format!("cannot list {dir:?}: {error}"))),
+    }
+}
+
+/// When a file was written, since the Unix epoch; zero if that is not known.
+fn modified(file: &Path) -> Duration {
+    let time = fs::metadata(file).and_then(|metadata| metadata.modified()).ok();
+    time.and_then(|time| time.duration_since(UNIX_EPOCH).ok()).unwrap_or_default()
+}

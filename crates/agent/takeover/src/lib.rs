@@ -1,0 +1,161 @@
+//! Lets an agent start on the data directory of a stopped Consul client agent, as the same node
+//! with the same services, checks, gossip keys and tokens.
+//!
+//! Tribune keeps its own files in a subdirectory, so that Consul's agent can start again. If it
+//! has, the next start imports what it changed.
+//! Invariants: Consul's files are only read; an import takes effect completely or not at all.
+
+#![deny(clippy::indexing_slicing, clippy::string_slice)]
+
+mod consul_files;
+mod import;
+mod record;
+mod registrations;
+mod serf_snapshot;
+pub mod servers;
+mod staging;
+#[cfg(test)]
+mod tests;
+
+use std::io;
+use std::net::{SocketAddr, UdpSocket};
+use std::path::{Path, PathBuf};
+
+use tribune_agent_core::RestoreError;
+use tribune_config::RuntimeConfig;
+use tribune_server::{CONSUL_CLIENT_FILES, CONSUL_SERVER_FILES, DataDir, IDENTITY_FILE};
+use tribune_storage::DiskError;
+
+use self::consul_files::ConsulFiles;
+pub use self::import::Report;
+use self::record::{RECORD_FILE, Record};
+use self::serf_snapshot::SerfSnapshot;
+
+/// Tribune's data directory within Consul's.
+const OWN_DIR: &str = "tribune";
+
+/// A data directory that has belonged to a Consul client agent.
+#[derive(Debug)]
+pub struct Takeover {
+    consul_dir: PathBuf,
+}
+
+/// Why the agent cannot take over.
+#[derive(Debug, thiserror::Error)]
+pub enum TakeoverError {
+    #[error(
+        "a Consul agent still runs on data directory {dir:?}, since its gossip address {address} \
+         is in use (stop it with SIGKILL: on SIGTERM it leaves, which ends the node's sessions)"
+    )]
+    Running { dir: PathBuf, address: SocketAddr },
+    /// Each item names a file, its fault and the remedy.
+    #[error("cannot take over the files of Consul's agent:\n  {}", .0.join("\n  "))]
+    Unusable(Vec<String>),
+    #[error("{0:?} is damaged: restore it from a copy, or delete it to {1}")]
+    OwnFile(PathBuf, &'static str),
+    #[error(transparent)]
+    Registrations(#[from] RestoreError),
+    #[error("cannot import the data of Consul's agent: {0}")]
+    Disk(#[from] DiskError),
+    #[error("cannot import the data of Consul's agent: {0}")]
+    Io(#[from] io::Error),
+}
+
+impl Takeover {
+    /// None for any other directory, including that of a Consul server, which is refused later.
+    pub fn find(config: &RuntimeConfig) -> Option<Takeover> {
+        let dir = config.role.data_dir.as_ref().filter(|_| !config.dev)?;
+        let has = |file: &str| dir.join(file).exists();
+        if has(IDENTITY_FILE) || CONSUL_SERVER_FILES.into_iter().any(has) {
+            return None;
+        }
+        // The operator may have deleted Consul's files since.
+        let is_taken_over = dir.join(OWN_DIR).join(RECORD_FILE).exists();
+        let can_begin = !config.role.server && CONSUL_CLIENT_FILES.into_iter().any(has);
+        (is_taken_over || can_begin).then(|| Takeover { consul_dir: dir.clone() })
+    }
+
+    /// Moves the data directory to the subdirectory, and defaults to the gossip label of Consul.
+    pub fn configure(&self, config: &mut RuntimeConfig) {
+        config.role.data_dir = Some(self.own_dir());
+        if !config.settings.is_set("gossip_label") {
+            config.join.label.clear();
+        }
+    }
+
+    /// Imports Consul's files into the open subdirectory. Returns none if Consul's agent has not
+    /// run since the last import.
+    ///
+    /// # Errors
+    /// If that agent still runs, or a file cannot be used.
+    pub fn import(
+        &self,
+        config: &RuntimeConfig,
+        dir: &mut DataDir,
+    ) -> Result<Option<Report>, TakeoverError> {
+        let own_dir = self.own_dir();
+        staging::finish(&own_dir)?;
+        let Some((earlier, snapshot)) = self.pending_import()? else { return Ok(None) };
+        self.refuse_running_agent(config, &snapshot)?;
+        // The agent may have written more before it stopped.
+        let snapshot = SerfSnapshot::read(&self.consul_dir)?;
+        let files = ConsulFiles::read(&self.consul_dir, config, snapshot)?;
+        import::adopt_identity(&own_dir, &mut dir.identity, files.node_id)?;
+        let (own_files, report) = import::convert(files, &earlier, &own_dir, config)?;
+        staging::commit(&own_dir, &own_files)?;
+        staging::finish(&own_dir)?;
+        Ok(Some(report))
+    }
+
+    /// Reads what an import would, and returns its warnings. Consul's agent may still run.
+    ///
+    /// # Errors
+    /// If a file cannot be used.
+    pub fn rehearse(&self, config: &RuntimeConfig) -> Result<Vec<String>, TakeoverError> {
+        let Some((_, snapshot)) = self.pending_import()? else { return Ok(Vec::new()) };
+        Ok(ConsulFiles::read(&self.consul_dir, config, snapshot)?.warnings)
+    }
+
+    fn own_dir(&self) -> PathBuf {
+        self.consul_dir.join(OWN_DIR)
+    }
+
+    /// The record of the last import, if another is due. Each run of Consul extends its snapshot.
+    fn pending_import(&self) -> Result<Option<(Record, SerfSnapshot)>, TakeoverError> {
+        let snapshot = SerfSnapshot::read(&self.consul_dir)?;
+        Ok(match Record::read(&self.own_dir())? {
+            Some(record) if snapshot.digest.is_none() || snapshot.digest == record.snapshot => None,
+            record => Some((record.unwrap_or_default(), snapshot)),
+        })
+    }
+
+    /// Consul locks no file of a client agent, but holds its gossip port until it ends.
+    fn refuse_running_agent(
+        &self,
+        config: &RuntimeConfig,
+        snapshot: &SerfSnapshot,
+    ) -> Result<(), TakeoverError> {
+        let is_in_use = |address: &SocketAddr| {
+            UdpSocket::bind(address).is_err_and(|error| error.kind() == io::ErrorKind::AddrInUse)
+        };
+        let addresses = [snapshot.address_of(&config.node.name), config.network.serf_lan];
+        match addresses.into_iter().flatten().find(is_in_use) {
+            Some(address) => Err(TakeoverError::Running { dir: self.consul_dir.clone(), address }),
+            None => Ok(()),
+        }
+    }
+}
+
+/// True if the configured directory is the subdirectory of one that was taken over.
+pub fn has_taken_over(config: &RuntimeConfig) -> bool {
+    config.role.data_dir.as_ref().is_some_and(|dir| !config.dev && dir.join(RECORD_FILE).exists())
+}
+
+/// The longest file that is read. Serf's snapshot has about 50 bytes for each agent.
+const FILE_BYTES_MAX: u64 = 64 << 20;
+
+/// The content of a file; none if it does not exist. The error names the file.
+fn read_file(file: &Path) -> io::Result<Option<Vec<u8>>> {
+    tribune_disk::private_file::read_up_to(file, FILE_BYTES_MAX)
+        .map_err(|error| io::Error::new(error.kind(), format!("cannot read {file:?}: {error}")))
+}

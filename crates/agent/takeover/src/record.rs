@@ -1,0 +1,44 @@
+//! Remembers what the last import has read, so that the next one can tell what Consul's agent has
+//! changed since.
+
+use std::collections::BTreeMap;
+use std::path::Path;
+
+use serde::{Deserialize, Serialize};
+use sha2::{Digest as _, Sha256};
+
+use crate::{TakeoverError, read_file};
+
+/// In Tribune's subdirectory.
+pub const RECORD_FILE: &str = "taken-over.json";
+
+#[derive(Debug, Default, Serialize, Deserialize)]
+pub struct Record {
+    pub snapshot: Option<Digest>,
+    pub keyring: Option<Digest>,
+    /// By the kind of token.
+    pub tokens: BTreeMap<String, Digest>,
+    /// By id. These digests include the time of the file, so a repeated registration counts as new.
+    pub services: BTreeMap<String, Digest>,
+    pub checks: BTreeMap<String, Digest>,
+}
+
+impl Record {
+    /// None before the first import.
+    pub fn read(own_dir: &Path) -> Result<Option<Record>, TakeoverError> {
+        let file = own_dir.join(RECORD_FILE);
+        let Some(bytes) = read_file(&file)? else { return Ok(None) };
+        serde_json::from_slice(&bytes)
+            .map_err(|_| TakeoverError::OwnFile(file, "import all of Consul's files again"))
+    }
+}
+
+/// A SHA-256 hash in hexadecimal.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Digest(String);
+
+impl Digest {
+    pub fn of(bytes: &[u8]) -> Digest {
+        Digest(format!("{:x}", Sha256::digest(bytes)))
+    }
+}

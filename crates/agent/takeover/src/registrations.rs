@@ -1,0 +1,166 @@
+//! Decodes the files in which a Consul agent keeps a service, a check, or the last report for a TTL
+//! check. Their names are hashes, which differ between versions; only the content counts.
+//!
+//! Source: files of Consul 1.8.7 in `testdata`. Fields of later versions have their names in the
+//! HTTP API (Consul 2.1 documentation).
+
+use serde::Deserialize;
+use serde::de::DeserializeOwned;
+use serde_json::Value;
+use tribune_agent_core::import::{ImportedCheck, ImportedService, TtlReport};
+use tribune_api::agent::{CheckDefinition, ServiceDefinition};
+use tribune_api::catalog::NodeService;
+use tribune_api::catalog::rules::SIDECAR_SUFFIX;
+use tribune_api::decode::parse::parse;
+use tribune_api::decode::{DecodeError, Unknown, from_value};
+use tribune_api::health::HealthCheck;
+use tribune_api::{messages, text};
+use tribune_state::catalog::CheckStatus;
+
+/// The content of a file.
+#[derive(Debug)]
+pub struct Decoded<T> {
+    pub item: T,
+    /// Names a field that has a value, but is not known.
+    pub unknown_field: Option<DecodeError>,
+}
+
+/// Why a file is of no use. The text quotes no token.
+#[derive(Debug, thiserror::Error)]
+pub enum FormatError {
+    #[error(transparent)]
+    Text(#[from] text::NotText),
+    #[error(transparent)]
+    Json(#[from] DecodeError),
+    #[error("it has no {0}")]
+    Missing(&'static str),
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+struct ServiceFile {
+    token: String,
+    service: NodeService,
+    locally_registered_as_sidecar: bool,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+struct CheckFile {
+    token: String,
+    /// As it was at its registration.
+    check: HealthCheck,
+    /// None for maintenance.
+    #[serde(rename = "ChkType")]
+    definition: Option<CheckDefinition>,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+struct ReportFile {
+    #[serde(rename = "CheckID")]
+    check_id: String,
+    status: String,
+    output: String,
+    /// In seconds since the Unix epoch.
+    expires: u64,
+}
+
+/// Fields that an agent works out by itself, each after the JSON pointer of its object.
+const DERIVED_FIELDS: [(&str, &str); 3] =
+    [("", "Source"), ("/ChkType", "ProxyHTTP"), ("/ChkType", "ProxyGRPC")];
+
+pub fn service(bytes: &[u8]) -> Result<Decoded<ImportedService>, FormatError> {
+    let Decoded { item, unknown_field } = decode(bytes)?;
+    let ServiceFile { token, service, locally_registered_as_sidecar } = item;
+    if service.id.is_empty() || service.service.is_empty() {
+        return Err(FormatError::Missing("service with an ID and a name"));
+    }
+    let parent = service.id.strip_suffix(SIDECAR_SUFFIX).filter(|_| locally_registered_as_sidecar);
+    let sidecar_of = parent.map(Into::into);
+    let definition = ServiceDefinition {
+        kind: service.kind,
+        id: service.id,
+        name: service.service,
+        tags: service.tags,
+        address: service.address,
+        tagged_addresses: service.tagged_addresses,
+        meta: service.meta,
+        port: service.port,
+        ports: service.ports,
+        socket_path: service.socket_path,
+        check: None,
+        checks: None,
+        weights: service.weights,
+        token,
+        enable_tag_override: service.enable_tag_override,
+        locality: service.locality,
+        proxy: Some(service.proxy).filter(|proxy| *proxy != Default::default()),
+        connect: Some(service.connect).filter(|connect| connect.native),
+        ai: service.ai,
+    };
+    Ok(Decoded { item: ImportedService { definition, sidecar_of, is_new: true }, unknown_field })
+}
+
+pub fn check(bytes: &[u8]) -> Result<Decoded<ImportedCheck>, FormatError> {
+    let Decoded { item: CheckFile { token, check, definition }, unknown_field } = decode(bytes)?;
+    if check.check_id.is_empty() {
+        return Err(FormatError::Missing("check with an ID"));
+    }
+    let is_maintenance = check.check_id == messages::NODE_MAINTENANCE_CHECK
+        || check.check_id.starts_with(messages::SERVICE_MAINTENANCE_CHECK);
+    if definition.is_none() && !is_maintenance {
+        return Err(FormatError::Missing("definition of its check"));
+    }
+    let definition = CheckDefinition {
+        check_id: check.check_id,
+        name: check.name,
+        notes: check.notes,
+        ..definition.unwrap_or_default()
+    };
+    let (service, token) = (check.service_id.as_str().into(), token.as_str().into());
+    let item = ImportedCheck { definition, service, token, is_maintenance, is_new: true };
+    Ok(Decoded { item, unknown_field })
+}
+
+pub fn report(bytes: &[u8]) -> Result<Decoded<TtlReport>, FormatError> {
+    let Decoded { item, unknown_field } = decode(bytes)?;
+    let ReportFile { check_id, status, output, expires } = item;
+    let status = CheckStatus::from(status.as_str());
+    if check_id.is_empty() || matches!(status, CheckStatus::Other(_)) {
+        return Err(FormatError::Missing("check ID with a status"));
+    }
+    let (check, expires_wall_ms) = (check_id.as_str().into(), expires.saturating_mul(1000));
+    Ok(Decoded { item: TtlReport { check, status, output, expires_wall_ms }, unknown_field })
+}
+
+fn decode<T: DeserializeOwned + Default>(bytes: &[u8]) -> Result<Decoded<T>, FormatError> {
+    let mut json = parse(text::read(bytes)?.as_bytes()).map_err(DecodeError::from)?;
+    for (object, field) in DERIVED_FIELDS {
+        if let Some(object) = json.pointer_mut(object).and_then(Value::as_object_mut) {
+            object.shift_remove(field);
+        }
+    }
+    let item = from_value(json.clone(), Unknown::Ignore)?;
+    remove_empty_fields(&mut json);
+    Ok(Decoded { item, unknown_field: from_value::<T>(json, Unknown::Refuse).err() })
+}
+
+/// Consul also writes the fields of features that are not in use.
+fn remove_empty_fields(json: &mut Value) {
+    match json {
+        Value::Array(items) => items.iter_mut().for_each(remove_empty_fields),
+        Value::Object(fields) => fields.retain(|_, value| {
+            remove_empty_fields(value);
+            match value {
+                Value::Null => false,
+                Value::Bool(is_set) => *is_set,
+                Value::Number(number) => number.as_i64() != Some(0),
+                Value::String(text) => !text.is_empty(),
+                Value::Array(items) => !items.is_empty(),
+                Value::Object(fields) => !fields.is_empty(),
+            }
+        }),
+        _ => {}
+    }
+}

@@ -1,0 +1,116 @@
+//! Reads the agents that a Consul agent knew from the log of lines that it keeps of its pool.
+//!
+//! The clocks in the file are not needed: Tribune never asks other agents for past events.
+//! Source: files of Consul 1.8.7, such as the one in `testdata`.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::net::SocketAddr;
+use std::path::Path;
+
+use crate::read_file;
+use crate::record::Digest;
+
+pub const SNAPSHOT_FILE: &str = "serf/local.snapshot";
+
+#[derive(Debug, Default)]
+pub struct SerfSnapshot {
+    /// None if there is no file.
+    pub digest: Option<Digest>,
+    /// The living agents by name, each with the number of the line that added it.
+    agents: BTreeMap<String, (usize, SocketAddr)>,
+    /// True if the agent has left the pool at the end of its last run.
+    pub has_left: bool,
+    /// The number of the first line that was not understood.
+    pub unknown_line: Option<usize>,
+}
+
+impl SerfSnapshot {
+    pub fn read(consul_dir: &Path) -> io::Result<SerfSnapshot> {
+        let bytes = read_file(&consul_dir.join(SNAPSHOT_FILE))?;
+        Ok(bytes.as_deref().map(SerfSnapshot::parse).unwrap_or_default())
+    }
+
+    fn parse(bytes: &[u8]) -> SerfSnapshot {
+        let mut snapshot = SerfSnapshot { digest: Some(Digest::of(bytes)), ..Default::default() };
+        let text = String::from_utf8_lossy(bytes);
+        // An agent that is killed may leave half of a line.
+        let lines = text.split_inclusive('\n').filter(|line| line.ends_with('\n'));
+        for (number, line) in (1..).zip(lines) {
+            if snapshot.apply(number, line.trim_start_matches('\u{feff}').trim()).is_none() {
+                snapshot.unknown_line.get_or_insert(number);
+            }
+        }
+        snapshot
+    }
+
+    /// None if the line is not understood.
+    fn apply(&mut self, number: usize, line: &str) -> Option<()> {
+        match line.split_once(": ").unwrap_or((line, "")) {
+            ("alive", agent) => {
+                let (name, address) = agent.rsplit_once(' ')?;
+                let address = address.parse().ok()?;
+                if std::mem::take(&mut self.has_left) {
+                    self.agents.clear();
+                }
+                self.agents.insert(name.to_owned(), (number, address));
+            }
+            ("not-alive", name) => _ = self.agents.remove(name),
+            ("leave", _) => self.has_left = true,
+            ("" | "clock" | "event-clock" | "query-clock" | "coordinate", _) => {}
+            _ => return line.starts_with('#').then_some(()),
+        }
+        Some(())
+    }
+
+    pub fn knows_agents(&self) -> bool {
+        !self.agents.is_empty()
+    }
+
+    pub fn address_of(&self, node: &str) -> Option<SocketAddr> {
+        self.agents.get(node).map(|(_, address)| *address)
+    }
+
+    /// The other agents, the latest to join first: after a move, those include the new servers.
+    pub fn others(&self, own_name: &str) -> Vec<SocketAddr> {
+        let others = self.agents.iter().filter(|(name, _)| *name != own_name);
+        let mut others: Vec<_> = others.map(|(_, agent)| *agent).collect();
+        others.sort_unstable();
+        others.into_iter().rev().map(|(_, address)| address).collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+    use proptest::test_runner::RngSeed;
+
+    use super::*;
+
+    fn others(text: &str) -> Vec<String> {
+        let others = SerfSnapshot::parse(text.as_bytes()).others("me");
+        others.iter().map(ToString::to_string).collect()
+    }
+
+    #[test]
+    fn later_lines_override_earlier_ones() {
+        let start = "\u{feff}alive: me 10.0.0.1:1\r\nalive: a b 10.0.0.2:1\nalive: c [::1]:1\n";
+        assert_eq!(others(start), ["[::1]:1", "10.0.0.2:1"]);
+        assert_eq!(others(&format!("{start}not-alive: a b\n")), ["[::1]:1"]);
+        assert_eq!(others(&format!("{start}leave\nalive: d 10.0.0.4:1\n")), ["10.0.0.4:1"]);
+        assert_eq!(others("alive: a 10.0.0.2:83"), [""; 0], "the line is incomplete");
+        assert!(SerfSnapshot::parse(b"leave\nclock: 3\n").has_left);
+        assert_eq!(SerfSnapshot::parse(b"clock: 1\n# note\nalive: x\n?\n").unknown_line, Some(3));
+    }
+
+    proptest! {
+        #![proptest_config(ProptestConfig { rng_seed: RngSeed::Fixed(1), ..Default::default() })]
+
+        #[test]
+        fn damage_does_not_hide_later_agents(damage: Vec<u8>) {
+            let bytes = [&damage[..], b"\nalive: a 10.0.0.2:8301\n"].concat();
+            let address = SerfSnapshot::parse(&bytes).address_of("a");
+            prop_assert_eq!(address, "10.0.0.2:8301".parse().ok());
+        }
+    }
+}

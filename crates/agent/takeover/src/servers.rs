@@ -1,0 +1,55 @@
+//! Notices an agent that was replaced before its servers. It cannot call Consul's servers, but it
+//! would keep its node alive in their catalog, with checks that never change.
+
+use tribune_gossip::{Member, MemberStatus, Members};
+use tribune_membership::LanPool;
+use tribune_replica::agents::{ROLE, ROLE_SERVER};
+use tribune_replica::consul_members::is_consul;
+
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+#[error(
+    "the servers of this datacenter are Consul's ({}), and Tribune's agents cannot use them. Start \
+     Consul's agent again, and move the servers first: see `tribune migrate`",
+    .0.join(", ")
+)]
+pub struct ConsulServers(Vec<String>);
+
+/// Waits until the agent knows the members of its pool.
+///
+/// # Errors
+/// If Consul's servers are the only ones there.
+pub async fn verify(pool: &LanPool) -> Result<(), ConsulServers> {
+    if pool.knows_pool().wait_for(|knows| *knows).await.is_err() {
+        return Ok(());
+    }
+    judge(&pool.watch().borrow())
+}
+
+fn judge(members: &Members) -> Result<(), ConsulServers> {
+    let is_server = |member: &&Member| {
+        member.status == MemberStatus::Alive && member.tags.get(ROLE) == Some(ROLE_SERVER)
+    };
+    let servers: Vec<&Member> = members.values().filter(is_server).collect();
+    if servers.is_empty() || !servers.iter().all(|server| is_consul(server)) {
+        return Ok(());
+    }
+    Err(ConsulServers(servers.iter().map(|server| server.name.to_string()).collect()))
+}
+
+#[cfg(test)]
+mod tests {
+    use tribune_fixtures::pool::member;
+
+    use super::*;
+
+    #[test]
+    fn only_a_pool_without_a_serving_tribune_server_is_refused() {
+        let address = "127.0.0.1:8301".parse().unwrap();
+        let agent = |name, role, build| member(name, address, &[("role", role), ("build", build)]);
+        let old = || agent("old", "consul", "1.8.7:abc");
+        let refused = Err(ConsulServers(vec!["old".to_owned()]));
+        assert_eq!(judge(&[old(), agent("standby", "node", "1:tribune")].into()), refused);
+        assert_eq!(judge(&[old(), agent("new", "consul", "1:tribune")].into()), Ok(()));
+        assert_eq!(judge(&[agent("client", "node", "1.8.7:abc")].into()), Ok(()));
+    }
+}
