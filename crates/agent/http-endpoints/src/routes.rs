@@ -201,6 +201,10 @@ routes! {
         GET: Needs(Operator, Read) => operator::autopilot::health
     ],
     "/v1/operator/autopilot/state" Quick [GET: Needs(Operator, Read) => operator::autopilot::state],
+    "/v1/operator/mode" Quick [
+        GET: Needs(Operator, Read) => operator::mode::read,
+        PUT: Needs(Operator, Write) => operator::mode::change
+    ],
     "/v1/operator/features" Quick [GET: Needs(Operator, Read) => operator::feature::list],
     "/v1/operator/feature/" Quick [
         GET: Needs(Operator, Read) => operator::feature::read,
@@ -374,11 +378,16 @@ mod tests {
     fn the_compatibility_table_has_each_route_with_its_methods() {
         let rows =
             include_str!("../../../../docs/compat.md").split_once("\n## Endpoints").unwrap().1;
+        let (rows, own) = rows.split_once("\n### Endpoints that Consul does not have").unwrap();
         let rows = rows.lines().filter_map(|line| line.strip_prefix("| `")?.split_once("` | "));
+        let shared = rows.flat_map(|(patterns, rest)| {
+            patterns.split("`, `").map(move |pattern| (rest.split('|').next().unwrap(), pattern))
+        });
+        let own = own.split('`').filter_map(|span| span.rsplit_once(' '));
+        let own = own.filter(|(_, pattern)| pattern.starts_with('/'));
         let methods =
             |list: &str| BTreeSet::from_iter(list.split(',').map(|name| name.trim().to_owned()));
-        let listed =
-            rows.map(|(pattern, rest)| (pattern, methods(rest.split('|').next().unwrap())));
+        let listed = shared.chain(own).map(|(list, pattern)| (pattern, methods(list)));
         let served = ROUTES
             .iter()
             .map(|route| (route.pattern, methods(route.allow().trim_start_matches("OPTIONS,"))));

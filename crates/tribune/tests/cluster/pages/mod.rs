@@ -58,6 +58,7 @@ pages! {
     mesh_operating "mesh/operating": "needs curl"
     mesh_proxies "mesh/proxies"
     mesh_routing "mesh/routing": "needs curl and python3"
+    migration "migration/README"
     nomad "nomad"
     operating "operating": "needs curl"
     other_programs "other-programs"
