@@ -4,9 +4,18 @@ import threading
 from contextlib import suppress
 from http.server import BaseHTTPRequestHandler
 from socketserver import ThreadingTCPServer
+from typing import Protocol
 
-from .agent import Agent
+from .api import Api
 from .network import free_port
+from .process import Sandbox
+
+
+class RunningAgent(Protocol):
+    """An agent of Tribune or of Consul."""
+
+    api: Api
+    sandbox: Sandbox
 
 
 class Instance:
@@ -15,7 +24,7 @@ class Instance:
     While `is_healthy` is false, only `/health` fails, so that nothing but a check notices.
     """
 
-    def __init__(self, agent: Agent, instance_id: str, host: str = "127.0.0.1") -> None:
+    def __init__(self, agent: RunningAgent, instance_id: str, host: str = "127.0.0.1") -> None:
         self.id = instance_id
         self.host = host
         self.port = free_port()

@@ -96,7 +96,18 @@ class Fleet:
     def create_agent_token(self, node: Node) -> None:
         identity = {"NodeName": node.name, "Datacenter": "dc1"}
         token = {"SecretID": self._agent_token(node), "NodeIdentities": [identity]}
-        leader(self.servers).api.put("/v1/acl/token", token)
+        self._wait_for_token(leader(self.servers).api.put("/v1/acl/token", token)["AccessorID"])
+
+    def create_token(self, *, service: str = "", rules: str = "") -> str:
+        """Returns the secret of a new token."""
+        token = leader(self.servers).api.create_token(service=service, rules=rules)
+        self._wait_for_token(token["AccessorID"])
+        return str(token["SecretID"])
+
+    def _wait_for_token(self, accessor: str) -> None:
+        # A client agent asks any server for a token, and remembers a refusal for half a minute.
+        path = f"/v1/acl/token/{accessor}?stale"
+        eventually(lambda: all(node.api.get(path) for node in self.servers), "the token to spread")
 
     def _create_first_tokens(self) -> None:
         api = leader(self.servers).api
