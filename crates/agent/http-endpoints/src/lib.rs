@@ -21,7 +21,7 @@ pub mod list;
 pub mod mesh;
 pub mod operator;
 pub mod prepared_query;
-mod read_both;
+pub mod read_both;
 mod routes;
 pub mod session;
 pub mod status;

@@ -10,7 +10,7 @@ use tribune_http_api::{Api, HttpError};
 use tribune_state::Query;
 use tribune_state::query::TypedQuery;
 
-pub(crate) struct Both<A, B> {
+pub struct Both<A, B> {
     pub first: Rows<A>,
     pub second: Rows<B>,
     /// That of the first read, with an index for both.
@@ -18,7 +18,10 @@ pub(crate) struct Both<A, B> {
 }
 
 /// Waits as the options say until either answer changes.
-pub(crate) async fn read_both<A, B>(
+///
+/// # Errors
+/// If one of the reads fails.
+pub async fn read_both<A, B>(
     api: &Api,
     first: TypedQuery<A, impl Into<Query>>,
     second: TypedQuery<B, impl Into<Query>>,

@@ -143,26 +143,39 @@ async fn sign(
     let (key, signing_request) = built_in::new_key().map_err(ControlError::failed)?;
     let request =
         LeafRequest { service: service.clone(), host_names: host_names.clone(), signing_request };
+    let (pem, trust, index) = sign_request(control, caller, &request).await?;
+    let info = CertificateInfo::parse_pem(pem.as_bytes()).pop();
+    let leaf = Arc::new(Leaf {
+        info: info.ok_or(ClusterError::UnknownRequest)?,
+        chain: pem + &trust.chain.concat(),
+        key: Secret::new(keys::sec1(&key).unwrap_or(key)),
+        // A signature is not a write, but a client that waits needs a higher index.
+        index: 1 + slot.leaf.borrow().as_ref().map_or(0, |old| old.index).max(index.0),
+        signed_under: trust,
+        signed_at: index,
+    });
+    slot.leaf.send_replace(Some(leaf.clone()));
+    Ok(leaf)
+}
+
+/// The certificate for a request, with the roots and the index at its signing. It waits while the
+/// server signs as fast as it may.
+///
+/// # Errors
+/// If the server refuses the request, or stays at its limit.
+pub async fn sign_request(
+    control: &MeshControl,
+    caller: &Caller,
+    request: &LeafRequest,
+) -> Result<(String, Trust, Index), ControlError> {
     let began = Instant::now();
     while began.elapsed() < BUSY_TIME_MAX {
         let outcome = control.call(caller, MeshCall::SignLeaf(request.clone())).await?;
-        let MeshOutcome::Signed { pem, trust, index } = outcome else {
-            let pause_ms = Renewal::busy_pause_ms(whole_ms(began.elapsed()), random_u64());
-            sleep(Duration::from_millis(pause_ms)).await;
-            continue;
-        };
-        let info = CertificateInfo::parse_pem(pem.as_bytes()).pop();
-        let leaf = Arc::new(Leaf {
-            info: info.ok_or(ClusterError::UnknownRequest)?,
-            chain: pem + &trust.chain.concat(),
-            key: Secret::new(keys::sec1(&key).unwrap_or(key)),
-            // A signature is not a write, but a client that waits needs a higher index.
-            index: 1 + slot.leaf.borrow().as_ref().map_or(0, |old| old.index).max(index.0),
-            signed_under: trust,
-            signed_at: index,
-        });
-        slot.leaf.send_replace(Some(leaf.clone()));
-        return Ok(leaf);
+        if let MeshOutcome::Signed { pem, trust, index } = outcome {
+            return Ok((pem, trust, index));
+        }
+        let pause_ms = Renewal::busy_pause_ms(whole_ms(began.elapsed()), random_u64());
+        sleep(Duration::from_millis(pause_ms)).await;
     }
     Err(ControlError::SigningLimit)
 }

@@ -8,11 +8,13 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use tribune_api::operator::copies::{Differences, Promotion, Settlement, Unreached};
 use tribune_api::operator::datacenter::{DatacenterReport, LinkTest};
+use tribune_api::operator::mode::{ModeChange, ModeReport};
 use tribune_api::operator::trends::{ClusterTrend, ServiceTrend};
 use tribune_diagnosis::Audience;
 use tribune_federation::Standing;
 use tribune_gossip::KeyAction;
 use tribune_mesh_rules::write::EntryWrite;
+use tribune_pki::built_in::CertificateRequest;
 use tribune_pki::signatures::{Note, ServerKeys};
 use tribune_replica::datacenters::Datacenter;
 use tribune_replica::name_conflicts::NameConflict;
@@ -67,6 +69,10 @@ pub enum ServerCall {
     NameConflicts,
     /// Asks what is wrong in the server's datacenter. It needs no leader.
     Diagnose(Audience),
+    /// Reports the mode of the cluster, after this change if there is one.
+    Mode(Option<ModeChange>),
+    /// Signs for one of Consul's agents, whose token is in the request. Only a server may ask.
+    SignAgent(Box<CertificateRequest>),
 }
 
 /// Variants are appended, never reordered.
@@ -96,6 +102,7 @@ pub enum CallOutcome {
     NameConflicts(Vec<NameConflict>),
     /// The response of the API, so that it can grow without another call.
     Diagnosis(Bytes),
+    Mode(Box<ModeReport>),
 }
 
 /// Variants are appended, never reordered.

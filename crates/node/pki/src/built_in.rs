@@ -34,7 +34,7 @@ pub struct Lifetimes {
 }
 
 /// A client agent asks for its certificate.
-#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CertificateRequest {
     pub node: String,
     pub datacenter: String,

@@ -87,7 +87,8 @@ pub async fn agent_roots(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> 
     Ok(Cached::Hit.put(meta.put(Reply::json(&roots, api.layout(&call.params))), 0))
 }
 
-async fn read_roots(api: &Api, mut options: Options) -> Result<(Meta, CaRoots), HttpError> {
+/// The roots that proxies trust. They need no token.
+pub async fn read_roots(api: &Api, mut options: Options) -> Result<(Meta, CaRoots), HttpError> {
     options.read.caller = Caller::Anonymous;
     let own = api.read(query::ca_roots(), &options).await?;
     let trust =

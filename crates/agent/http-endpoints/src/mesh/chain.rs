@@ -10,13 +10,13 @@ use tribune_http_api::{Api, Call, HttpError, lookup};
 use tribune_http_server::Reply;
 use tribune_mesh_ca::signing::trust_domain;
 use tribune_mesh_control::ControlError;
-use tribune_mesh_model::EntryTables;
 use tribune_mesh_model::chain::{ApiChain, ChainOverrides};
 use tribune_mesh_model::codec::{self, Decoder};
 use tribune_mesh_model::entry::{DecodeError, ManualAddresses, StoredEntries as _};
+use tribune_mesh_model::{EntryRow, EntryTables};
 use tribune_mesh_rules::chain::{self, ChainRequest};
 use tribune_state::config_entry::EntryQuery;
-use tribune_state::query;
+use tribune_state::{Caller, query};
 
 use super::{Entries, body};
 
@@ -39,19 +39,30 @@ pub async fn read(api: Arc<Api>, mut call: Call) -> Result<Reply, HttpError> {
     let which = EntryQuery::Related { chains: vec![service.clone()], destinations: Vec::new() };
     let mut found = Entries::read(&api, &call, which).await?;
     found.meta.effective = Some(consistency);
-    let trust = lookup::ask(&api, &call.caller, query::trust()).await?;
-    let address =
-        lookup::ask(&api, &call.caller, query::virtual_address(service.as_str().into())).await?;
-    let entries = EntryTables::of(&found.rows);
+    let chain = compile(&api, &call.caller, &found.rows, &request).await?;
+    found.reply(&Response { chain })
+}
+
+/// The chain of a service with its virtual addresses, from the entries that are related to it.
+pub async fn compile(
+    api: &Api,
+    caller: &Caller,
+    rows: &[Arc<EntryRow>],
+    request: &ChainRequest<'_>,
+) -> Result<ApiChain, HttpError> {
+    let service = request.service;
+    let trust = lookup::ask(api, caller, query::trust()).await?;
+    let address = lookup::ask(api, caller, query::virtual_address(service.into())).await?;
+    let entries = EntryTables::of(rows);
     let domain = trust_domain(trust.active().map_or("", |root| &root.root_cert));
-    let mut chain = chain::shown(&entries, &request, &domain)
+    let mut chain = chain::shown(&entries, request, &domain)
         .map_err(|why| ControlError::Failed(why.to_string()))?;
     if let Some(address) = *address {
         chain.auto_virtual_ips = vec![address.to_string()].into();
         chain.manual_virtual_ips =
             entries.find_or_empty::<ManualAddresses>(service).addresses.into();
     }
-    found.reply(&Response { chain })
+    Ok(chain)
 }
 
 /// Unknown keys are ignored, as in Consul.

@@ -12,17 +12,17 @@ use serde_json::json;
 use tribune_api::json::recode;
 use tribune_api::proxy::MeshGateway;
 use tribune_cluster::server_call::{MeshCall, MeshOutcome};
-use tribune_http_api::filter::{filter, with_matching};
+use tribune_http_api::filter::{filter, matching, with_matching};
 use tribune_http_api::options::{Options, parse_u64};
 use tribune_http_api::{Api, Call, HttpError, access, lookup};
 use tribune_http_server::Reply;
 use tribune_mesh_model::entry::{self, Entry, ExportedServices, read_row};
-use tribune_mesh_model::kind;
+use tribune_mesh_model::{EntryRow, kind};
 use tribune_mesh_rules::gateway::ServiceRef;
 use tribune_mesh_rules::warnings;
 use tribune_mesh_rules::write::EntryWrite;
 use tribune_state::config_entry::EntryQuery;
-use tribune_state::filter::Model;
+use tribune_state::filter::{Filter, Model};
 use tribune_state::query;
 
 use super::{Entries, body, reply, sent, write};
@@ -45,7 +45,7 @@ struct Selectors {
     meta: BTreeMap<String, String>,
 }
 
-static DEFAULTS: Model = Model::new::<Selectors>("service defaults", |name| vec![name]);
+pub static DEFAULTS: Model = Model::new::<Selectors>("service defaults", |name| vec![name]);
 
 pub async fn put(api: Arc<Api>, mut call: Call) -> Result<Reply, HttpError> {
     let entry = sent_entry(&mut call).await?;
@@ -149,6 +149,14 @@ async fn list(api: &Api, call: &Call, kind: &str) -> Result<Reply, HttpError> {
         let all = rows.iter().map(|row| ((), entry::shown(row)));
         with_matching(filter, all, |(_, shown)| recode::<Selectors>(shown), |all| memory.list(all))?
     })
+}
+
+/// The entries of `service-defaults` that pass a filter for [`DEFAULTS`].
+pub fn matching_defaults(
+    filter: Filter,
+    rows: &[Arc<EntryRow>],
+) -> Result<Vec<Arc<EntryRow>>, HttpError> {
+    matching(Some(filter), rows.iter().cloned(), |row| recode::<Selectors>(&entry::shown(row)))
 }
 
 fn check_kind(kind: &str, error: fn(String) -> HttpError) -> Result<(), HttpError> {

@@ -14,7 +14,7 @@ use tribune_mesh_rules::gateway::{self, GatewayService};
 use tribune_mesh_rules::intention::Intention;
 use tribune_state::acl::Resource;
 use tribune_state::config_entry::EntryQuery;
-use tribune_state::query;
+use tribune_state::{Caller, query};
 
 use super::Entries;
 use crate::internal_ui::summaries;
@@ -114,20 +114,38 @@ async fn links_for_ui(api: &Api, call: &Call) -> Result<(Entries, Vec<GatewaySer
 async fn links(api: &Api, call: &Call) -> Result<(Entries, Vec<GatewayService>), HttpError> {
     let name = call.rest_or(messages::MISSING_GATEWAY_NAME)?;
     let mut found = Entries::read(api, call, EntryQuery::List(String::new())).await?;
-    let rights = access::rights(api, &call.caller).await?;
-    let is_gateway = |row: &&Arc<EntryRow>| {
-        kind::GATEWAYS.contains(&&*row.kind) && row.name.eq_ignore_ascii_case(&name)
-    };
-    let Some(row) = found.rows.iter().find(is_gateway).cloned() else {
-        return Ok((found, Vec::new()));
-    };
+    let take = |bytes| found.memory.add(bytes);
+    let links = linked_services(api, &call.caller, &found.rows, &name, take).await?;
+    Ok((found, links))
+}
+
+fn gateway_entry<'a>(rows: &'a [Arc<EntryRow>], name: &str) -> Option<&'a Arc<EntryRow>> {
+    rows.iter()
+        .find(|row| kind::GATEWAYS.contains(&&*row.kind) && row.name.eq_ignore_ascii_case(name))
+}
+
+/// True if the services of a gateway depend on the catalog.
+pub fn has_wildcard(rows: &[Arc<EntryRow>], gateway: &str) -> bool {
+    gateway_entry(rows, gateway).is_some_and(|row| row.links_to(WILDCARD))
+}
+
+/// The services of a gateway that the caller may read. `rows` are all entries, and `take` gets the
+/// memory of each service.
+pub async fn linked_services(
+    api: &Api,
+    caller: &Caller,
+    rows: &[Arc<EntryRow>],
+    gateway: &str,
+    take: impl FnMut(usize) -> Result<(), HttpError>,
+) -> Result<Vec<GatewayService>, HttpError> {
+    let rights = access::rights(api, caller).await?;
+    let Some(row) = gateway_entry(rows, gateway) else { return Ok(Vec::new()) };
     let mut wildcard = Vec::new();
     if let Some(kind) = ProxyKind::of(&row.kind).filter(|_| row.links_to(WILDCARD)) {
-        let catalog = lookup::ask(api, &call.caller, query::all_instances()).await?;
+        let catalog = lookup::ask(api, caller, query::all_instances()).await?;
         wildcard = gateway::wildcard_services(kind, &catalog);
     }
-    let entries = EntryTables::of(&found.rows);
-    let mut links = gateway::services(&entries, &row, &wildcard, |bytes| found.memory.add(bytes))?;
+    let mut links = gateway::services(&EntryTables::of(rows), row, &wildcard, take)?;
     links.retain(|link| rights.allows(Resource::Service.read(&link.service.name)));
-    Ok((found, links))
+    Ok(links)
 }

@@ -32,7 +32,7 @@ use super::{DECODE_FAILED, Entries, body, reply, sent, write};
 
 const NOT_AN_ID: &str = "failed config entry lookup: index error: UUID must be 36 characters";
 /// The most names of one `match`.
-const NAMES_MAX: usize = 256;
+pub const NAMES_MAX: usize = 256;
 
 /// The fields that a filter can select.
 #[derive(Default, Serialize, Deserialize)]

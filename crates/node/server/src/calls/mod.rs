@@ -5,6 +5,7 @@
 //! from the name of the node, so that a name is given only once.
 
 mod diagnosis;
+mod mode;
 mod prepared_query;
 mod settings;
 mod trends;
@@ -18,9 +19,9 @@ use tokio::sync::oneshot;
 use tribune_base::clock::wall_ms;
 use tribune_base::task::BoxFuture;
 use tribune_client_agent::CLUSTER_NOT_READY;
-use tribune_cluster::server_call::{CallOutcome, KeyringRequest, ServerCall};
+use tribune_cluster::server_call::{CallOutcome, KeyringRequest, MeshOutcome, ServerCall};
 use tribune_cluster::{Cluster, ClusterError, ClusterStatus as _, Consistency, Read, Write};
-use tribune_gossip::{EVENT_BYTES_MAX, KeyAction};
+use tribune_gossip::{ConsulEvent, EVENT_BYTES_MAX, KeyAction};
 use tribune_gossip_driver::keys;
 use tribune_metrics::Trends;
 use tribune_pki::built_in::CertificateRequest;
@@ -38,6 +39,7 @@ use tribune_state::{Caller, Command, NodeName, Outcome, Rights, query};
 
 pub use self::diagnosis::keep_diagnosing;
 pub use self::diagnosis::state::DiagnosisState;
+pub use self::mode::{NEW_LEADER_EVENT, await_current};
 pub use self::settings::{BackupRequest, CallSettings};
 use super::copies::{self, SiteNow};
 use super::datacenters::{self, Home, links};
@@ -113,12 +115,17 @@ pub(super) async fn call(
             None => Vec::new(),
         })),
         ServerCall::SendEvent { name, payload } => {
-            rights.await?.require(Resource::Event.write(&name))?;
+            let of_consul = ConsulEvent::decode(&name, &payload).map(|event| event.name);
+            rights.await?.require(Resource::Event.write(of_consul.unwrap_or(&name)))?;
             send_event(settings, name, payload).await
         }
         ServerCall::Diagnose(audience) => {
             diagnosis::answer(server, audience, rights.await?).await.map(CallOutcome::Diagnosis)
         }
+        ServerCall::Mode(change) => {
+            Box::pin(mode::call(server, change, caller, &rights.await?)).await
+        }
+        ServerCall::SignAgent(request) => Box::pin(sign_agent(server, &request, caller)).await,
         ServerCall::Keyring(request) => change_keys(settings, &request, &rights.await?).await,
         ServerCall::SaveBackup(id) => {
             rights.await?.require(Resource::Acl.write(""))?;
@@ -218,6 +225,7 @@ async fn send_event(
         return Err(ClusterError::TooLarge { have, limit });
     }
     let pool = settings.lan.as_ref().ok_or(ClusterError::UnknownRequest)?;
+    pool.copy_event_for_consul(&name, &payload).await;
     pool.send_event(name, payload).await.ok_or(ClusterError::Stopping)?;
     Ok(CallOutcome::Done)
 }
@@ -316,6 +324,29 @@ pub(super) async fn sign(
     // After a rotation, the chain lets clients that know only the old root reach the agent.
     let signed = built_in::sign(root, request, server.profile.calls.lifetimes.leaf);
     Ok(signed.map_err(|why| why.to_string())? + &view.trust().chain.concat())
+}
+
+/// [`sign`] as the outcome of a call. The certificate has its chain.
+async fn sign_agent(
+    server: &Server,
+    request: &CertificateRequest,
+    caller: Caller,
+) -> Result<CallOutcome, ClusterError> {
+    if caller != Caller::Server {
+        return Err(ClusterError::UnknownRequest);
+    }
+    match sign(server, request).await {
+        Ok(pem) => {
+            let view = server.view();
+            Ok(CallOutcome::Mesh(MeshOutcome::Signed {
+                pem,
+                trust: view.trust(),
+                index: view.index(),
+            }))
+        }
+        Err(AgentRefusal::NotReady(_)) => Err(ClusterError::NoLeader),
+        Err(why) => Ok(CallOutcome::Failed(why.to_string())),
+    }
 }
 
 /// The refusal for an error that every new cluster has for a while.

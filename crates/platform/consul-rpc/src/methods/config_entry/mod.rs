@@ -1,5 +1,147 @@
-//! The methods `ConfigEntry.*`.
+//! The methods `ConfigEntry.*`. Their arguments and replies are values wrapped in a string, and
+//! the entries have the form that Consul's snapshots have.
+//!
+//! Invariant: a reply has only entries of the kind that the agent has named, and no private key.
 
-use crate::table::Method;
+mod resolve;
+#[cfg(test)]
+mod tests;
 
-pub(super) static METHODS: &[Method] = &[];
+use std::sync::Arc;
+
+use bytes::Bytes;
+use hyper::Method as HttpMethod;
+use serde::{Deserialize, Serialize};
+use tribune_archive::{EntryRequest, put_entry};
+use tribune_http_endpoints::mesh::config::{DEFAULTS, matching_defaults};
+use tribune_mesh_model::codec::{self, Opaque};
+use tribune_mesh_model::entry::{DecodeError, Entry, EntryKind as _, InlineCertificate, read_row};
+use tribune_mesh_model::{EntryRow, kind};
+use tribune_state::config_entry::EntryQuery;
+use tribune_state::query;
+
+use crate::msgpack::{self, CodecError, RawBytes};
+use crate::route::{RouteRequest, RouteResponse};
+use crate::table::{Method, method};
+use crate::{Context, Reply, RpcError};
+
+pub(super) static METHODS: &[Method] = &[
+    method!(Read, "ConfigEntry.Get", get),
+    method!(LongRead, "ConfigEntry.List", list),
+    method!(Read, "ConfigEntry.ResolveServiceConfig", resolve::resolve),
+    method!(Write, "ConfigEntry.Apply", apply),
+    method!(Write, "ConfigEntry.Delete", delete),
+];
+
+#[derive(Default, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+struct ReadArguments {
+    kind: String,
+    name: String,
+}
+
+/// The reply has the kind, the entry and the index. Without an entry, the kind is empty.
+async fn get(context: Context, arguments: ReadArguments) -> Result<Reply, RpcError> {
+    let ReadArguments { kind, name } = arguments;
+    check_kind(&kind)?;
+    let rows = context.read(query::entries(EntryQuery::Get { kind, name })).await?;
+    let entry = rows.shared().encode_as(context.method, || {
+        let mut out = Vec::new();
+        msgpack::append(&mut out, rows.first().map_or("", |row| &row.kind))?;
+        rows.iter().try_for_each(|row| append_entry(&mut out, row))?;
+        Ok::<_, CodecError>(out.into())
+    })?;
+    let meta = msgpack::encode(&context.meta(rows.shared()))?;
+    Reply::of(&RawBytes(&[entry, meta].concat()))
+}
+
+/// The reply has the number of entries, their kind, and a struct with them and the index.
+async fn list(context: Context, arguments: ReadArguments) -> Result<Reply, RpcError> {
+    let kind = arguments.kind;
+    check_kind(&kind)?;
+    let filter = context.filter(&DEFAULTS)?;
+    if filter.is_some() && kind != kind::DEFAULTS {
+        let why = format!("filtering not supported for config entry kind={kind}");
+        return Err(RpcError::failed(why));
+    }
+    let rows = context.read(query::entries(EntryQuery::List(kind.clone()))).await?;
+    let (count, fields) = if let Some(filter) = filter {
+        let matches = matching_defaults(filter, &rows)?;
+        (matches.len(), encode_list(&kind, &matches)?)
+    } else {
+        (rows.len(), rows.shared().encode_as(context.method, || encode_list(&kind, &rows))?)
+    };
+    let list = Reply::with_encoded(context.meta(rows.shared()), &fields)?;
+    let mut head = Vec::new();
+    msgpack::append(&mut head, &count)?;
+    msgpack::append(&mut head, &kind)?;
+    head.extend_from_slice(&list.start);
+    // The entries stay shared with other calls, so the string's length is written here.
+    let mut start = Vec::new();
+    let length = u32::try_from(head.len() + list.rest.len()).map_err(invalid)?;
+    rmp::encode::write_str_len(&mut start, length).map_err(invalid)?;
+    start.append(&mut head);
+    Ok(Reply { start, rest: list.rest })
+}
+
+fn encode_list(kind: &str, rows: &[Arc<EntryRow>]) -> Result<Bytes, CodecError> {
+    let mut out = Vec::new();
+    rmp::encode::write_map_len(&mut out, 2).map_err(invalid)?;
+    ["Kind", kind, "Entries"].iter().try_for_each(|text| msgpack::append(&mut out, text))?;
+    let count = u32::try_from(rows.len()).map_err(invalid)?;
+    rmp::encode::write_array_len(&mut out, count).map_err(invalid)?;
+    rows.iter().try_for_each(|row| append_entry(&mut out, row))?;
+    Ok(out.into())
+}
+
+fn append_entry(out: &mut Vec<u8>, row: &EntryRow) -> Result<(), CodecError> {
+    if row.kind != InlineCertificate::KIND {
+        return put_entry(out, row).map_err(invalid);
+    }
+    let public = InlineCertificate { private_key: String::new(), ..read_row(row) };
+    put_entry(out, &EntryRow { json: Entry::from(public).to_row().json, ..row.clone() })
+        .map_err(invalid)
+}
+
+/// An agent cannot decode a list of several kinds, so the empty kind is refused too.
+fn check_kind(name: &str) -> Result<(), RpcError> {
+    if Entry::KINDS.contains(&name) && !kind::OWN.contains(&name) {
+        return Ok(());
+    }
+    Err(RpcError::failed(DecodeError::UnknownKind(format!("{name:.64}")).to_string()))
+}
+
+async fn apply(context: Context, packed: Bytes) -> Result<Reply, RpcError> {
+    let sent = EntryRequest::decode(&packed).map_err(invalid)?;
+    let entry = codec::encode(sent.entry().map_err(invalid)?.as_field());
+    let request = RouteRequest::new(&context, HttpMethod::PUT, "/v1/config").json(&entry)?;
+    let cas = sent.condition();
+    // They take much more memory than the JSON, and many writes may wait.
+    drop((sent, entry));
+    Reply::of(&send(request, cas).await.json::<bool>()?)
+}
+
+async fn delete(context: Context, packed: Bytes) -> Result<Reply, RpcError> {
+    #[derive(Serialize)]
+    #[serde(rename_all = "PascalCase")]
+    struct Deletion {
+        deleted: bool,
+    }
+    let sent = EntryRequest::decode(&packed).map_err(invalid)?;
+    let entry = sent.entry().map_err(invalid)?;
+    let request = RouteRequest::new(&context, HttpMethod::DELETE, "/v1/config/");
+    let response = send(request.name(entry.kind()).name(entry.name()), sent.condition()).await;
+    // The response is a boolean only with a condition.
+    Reply::of(&Deletion { deleted: response.json::<Opaque>()?.0 != false })
+}
+
+async fn send(request: RouteRequest<'_>, cas: Option<u64>) -> RouteResponse {
+    match cas {
+        Some(index) => request.param("cas", index).send().await,
+        None => request.send().await,
+    }
+}
+
+fn invalid(why: impl ToString) -> CodecError {
+    CodecError::Invalid(why.to_string())
+}

@@ -1,5 +1,102 @@
-//! The methods `ConnectCA.*`.
+//! The methods `ConnectCA.*`: the roots of the built-in CA, its settings, and certificates.
+//!
+//! Invariant: no reply has a private key, not even one that an operator has configured.
 
-use crate::table::Method;
+pub(super) mod sign;
+#[cfg(test)]
+mod tests;
 
-pub(super) static METHODS: &[Method] = &[];
+use hyper::Method as HttpMethod;
+use serde::{Deserialize, Serialize};
+use tribune_api::connect::CaRoots;
+use tribune_api::schema::is_same_field;
+use tribune_http_api::HttpError;
+use tribune_http_api::options::Options;
+use tribune_http_endpoints::mesh::ca::read_roots;
+use tribune_mesh_model::codec::Opaque;
+use tribune_mesh_model::settings::RawConfig;
+
+use crate::route::RouteRequest;
+use crate::table::{Method, method};
+use crate::{Context, QueryMeta, Reply, RpcError};
+
+pub(super) static METHODS: &[Method] = &[
+    method!(Read, "ConnectCA.Roots", roots),
+    method!(Write, "ConnectCA.Sign", sign::sign),
+    method!(Read, "ConnectCA.ConfigurationGet", configuration),
+    method!(Write, "ConnectCA.ConfigurationSet", configure),
+];
+
+const CONFIGURATION_ROUTE: &str = "/v1/connect/ca/configuration";
+
+async fn roots(context: Context, (): ()) -> Result<Reply, RpcError> {
+    context.api.mesh().require_enabled().map_err(HttpError::from)?;
+    let (meta, roots) = roots_for_agents(&context, context.read_options()).await?;
+    Reply::with_meta(meta, &roots)
+}
+
+/// The roots as they are now, whatever index the call has.
+pub(super) async fn current_roots(context: &Context) -> Result<(QueryMeta, CaRoots), RpcError> {
+    let mut options = context.read_options();
+    options.read.wait = None;
+    roots_for_agents(context, options).await
+}
+
+async fn roots_for_agents(
+    context: &Context,
+    options: Options,
+) -> Result<(QueryMeta, CaRoots), RpcError> {
+    let (meta, mut roots) = read_roots(&context.api, options).await?;
+    let cluster_id = cluster_id(&roots);
+    for root in &mut roots.roots {
+        root.external_trust_domain.clone_from(&cluster_id);
+        // An agent renews its leaves until this is the id of their issuer's key. In a secondary
+        // datacenter, that is not the key of the root.
+        let issuer = root.intermediate_certs.iter().flatten().last();
+        if let Some(key_id) = issuer.and_then(|pem| tribune_pki::key_id(pem)) {
+            root.signing_key_id = key_id;
+        }
+    }
+    Ok((meta.into(), roots))
+}
+
+fn cluster_id(roots: &CaRoots) -> String {
+    roots.trust_domain.trim_end_matches(".consul").to_owned()
+}
+
+#[derive(Default, Serialize, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+struct Configuration {
+    /// The HTTP API does not have it.
+    #[serde(rename = "ClusterID", skip_serializing_if = "String::is_empty")]
+    cluster_id: String,
+    provider: String,
+    config: Option<RawConfig>,
+    state: Opaque,
+    force_without_cross_signing: bool,
+    create_index: u64,
+    modify_index: u64,
+}
+
+async fn configuration(context: Context, (): ()) -> Result<Reply, RpcError> {
+    let response = RouteRequest::new(&context, HttpMethod::GET, CONFIGURATION_ROUTE).send().await;
+    let mut configuration: Configuration = response.json()?;
+    if let Some(config) = &mut configuration.config {
+        config.retain(|key, _| !is_same_field(key, "PrivateKey"));
+    }
+    configuration.cluster_id = cluster_id(&current_roots(&context).await?.1);
+    Reply::of(&configuration)
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+struct ConfigureArguments {
+    config: Configuration,
+}
+
+async fn configure(context: Context, arguments: ConfigureArguments) -> Result<Reply, RpcError> {
+    let sent = Configuration { cluster_id: String::new(), ..arguments.config };
+    let request = RouteRequest::new(&context, HttpMethod::PUT, CONFIGURATION_ROUTE).json(&sent)?;
+    request.send().await.check()?;
+    Reply::of(&())
+}

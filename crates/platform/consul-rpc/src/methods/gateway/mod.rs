@@ -1,5 +1,154 @@
-//! The methods that gateways need.
+//! The services behind an ingress or terminating gateway, for its agent and for Consul's web UI.
 
-use crate::table::Method;
+use std::sync::Arc;
 
-pub(super) static METHODS: &[Method] = &[];
+use serde::{Deserialize, Serialize};
+use tribune_api::catalog::{Node, NodeService};
+use tribune_api::health::HealthCheck;
+use tribune_cluster::shared_answer::{ANSWER_BYTES_MAX, Rows};
+use tribune_http_api::HttpError;
+use tribune_http_endpoints::mesh::gateway::{has_wildcard, linked_services};
+use tribune_http_endpoints::read_both::{Both, read_both};
+use tribune_mesh_model::EntryRow;
+use tribune_mesh_rules::gateway::GatewayService;
+use tribune_state::acl::Resource;
+use tribune_state::catalog::Instance;
+use tribune_state::config_entry::EntryQuery;
+use tribune_state::query;
+
+use super::catalog::rows;
+use crate::table::{Method, method};
+use crate::{Context, Reply, RpcError};
+
+pub(super) static METHODS: &[Method] = &[
+    method!(LongRead, "Catalog.GatewayServices", services),
+    method!(LongRead, "Internal.GatewayServiceDump", dump),
+];
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct GatewayArguments {
+    #[serde(rename = "ServiceName")]
+    gateway: String,
+}
+
+async fn services(context: Context, arguments: GatewayArguments) -> Result<Reply, RpcError> {
+    #[derive(Serialize)]
+    #[serde(rename_all = "PascalCase")]
+    struct Services {
+        services: Option<Vec<GatewayService>>,
+    }
+    let gateway = &arguments.gateway;
+    context.require(Resource::Service.read(gateway)).await?;
+    let all_entries = || query::entries(EntryQuery::List(String::new()));
+    let mut at_once = context.read_options();
+    at_once.read.wait = None;
+    // Only a gateway with a wildcard has to wake for changes of the catalog.
+    let (entries, meta) =
+        if has_wildcard(&context.api.read(all_entries(), &at_once).await?, gateway) {
+            let Both { second: entries, meta, .. } = catalog_and_entries(&context).await?;
+            (entries, meta.into())
+        } else {
+            let entries = context.read(all_entries()).await?;
+            let meta = context.meta(entries.shared());
+            (entries, meta)
+        };
+    let links = links(&context, &entries, gateway).await?;
+    Reply::with_meta(meta, &Services { services: (!links.is_empty()).then_some(links) })
+}
+
+/// One instance of a linked service. A service without instances has one row, with only its link.
+#[derive(Serialize)]
+#[serde(rename_all = "PascalCase")]
+struct LinkedInstance<'a> {
+    gateway_service: &'a GatewayService,
+    node: Option<Node>,
+    service: Option<NodeService>,
+    checks: Vec<HealthCheck>,
+}
+
+async fn dump(context: Context, arguments: GatewayArguments) -> Result<Reply, RpcError> {
+    #[derive(Serialize)]
+    #[serde(rename_all = "PascalCase")]
+    struct Dump<'a> {
+        dump: Vec<LinkedInstance<'a>>,
+    }
+    context.require(Resource::Service.read(&arguments.gateway)).await?;
+    let Both { first: catalog, second: entries, meta } = catalog_and_entries(&context).await?;
+    let links = links(&context, &entries, &arguments.gateway).await?;
+    let mut dump = Vec::new();
+    for link in &links {
+        let row = |instance: Option<&Instance>| LinkedInstance {
+            gateway_service: link,
+            node: instance.map(|instance| Node::from(&*instance.node)),
+            service: instance.map(|instance| rows::service(&instance.service)),
+            checks: (instance.iter().flat_map(|instance| &instance.checks))
+                .map(|check| HealthCheck::from(&**check))
+                .collect(),
+        };
+        let mut instances = catalog.iter().filter(|instance| {
+            instance.service.service.as_str().eq_ignore_ascii_case(&link.service.name)
+        });
+        dump.push(row(instances.next()));
+        dump.extend(instances.map(Some).map(row));
+    }
+    Reply::with_meta(meta.into(), &Dump { dump })
+}
+
+async fn catalog_and_entries(
+    context: &Context,
+) -> Result<Both<Vec<Instance>, Vec<Arc<EntryRow>>>, HttpError> {
+    let entries = query::entries(EntryQuery::List(String::new()));
+    read_both(&context.api, query::all_instances(), entries, &context.read_options()).await
+}
+
+async fn links(
+    context: &Context,
+    entries: &Rows<Vec<Arc<EntryRow>>>,
+    gateway: &str,
+) -> Result<Vec<GatewayService>, HttpError> {
+    let mut bytes_left = ANSWER_BYTES_MAX;
+    let take = |bytes: usize| {
+        let too_many = || HttpError::bad(format!("the gateway {gateway:?} has too many services"));
+        bytes_left = bytes_left.checked_sub(bytes).ok_or_else(too_many)?;
+        Ok(())
+    };
+    linked_services(&context.api, &context.caller, entries, gateway, take).await
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use crate::testing::TestServer;
+
+    #[tokio::test]
+    async fn a_new_service_wakes_a_gateway_with_a_wildcard() {
+        let server = TestServer::start("").await;
+        let services = json!([{ "Name": "*" }, { "Name": "absent", "SNI": "a.example" }]);
+        let entry = json!({ "Kind": "terminating-gateway", "Name": "out", "Services": services });
+        server.http("PUT /v1/config", &entry.to_string()).await;
+        let mut arguments = json!({ "ServiceName": "out" });
+        let before = server.call("Catalog.GatewayServices", &arguments).await.unwrap();
+        assert_eq!(before["Services"][0]["SNI"], "a.example");
+
+        let node = r#"{"Node": "n", "Address": "10.0.0.1", "Service": {"Service": "ext"}}"#;
+        arguments["MinQueryIndex"] = before["Index"].clone();
+        let watch = async {
+            loop {
+                let reply = server.call("Catalog.GatewayServices", &arguments).await.unwrap();
+                if reply["Services"] != before["Services"] {
+                    return reply;
+                }
+                arguments["MinQueryIndex"] = reply["Index"].clone();
+            }
+        };
+        let (after, _) = tokio::join!(watch, server.http("PUT /v1/catalog/register", node));
+        assert_eq!(after["Services"][1]["Service"]["Name"], "ext");
+
+        let arguments = json!({ "ServiceName": "out" });
+        let dump = server.call("Internal.GatewayServiceDump", &arguments).await.unwrap();
+        assert!(dump["Dump"][0]["Node"].is_null());
+        assert_eq!(dump["Dump"][1]["Node"]["Node"], "n");
+    }
+}

@@ -1,0 +1,104 @@
+//! An intention as agents send and read it.
+//!
+//! Source: the calls of Consul 1.8.7, and the intentions in the snapshots of 1.23.
+
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+use tribune_api::json::decode_base64;
+use tribune_api::time::GoTime;
+use tribune_mesh_model::codec::Keyword;
+use tribune_mesh_model::entry::{Action, Permission, StringMap};
+use tribune_mesh_model::intention::ApiIntention;
+use tribune_mesh_rules::intention::Intention;
+
+#[derive(Default, Serialize, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub(super) struct IntentionRow {
+    #[serde(rename = "ID")]
+    pub id: String,
+    description: String,
+    #[serde(rename = "SourceNS")]
+    source_namespace: String,
+    pub source_name: String,
+    #[serde(rename = "DestinationNS")]
+    destination_namespace: String,
+    pub destination_name: String,
+    source_partition: String,
+    destination_partition: String,
+    pub source_peer: String,
+    source_sameness_group: String,
+    pub source_type: String,
+    /// Empty if there are permissions. Version 1.8 has none, and denies unless this is `allow`.
+    action: String,
+    permissions: Vec<Permission>,
+    meta: StringMap,
+    precedence: i64,
+    created_at: GoTime,
+    updated_at: GoTime,
+    hash: Bytes,
+    create_index: u64,
+    modify_index: u64,
+}
+
+impl IntentionRow {
+    /// One that needs a JWT denies, as it does in Tribune's own proxies.
+    pub fn for_proxies(intention: &Intention) -> IntentionRow {
+        let mut shown = intention.shown();
+        if intention.needs_jwt {
+            shown.action = Action::Deny.into();
+            shown.permissions.clear();
+        }
+        shown.into()
+    }
+}
+
+impl From<ApiIntention> for IntentionRow {
+    fn from(shown: ApiIntention) -> IntentionRow {
+        let hash = shown.hash.0.as_str().and_then(|text| decode_base64(text).ok());
+        IntentionRow {
+            id: shown.id,
+            description: shown.description,
+            source_namespace: shown.source_namespace,
+            source_name: shown.source_name,
+            destination_namespace: shown.destination_namespace,
+            destination_name: shown.destination_name,
+            source_partition: shown.source_partition,
+            destination_partition: shown.destination_partition,
+            source_peer: shown.source_peer,
+            source_sameness_group: shown.source_sameness_group,
+            source_type: shown.source_type.to_string(),
+            action: shown.action.to_string(),
+            permissions: shown.permissions,
+            meta: shown.meta,
+            precedence: shown.precedence,
+            created_at: shown.created_at.parse().unwrap_or_default(),
+            updated_at: shown.updated_at.parse().unwrap_or_default(),
+            hash: hash.unwrap_or_default(),
+            create_index: shown.create_index,
+            modify_index: shown.modify_index,
+        }
+    }
+}
+
+/// Only the fields that a client sets.
+impl From<&IntentionRow> for ApiIntention {
+    fn from(sent: &IntentionRow) -> ApiIntention {
+        ApiIntention {
+            id: sent.id.clone(),
+            description: sent.description.clone(),
+            source_namespace: sent.source_namespace.clone(),
+            source_name: sent.source_name.clone(),
+            destination_namespace: sent.destination_namespace.clone(),
+            destination_name: sent.destination_name.clone(),
+            source_partition: sent.source_partition.clone(),
+            destination_partition: sent.destination_partition.clone(),
+            source_peer: sent.source_peer.clone(),
+            source_sameness_group: sent.source_sameness_group.clone(),
+            source_type: Keyword::parse(&sent.source_type),
+            action: Keyword::parse(&sent.action),
+            permissions: sent.permissions.clone(),
+            meta: sent.meta.clone(),
+            ..ApiIntention::default()
+        }
+    }
+}
