@@ -30,6 +30,10 @@ use crate::error::invalid;
 
 /// Consul's default.
 const LEAF_TTL: GoDuration = GoDuration::from_secs(72 * 3600);
+/// A setting that Consul ignores but keeps. It has the id of the root whose key and certificate an
+/// export has added to the settings, so that they do not count as an operator's own later on.
+const EXPORTED_ROOT: &str = "ExportedRootID";
+const ROOT_SETTINGS: [&str; 2] = ["PrivateKey", "RootCert"];
 const OTHER_CA: &str = "the cluster keeps its own CA: only a primary's built-in one with a P-256 \
                         key is taken over";
 
@@ -162,6 +166,9 @@ impl MeshRecords {
         let mut rows = Vec::from_iter(earlier.chain([root_row(active, key)]));
         let mut config = self.config.config.clone();
         config.retain(|name, _| !self.config.added_by_tribune.contains(name));
+        if config.shift_remove(EXPORTED_ROOT).is_some_and(|id| id == active.id) {
+            config.retain(|name, _| !ROOT_SETTINGS.contains(&name.as_str()));
+        }
         let ca = MeshCa {
             config: Some(Secret::new(Value::from(config).to_string())),
             earlier_leaves_end_s: rotated_s.map_or(0, |at_s| at_s + 2 * self.config.leaf_ttl_s()),
@@ -261,14 +268,14 @@ fn config_record(ca: &MeshCa, root: &CaRoot, cluster_id: String) -> ConfigRecord
     let stored = ca.config.as_ref().and_then(|json| serde_json::from_str(json.expose()).ok());
     let own: RawConfig = stored.unwrap_or_default();
     let has = |name: &str| own.get(name).is_some_and(|value| !value.is_null() && value != "");
-    let added =
-        ["PrivateKey", "RootCert"].into_iter().filter(|name| !has(name) || !has("RootCert"));
+    let added = ROOT_SETTINGS.into_iter().filter(|name| !has(name) || !has("RootCert"));
     let added_by_tribune = added.map(str::to_owned).collect();
     let setting = |(name, text): (&str, &str)| (name.to_owned(), Value::from(text));
     let defaults = [("LeafCertTTL", "72h"), ("IntermediateCertTTL", "8760h")].map(setting);
     let pair = [("PrivateKey", root.signing_key.expose().as_str()), ("RootCert", &root.root_cert)]
         .map(setting);
-    let config = defaults.into_iter().chain(own).chain(pair).collect();
+    let mark = (!has("RootCert")).then(|| setting((EXPORTED_ROOT, &root.id)));
+    let config = defaults.into_iter().chain(own).chain(pair).chain(mark).collect();
     ConfigRecord { cluster_id, provider: "consul".to_owned(), added_by_tribune, config }
 }
 
