@@ -11,9 +11,11 @@ use std::time::Duration;
 use bytes::Bytes;
 use tokio::time::{Instant, sleep};
 use tribune_api::operator::backup::RestoreReport;
+use tribune_api::operator::mode::Mode;
 use tribune_auth::agent_tokens::AgentAccess;
 use tribune_base::entropy::random_u64;
 use tribune_base::task::spawn_blocking;
+use tribune_cluster::server_call::{CallOutcome, ServerCall};
 use tribune_cluster::{Cluster, ClusterError, Read as ReadOptions, Write};
 use tribune_state::acl::{AclCommand, AclKind, AclRow, AclTables};
 use tribune_state::backup::{BackupCommand, RestoreScope, Row};
@@ -44,6 +46,8 @@ pub struct CheckedArchive {
     /// The tokens, policies and so on. They are sent last, with the tokens that must stay.
     acl: AclTables,
     rows: Box<dyn Read + Send>,
+    /// Refuses to replace the data of a cluster that serves.
+    pub needs_standby: bool,
 }
 
 /// Why a restore failed.
@@ -122,7 +126,14 @@ impl CheckedArchive {
         if let RestoreScope::All(index) | RestoreScope::Acl(index) = &mut scope {
             *index = Index(report.index);
         }
-        Ok(Self { report, scope, has_acl, level, acl, rows })
+        Ok(Self { report, scope, has_acl, level, acl, rows, needs_standby: false })
+    }
+
+    /// Lets the indexes after a whole restore be above this one too.
+    pub fn continue_above(&mut self, lowest: Index) {
+        if let RestoreScope::All(index) = &mut self.scope {
+            *index = lowest.max(*index);
+        }
     }
 
     /// What a restore would do now.
@@ -164,7 +175,13 @@ impl CheckedArchive {
             self.report.tokens = kept.map_err(|why| RestoreError::Unchanged(why.to_string()))?;
             let mut rows = Vec::new();
             self.acl.all().for_each(|row| Row::Acl(row.clone()).put(&mut rows));
-            send_parts(cluster, options, (id, offset), Box::new(io::Cursor::new(rows))).await
+            let rows = Box::new(io::Cursor::new(rows));
+            let bytes = send_parts(cluster, options, (id, offset), rows).await?;
+            if self.needs_standby {
+                // The end of standby cancels a staged restore, so no later change can be missed.
+                require_standby(cluster, caller).await?;
+            }
+            Ok(bytes)
         };
         match send.await {
             Ok(bytes) => {
@@ -202,6 +219,16 @@ fn add_acl_row(tables: &mut AclTables, mut row: Arc<AclRow>) -> io::Result<bool>
         return Ok(false);
     }
     Ok(true)
+}
+
+async fn require_standby(cluster: &dyn Cluster, caller: &Caller) -> Result<(), RestoreError> {
+    match cluster.call(ServerCall::Mode(None), caller.clone()).await {
+        Ok(CallOutcome::Mode(report)) if report.has_leader && report.mode != Mode::Serving => {
+            Ok(())
+        }
+        Ok(_) => Err(RestoreError::Unchanged("the cluster is not in standby".to_owned())),
+        Err(why) => Err(RestoreError::Unchanged(why.to_string())),
+    }
 }
 
 /// Waits until all servers can read the rows of a level.

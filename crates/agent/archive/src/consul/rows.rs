@@ -25,11 +25,12 @@ use super::msgpack::Decoder;
 use crate::Row;
 use crate::error::invalid;
 
-#[derive(Default, Deserialize)]
-#[serde(default, rename_all = "PascalCase")]
+#[derive(Default)]
 struct KeyRecord {
+    key: Vec<u8>,
+    value: Vec<u8>,
     flags: u64,
-    session: String,
+    session: Vec<u8>,
     lock_index: u64,
     create_index: u64,
     modify_index: u64,
@@ -59,14 +60,19 @@ struct ServiceCheck {
 }
 
 pub(super) fn decode<T: DeserializeOwned + Default>(record: Value) -> io::Result<T> {
-    for part in [Some(&record), record.get("Service"), record.get("Check")].into_iter().flatten() {
+    refuse_enterprise(&record)?;
+    from_value(record, Unknown::Ignore).map_err(|why| invalid(format!("a field is invalid: {why}")))
+}
+
+fn refuse_enterprise(record: &Value) -> io::Result<()> {
+    for part in [Some(record), record.get("Service"), record.get("Check")].into_iter().flatten() {
         let named = |field| part.get(field).and_then(Value::as_str).unwrap_or_default();
         if ["Namespace", "Partition"].map(named).iter().any(|name| !["", "default"].contains(name))
         {
             return Err(invalid("it has a namespace or partition of Consul Enterprise"));
         }
     }
-    from_value(record, Unknown::Ignore).map_err(|why| invalid(format!("a field is invalid: {why}")))
+    Ok(())
 }
 
 pub(super) fn require(text: &str, what: &str) -> io::Result<()> {
@@ -118,22 +124,33 @@ fn instance(node: &str, mut service: NodeService) -> io::Result<Row> {
     Ok(Row::Service(Arc::new(row)))
 }
 
+/// Most records are keys, so they are read without a JSON value.
 pub(super) fn key(decoder: &mut Decoder<'_>) -> io::Result<Row> {
-    let (mut key, mut value, mut others) = (Vec::new(), Vec::new(), Map::new());
+    let number = |decoder: &mut Decoder<'_>| match decoder.value()? {
+        Value::Null => Ok(0),
+        value => value.as_u64().ok_or_else(|| invalid("a field is invalid: it must be a number")),
+    };
+    let (mut record, mut others) = (KeyRecord::default(), Map::new());
     for _ in 0..decoder.map()? {
-        match &*String::from_utf8_lossy(&decoder.bytes()?) {
-            "Key" => key = decoder.bytes()?,
-            "Value" => value = decoder.bytes()?,
-            name => _ = others.insert(name.to_owned(), decoder.value()?),
+        match decoder.bytes()?.as_slice() {
+            b"Key" => record.key = decoder.bytes()?,
+            b"Value" => record.value = decoder.bytes()?,
+            b"Session" => record.session = decoder.bytes()?,
+            b"Flags" => record.flags = number(decoder)?,
+            b"LockIndex" => record.lock_index = number(decoder)?,
+            b"CreateIndex" => record.create_index = number(decoder)?,
+            b"ModifyIndex" => record.modify_index = number(decoder)?,
+            name => _ = others.insert(String::from_utf8_lossy(name).into(), decoder.value()?),
         }
     }
-    let record: KeyRecord = decode(others.into())?;
-    require(&String::from_utf8_lossy(&key), "the name of the key")?;
+    refuse_enterprise(&others.into())?;
+    let KeyRecord { key, value, .. } = &record;
+    require(&String::from_utf8_lossy(key), "the name of the key")?;
     // A write with `cas=0` takes a key with the index 0 for an absent one.
     let index = Index(record.modify_index.max(1));
-    let session = Uuid::try_parse(&record.session).ok().map(SessionId);
+    let session = Uuid::try_parse_ascii(&record.session).ok().map(SessionId);
     let lock = Lock { session, lock_index: record.lock_index };
-    let mut row = KvRow::new(Tenancy::default(), &key, &value, record.flags, lock, index);
+    let mut row = KvRow::new(Tenancy::default(), key, value, record.flags, lock, index);
     row.create_index = Index(record.create_index);
     Ok(Row::Key(Arc::new(row)))
 }

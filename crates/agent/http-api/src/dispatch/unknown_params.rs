@@ -81,7 +81,8 @@ pub fn check(pattern: &str, call: &mut Call) -> Result<(), HttpError> {
         ("/kv-push/", false) => &["cas", "reason", "to", "percent", "hold", "timeout"],
         ("/kv-push/", true) => &["id"],
         ("/snapshot", _) if is_own => &["prefix", "only", "report"],
-        ("/snapshot" | "/snapshot/acl", _) => &["report", "save"],
+        ("/snapshot", _) => &["report", "save", "standby", "above"],
+        ("/snapshot/acl", _) => &["report", "save"],
         ("/snapshot/keys", _) => &["prefix", "report", "reason"],
         ("/node/deregister/" | "/node/drain/" | "/node/maintenance/", _) => {
             &["name", "service-id", "enable", "reason"]

@@ -132,7 +132,11 @@ async fn restore_rows(api: Arc<Api>, call: Call, scope: RestoreScope) -> Result<
         RestoreScope::All(_) => (Some(Key::from("")), None),
         _ => (None, None),
     };
-    let (checked, _permit) = read_archive(&api, call.body, scope).await?;
+    let above = call.params.find("above").map_or(Ok(0), str::parse);
+    let above = above.map_err(|_| HttpError::bad("the parameter above must be an index"))?;
+    let (mut checked, _permit) = read_archive(&api, call.body, scope).await?;
+    checked.continue_above(Index(above));
+    checked.needs_standby = call.params.is_on("standby");
     let warning = origin_warning(&api, &checked.report).await;
     if let Some(warning) = &warning {
         tracing::warn!(client = %call.transfer.client, "a restore begins, but {warning}");

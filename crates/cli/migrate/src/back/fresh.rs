@@ -1,0 +1,163 @@
+//! Checks that Consul's new servers are apart, healthy and empty, and gets access to them.
+//!
+//! Invariant: no token is written to their files. The first token of their empty cluster is used
+//! once, to add the operator's, and the restore removes it.
+
+use std::time::{Duration, Instant};
+
+use serde::Deserialize;
+use tokio::time::sleep;
+use tribune_api::operator::RaftConfiguration;
+use tribune_api::operator::mode::ModeReport;
+use tribune_archive::ConsulVersion;
+use tribune_cli_base::Failure;
+use tribune_client::{Client, Token, raw};
+
+use super::Journal;
+use crate::consul::{self, AgentInfo, Member};
+use crate::plan::survey::OwnToken;
+use crate::servers::{self, POLL_INTERVAL};
+use crate::{failed, listed};
+
+/// Whoever creates this key may restore. The restore removes it.
+const CLAIM_PATH: &str = "/v1/kv/tribune-migrate-back";
+
+pub(super) async fn is_apart(consul: &Client, report: &ModeReport) -> Result<bool, Failure> {
+    let members = consul::members(consul).await?;
+    let is_foreign = |member: &Member| !member.is_server() || member.has_tribune_tag();
+    Ok(!members.iter().any(is_foreign) && servers::alive_in_pool(report).is_empty())
+}
+
+/// Waits until the cluster is healthy, and accepts the operator's token.
+pub(super) async fn await_ready(consul: &Client, time_max: Duration) -> Result<(), Failure> {
+    let began = Instant::now();
+    loop {
+        let error = match consul.get("/v1/operator/autopilot/health").await {
+            Ok(_) if !needs_token(consul).await => return Ok(()),
+            Ok(_) => add_token(consul).await?,
+            Err(error) if error.status() == Some(403) => add_token(consul).await?,
+            Err(error) if error.status() == Some(429) => "a server is unhealthy".to_owned(),
+            Err(error) => error.to_string(),
+        };
+        if began.elapsed() > time_max {
+            let address = consul::address(consul);
+            return Err(Failure::text(format!("Consul at {address} is not ready: {error}")));
+        }
+        sleep(10 * POLL_INTERVAL).await;
+    }
+}
+
+async fn needs_token(consul: &Client) -> bool {
+    consul.get("/v1/acl/policies").await.is_err_and(|error| error.status() == Some(403))
+}
+
+/// Returns why the cluster may not be ready yet.
+async fn add_token(consul: &Client) -> Result<String, Failure> {
+    #[derive(Deserialize)]
+    struct First {
+        #[serde(rename = "SecretID")]
+        secret: String,
+    }
+    const PATH: &str = "/v1/acl/bootstrap";
+    let Some(own) = raw::config(consul).token.clone() else {
+        return Err(Failure::text("Consul has access control: give a management token"));
+    };
+    let anonymous =
+        consul::changed(consul, |config| config.token = None).map_err(failed("Error"))?;
+    let first = anonymous.put(PATH, "").await.and_then(|body| consul::decode::<First>(PATH, &body));
+    let first = match first {
+        Ok(first) => first,
+        // A new leader may have created the token of its configuration a moment ago.
+        Err(error) if error.status() == Some(403) && !needs_token(consul).await => {
+            return Ok(error.to_string());
+        }
+        Err(error) if error.status() == Some(403) => {
+            return Err(Failure::text(
+                "Consul's servers already have a management token, and it is not yours. Give the \
+                 one in their configuration. If they have none, start them with an empty data \
+                 directory",
+            ));
+        }
+        Err(error) => return Ok(error.to_string()),
+    };
+    let token = OwnToken::definition(&uuid::Uuid::new_v4().to_string(), own.secret());
+    let added =
+        consul.put("/v1/acl/token", token.to_string()).token(Token::new(first.secret)).await;
+    added.map_err(failed("Cannot add your token to Consul. Start its servers empty again"))?;
+    Ok("it does not accept your token yet".to_owned())
+}
+
+/// Fails unless these are the servers that the journal knows, or empty ones. Returns the oldest
+/// version among them.
+pub(super) async fn adopt(
+    consul: &Client,
+    tribune: &AgentInfo,
+    journal: &mut Journal,
+) -> Result<ConsulVersion, Failure> {
+    let raft: RaftConfiguration = consul::read(consul, "/v1/operator/raft/configuration").await?;
+    if !raft.servers.iter().any(|server| journal.server_ids.contains(&server.id)) {
+        let info: AgentInfo = consul::read(consul, "/v1/agent/self").await?;
+        let (theirs, ours) = (&info.config.datacenter, &tribune.config.datacenter);
+        if theirs != ours {
+            return Err(Failure::text(format!("Consul's datacenter is {theirs}, not {ours}")));
+        }
+        if tribune.debug_config.acls_enabled && !info.debug_config.acls_enabled {
+            return Err(Failure::text("Tribune has access control, but Consul's servers do not"));
+        }
+        let keys = match info.stats.is_gossip_encrypted() {
+            true => consul::gossip_keys(consul).await?,
+            false => Vec::new(),
+        };
+        if keys.as_slice() != journal.temporary_key.as_slice() {
+            return Err(Failure::text(
+                "Consul's servers do not have the gossip key from -prepare. Stop them, and start \
+                 them with its file last, and with an empty data directory",
+            ));
+        }
+        claim(consul, &raft, &journal.id).await?;
+    }
+    journal.server_ids = raft.servers.iter().map(|server| server.id.clone()).collect();
+    let servers = raft.servers.iter();
+    journal.servers.extend(
+        servers.filter_map(|server| Some((server.node.clone(), server.address.parse().ok()?))),
+    );
+    let members = consul::members(consul).await?;
+    let versions = members.iter().filter(|member| member.is_server());
+    let oldest = versions.filter_map(|member| member.version().parse().ok()).min();
+    oldest.ok_or_else(|| Failure::text("Consul's servers must run version 1.8 or later"))
+}
+
+async fn claim(consul: &Client, raft: &RaftConfiguration, id: &str) -> Result<(), Failure> {
+    #[derive(Deserialize)]
+    #[serde(rename_all = "PascalCase")]
+    struct Node {
+        node: String,
+    }
+    let nodes: Vec<Node> = consul::read(consul, "/v1/catalog/nodes").await?;
+    let others = nodes.into_iter().map(|node| node.node);
+    let mut found = Vec::from_iter(
+        others.filter(|name| raft.servers.iter().all(|server| server.node != *name)),
+    );
+    match consul.get("/v1/kv/").option("keys", "").option("separator", "/").await {
+        Err(error) if error.status() == Some(404) => {}
+        answer => {
+            let keys = answer.and_then(|body| consul::decode::<Vec<String>>("/v1/kv/", &body));
+            let keys = keys.map_err(failed("Cannot list Consul's keys"))?;
+            found.extend(keys.into_iter().filter(|key| format!("/v1/kv/{key}") != CLAIM_PATH));
+        }
+    }
+    if !found.is_empty() {
+        return Err(Failure::text(format!(
+            "Consul's servers are not empty: they have {}. Stop them, and start them with the \
+             file from -prepare",
+            listed(found)
+        )));
+    }
+    let cannot = "Cannot write to Consul";
+    consul.put(CLAIM_PATH, id.to_owned()).option("cas", 0).await.map_err(failed(cannot))?;
+    let owner = consul.get(CLAIM_PATH).option("raw", "").await.map_err(failed(cannot))?;
+    if owner != id.as_bytes() {
+        return Err(Failure::text("Another `migrate back` is using these servers of Consul"));
+    }
+    Ok(())
+}

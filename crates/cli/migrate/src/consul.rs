@@ -1,0 +1,201 @@
+//! What the commands read from an agent's HTTP API, in Consul's form. Tribune answers the same.
+//!
+//! Source: answers of Consul 1.8.7.
+
+use std::collections::BTreeMap;
+use std::net::{IpAddr, SocketAddr};
+use std::time::Duration;
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use bytes::Bytes;
+use serde::Deserialize;
+use serde::de::{DeserializeOwned, IgnoredAny};
+use tokio::time::timeout;
+use tribune_api::operator::keys::PoolKeyring;
+use tribune_cli_base::Failure;
+use tribune_client::{Client, Config, Error, raw};
+
+use crate::failed;
+
+/// For questions that an agent answers from its memory.
+const ANSWER_TIME_MAX: Duration = Duration::from_secs(10);
+/// The longest time without any bytes of a snapshot. Consul first writes all of it to its disk.
+const SILENCE_MAX: Duration = Duration::from_secs(300);
+const ALIVE: i64 = 1;
+const LEFT: i64 = 3;
+/// For AES-256.
+const KEY_BYTES: usize = 32;
+
+/// The answer of `agent/self`.
+#[derive(Clone, Debug, Default, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub(crate) struct AgentInfo {
+    pub config: Identity,
+    pub debug_config: Settings,
+    pub stats: Stats,
+    pub member: Member,
+}
+
+#[derive(Clone, Debug, Default, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub(crate) struct Identity {
+    pub datacenter: String,
+    pub node_name: String,
+    pub server: bool,
+    pub version: String,
+}
+
+#[derive(Clone, Debug, Default, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub(crate) struct Settings {
+    #[serde(rename = "ACLsEnabled")]
+    pub acls_enabled: bool,
+    pub data_dir: String,
+    pub leave_on_term: bool,
+    pub skip_leave_on_int: bool,
+    pub use_streaming_backend: Option<bool>,
+}
+
+/// Consul shows all of these as strings.
+#[derive(Clone, Debug, Default, Deserialize)]
+#[serde(default)]
+pub(crate) struct Stats {
+    pub raft: BTreeMap<String, String>,
+    pub consul: BTreeMap<String, String>,
+    pub serf_lan: BTreeMap<String, String>,
+}
+
+impl Stats {
+    pub fn is_gossip_encrypted(&self) -> bool {
+        self.serf_lan.get("encrypted").is_some_and(|text| text == "true")
+    }
+}
+
+/// An agent in the gossip pool.
+#[derive(Clone, Debug, Default, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub(crate) struct Member {
+    pub name: String,
+    pub addr: Option<IpAddr>,
+    pub port: u16,
+    pub tags: BTreeMap<String, String>,
+    pub status: i64,
+}
+
+impl Member {
+    pub fn is_alive(&self) -> bool {
+        self.status == ALIVE
+    }
+
+    pub fn has_left(&self) -> bool {
+        self.status == LEFT
+    }
+
+    /// In Consul's own list of members, only Tribune's agents have such a tag.
+    pub fn has_tribune_tag(&self) -> bool {
+        self.tags.keys().any(|tag| tag.starts_with("tribune_"))
+    }
+
+    /// True if agents take it for a server.
+    pub fn is_server(&self) -> bool {
+        self.tags.get("role").is_some_and(|role| role == "consul")
+    }
+
+    /// Such as `1.8.7` or `1.17.0+ent`.
+    pub fn version(&self) -> &str {
+        let build = self.tags.get("build").map_or("", String::as_str);
+        build.split(':').next().unwrap_or_default()
+    }
+
+    pub fn gossip_address(&self) -> Option<SocketAddr> {
+        Some(SocketAddr::new(self.addr?, self.port))
+    }
+}
+
+/// The first two numbers of a version.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Release(pub u32, pub u32);
+
+impl Release {
+    pub fn of(version: &str) -> Option<Release> {
+        let mut numbers = version.trim_start_matches('v').split('.').map(str::parse);
+        Some(Release(numbers.next()?.ok()?, numbers.next()?.ok()?))
+    }
+}
+
+pub(crate) async fn get<T: DeserializeOwned>(client: &Client, path: &str) -> Result<T, Error> {
+    let body = client.get(path).timeout(ANSWER_TIME_MAX).await?;
+    decode(path, &body)
+}
+
+pub(crate) fn decode<T: DeserializeOwned>(path: &str, body: &[u8]) -> Result<T, Error> {
+    serde_json::from_slice(body)
+        .map_err(|why| Error::Invalid(format!("the answer of {path} has an unknown form: {why}")))
+}
+
+/// As [`get`], with an error for the operator.
+pub(crate) async fn read<T: DeserializeOwned>(client: &Client, path: &str) -> Result<T, Failure> {
+    get(client, path).await.map_err(failed(format!("Cannot read {path} from {}", address(client))))
+}
+
+pub(crate) async fn members(client: &Client) -> Result<Vec<Member>, Failure> {
+    let mut members: Vec<Member> = read(client, "/v1/agent/members").await?;
+    members.sort_by(|one, other| one.name.cmp(&other.name));
+    Ok(members)
+}
+
+/// The length of a list.
+pub(crate) async fn count(client: &Client, path: &str) -> Result<usize, Failure> {
+    let list: Option<Vec<IgnoredAny>> = read(client, path).await?;
+    Ok(list.map_or(0, |list| list.len()))
+}
+
+/// The gossip keys of the datacenter. The one that most agents encrypt with comes first.
+pub(crate) async fn gossip_keys(client: &Client) -> Result<Vec<String>, Failure> {
+    const PATH: &str = "/v1/operator/keyring";
+    // It takes longer than other reads: the agent asks all members.
+    let answer = client.get(PATH).await.and_then(|body| decode::<Vec<PoolKeyring>>(PATH, &body));
+    let pools = answer.map_err(failed("Cannot list the gossip keys"))?;
+    let pool = pools.into_iter().find(|pool| !pool.wan).unwrap_or_default();
+    let mut keys = Vec::from_iter(pool.keys.into_keys());
+    keys.sort_by_key(|key| std::cmp::Reverse(pool.primary_keys.get(key)));
+    Ok(keys)
+}
+
+pub(crate) fn new_gossip_key() -> String {
+    let mut key = [0; KEY_BYTES];
+    tribune_os::entropy::fill(&mut key);
+    STANDARD.encode(key)
+}
+
+/// With `is_stale`, the server answers from its own state, also without a leader.
+pub(crate) async fn snapshot(client: &Client, is_stale: bool) -> Result<Bytes, Failure> {
+    let cannot = || format!("Cannot save a snapshot from {}", address(client));
+    let params = Vec::from_iter(is_stale.then_some(("stale", "")));
+    let mut download =
+        raw::stream(client, "/v1/snapshot", &params).await.map_err(failed(cannot()))?;
+    let mut archive = Vec::new();
+    loop {
+        let next = timeout(SILENCE_MAX, download.next()).await.map_err(failed(cannot()))?;
+        let Some(part) = next.map_err(failed(cannot()))? else { return Ok(archive.into()) };
+        archive.extend_from_slice(&part);
+        if archive.len() as u64 > tribune_state::backup::RESTORE_BYTES_MAX {
+            return Err(Failure::text(format!("{}: it is too large for a restore", cannot())));
+        }
+    }
+}
+
+pub(crate) fn address(client: &Client) -> &str {
+    match raw::config(client).address.as_str() {
+        "" => tribune_client::ADDRESS_DEFAULT,
+        address => address,
+    }
+}
+
+/// A client with the same token and certificates, and with other settings.
+pub(crate) fn changed(client: &Client, change: impl FnOnce(&mut Config)) -> Result<Client, Error> {
+    let mut config = raw::config(client).clone();
+    change(&mut config);
+    Client::new(config)
+}

@@ -1,0 +1,75 @@
+//! The directory of a migration: its journals, its snapshot, and the files for servers.
+//!
+//! Invariants: one command at a time uses it, only its owner can read it, and after a crash each
+//! file has either its old content or its new one.
+
+use std::io::ErrorKind;
+use std::path::{Path, PathBuf};
+
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use tribune_cli_base::{Failure, Flag, Parsed};
+use tribune_disk::{DirLock, LockError, private_file};
+
+use crate::failed;
+
+pub(crate) const FLAG: Flag = Flag::text(
+    "dir",
+    "Directory for written files, the journal and the snapshot; tribune-migration by default.",
+);
+
+pub(crate) struct Directory {
+    path: PathBuf,
+    _lock: DirLock,
+}
+
+impl Directory {
+    pub fn open(flags: &Parsed) -> Result<Directory, Failure> {
+        let path = Path::new(flags.given("dir").unwrap_or("tribune-migration"));
+        let shown = path.display();
+        let lock = DirLock::acquire(path).map_err(|error| match error {
+            LockError::Held { pid, .. } => {
+                let process = pid.map(|pid| format!(" (process {pid})")).unwrap_or_default();
+                Failure::text(format!(
+                    "Another migrate command{process} is using {shown}. Wait until it ends"
+                ))
+            }
+            LockError::Io { source, .. } => Failure::text(format!("Cannot use {shown}: {source}")),
+        })?;
+        Ok(Directory { path: path.to_owned(), _lock: lock })
+    }
+
+    pub fn path(&self, name: &str) -> PathBuf {
+        self.path.join(name)
+    }
+
+    /// None if the file does not exist.
+    pub fn read(&self, name: &str) -> Result<Option<Vec<u8>>, Failure> {
+        let path = self.path(name);
+        private_file::read_up_to(&path, tribune_state::backup::RESTORE_BYTES_MAX)
+            .map_err(failed(format!("Cannot read {}", path.display())))
+    }
+
+    pub fn write(&self, name: &str, content: &[u8]) -> Result<(), Failure> {
+        private_file::write(&self.path(name), content).map_err(failed("Error"))
+    }
+
+    pub fn remove(&self, name: &str) -> Result<(), Failure> {
+        match std::fs::remove_file(self.path(name)) {
+            Err(error) if error.kind() != ErrorKind::NotFound => {
+                Err(Failure::text(format!("Cannot delete {}: {error}", self.path(name).display())))
+            }
+            _ => Ok(()),
+        }
+    }
+
+    pub fn load<T: DeserializeOwned>(&self, name: &str) -> Result<Option<T>, Failure> {
+        let Some(bytes) = self.read(name)? else { return Ok(None) };
+        let damaged = format!("{} is damaged. Delete it and try again", self.path(name).display());
+        serde_json::from_slice(&bytes).map(Some).map_err(failed(damaged))
+    }
+
+    pub fn store(&self, name: &str, journal: &impl Serialize) -> Result<(), Failure> {
+        self.write(name, tribune_cli_base::output::indented(journal, "  ")?.as_bytes())
+    }
+}

@@ -1,0 +1,74 @@
+//! `migrate`: moves a running Consul fleet to Tribune's servers, and back. It talks to both
+//! clusters through their HTTP API, and never stops or starts a server by itself.
+//!
+//! Invariant: wherever a command is killed, at most one cluster accepts writes, and the one that
+//! accepts them next has every acknowledged write.
+
+#![forbid(unsafe_code)]
+
+pub mod back;
+mod consul;
+mod directory;
+pub mod plan;
+pub mod run;
+mod servers;
+pub mod status;
+mod target;
+
+use std::fmt::Display;
+use std::time::Duration;
+
+use tribune_cli_base::{Command, Failure, Flag, Parsed};
+
+pub const COMMAND: Command = Command {
+    name: "migrate",
+    synopsis: "Moves a running Consul fleet to Tribune's servers, and back",
+    help: "
+Replaces the servers of a Consul datacenter with Tribune's while its agents
+keep running. Keys, services, sessions, locks and tokens stay as they are.
+
+    $ {program} migrate plan -consul-config=/etc/consul.d -server=t1=10.0.0.11
+    $ {program} migrate run -tribune-addr=10.0.0.11:8500
+    $ {program} migrate status
+    $ {program} migrate back -prepare -tribune-addr=10.0.0.11:8500
+",
+    ..Command::PARENT
+};
+
+const TIMEOUT_FLAG: Flag = Flag::text(
+    "timeout",
+    "How long to wait for each step: 1m by default, or 1h if you stop servers yourself.",
+);
+const TIMEOUT_DEFAULT: Duration = Duration::from_secs(60);
+const TIMEOUT_BY_HAND: Duration = Duration::from_secs(3600);
+/// The most names in one message. `status` lists them all.
+const NAMES_MAX: usize = 10;
+
+fn timeout(flags: &Parsed, is_by_hand: bool) -> Result<Duration, Failure> {
+    let default = if is_by_hand { TIMEOUT_BY_HAND } else { TIMEOUT_DEFAULT };
+    Ok(flags.duration("timeout")?.unwrap_or(default))
+}
+
+/// Puts what failed before an error.
+fn failed<E: Display>(what: impl Display) -> impl FnOnce(E) -> Failure {
+    move |error| Failure::text(format!("{what}: {error}"))
+}
+
+/// Names for a message: `a, b and 3 more`.
+fn listed<T: Display>(names: impl IntoIterator<Item = T>) -> String {
+    let mut names = names.into_iter();
+    let shown = Vec::from_iter(names.by_ref().take(NAMES_MAX).map(|name| name.to_string()));
+    match names.count() {
+        0 => shown.join(", "),
+        more => format!("{} and {more} more", shown.join(", ")),
+    }
+}
+
+fn seconds(time: Duration) -> String {
+    format!("{:.2} s", time.as_secs_f64())
+}
+
+/// The time since a moment that a journal has recorded.
+fn since(wall_ms: u64) -> Duration {
+    Duration::from_millis(tribune_base::clock::wall_ms().saturating_sub(wall_ms))
+}

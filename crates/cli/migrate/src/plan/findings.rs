@@ -1,0 +1,359 @@
+//! Turns what was read from Consul into findings for the operator. It is pure.
+//!
+//! Invariant: what could not be checked is a finding too.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use tribune_api::operator::backup::RestoreReport;
+
+use super::old_config::OldConfig;
+use super::rehearsal::Usage;
+use super::survey::Survey;
+use crate::consul::{AgentInfo, Release};
+use crate::{listed, seconds};
+
+/// The release whose programs the migration is tested with.
+const RUN: Release = Release(1, 8);
+/// The release whose calls were recorded.
+const RECORDED: Release = Release(1, 21);
+/// From this release on, client agents stream the health of services by default.
+const STREAMING: Release = Release(1, 10);
+/// Vault and Patroni give up their locks after about this time.
+const GAP_MAX: Duration = Duration::from_secs(10);
+const LINE_CHARS_MAX: usize = 96;
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Finding {
+    pub severity: Severity,
+    pub text: String,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Severity {
+    /// The move would fail, or break something.
+    Change,
+    /// Only the operator can check it.
+    Unchecked,
+    Note,
+}
+
+impl Finding {
+    pub fn change(text: impl Into<String>) -> Finding {
+        Finding { severity: Severity::Change, text: text.into() }
+    }
+
+    fn unchecked(text: impl Into<String>) -> Finding {
+        Finding { severity: Severity::Unchecked, text: text.into() }
+    }
+
+    pub fn note(text: impl Into<String>) -> Finding {
+        Finding { severity: Severity::Note, text: text.into() }
+    }
+}
+
+pub(crate) fn of_cluster(survey: &Survey) -> Vec<Finding> {
+    let mut found = of_versions(survey);
+    found.extend(of_streaming(survey));
+    let own = &survey.entry.config.datacenter;
+    let others = Vec::from_iter(survey.datacenters.iter().filter(|name| *name != own));
+    if !others.is_empty() {
+        found.push(Finding::change(format!(
+            "This datacenter is federated with {}. Tribune's servers cannot call Consul's, so \
+             only a datacenter on its own can move.",
+            listed(others)
+        )));
+    }
+    if survey.raft.servers.iter().filter(|server| server.voter).count() < 2 {
+        found.push(Finding::change(
+            "Consul has a single server, which accepts writes until it stops, so no snapshot of \
+             it is final. Add a second server first.",
+        ));
+    }
+    if !survey.is_healthy {
+        found.push(Finding::change(
+            "Autopilot does not report all servers healthy. Repair or remove the others first.",
+        ));
+    }
+    match &survey.leader {
+        Ok(leader) => found.extend(of_shutdown(&leader.info)),
+        Err(why) => found.push(Finding::change(format!("{why}."))),
+    }
+    if survey.token.as_ref().is_some_and(|token| token.expiration_time.is_some()) {
+        found.push(Finding::change("Your token expires. Use one that does not."));
+    }
+    if survey.gossip_keys.len() > 1 {
+        found.push(Finding::change(
+            "The gossip keyring has several keys. Finish the rotation with `consul keyring \
+             -remove`, and plan again.",
+        ));
+    }
+    found
+}
+
+fn of_versions(survey: &Survey) -> Vec<Finding> {
+    let mut by_version = BTreeMap::<&str, Vec<&str>>::new();
+    for agent in survey.agents() {
+        by_version.entry(agent.version()).or_default().push(&agent.name);
+    }
+    let finding = |(version, names): (&str, Vec<&str>)| {
+        let who = format!("Consul {version} runs on {}.", listed(names));
+        match Release::of(version) {
+            _ if version.contains("+ent") => {
+                Finding::change(format!("{who} Consul Enterprise cannot move."))
+            }
+            None => Finding::unchecked(format!("{who} This version is unknown.")),
+            Some(release) if release < RUN => {
+                Finding::change(format!("{who} Upgrade it to 1.8 or later."))
+            }
+            Some(RUN) => Finding::note(format!("{who} The move is tested with Consul 1.8.7.")),
+            Some(RECORDED) => Finding::unchecked(format!(
+                "{who} Tribune is tested with recorded calls of 1.21.4, but not with that \
+                 program. Try the move in a test datacenter first."
+            )),
+            Some(_) => Finding::unchecked(format!(
+                "{who} Tribune is tested with Consul 1.8.7 and with recorded calls of 1.21.4, but \
+                 not with this version. Try the move in a test datacenter first."
+            )),
+        }
+    };
+    let mut found = Vec::from_iter(by_version.into_iter().map(finding));
+    let is_named = found.iter().any(|finding| finding.text.contains("Enterprise"));
+    if survey.entry.config.version.contains("+ent") && !is_named {
+        found.push(Finding::change("Consul Enterprise cannot move."));
+    }
+    found
+}
+
+/// Only the agent of `-http-addr` shows its settings.
+fn of_streaming(survey: &Survey) -> Vec<Finding> {
+    const ADVICE: &str = "Tribune does not stream to Consul's agents, so their blocking and cached \
+        health queries fail without use_streaming_backend = false.";
+    let (entry, setting) = (&survey.entry.config, survey.entry.debug_config.use_streaming_backend);
+    let mut found = Vec::new();
+    if !entry.server && setting == Some(true) {
+        let name = &entry.node_name;
+        found.push(Finding::change(format!("{ADVICE} Set it on {name}, and restart that agent.")));
+    }
+    let streaming = survey.clients().filter(|agent| {
+        let is_known = agent.name == entry.node_name && setting.is_some();
+        !is_known && Release::of(agent.version()).is_none_or(|release| release >= STREAMING)
+    });
+    let names = Vec::from_iter(streaming.map(|agent| &agent.name));
+    if !names.is_empty() {
+        found.push(Finding::unchecked(format!("{ADVICE} Check it on {}.", listed(names))));
+    }
+    found
+}
+
+const LEAVES: &str = "A server that leaves as it stops shrinks the quorum, and `run` then refuses \
+    to go on.";
+
+fn of_shutdown(server: &AgentInfo) -> Option<Finding> {
+    let name = &server.config.node_name;
+    if server.debug_config.leave_on_term {
+        return Some(Finding::change(format!(
+            "{name} has leave_on_terminate = true. {LEAVES} Turn it off on all servers."
+        )));
+    }
+    let signal = if server.debug_config.skip_leave_on_int { "" } else { " or send SIGINT" };
+    Some(Finding::unchecked(format!(
+        "{LEAVES} Check that your service manager does not run `consul leave`{signal}, and that \
+         it does not restart a stopped server."
+    )))
+}
+
+pub(super) fn of_files(old: Option<&OldConfig>) -> Vec<Finding> {
+    let Some(old) = old else {
+        return vec![Finding::unchecked(
+            "The servers' settings, such as TLS and auto_config. Add -consul-config to check them.",
+        )];
+    };
+    let mut found = Vec::new();
+    if old.is_on("leave_on_terminate") {
+        found.push(Finding::change(format!(
+            "The files set leave_on_terminate. {LEAVES} Remove it."
+        )));
+    }
+    if old.is_on("auto_config.authorization.enabled") {
+        found.push(Finding::change(
+            "Client agents get their settings by auto_config, which Tribune does not have. Write \
+             their tokens, certificates and gossip key into their files first.",
+        ));
+    }
+    let verifies = old.get("tls.internal_rpc.verify_incoming");
+    if verifies.or(old.get("tls.defaults.verify_incoming")).is_none_or(|value| *value != true) {
+        found.push(Finding::note(
+            "The servers do not require client certificates, so anybody who reaches their Raft \
+             port can call them. Tribune's port will be as open while it serves Consul's agents.",
+        ));
+    }
+    found
+}
+
+pub(crate) fn of_restore(report: &RestoreReport) -> Vec<Finding> {
+    let lost = report.left_out.iter().filter(|(what, _)| *what != "internal records");
+    let mut found = Vec::from_iter(lost.map(|(what, left)| {
+        let effect = match what.as_str() {
+            "CA roots" => "Sidecars and auto_encrypt would lose their certificates. Change the CA",
+            _ => "Remove or replace them",
+        };
+        let (count, reason) = (left.count, &left.reason);
+        Finding::change(format!("A restore leaves out {count} {what}: {reason}. {effect} first."))
+    }));
+    let unusable = report.taken.iter().filter(|(what, _)| what.contains("cannot be used"));
+    found.extend(unusable.map(|(_, count)| {
+        Finding::change(format!(
+            "Tribune cannot log in with {count} of the ACL auth methods, for example of the type \
+             aws-iam. Replace them first."
+        ))
+    }));
+    let kept = report.tokens.iter().flat_map(|changes| &changes.kept);
+    found.extend(kept.map(|token| {
+        Finding::change(format!(
+            "Tribune has the token {token}, which Consul lacks and a restore would keep. Start \
+             Tribune's servers empty, with the files from `migrate plan`."
+        ))
+    }));
+    found
+}
+
+pub(super) fn of_data(usage: &Usage, survey: &Survey, gap: Duration) -> Vec<Finding> {
+    let mut found = Vec::new();
+    if gap > GAP_MAX {
+        found.push(Finding::change(format!(
+            "A gap of {} is longer than Vault or Patroni wait. Delete data, or use faster disks.",
+            seconds(gap)
+        )));
+    }
+    // A holder renews after half of the TTL, so only the other half is certain to be left.
+    let short = usage.session_ttls.iter().filter(|(ttl, _)| *ttl / 2 < gap);
+    let short = Vec::from_iter(short.map(|(_, name)| name));
+    if !short.is_empty() {
+        found.push(Finding::change(format!(
+            "The holders of these sessions may give up during the gap: {}. Raise their TTL above \
+             {}.",
+            listed(short),
+            seconds(2 * gap)
+        )));
+    }
+    for (feature, names) in &usage.unsupported {
+        let names = listed(names);
+        found.push(Finding::change(format!("Tribune does not have {feature}: {names}.")));
+    }
+    let on_servers =
+        survey.raft.servers.iter().filter_map(|server| usage.by_node.get(&server.node));
+    let on_servers = BTreeSet::from_iter(on_servers.flatten());
+    if !on_servers.is_empty() {
+        found.push(Finding::change(format!(
+            "These end with Consul's servers, on whose nodes they are: {}. Move them to client \
+             agents first.",
+            listed(on_servers)
+        )));
+    }
+    found
+}
+
+/// The findings under their headings.
+pub(crate) fn text(found: &[Finding]) -> String {
+    let mut text = String::new();
+    for (severity, heading) in [
+        (Severity::Change, "Change first"),
+        (Severity::Unchecked, "Not checked"),
+        (Severity::Note, "Notes"),
+    ] {
+        let chosen = found.iter().filter(|finding| finding.severity == severity);
+        let items = String::from_iter(chosen.map(|finding| item(&finding.text)));
+        if !items.is_empty() {
+            text.push_str(&format!("\n{heading}:\n{items}"));
+        }
+    }
+    text
+}
+
+fn item(text: &str) -> String {
+    let (mut lines, mut line) = (String::new(), "  -".to_owned());
+    for word in text.split_whitespace() {
+        if line.len() + word.len() >= LINE_CHARS_MAX {
+            lines.push_str(&std::mem::replace(&mut line, "\n   ".to_owned()));
+        }
+        line.push_str(&format!(" {word}"));
+    }
+    format!("{lines}{line}\n")
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{from_value, json};
+
+    use super::*;
+
+    fn survey(version: &str) -> Survey {
+        let member = |name, role| {
+            let tags = json!({ "role": role, "build": format!("{version}:abc") });
+            json!({ "Name": name, "Status": 1, "Tags": tags })
+        };
+        let voter = |name| json!({ "Node": name, "Voter": true });
+        Survey {
+            entry: from_value(json!({ "Config": { "Datacenter": "dc1", "NodeName": "c" } }))
+                .unwrap(),
+            leader: Err("no leader".to_owned()),
+            raft: from_value(json!({ "Servers": [voter("a"), voter("b")] })).unwrap(),
+            members: from_value(json!([member("a", "consul"), member("c", "node")])).unwrap(),
+            datacenters: vec!["dc1".to_owned()],
+            is_healthy: true,
+            token: None,
+            gossip_keys: Vec::new(),
+        }
+    }
+
+    fn severity(found: &[Finding], words: &str) -> Option<Severity> {
+        found.iter().find(|finding| finding.text.contains(words)).map(|finding| finding.severity)
+    }
+
+    #[test]
+    fn each_obstacle_is_found() {
+        use Severity::{Change, Note, Unchecked};
+        type Edit = fn(&mut Survey);
+        let streams: Edit = |survey| survey.entry.debug_config.use_streaming_backend = Some(true);
+        let blocks: Edit = |survey| survey.entry.debug_config.use_streaming_backend = Some(false);
+        let table: [(&str, Edit, &str, Option<Severity>); 12] = [
+            ("1.8.7", |_| {}, "runs on a, c", Some(Note)),
+            ("1.8.7", |_| {}, "use_streaming_backend", None),
+            ("1.7.0", |_| {}, "Upgrade", Some(Change)),
+            ("1.21.4", |_| {}, "recorded", Some(Unchecked)),
+            ("1.15.0+ent", |_| {}, "Enterprise", Some(Change)),
+            ("1.10.0", |_| {}, "Check it on c.", Some(Unchecked)),
+            ("1.10.0", streams, "Set it on c", Some(Change)),
+            ("1.10.0", blocks, "use_streaming_backend", None),
+            ("1.8.7", |survey| survey.datacenters.push("west".into()), "west", Some(Change)),
+            ("1.8.7", |survey| survey.raft.servers[1].voter = false, "single", Some(Change)),
+            ("1.8.7", |survey| survey.is_healthy = false, "Autopilot", Some(Change)),
+            (
+                "1.8.7",
+                |survey| survey.gossip_keys = vec![String::new(); 2],
+                "keyring",
+                Some(Change),
+            ),
+        ];
+        for (version, edit, words, expected) in table {
+            let mut survey = survey(version);
+            edit(&mut survey);
+            assert_eq!(severity(&of_cluster(&survey), words), expected, "{version}: {words}");
+        }
+    }
+
+    #[test]
+    fn short_sessions_and_what_lives_on_servers_are_found() {
+        let ttl = |seconds, name: &str| (Duration::from_secs(seconds), name.to_owned());
+        let on = |node: &str, what: &str| (node.to_owned(), BTreeSet::from([what.to_owned()]));
+        let usage = Usage {
+            session_ttls: vec![ttl(10, "short"), ttl(15, "long")],
+            by_node: BTreeMap::from([on("a", "service vault"), on("c", "service web")]),
+            ..Usage::default()
+        };
+        let text = text(&of_data(&usage, &survey("1.8.7"), Duration::from_secs(6)));
+        assert!(text.contains("short") && text.contains("vault"), "{text}");
+        assert!(!text.contains("long") && !text.contains("web"), "{text}");
+    }
+}

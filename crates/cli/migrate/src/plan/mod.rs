@@ -1,0 +1,133 @@
+//! `migrate plan`: says whether a Consul datacenter can move, and writes the configuration of the
+//! new servers.
+//!
+//! Invariant: it changes nothing in Consul.
+
+pub(crate) mod findings;
+mod new_config;
+mod old_config;
+mod rehearsal;
+pub(crate) mod survey;
+
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+
+use tribune_cli_base::console::runtime;
+use tribune_cli_base::{Command, Console, Failure, Flag, Parsed, Run};
+use tribune_client::raw;
+
+use self::findings::{Finding, Severity};
+use self::new_config::Layout;
+use self::old_config::OldConfig;
+use self::survey::Survey;
+use crate::directory::{self, Directory};
+use crate::servers::{self, Routes};
+use crate::{listed, seconds};
+
+pub const COMMAND: Command = Command {
+    name: "migrate plan",
+    synopsis: "Checks whether a Consul datacenter can move, and prepares the new servers",
+    help: "
+Reads a running Consul datacenter and the configuration files of one of its
+servers, and says what to change before a move. It restores Consul's snapshot
+into a temporary server on this machine, and predicts how long writes will
+fail. It changes nothing in Consul. The token must be a management token.
+
+With -server, it writes a configuration file for each new server. It exits
+with 2 if something must change first.
+
+    $ {program} migrate plan -consul-config=/etc/consul.d \\
+        -server=t1=10.0.0.11 -server=t2=10.0.0.12 -server=t3=10.0.0.13
+",
+    flags: &[
+        Flag::list("consul-config", "Configuration file or directory of a Consul server."),
+        Flag::text("data-dir", "Data directory of the new servers; /var/lib/tribune by default."),
+        directory::FLAG,
+        Flag::bool("force", "Replace written files that have other content."),
+        Flag::map("server", "NAME=IP: node name and address of a new server. Give it for each."),
+        servers::ADDRESS_FLAG,
+    ],
+    run: Run::Flags(run),
+    ..Command::FOR_AGENT
+};
+
+const MUST_CHANGE: u8 = 2;
+
+fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
+    flags.no_words()?;
+    let new_servers = new_servers(flags)?;
+    let old = match flags.list("consul-config") {
+        [] if new_servers.is_empty() => None,
+        [] => return Err(Failure::with_usage("-server needs -consul-config")),
+        paths => Some(OldConfig::read(paths)?),
+    };
+    let routes = Routes::new(console.client(flags)?, flags);
+    let directory = Directory::open(flags)?;
+    let runtime = runtime()?;
+    let survey = runtime.block_on(Survey::read(&routes))?;
+    let (datacenter, servers) = (&survey.entry.config.datacenter, survey.raft.servers.len());
+    let clients = survey.clients().count();
+    console.line(&format!("Datacenter {datacenter}: {servers} servers, {clients} client agents"));
+
+    let mut found = findings::of_cluster(&survey);
+    found.extend(findings::of_files(old.as_ref()));
+    let source = survey.leader.as_ref().map_or(&routes.entry, |leader| &leader.client);
+    match runtime.block_on(rehearsal::rehearse(source, &directory, datacenter)) {
+        Ok(rehearsal) => {
+            let taken =
+                rehearsal.report.taken.iter().map(|(what, count)| format!("{count} {what}"));
+            console.line(&format!("Restored in a rehearsal: {}", Vec::from_iter(taken).join(", ")));
+            console.line(&format!(
+                "Predicted gap: {}, of which {} to save and {} to restore on this machine",
+                seconds(rehearsal.gap()),
+                seconds(rehearsal.save_time),
+                seconds(rehearsal.restore_time)
+            ));
+            found.extend(findings::of_restore(&rehearsal.report));
+            found.extend(findings::of_data(&rehearsal.usage, &survey, rehearsal.gap()));
+        }
+        Err(failure) => found.push(Finding::change(failure.text.unwrap_or_default())),
+    }
+    if let Some(old) = old.filter(|_| !new_servers.is_empty()) {
+        let layout = Layout {
+            servers: &new_servers,
+            data_dir: flags.given("data-dir").unwrap_or("/var/lib/tribune"),
+            token: raw::config(&routes.entry).token.as_ref().map(|token| token.secret()),
+        };
+        let files = new_config::files(&old, &survey, &layout)?;
+        found.extend(new_config::findings(&old));
+        let written = new_config::write(&directory, &files, flags.bool("force"))?;
+        console.line(&format!("Wrote these files, which contain secrets: {}", listed(written)));
+    }
+    conclude(console, &found)
+}
+
+fn new_servers(flags: &Parsed) -> Result<BTreeMap<String, IpAddr>, Failure> {
+    let mut servers = BTreeMap::new();
+    for (name, address) in flags.map("server") {
+        let refuse = |why: &str| Failure::text(format!("-server={name}={address}: {why}"));
+        let is_plain = |sign: char| sign.is_ascii_alphanumeric() || "-_.".contains(sign);
+        if name.is_empty() || name.starts_with('.') || !name.chars().all(is_plain) {
+            return Err(refuse("a name consists of letters, digits, dots and dashes"));
+        }
+        let ip = address.parse().map_err(|_| refuse("expected an IP address, without a port"))?;
+        if servers.values().any(|known| *known == ip) || servers.insert(name.into(), ip).is_some() {
+            return Err(refuse("another new server has this name or address"));
+        }
+    }
+    Ok(servers)
+}
+
+fn conclude(console: &mut Console, found: &[Finding]) -> Result<(), Failure> {
+    console.print(&findings::text(found));
+    let has = |severity| found.iter().any(|finding| finding.severity == severity);
+    if has(Severity::Change) {
+        console.print("\nThis datacenter cannot move yet.\n");
+        return Err(Failure::code(MUST_CHANGE));
+    }
+    console.print(match has(Severity::Unchecked) {
+        true => "\nThis datacenter can move once you have checked what this command could not.\n",
+        false => "\nThis datacenter can move.\n",
+    });
+    Ok(())
+}

@@ -1,0 +1,250 @@
+//! Makes the configuration of Tribune's servers from that of a Consul server.
+//!
+//! The empty cluster must accept the operator's token for the restore. Unless Consul's own files
+//! have that token, it goes into a file that the server deletes once it is stored. The restore then
+//! replaces it with Consul's row of the same token.
+//! Invariant: the move adds no token, and no secret to a configuration file.
+
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+
+use serde_json::{Value as Json, json};
+use tribune_cli_base::Failure;
+use tribune_cli_base::output::indented;
+use tribune_config::table::{Guard, Row};
+use tribune_config::{AgentArgs, Machine};
+
+use super::findings::Finding;
+use super::old_config::OldConfig;
+use super::survey::{OwnToken, Survey};
+use crate::directory::Directory;
+use crate::{failed, listed};
+
+/// Keys, and beginnings of keys, that the new servers get other values for.
+const REPLACED: &[&str] = &[
+    "advertise_addr",
+    "bind_addr",
+    "bootstrap",
+    "data_dir",
+    "disable_keyring_file",
+    "leave_on_terminate",
+    "node_id",
+    "node_name",
+    "rejoin_after_leave",
+    "retry_",
+    "skip_leave_on_interrupt",
+];
+/// The same for those that belong to the old machine, or tune Consul's Raft.
+const LEFT_OUT: &[&str] = &[
+    "auto_config.",
+    "log_file",
+    "performance.raft_multiplier",
+    "pid_file",
+    "raft_",
+    "tagged_addresses",
+    "ui_config.dir",
+];
+/// The same as whole keys.
+const OF_OLD_NODE: &[&str] =
+    &["check", "checks", "serf_lan", "serf_wan", "service", "services", "watches"];
+const MANAGEMENT_KEY: &str = "acl.tokens.initial_management";
+
+/// What the operator has chosen.
+pub(super) struct Layout<'a> {
+    pub servers: &'a BTreeMap<String, IpAddr>,
+    pub data_dir: &'a str,
+    pub token: Option<&'a str>,
+}
+
+/// The content of each file, by name.
+pub(super) fn files(
+    old: &OldConfig,
+    survey: &Survey,
+    layout: &Layout,
+) -> Result<BTreeMap<String, String>, Failure> {
+    if survey.token.is_some() && !old.is_on("acl.enabled") {
+        return Err(Failure::text(
+            "Consul has access control, but the files of -consul-config do not turn it on. Give \
+             all configuration files of a server",
+        ));
+    }
+    let mut files = BTreeMap::new();
+    for (name, ip) in layout.servers {
+        if survey.agents().any(|member| member.name.eq_ignore_ascii_case(name)) {
+            return Err(Failure::text(format!(
+                "A Consul agent has the name {name}: choose another"
+            )));
+        }
+        let mut settings = settings(old, survey, layout, (name, *ip));
+        let token = survey.token.as_ref().zip(layout.token);
+        match token.filter(|(_, secret)| old.get(MANAGEMENT_KEY).is_none_or(|own| own != secret)) {
+            Some((token, secret)) if uuid::Uuid::try_parse(secret).is_ok() => {
+                let file = format!("{name}.token");
+                settings.insert("acl.initial_file", json!(file));
+                settings.insert("paths_relative_to_file", json!(true));
+                let tokens = [OwnToken::definition(&token.accessor, secret)];
+                files.insert(file, indented(&json!({ "Policies": [], "Tokens": tokens }), "  ")?);
+            }
+            // Only a setting can have given Consul a token whose secret is not a UUID.
+            Some((_, secret)) => _ = settings.insert(MANAGEMENT_KEY, json!(secret)),
+            None => {}
+        }
+        files.insert(format!("{name}.json"), indented(&nested(settings), "  ")?);
+    }
+    Ok(files)
+}
+
+fn settings(
+    old: &OldConfig,
+    survey: &Survey,
+    layout: &Layout,
+    (name, ip): (&str, IpAddr),
+) -> BTreeMap<&'static str, Json> {
+    let kept = old.rows().filter(|(row, _)| !is_replaced(row) && !is_left_out(row));
+    let mut settings = BTreeMap::from_iter(kept.map(|(row, value)| (row.key, value.clone())));
+    let consul_servers = Vec::from_iter(survey.agents().filter(|member| member.is_server()));
+    for (key, value) in &mut settings {
+        if let Json::String(text) = value
+            && (*key == "client_addr" || key.starts_with("addresses."))
+        {
+            let is_old =
+                |word: &str| consul_servers.iter().any(|old| old.addr == word.parse().ok());
+            let moved = |word: &str| if is_old(word) { ip.to_string() } else { word.to_owned() };
+            *text = Vec::from_iter(text.split(' ').map(moved)).join(" ");
+        }
+    }
+    let old_servers = consul_servers.iter().filter_map(|member| member.gossip_address());
+    let new_servers = layout.servers.values().filter(|other| **other != ip);
+    let joins = old_servers.map(|address| address.to_string());
+    let joins = Vec::from_iter(joins.chain(new_servers.map(IpAddr::to_string)));
+    settings.extend([
+        ("server", json!(true)),
+        ("serve_consul_agents", json!(true)),
+        ("datacenter", json!(survey.entry.config.datacenter)),
+        ("node_name", json!(name)),
+        ("bind_addr", json!(ip)),
+        ("data_dir", json!(layout.data_dir)),
+        ("bootstrap_expect", json!(layout.servers.len())),
+        ("retry_join", json!(joins)),
+    ]);
+    // The key in the files is only the first that the datacenter had.
+    settings.remove("encrypt");
+    settings.extend(survey.gossip_keys.first().map(|key| ("encrypt", json!(key))));
+    settings
+}
+
+fn is_replaced(row: &Row) -> bool {
+    REPLACED.iter().any(|start| row.key.starts_with(start))
+}
+
+fn is_left_out(row: &Row) -> bool {
+    !row.used && row.guard != Guard::Obeyed
+        || OF_OLD_NODE.contains(&row.key)
+        || LEFT_OUT.iter().any(|start| row.key.starts_with(start))
+}
+
+fn nested(settings: BTreeMap<&'static str, Json>) -> Json {
+    let mut root = json!({});
+    for (key, value) in settings {
+        *key.split('.').fold(&mut root, |block, name| &mut block[name]) = value;
+    }
+    root
+}
+
+/// What the operator must know about the written files.
+pub(super) fn findings(old: &OldConfig) -> Vec<Finding> {
+    let left_out = old.rows().filter(|(row, _)| !is_replaced(row) && is_left_out(row));
+    let left_out = left_out.map(|(row, _)| row.key).chain(old.unknown.iter().map(String::as_str));
+    let left_out = Vec::from_iter(left_out);
+    let of_tls = old.rows().filter(|(row, _)| {
+        row.key.starts_with("tls.") && (row.key.ends_with("_file") || row.key.ends_with("_path"))
+    });
+    let paths = std::collections::BTreeSet::from_iter(of_tls.filter_map(|(_, path)| path.as_str()));
+    let mut found = Vec::new();
+    if !left_out.is_empty() {
+        let keys = left_out.join(", ");
+        found.push(Finding::note(format!("The new files leave out these settings: {keys}.")));
+    }
+    if !paths.is_empty() {
+        found.push(Finding::note(format!("Copy these to each new server: {}.", listed(paths))));
+    }
+    found
+}
+
+/// Writes all files or none, checks them as `validate` does, and returns their paths.
+pub(super) fn write(
+    directory: &Directory,
+    files: &BTreeMap<String, String>,
+    replaces: bool,
+) -> Result<Vec<String>, Failure> {
+    let path = |name: &str| directory.path(name).display().to_string();
+    for (name, content) in files {
+        if !replaces && directory.read(name)?.is_some_and(|old| old != content.as_bytes()) {
+            return Err(Failure::text(format!(
+                "{} exists with other content. Add -force to replace it",
+                path(name)
+            )));
+        }
+    }
+    files.iter().try_for_each(|(name, content)| directory.write(name, content.as_bytes()))?;
+    for name in files.keys().filter(|name| name.ends_with(".json")) {
+        let args = AgentArgs { config_paths: vec![path(name)], ..AgentArgs::default() };
+        let invalid =
+            format!("Tribune does not accept all of Consul's settings. Edit {}", path(name));
+        tribune_config::validate(&args, &Machine).map_err(failed(invalid))?;
+    }
+    Ok(files.keys().map(|name| path(name)).collect())
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::from_value;
+
+    use super::*;
+
+    const SECRET: &str = "11111111-2222-3333-4444-555555555555";
+
+    fn written(master: &str) -> BTreeMap<String, String> {
+        let mut old = OldConfig::default();
+        old.add("bind_addr = \"10.0.0.1\"\r\nclient_addr = \"127.0.0.1 10.0.0.1\"\r\n").unwrap();
+        old.add(r#"encrypt = "first" verify_incoming = true retry_join = ["x"] no_such = 1"#)
+            .unwrap();
+        let acl = json!({ "acl": { "enabled": true, "tokens": { "master": master } } });
+        old.add(&acl.to_string()).unwrap();
+        let server = json!({ "Addr": "10.0.0.1", "Port": 8301, "Tags": { "role": "consul" } });
+        let survey = Survey {
+            entry: from_value(json!({ "Config": { "Datacenter": "east" } })).unwrap(),
+            leader: Err(String::new()),
+            raft: Default::default(),
+            members: vec![from_value(server).unwrap()],
+            datacenters: Vec::new(),
+            is_healthy: true,
+            token: Some(OwnToken::default()),
+            gossip_keys: vec!["current".to_owned()],
+        };
+        let servers = BTreeMap::from([("t1".to_owned(), "10.0.0.9".parse().unwrap())]);
+        files(&old, &survey, &Layout { servers: &servers, data_dir: "/d", token: Some(SECRET) })
+            .unwrap()
+    }
+
+    #[test]
+    fn a_new_server_gets_the_settings_of_the_datacenter_and_its_own_identity() {
+        let files = written(SECRET);
+        let expected = json!({
+            "acl": { "enabled": true, "tokens": { "initial_management": SECRET } },
+            "bind_addr": "10.0.0.9", "bootstrap_expect": 1, "client_addr": "127.0.0.1 10.0.0.9",
+            "data_dir": "/d", "datacenter": "east", "encrypt": "current", "node_name": "t1",
+            "retry_join": ["10.0.0.1:8301"], "serve_consul_agents": true, "server": true,
+            "tls": { "defaults": { "verify_incoming": true } },
+        });
+        assert_eq!(serde_json::from_str::<Json>(&files["t1.json"]).unwrap(), expected);
+        assert_eq!(files.len(), 1);
+    }
+
+    #[test]
+    fn a_token_that_consuls_files_lack_stays_out_of_the_configuration() {
+        let files = written("another");
+        assert!(!files["t1.json"].contains(SECRET) && files["t1.json"].contains("t1.token"));
+        assert!(files["t1.token"].contains(SECRET));
+    }
+}

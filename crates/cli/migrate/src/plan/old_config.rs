@@ -1,0 +1,105 @@
+//! Reads the configuration files of a Consul server, under the present names of their keys. Unlike
+//! an agent, it accepts what Tribune does not have, so that the plan can name it.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::{Path, PathBuf};
+
+use serde_json::Value as Json;
+use tribune_cli_base::Failure;
+use tribune_config::table::{self, KeyType, Row};
+use tribune_config::value::{Data, Value};
+use tribune_config::{Environment as _, Machine, hcl, json};
+
+use crate::failed;
+
+#[derive(Default)]
+pub(crate) struct OldConfig {
+    values: BTreeMap<&'static str, Json>,
+    /// The keys that Tribune does not know.
+    pub unknown: BTreeSet<String>,
+}
+
+impl OldConfig {
+    /// Later files override earlier ones, and those of a directory count in the order of names.
+    pub fn read(paths: &[String]) -> Result<OldConfig, Failure> {
+        let mut config = OldConfig::default();
+        for path in paths {
+            let files = files(Path::new(path)).map_err(failed(format!("Cannot read {path}")))?;
+            if files.is_empty() {
+                return Err(Failure::text(format!("{path} contains no .hcl or .json file")));
+            }
+            for file in files {
+                let cannot = || format!("Cannot read {}", file.display());
+                let bytes = Machine.read_file(&file).map_err(failed(cannot()))?;
+                let text = tribune_api::text::read(&bytes).map_err(failed(cannot()))?;
+                config.add(&text).map_err(failed(cannot()))?;
+            }
+        }
+        Ok(config)
+    }
+
+    pub fn add(&mut self, text: &str) -> Result<(), String> {
+        let is_json = text.trim_start().starts_with('{');
+        let root = if is_json { json::parse(text) } else { hcl::parse(text) };
+        let root = root.map_err(|error| match error.shows_value {
+            true => format!("invalid value at {}", error.position),
+            false => format!("{}, at {}", error.message, error.position),
+        })?;
+        self.add_block("", &root);
+        Ok(())
+    }
+
+    pub fn get(&self, key: &str) -> Option<&Json> {
+        self.values.get(key)
+    }
+
+    pub fn is_on(&self, key: &str) -> bool {
+        self.get(key).is_some_and(|value| *value == true)
+    }
+
+    pub fn rows(&self) -> impl Iterator<Item = (&'static Row, &Json)> {
+        self.values.iter().filter_map(|(key, value)| Some((table::find(key)?, value)))
+    }
+
+    fn add_block(&mut self, prefix: &str, block: &Value) {
+        let members = match &block.data {
+            Data::Object(members) => members,
+            Data::List(items) => return items.iter().for_each(|item| self.add_block(prefix, item)),
+            _ => return,
+        };
+        for member in members.iter().filter(|member| member.value.data != Data::Null) {
+            let key = format!("{prefix}{}", member.key.to_lowercase());
+            match table::find(&key) {
+                Some(row) => self.set(row, &member.value),
+                None if table::is_block(&key) => self.add_block(&format!("{key}."), &member.value),
+                None => _ = self.unknown.insert(key),
+            }
+        }
+    }
+
+    fn set(&mut self, row: &'static Row, value: &Value) {
+        if let Some(implied) = row.implies {
+            self.values.entry(implied).or_insert(Json::Bool(true));
+        }
+        let new = match (row.kind, value.to_json_with_blocks()) {
+            (KeyType::Objects, single @ Json::Object(_)) => Json::Array(vec![single]),
+            (_, new) => new,
+        };
+        let is_map = matches!(row.kind, KeyType::Map | KeyType::Durations);
+        match (self.values.entry(row.alias_of.unwrap_or(row.key)).or_default(), new) {
+            (Json::Array(old), Json::Array(new)) => old.extend(new),
+            (Json::Object(old), Json::Object(new)) if is_map => old.extend(new),
+            (old, new) => *old = new,
+        }
+    }
+}
+
+fn files(path: &Path) -> std::io::Result<Vec<PathBuf>> {
+    if !Machine.is_dir(path)? {
+        return Ok(vec![path.to_owned()]);
+    }
+    let mut files = Vec::from_iter(Machine.list_dir(path)?.into_iter().map(|name| path.join(name)));
+    files.retain(|file| file.extension().is_some_and(|end| end == "hcl" || end == "json"));
+    files.sort();
+    Ok(files)
+}

@@ -1,0 +1,127 @@
+//! Reads what the checks need from a running Consul datacenter. It judges nothing.
+
+use std::net::SocketAddr;
+
+use serde::Deserialize;
+use tribune_api::operator::RaftConfiguration;
+use tribune_cli_base::Failure;
+use tribune_client::Client;
+
+use crate::consul::{self, AgentInfo, Member};
+use crate::failed;
+use crate::servers::Routes;
+
+const MANAGEMENT_POLICY: &str = "00000000-0000-0000-0000-000000000001";
+
+#[derive(Debug)]
+pub(crate) struct Survey {
+    /// The agent of `-http-addr`.
+    pub entry: AgentInfo,
+    /// Or why it cannot be reached.
+    pub leader: Result<ReachedLeader, String>,
+    pub raft: RaftConfiguration,
+    pub members: Vec<Member>,
+    pub datacenters: Vec<String>,
+    pub is_healthy: bool,
+    /// None without access control.
+    pub token: Option<OwnToken>,
+    /// Empty without encryption.
+    pub gossip_keys: Vec<String>,
+}
+
+#[derive(Debug)]
+pub(crate) struct ReachedLeader {
+    pub client: Client,
+    pub info: AgentInfo,
+}
+
+/// The operator's token, without its secret.
+#[derive(Debug, Default, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub(crate) struct OwnToken {
+    #[serde(rename = "AccessorID")]
+    pub accessor: String,
+    pub policies: Option<Vec<PolicyLink>>,
+    pub expiration_time: Option<String>,
+}
+
+#[derive(Debug, Deserialize)]
+pub(crate) struct PolicyLink {
+    #[serde(rename = "ID")]
+    pub id: String,
+}
+
+impl OwnToken {
+    pub fn is_management(&self) -> bool {
+        self.policies.iter().flatten().any(|policy| policy.id == MANAGEMENT_POLICY)
+    }
+
+    /// The same token in the form in which it is created.
+    pub fn definition(accessor: &str, secret: &str) -> serde_json::Value {
+        serde_json::json!({
+            "AccessorID": accessor,
+            "SecretID": secret,
+            "Description": "The operator's token, until the migration restores all tokens",
+            "Policies": [{ "ID": MANAGEMENT_POLICY }],
+        })
+    }
+}
+
+impl Survey {
+    pub async fn read(routes: &Routes) -> Result<Survey, Failure> {
+        let client = &routes.entry;
+        let entry = consul::get::<AgentInfo>(client, "/v1/agent/self").await;
+        let entry = entry.map_err(|error| match error.status() {
+            Some(403) => Failure::text(format!("Give a management token of Consul: {error}")),
+            _ => failed(format!("Cannot reach Consul at {}", consul::address(client)))(error),
+        })?;
+        let token = match entry.debug_config.acls_enabled {
+            true => Some(consul::read::<OwnToken>(client, "/v1/acl/token/self").await?),
+            false => None,
+        };
+        if token.as_ref().is_some_and(|token| !token.is_management()) {
+            return Err(Failure::text(
+                "The token lacks the policy global-management, which snapshots need. Give a \
+                 management token of Consul",
+            ));
+        }
+        let raft = consul::read(client, "/v1/operator/raft/configuration").await?;
+        let health = client.get("/v1/operator/autopilot/health").await;
+        let leader = reach_leader(routes, &raft).await.map_err(|why| why.text.unwrap_or_default());
+        // Only a server lists the keys.
+        let gossip_keys = match &leader {
+            _ if !entry.stats.is_gossip_encrypted() => Vec::new(),
+            Ok(leader) => consul::gossip_keys(&leader.client).await?,
+            Err(_) if entry.config.server => consul::gossip_keys(client).await?,
+            Err(why) => return Err(Failure::text(why.clone())),
+        };
+        Ok(Survey {
+            leader,
+            raft,
+            members: consul::members(client).await?,
+            datacenters: consul::read(client, "/v1/catalog/datacenters").await?,
+            // Consul answers 429 if a server is unhealthy.
+            is_healthy: health.is_ok(),
+            token,
+            gossip_keys,
+            entry,
+        })
+    }
+
+    /// Consul's own agents that have not left.
+    pub fn agents(&self) -> impl Iterator<Item = &Member> {
+        self.members.iter().filter(|member| !member.has_left() && !member.has_tribune_tag())
+    }
+
+    pub fn clients(&self) -> impl Iterator<Item = &Member> {
+        self.agents().filter(|member| !member.is_server())
+    }
+}
+
+async fn reach_leader(routes: &Routes, raft: &RaftConfiguration) -> Result<ReachedLeader, Failure> {
+    let leader = raft.servers.iter().find(|server| server.leader);
+    let leader = leader.ok_or_else(|| Failure::text("Consul has no leader"))?;
+    let address: SocketAddr = leader.address.parse().map_err(failed("The leader's address"))?;
+    let client = routes.reach(&leader.node, address).await?;
+    Ok(ReachedLeader { info: consul::read(&client, "/v1/agent/self").await?, client })
+}

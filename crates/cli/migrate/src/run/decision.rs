@@ -1,0 +1,256 @@
+//! Decides the next step of a move from what is true now and what the journal says. It is pure.
+//!
+//! Consul is frozen by stopping every server but its leader, which then cannot commit anything.
+//! Each commit needs the leader's log, so its snapshot has every acknowledged write as long as its
+//! log has no entry of a later term, and its commit index has not moved.
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+
+use crate::listed;
+use crate::servers::Liveness;
+
+/// What was observed. `raft` was read after `servers`.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Facts {
+    pub is_serving: bool,
+    /// The index of the last snapshot that Tribune has restored.
+    pub restored_index: Option<u64>,
+    pub servers: BTreeMap<String, Liveness>,
+    /// Stopped servers that agents may still call.
+    pub lingering: Vec<String>,
+    /// Of the leader, or else of the last one. None if it does not answer.
+    pub raft: Option<RaftState>,
+    /// False if Consul may have run unobserved since the snapshot was last verified.
+    pub is_verification_recent: bool,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(super) struct RaftState {
+    pub server: String,
+    pub is_leader: bool,
+    pub term: u64,
+    pub last_log_term: u64,
+    pub last_log_index: u64,
+    pub commit_index: u64,
+    /// True if it has applied all that is committed.
+    pub is_applied: bool,
+    pub voters: Vec<String>,
+}
+
+/// The part of a move that neither cluster remembers.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub(super) struct Progress {
+    pub lead: Option<Lead>,
+    pub saved: Option<Saved>,
+}
+
+/// A leader that was confirmed by a quorum.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub(super) struct Lead {
+    pub server: String,
+    pub term: u64,
+    /// A lower one later means that the server has restarted, and forgotten what is committed.
+    pub commit_index: u64,
+}
+
+/// A snapshot on disk, with the leader's indexes from before it was taken.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub(super) struct Saved {
+    pub commit_index: u64,
+    pub last_log_index: u64,
+    pub is_restored: bool,
+    /// When it was last seen to be complete after the restore.
+    pub verified_ms: Option<u64>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) enum Step {
+    /// Consul keeps its quorum without this server.
+    StopSpare(String),
+    /// Tells the agents about stopped servers.
+    Announce(Vec<String>),
+    RecordLead(Lead),
+    /// Begins the gap.
+    StopFollowers(Vec<String>),
+    Save(Saved),
+    /// The snapshot may lack writes.
+    Discard,
+    Restore,
+    /// Records that the snapshot is complete, and then stops this server.
+    StopLeader(String),
+    Serve,
+    Done,
+    Wait(Wait),
+    Halt(Halt),
+}
+
+/// What may pass by itself.
+#[derive(Clone, Debug, PartialEq, Eq, derive_more::Display)]
+pub(super) enum Wait {
+    #[display(
+        "{_0} neither accepts nor refuses connections on its Raft port. If you have switched its \
+         machine off, add -stopped={_0}"
+    )]
+    Silent(String),
+    #[display("Consul's leader does not answer")]
+    NoAnswer,
+    #[display("Consul has no leader")]
+    NoLeader,
+    #[display("Consul's leader has not yet applied all that is committed")]
+    Applying,
+}
+
+/// What only the operator can change.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub(super) enum Halt {
+    #[error(
+        "Tribune is not in standby, although these servers of Consul run: {}. After a move, stop \
+         them. Before one, run `tribune operator mode -set=withdrawn`: the move replaces Tribune's \
+         data",
+        listed(.0)
+    )]
+    BothRun(Vec<String>),
+    #[error("Consul's voter {0} is not in Tribune's gossip pool. Start it, or remove it from Raft")]
+    UnknownVoter(String),
+    #[error(
+        "{0} is Consul's only voter, so it goes on accepting writes. A server that leaves \
+         gracefully causes this. Start the other servers again, and stop them without a leave"
+    )]
+    SoleVoter(String),
+    #[error(
+        "{0} did not lead Consul until the other servers stopped, so it may lack acknowledged \
+         writes. Start the other servers again"
+    )]
+    NotLastLeader(String),
+    #[error("All of Consul's servers are stopped, and there is no verified snapshot. Start them")]
+    NoSnapshot,
+    #[error(
+        "All of Consul's servers are stopped, and the snapshot was verified a while ago. If none \
+         of them has run since, add -trust-snapshot. Otherwise start them again"
+    )]
+    OldSnapshot,
+}
+
+pub(super) fn next(facts: &Facts, progress: &Progress) -> Step {
+    let running = facts.with(Liveness::Running);
+    if facts.is_serving {
+        return if running.is_empty() { Step::Done } else { Step::Halt(Halt::BothRun(running)) };
+    }
+    if progress.saved.as_ref().is_some_and(|saved| is_stale(saved, progress, facts)) {
+        return Step::Discard;
+    }
+    if let Some(name) = facts.with(Liveness::Unknown).pop() {
+        return Step::Wait(Wait::Silent(name));
+    }
+    if running.is_empty() {
+        return after_consul(facts, progress);
+    }
+    let Some(raft) = &facts.raft else { return Step::Wait(Wait::NoAnswer) };
+    if let Some(name) = raft.voters.iter().find(|name| !facts.servers.contains_key(*name)) {
+        return Step::Halt(Halt::UnknownVoter(name.clone()));
+    }
+    if raft.is_sole_voter() {
+        return Step::Halt(Halt::SoleVoter(raft.server.clone()));
+    }
+    let followers = Vec::from_iter(running.into_iter().filter(|name| *name != raft.server));
+    if followers.is_empty() {
+        return while_frozen(facts, raft, progress);
+    }
+    before_gap(facts, raft, progress, followers)
+}
+
+fn is_stale(saved: &Saved, progress: &Progress, facts: &Facts) -> bool {
+    let leader = progress.lead.as_ref().map(|lead| &lead.server);
+    facts.with(Liveness::Running).iter().any(|name| Some(name) != leader)
+        || facts.raft.as_ref().is_some_and(|raft| {
+            !progress.is_last_leader(raft)
+                || raft.commit_index != saved.commit_index
+                || raft.is_sole_voter()
+        })
+}
+
+fn before_gap(
+    facts: &Facts,
+    raft: &RaftState,
+    progress: &Progress,
+    followers: Vec<String>,
+) -> Step {
+    let votes = 1 + followers.iter().filter(|name| raft.voters.contains(name)).count();
+    let quorum = raft.voters.len() / 2 + 1;
+    if votes < quorum && progress.is_last_leader(raft) {
+        return Step::StopFollowers(followers);
+    }
+    if votes < quorum || !raft.is_leader {
+        return Step::Wait(Wait::NoLeader);
+    }
+    if let Some(name) = followers.iter().find(|name| votes > quorum || !raft.voters.contains(name))
+    {
+        return Step::StopSpare(name.clone());
+    }
+    if !facts.lingering.is_empty() {
+        return Step::Announce(facts.lingering.clone());
+    }
+    if !progress.is_last_leader(raft) {
+        let (term, commit_index) = (raft.term, raft.commit_index);
+        return Step::RecordLead(Lead { server: raft.server.clone(), term, commit_index });
+    }
+    Step::StopFollowers(followers)
+}
+
+fn while_frozen(facts: &Facts, raft: &RaftState, progress: &Progress) -> Step {
+    if !progress.is_last_leader(raft) {
+        return Step::Halt(Halt::NotLastLeader(raft.server.clone()));
+    }
+    match &progress.saved {
+        None if !raft.is_applied => Step::Wait(Wait::Applying),
+        None => Step::Save(Saved {
+            commit_index: raft.commit_index,
+            last_log_index: raft.last_log_index,
+            is_restored: false,
+            verified_ms: None,
+        }),
+        Some(saved) if !facts.has_restored(saved) => Step::Restore,
+        Some(_) => Step::StopLeader(raft.server.clone()),
+    }
+}
+
+fn after_consul(facts: &Facts, progress: &Progress) -> Step {
+    match progress.saved.as_ref().filter(|saved| saved.verified_ms.is_some()) {
+        None => Step::Halt(Halt::NoSnapshot),
+        Some(_) if !facts.is_verification_recent => Step::Halt(Halt::OldSnapshot),
+        Some(saved) if !facts.has_restored(saved) => Step::Restore,
+        Some(_) => Step::Serve,
+    }
+}
+
+impl Facts {
+    pub fn with(&self, wanted: Liveness) -> Vec<String> {
+        let found = self.servers.iter().filter(|(_, liveness)| **liveness == wanted);
+        found.map(|(name, _)| name.clone()).collect()
+    }
+
+    fn has_restored(&self, saved: &Saved) -> bool {
+        saved.is_restored && self.restored_index >= Some(saved.last_log_index)
+    }
+}
+
+impl RaftState {
+    fn is_sole_voter(&self) -> bool {
+        self.voters.iter().all(|name| *name == self.server)
+    }
+}
+
+impl Progress {
+    fn is_last_leader(&self, raft: &RaftState) -> bool {
+        self.lead.as_ref().is_some_and(|lead| {
+            lead.server == raft.server
+                && lead.term == raft.last_log_term
+                && lead.commit_index <= raft.commit_index
+        })
+    }
+}

@@ -1,0 +1,241 @@
+//! Carries out a move: observes both clusters, asks `decision` for one step, takes it, and
+//! observes again. It decides nothing.
+
+use std::collections::BTreeSet;
+use std::time::{Duration, Instant};
+
+use tokio::time::sleep;
+use tribune_api::operator::mode::Mode;
+use tribune_base::clock::wall_ms;
+use tribune_cli_base::{Console, Failure, Parsed};
+
+use super::decision::{self, Facts, Lead, Saved, Step};
+use super::leader::Leader;
+use super::{JOURNAL, Journal, SNAPSHOT};
+use crate::directory::Directory;
+use crate::servers::{self, Liveness, POLL_INTERVAL, Requests, Routes};
+use crate::target::Tribune;
+use crate::{consul, listed, seconds, since};
+
+/// After this long, somebody could have started Consul, written to it, and stopped it again.
+const VERIFICATION_AGE_MAX: Duration = Duration::from_secs(60);
+/// How often the journal gets the time of a new verification.
+const VERIFICATION_INTERVAL: Duration = Duration::from_secs(5);
+/// Gossip reaches all agents of a large pool in this time.
+const GOSSIP_TIME: Duration = Duration::from_secs(2);
+/// A wait that is shorter than this is not worth a line.
+const QUIET_TIME: Duration = Duration::from_secs(1);
+
+pub(super) struct Driver {
+    directory: Directory,
+    journal: Journal,
+    tribune: Tribune,
+    leader: Leader,
+    stops: Requests,
+    switched_off: Vec<String>,
+    trusts_snapshot: bool,
+    time_max: Duration,
+    /// The stopped servers that agents have been told about.
+    announced: BTreeSet<String>,
+    /// Why the last request to Consul's leader failed.
+    trouble: Option<String>,
+}
+
+impl Driver {
+    pub fn new(
+        flags: &Parsed,
+        (directory, journal): (Directory, Journal),
+        tribune: Tribune,
+        routes: Routes,
+    ) -> Result<Driver, Failure> {
+        let stops = Requests::new(flags.given("stop-command"), "stop");
+        let last_leader = journal.progress.lead.as_ref().map(|lead| lead.server.clone());
+        Ok(Driver {
+            directory,
+            journal,
+            tribune,
+            leader: Leader::new(routes, last_leader),
+            time_max: crate::timeout(flags, stops.is_by_hand())?,
+            stops,
+            switched_off: flags.list("stopped").to_vec(),
+            trusts_snapshot: flags.bool("trust-snapshot"),
+            announced: BTreeSet::new(),
+            trouble: None,
+        })
+    }
+
+    pub async fn run(mut self, console: &mut Console) -> Result<(), Failure> {
+        if let Err(failure) = self.step_until_done(console).await {
+            return Err(Failure::text(format!(
+                "{}.\nThe move is not complete. Run this command again to continue it, or add \
+                 -undo to return to Consul",
+                failure.text.unwrap_or_default()
+            )));
+        }
+        console.line(&format!("The gap was {}.", seconds(since(self.journal.quorum_ms))));
+        self.stops.finish(console).await;
+        console.line("Tribune's servers serve the datacenter. Keep Consul's servers stopped.");
+        let snapshot = self.directory.path(SNAPSHOT);
+        console.line(&format!("Consul's last data, with its secrets: {}", snapshot.display()));
+        Ok(())
+    }
+
+    async fn step_until_done(&mut self, console: &mut Console) -> Result<(), Failure> {
+        let (mut current, mut began, mut is_shown) = (None, Instant::now(), false);
+        loop {
+            let facts = self.observe().await?;
+            let step = decision::next(&facts, &self.journal.progress);
+            if current.as_ref() == Some(&step) {
+                sleep(POLL_INTERVAL).await;
+                if began.elapsed() > self.time_max {
+                    return Err(Failure::text(self.overdue(&step)));
+                }
+            } else {
+                (current, began, is_shown) = (Some(step.clone()), Instant::now(), false);
+            }
+            if !is_shown && (!matches!(step, Step::Wait(_)) || began.elapsed() > QUIET_TIME) {
+                self.describe(&step, &facts).iter().for_each(|line| console.line(line));
+                is_shown = true;
+            }
+            self.stops.poll(console);
+            self.stops.forget_ended(|name| facts.servers.get(name) == Some(&Liveness::Stopped));
+            let is_last = matches!(step, Step::Serve | Step::Done);
+            self.take(console, step, &facts).await?;
+            if is_last {
+                return Ok(());
+            }
+        }
+    }
+
+    async fn observe(&mut self) -> Result<Facts, Failure> {
+        let report = self.tribune.report().await?;
+        self.journal.servers.extend(servers::alive_in_pool(&report));
+        let verified_ms = self.journal.progress.saved.as_ref().and_then(|saved| saved.verified_ms);
+        let mut facts = Facts {
+            is_serving: report.mode == Mode::Serving,
+            restored_index: report.restored_backup_index,
+            servers: servers::probe(&self.journal.servers, &self.switched_off).await,
+            is_verification_recent: self.trusts_snapshot
+                || verified_ms.is_some_and(|time| since(time) < VERIFICATION_AGE_MAX),
+            ..Facts::default()
+        };
+        let (running, stopped) = (facts.with(Liveness::Running), facts.with(Liveness::Stopped));
+        self.announced.retain(|name| stopped.contains(name));
+        facts.lingering.extend(stopped.into_iter().filter(|name| !self.announced.contains(name)));
+        if !running.is_empty() {
+            let state = self.leader.state(&self.journal.servers, &running).await;
+            self.trouble = state.as_ref().err().and_then(|failure| failure.text.clone());
+            facts.raft = state.ok();
+        }
+        Ok(facts)
+    }
+
+    async fn take(
+        &mut self,
+        console: &mut Console,
+        step: Step,
+        facts: &Facts,
+    ) -> Result<(), Failure> {
+        match step {
+            Step::StopSpare(name) => self.stop(console, &[name]),
+            Step::Announce(names) => {
+                self.tribune.set(Mode::Withdrawn, names.clone()).await?;
+                sleep(GOSSIP_TIME).await;
+                self.announced.extend(names);
+                Ok(())
+            }
+            Step::RecordLead(lead) => self.record(lead).await,
+            Step::StopFollowers(names) => {
+                if facts.raft.as_ref().is_some_and(|raft| raft.is_leader) {
+                    self.journal.quorum_ms = wall_ms();
+                }
+                self.stop(console, &names)
+            }
+            Step::Save(saved) => {
+                let archive = consul::snapshot(self.leader.client()?, true).await?;
+                self.directory.write(SNAPSHOT, &archive)?;
+                self.set_saved(Some(saved))
+            }
+            Step::Discard => self.set_saved(None),
+            Step::Restore => self.restore().await,
+            Step::StopLeader(name) => {
+                let saved = self.journal.progress.saved.clone();
+                let verified_ms = saved.as_ref().and_then(|saved| saved.verified_ms);
+                if verified_ms.is_none_or(|time| since(time) > VERIFICATION_INTERVAL) {
+                    let verified_ms = Some(wall_ms());
+                    self.set_saved(saved.map(|saved| Saved { verified_ms, ..saved }))?;
+                }
+                self.stop(console, &[name])
+            }
+            Step::Serve => {
+                self.tribune.set(Mode::Serving, facts.with(Liveness::Stopped)).await.map(drop)
+            }
+            Step::Done | Step::Wait(_) => Ok(()),
+            Step::Halt(halt) => Err(Failure::text(halt.to_string())),
+        }
+    }
+
+    fn stop(&mut self, console: &mut Console, names: &[String]) -> Result<(), Failure> {
+        let mut chosen = self.journal.servers.iter().filter(|(name, _)| names.contains(name));
+        chosen.try_for_each(|(name, address)| self.stops.ask(console, name, *address))
+    }
+
+    /// A new leader knows what is committed only after its first own commit. A consistent read
+    /// waits for that.
+    async fn record(&mut self, lead: Lead) -> Result<(), Failure> {
+        if let Err(error) = self.leader.client()?.get("/v1/catalog/node/-").consistent().await {
+            self.trouble = Some(error.to_string());
+            return Ok(());
+        }
+        (self.journal.progress.lead, self.journal.quorum_ms) = (Some(lead), wall_ms());
+        self.directory.store(JOURNAL, &self.journal)
+    }
+
+    async fn restore(&mut self) -> Result<(), Failure> {
+        let (Some(saved), Some(archive)) =
+            (self.journal.progress.saved.clone(), self.directory.read(SNAPSHOT)?)
+        else {
+            return self.set_saved(None);
+        };
+        self.tribune.restore(archive.into(), saved.last_log_index).await?;
+        self.set_saved(Some(Saved { is_restored: true, ..saved }))
+    }
+
+    fn set_saved(&mut self, saved: Option<Saved>) -> Result<(), Failure> {
+        self.journal.progress.saved = saved;
+        self.directory.store(JOURNAL, &self.journal)
+    }
+
+    fn describe(&self, step: &Step, facts: &Facts) -> Option<String> {
+        let leader = facts.raft.as_ref().map_or("", |raft| &raft.server);
+        Some(match step {
+            Step::StopSpare(name) => format!("Stopping the spare server {name}"),
+            Step::Announce(names) => format!("Waiting until agents drop {}", listed(names)),
+            Step::RecordLead(_) if self.stops.is_by_hand() => format!(
+                "Get ready: writes fail from the next stop until you have stopped {leader} too"
+            ),
+            Step::StopFollowers(names) => {
+                format!("Stopping the last follower, which begins the gap: {}", listed(names))
+            }
+            Step::Save(saved) => {
+                format!("Saving a snapshot of {leader} at index {}", saved.commit_index)
+            }
+            Step::Discard => "Discarding the snapshot: Consul may have newer data".to_owned(),
+            Step::Restore => "Restoring it into Tribune".to_owned(),
+            Step::StopLeader(name) => format!("Stopping the leader {name}"),
+            Step::Serve => "Switching the agents to Tribune".to_owned(),
+            Step::Wait(_) => format!("Waiting: {}", self.overdue(step)),
+            Step::RecordLead(_) | Step::Done | Step::Halt(_) => return None,
+        })
+    }
+
+    fn overdue(&self, step: &Step) -> String {
+        let trouble = self.trouble.as_ref().map(|why| format!(". {why}")).unwrap_or_default();
+        match step {
+            Step::StopSpare(name) | Step::StopLeader(name) => format!("{name} is still running"),
+            Step::StopFollowers(names) => format!("{} is still running", listed(names)),
+            Step::Wait(wait) => format!("{wait}{trouble}"),
+            _ => format!("The last step has had no effect{trouble}"),
+        }
+    }
+}

@@ -1,0 +1,130 @@
+//! Follows Consul's leader, and reads its Raft statistics. Once Consul has no leader, it stays
+//! with the last one.
+//!
+//! Source: `agent/self` of Consul 1.8.7.
+
+use std::net::SocketAddr;
+
+use tribune_cli_base::Failure;
+use tribune_client::Client;
+
+use super::decision::RaftState;
+use crate::consul::{self, AgentInfo};
+use crate::servers::{Routes, Servers};
+
+pub(super) struct Leader {
+    pub routes: Routes,
+    /// The server to ask next.
+    name: Option<String>,
+    client: Option<Client>,
+}
+
+impl Leader {
+    pub fn new(routes: Routes, last_known: Option<String>) -> Leader {
+        Leader { routes, name: last_known, client: None }
+    }
+
+    /// Of the server whose state was read last.
+    pub fn client(&self) -> Result<&Client, Failure> {
+        self.client.as_ref().ok_or_else(|| Failure::text("Consul's leader does not answer"))
+    }
+
+    pub async fn state(
+        &mut self,
+        servers: &Servers,
+        running: &[String],
+    ) -> Result<RaftState, Failure> {
+        let name = match self.name.clone().filter(|name| running.contains(name)) {
+            Some(name) => name,
+            None => self.find(servers, running).await?,
+        };
+        let info = self.ask(&name, servers).await;
+        if info.is_err() {
+            (self.name, self.client) = (None, None);
+        }
+        let info = info?;
+        let named = info.stats.consul.get("leader_addr").and_then(|text| name_at(servers, text));
+        if let Some(other) = named.filter(|other| *other != name && running.contains(other)) {
+            (self.name, self.client) = (Some(other.clone()), None);
+            return Err(Failure::text(format!("{other} has become the leader")));
+        }
+        raft_state(&info, servers).ok_or_else(|| {
+            Failure::text(format!("The Raft statistics of {name} have an unknown form"))
+        })
+    }
+
+    async fn ask(&mut self, name: &str, servers: &Servers) -> Result<AgentInfo, Failure> {
+        if let Some(address) = servers.get(name).filter(|_| self.client.is_none()) {
+            self.client = Some(self.routes.reach(name, *address).await?);
+            self.name = Some(name.to_owned());
+        }
+        consul::read(self.client()?, "/v1/agent/self").await
+    }
+
+    /// The leader that the entry names; otherwise any server that answers, since it may know more.
+    async fn find(&mut self, servers: &Servers, running: &[String]) -> Result<String, Failure> {
+        self.client = None;
+        let named = consul::get::<String>(&self.routes.entry, "/v1/status/leader").await;
+        let named = named.ok().and_then(|address| name_at(servers, &address));
+        if let Some(name) = named.filter(|name| running.contains(name)) {
+            return Ok(name);
+        }
+        let mut failure = Failure::text("None of Consul's servers runs");
+        for name in running {
+            match self.ask(name, servers).await {
+                Ok(_) => return Ok(name.clone()),
+                Err(error) => (failure, self.client) = (error, None),
+            }
+        }
+        Err(failure)
+    }
+}
+
+fn name_at(servers: &Servers, address: &str) -> Option<String> {
+    let address: SocketAddr = address.parse().ok()?;
+    servers.iter().find(|(_, known)| **known == address).map(|(name, _)| name.clone())
+}
+
+fn raft_state(info: &AgentInfo, servers: &Servers) -> Option<RaftState> {
+    let stats = &info.stats.raft;
+    let number = |name: &str| stats.get(name)?.parse::<u64>().ok();
+    // [{Suffrage:Voter ID:493e85f7 Address:10.0.0.1:8300} {Suffrage:Nonvoter ...}]
+    let entries = stats.get("latest_configuration")?.split(['{', '}']);
+    let voters = entries.filter(|entry| entry.contains("Suffrage:Voter")).map(|entry| {
+        let address = entry.split(' ').find_map(|word| word.strip_prefix("Address:"))?;
+        Some(name_at(servers, address).unwrap_or_else(|| address.to_owned()))
+    });
+    let commit_index = number("commit_index")?;
+    Some(RaftState {
+        server: info.config.node_name.clone(),
+        is_leader: stats.get("state")? == "Leader",
+        term: number("term")?,
+        last_log_term: number("last_log_term")?,
+        last_log_index: number("last_log_index")?.max(commit_index),
+        commit_index,
+        is_applied: number("applied_index")? >= commit_index && number("fsm_pending")? == 0,
+        voters: voters.collect::<Option<Vec<_>>>().filter(|voters| !voters.is_empty())?,
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_statistics_name_the_voters_and_what_is_not_applied() {
+        let text = r#"{"Config": {"NodeName": "a"}, "Stats": {"raft": {
+            "applied_index": "16", "commit_index": "16", "fsm_pending": "1", "term": "3",
+            "last_log_index": "18", "last_log_term": "2", "state": "Candidate",
+            "latest_configuration": "[{Suffrage:Voter ID:1 Address:10.0.0.1:8300} $"}}}"#;
+        let others = "{Suffrage:Nonvoter ID:2 Address:10.0.0.2:8300} \
+            {Suffrage:Voter ID:3 Address:10.0.0.3:8300}]";
+        let mut info: AgentInfo = serde_json::from_str(&text.replace('$', others)).unwrap();
+        let servers = Servers::from([("a".to_owned(), "10.0.0.1:8300".parse().unwrap())]);
+        let state = raft_state(&info, &servers).unwrap();
+        assert_eq!(state.voters, ["a", "10.0.0.3:8300"]);
+        assert_eq!((state.is_leader, state.is_applied, state.last_log_index), (false, false, 18));
+        info.stats.raft.remove("fsm_pending");
+        assert_eq!(raft_state(&info, &servers), None);
+    }
+}

@@ -1,0 +1,235 @@
+//! Consul's servers as processes: whether one runs, the operator's commands that stop and start
+//! one, and the way to its HTTP API.
+//!
+//! Invariant: only a refused connection counts as stopped, never a timeout or an exit status.
+
+use std::collections::BTreeMap;
+use std::io::{self, ErrorKind};
+use std::net::SocketAddr;
+use std::process::{Child, Command, Stdio};
+use std::time::{Duration, Instant};
+
+use futures_util::future::join_all;
+use tokio::net::TcpStream;
+use tokio::time::{sleep, timeout};
+use tribune_api::operator::mode::ModeReport;
+use tribune_cli_base::{Console, Failure, Flag, Parsed};
+use tribune_client::{Client, raw};
+
+use crate::consul::{self, AgentInfo};
+use crate::failed;
+
+pub(crate) const STOP_FLAG: Flag = Flag::text(
+    "stop-command",
+    "Shell command that stops the Consul server $NAME at $ADDRESS, and keeps it from starting \
+     again. Without it, you are told which server to stop.",
+);
+pub(crate) const STOPPED_FLAG: Flag = Flag::list(
+    "stopped",
+    "Name of a Consul server whose machine you have switched off, so that it cannot answer.",
+);
+pub(crate) const ADDRESS_FLAG: Flag = Flag::map(
+    "server-addr",
+    "NAME=ADDRESS: where the HTTP API of a Consul server answers, for example through a tunnel. \
+     Only the leader's is needed.",
+);
+
+/// Part of the gap, several times over.
+pub(crate) const POLL_INTERVAL: Duration = Duration::from_millis(15);
+const CONNECT_TIME_MAX: Duration = Duration::from_secs(2);
+/// How long a command may go on after its server has stopped, before it is left alone.
+const COMMAND_REST_MAX: Duration = Duration::from_secs(10);
+
+/// The addresses of the Raft ports, by node name.
+pub(crate) type Servers = BTreeMap<String, SocketAddr>;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Liveness {
+    Running,
+    Stopped,
+    /// It neither accepts nor refuses connections.
+    Unknown,
+}
+
+/// Consul's servers that are alive in Tribune's gossip pool.
+pub(crate) fn alive_in_pool(report: &ModeReport) -> Servers {
+    let alive = report.consul_servers.iter().filter(|server| server.alive);
+    alive.filter_map(|server| Some((server.name.clone(), server.address.parse().ok()?))).collect()
+}
+
+/// The operator vouches for those in `switched_off`, unless they answer.
+pub(crate) async fn probe(
+    servers: &Servers,
+    switched_off: &[String],
+) -> BTreeMap<String, Liveness> {
+    let probes = servers.iter().map(async |(name, address)| {
+        let is_off = switched_off.contains(name);
+        let time_max = if is_off { CONNECT_TIME_MAX / 20 } else { CONNECT_TIME_MAX };
+        let liveness = match timeout(time_max, TcpStream::connect(address)).await {
+            Ok(Ok(_)) => Liveness::Running,
+            Ok(Err(error)) if error.kind() == ErrorKind::ConnectionRefused => Liveness::Stopped,
+            _ if is_off => Liveness::Stopped,
+            _ => Liveness::Unknown,
+        };
+        (name.clone(), liveness)
+    });
+    join_all(probes).await.into_iter().collect()
+}
+
+/// Asks for servers to be stopped or started: by the operator's command, or the operator.
+pub(crate) struct Requests {
+    script: Option<String>,
+    verb: &'static str,
+    /// Each server is asked for once. None if no command is running for it.
+    asked: BTreeMap<String, Option<Child>>,
+}
+
+impl Requests {
+    pub fn new(script: Option<&str>, verb: &'static str) -> Requests {
+        Requests { script: script.map(str::to_owned), verb, asked: BTreeMap::new() }
+    }
+
+    pub fn is_by_hand(&self) -> bool {
+        self.script.is_none()
+    }
+
+    /// Does not wait for the command: the server is often gone long before it ends.
+    pub fn ask(
+        &mut self,
+        console: &mut Console,
+        name: &str,
+        address: SocketAddr,
+    ) -> Result<(), Failure> {
+        if self.asked.contains_key(name) {
+            return Ok(());
+        }
+        let (verb, ip) = (self.verb, address.ip().to_string());
+        let Some(script) = &self.script else {
+            console.line(&format!("  Now {verb} Consul on {name} ({ip})."));
+            self.asked.insert(name.to_owned(), None);
+            return Ok(());
+        };
+        let mut command = Command::new("/bin/sh");
+        command.args(["-c", script]).env("NAME", name).env("ADDRESS", ip);
+        let child = command.stdin(Stdio::null()).stdout(io::stderr()).spawn();
+        let child = child.map_err(failed(format!("Cannot run the {verb} command")))?;
+        self.asked.insert(name.to_owned(), Some(child));
+        Ok(())
+    }
+
+    /// Lets a server that has come back be asked for again.
+    pub fn forget_ended(&mut self, is_done: impl Fn(&str) -> bool) {
+        self.asked.retain(|name, child| child.is_some() || !is_done(name));
+    }
+
+    /// Reports the commands that have failed since the last call.
+    pub fn poll(&mut self, console: &mut Console) {
+        for (name, running) in &mut self.asked {
+            let Some(Ok(Some(status))) = running.as_mut().map(Child::try_wait) else { continue };
+            *running = None;
+            if !status.success() {
+                let verb = self.verb;
+                console.error(&format!(
+                    "The {verb} command for {name} failed ({status}). Check it, and {verb} the \
+                     server yourself if needed"
+                ));
+            }
+        }
+    }
+
+    /// Waits a little for the commands that are still running.
+    pub async fn finish(&mut self, console: &mut Console) {
+        let began = Instant::now();
+        while self.asked.values().any(Option::is_some) && began.elapsed() < COMMAND_REST_MAX {
+            sleep(POLL_INTERVAL).await;
+            self.poll(console);
+        }
+    }
+}
+
+/// Finds the HTTP API of one of Consul's servers.
+pub(crate) struct Routes {
+    /// The agent of `-http-addr`.
+    pub entry: Client,
+    given: BTreeMap<String, String>,
+}
+
+impl Routes {
+    pub fn new(entry: Client, flags: &Parsed) -> Routes {
+        let given = flags.map("server-addr").map(|(name, to)| (name.to_owned(), to.to_owned()));
+        Routes { entry, given: given.collect() }
+    }
+
+    /// A client whose agent has confirmed that it is that server.
+    pub async fn reach(&self, name: &str, raft: SocketAddr) -> Result<Client, Failure> {
+        let entry = consul::address(&self.entry);
+        let addresses = match self.given.get(name) {
+            Some(address) => vec![address.clone()],
+            None => Vec::from_iter([entry.to_owned()].into_iter().chain(on_host(entry, raft))),
+        };
+        let mut reason = String::new();
+        for address in &addresses {
+            match self.identify(address).await {
+                Ok((client, found)) if found == name => return Ok(client),
+                Ok((_, found)) => reason = format!("{address} is the agent {found}"),
+                Err(error) => reason = format!("{address}: {error}"),
+            }
+        }
+        Err(Failure::text(format!(
+            "Cannot reach the HTTP API of Consul's leader {name} ({reason}). Run this command on \
+             {name}, or open a tunnel with `ssh -N -L 18500:127.0.0.1:8500 {}` and add \
+             -server-addr={name}=127.0.0.1:18500",
+            raft.ip()
+        )))
+    }
+
+    async fn identify(&self, address: &str) -> Result<(Client, String), tribune_client::Error> {
+        let client = if address == consul::address(&self.entry) {
+            self.entry.clone()
+        } else {
+            // A certificate that is good for the entry's host name often lacks the IP address.
+            let host = Some(raw::host(&self.entry)).filter(|host| host.ends_with(".consul"));
+            consul::changed(&self.entry, |config| {
+                config.address = address.to_owned();
+                config.tls_files.server_name = config.tls_files.server_name.take().or(host);
+            })?
+        };
+        let info: AgentInfo = consul::get(&client, "/v1/agent/self").await?;
+        Ok((client, info.config.node_name))
+    }
+}
+
+/// An address with the scheme and port of `entry`, on the host of a server.
+fn on_host(entry: &str, server: SocketAddr) -> Option<String> {
+    let (scheme, rest) = entry.split_at(entry.find("://").map_or(0, |at| at + 3));
+    let port = rest.trim_end_matches('/').rsplit_once(':')?.1.parse().ok()?;
+    Some(format!("{scheme}{}", SocketAddr::new(server.ip(), port)))
+}
+
+#[cfg(test)]
+mod tests {
+    use tribune_cli_base::console::runtime;
+
+    use super::*;
+
+    #[test]
+    fn a_server_is_tried_with_the_scheme_and_port_of_the_entry() {
+        for (entry, server, expected) in [
+            ("127.0.0.1:8500", "10.0.0.2:8300", Some("10.0.0.2:8500")),
+            ("https://localhost:8501/", "10.0.0.2:8300", Some("https://10.0.0.2:8501")),
+            ("http://[::1]:8500", "[fd00::2]:8300", Some("http://[fd00::2]:8500")),
+            ("unix:///run/consul.sock", "10.0.0.2:8300", None),
+            ("https://consul.example", "10.0.0.2:8300", None),
+        ] {
+            assert_eq!(on_host(entry, server.parse().unwrap()).as_deref(), expected, "{entry}");
+        }
+    }
+
+    #[test]
+    fn a_server_that_answers_runs_whatever_the_operator_says() {
+        let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+        let servers = Servers::from([("a".to_owned(), listener.local_addr().unwrap())]);
+        let runtime = runtime().unwrap();
+        assert_eq!(runtime.block_on(probe(&servers, &["a".to_owned()]))["a"], Liveness::Running);
+    }
+}
