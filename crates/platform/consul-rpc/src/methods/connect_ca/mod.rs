@@ -30,7 +30,10 @@ pub(super) static METHODS: &[Method] = &[
 const CONFIGURATION_ROUTE: &str = "/v1/connect/ca/configuration";
 
 async fn roots(context: Context, (): ()) -> Result<Reply, RpcError> {
-    context.api.mesh().require_enabled().map_err(HttpError::from)?;
+    // An agent with `auto_encrypt` watches the roots, with or without a mesh.
+    if !context.api.config.security.signs_certificates {
+        context.api.mesh().require_enabled().map_err(HttpError::from)?;
+    }
     let (meta, roots) = roots_for_agents(&context, context.read_options()).await?;
     Reply::with_meta(meta, &roots)
 }
