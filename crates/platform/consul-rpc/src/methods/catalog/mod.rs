@@ -8,7 +8,6 @@ mod tests;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use bytes::Bytes;
 use serde::Serialize;
 use tribune_api::catalog::{
     CatalogDeregistration, CatalogRegistration, Node, NodeServiceList, NodeServices,
@@ -21,8 +20,7 @@ use tribune_state::catalog::{CatalogCommand, ServiceRow, VIRTUAL_TAG, service_no
 use tribune_state::filter::{NODE, NODE_SERVICE, SERVICE_NODE};
 use tribune_state::{Command, Outcome, Source, query};
 
-use self::request::CatalogRequest;
-use crate::msgpack::CodecError;
+use self::request::{CatalogRequest, without_rows};
 use crate::reply::{field, list_field};
 use crate::table::{Method, method};
 use crate::{Context, Reply, RpcError};
@@ -155,30 +153,26 @@ async fn services_by_id(context: Context, request: CatalogRequest) -> Result<Rep
 /// Anti-entropy compares this with the agent's own services. An old agent would take a virtual
 /// address for a difference, and register its proxies again at each full sync.
 async fn services_of_node(context: Context, request: CatalogRequest) -> Result<Reply, RpcError> {
-    let wanted = query::node(request.node_name()?);
-    if request.is_from_old_agent() {
-        let context =
-            Context { method: "Catalog.NodeServiceList without virtual addresses", ..context };
-        let encode = |found: &query::NodeServices| service_list(found, Some(VIRTUAL_TAG));
-        return request.answer(&context, wanted, &NODE_SERVICE, encode).await;
-    }
-    request.answer(&context, wanted, &NODE_SERVICE, |found| service_list(found, None)).await
-}
-
-fn service_list(
-    found: &query::NodeServices,
-    hidden_address: Option<&str>,
-) -> Result<Bytes, CodecError> {
-    let service = |row: &Arc<ServiceRow>| {
+    let (wanted, is_old_agent) = (query::node(request.node_name()?), request.is_from_old_agent());
+    let Some(found) = request.read(&context, wanted, &NODE_SERVICE).await? else {
+        return without_rows(&context).await;
+    };
+    let service = move |row: &Arc<ServiceRow>| {
         let mut service = rows::service(row);
-        if let (Some(addresses), Some(tag)) = (&mut service.tagged_addresses, hidden_address) {
-            addresses.remove(tag);
+        if is_old_agent && let Some(addresses) = &mut service.tagged_addresses {
+            addresses.remove(VIRTUAL_TAG);
         }
         service
     };
-    let list = found.as_ref().map(|(node, services)| NodeServiceList {
-        node: Some(node.as_ref().into()),
-        services: (!services.is_empty()).then(|| services.iter().map(service).collect()),
-    });
-    field("NodeServices", &list.unwrap_or_default())
+    // With a filter, an empty list is not nil.
+    let is_filtered = !context.options.filter.is_empty();
+    let encode = move |found: &query::NodeServices| {
+        let list = found.as_ref().map(|(node, services)| NodeServiceList {
+            node: Some(node.as_ref().into()),
+            services: (is_filtered || !services.is_empty())
+                .then(|| services.iter().map(service).collect()),
+        });
+        field("NodeServices", &list.unwrap_or_default())
+    };
+    context.own_reply(&found, encode).await
 }

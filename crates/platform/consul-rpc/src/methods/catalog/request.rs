@@ -6,6 +6,7 @@ use bytes::Bytes;
 use serde::Deserialize;
 use tribune_api::catalog::TextMap;
 use tribune_api::messages;
+use tribune_cluster::shared_answer::Rows;
 use tribune_http_endpoints::catalog::limit_tags;
 use tribune_state::catalog::{Catalog, CatalogQuery, ServiceRead};
 use tribune_state::filter::Model;
@@ -89,10 +90,21 @@ impl CatalogRequest {
         model: &'static Model,
         encode: fn(&T) -> Result<Bytes, CodecError>,
     ) -> Result<Reply, RpcError> {
-        // There are no peers, and so none of their rows.
+        match self.read(context, rows, model).await? {
+            Some(rows) => context.shared_reply(&rows, encode).await,
+            None => without_rows(context).await,
+        }
+    }
+
+    /// None for the rows of a peer, since there are no peers.
+    pub async fn read<T>(
+        self,
+        context: &Context,
+        rows: TypedQuery<T, Catalog>,
+        model: &'static Model,
+    ) -> Result<Option<Rows<T>>, RpcError> {
         if self.peer_name.as_ref().is_some_and(|name| !name.is_empty()) {
-            let nothing = context.read(query::nothing()).await?;
-            return Reply::with_meta(context.meta(nothing.shared()), &BTreeMap::<&str, ()>::new());
+            return Ok(None);
         }
         let mut options = context.read_options();
         if context.options.allow_stale && super::is_own_node(context, &self.node) {
@@ -106,7 +118,12 @@ impl CatalogRequest {
             filter: context.filter(model)?,
             near: (is_here && !node.is_empty()).then(|| node.into()),
         });
-        let rows = context.api.read(TypedQuery { query, rows: rows.rows }, &options).await?;
-        context.shared_reply(&rows, encode).await
+        Ok(Some(context.api.read(TypedQuery { query, rows: rows.rows }, &options).await?))
     }
+}
+
+/// A reply with only an index. A blocking call waits for it.
+pub(super) async fn without_rows(context: &Context) -> Result<Reply, RpcError> {
+    let nothing = context.read(query::nothing()).await?;
+    Reply::with_meta(context.meta(nothing.shared()), &BTreeMap::<&str, ()>::new())
 }

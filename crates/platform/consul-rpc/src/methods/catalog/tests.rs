@@ -7,7 +7,8 @@ use crate::testing::{ROOT_TOKEN, TestServer};
 async fn register(server: &TestServer, node: &str, service: &Value, status: &str) {
     let check = json!({"CheckID": "check", "ServiceID": service["ID"], "Status": status});
     let request = json!({
-        "Node": node, "Address": "127.0.0.7", "Service": service, "Check": check, "Token": ROOT_TOKEN
+        "Node": node, "Address": "127.0.0.7", "Service": service, "Check": check,
+        "Token": ROOT_TOKEN
     });
     server.call("Catalog.Register", &request).await.unwrap();
 }
