@@ -10,7 +10,6 @@ use crate::broadcasts::Topic;
 use crate::config::{is_name, is_reachable};
 use crate::dissemination::{spread, spread_as};
 use crate::effect::Notice;
-use crate::leave::urgent::ABSENCE;
 use crate::nodes::Node;
 use crate::state::{Conflict, State};
 use crate::suspicion::Suspicion;
@@ -274,6 +273,8 @@ pub(crate) fn is_alive(node: &Node) -> bool {
     node.state == NodeState::Alive
 }
 
+/// The accuser in the failure of an absent node. Tribune's agents ignore such a failure.
+pub(crate) const ABSENCE: &str = "tribune:absence";
 /// Both the packet and its answer can be lost.
 const LAST_CHANCES: u32 = 2;
 /// Two intervals of push/pull exchanges: a node that is still there has repeated its claim.

@@ -71,6 +71,8 @@ pub enum Input {
     Reappear(Tags),
     /// Tells every member at once that this one has stopped for good.
     Stopped(NodeName),
+    /// Tells every member that this one, which may have left before, is here to stay.
+    Returned(NodeName),
     /// Sends an event to all other members, of at most [`EVENT_BYTES_MAX`].
     /// [`Effect::EventSent`] follows in the same step.
     ///
@@ -163,6 +165,7 @@ impl Pool {
                 urgent::announce(state);
             }
             Input::Reappear(tags) => urgent::reappear(state, tags),
+            Input::Returned(name) => urgent::vouch_for(state, &name),
             Input::Stopped(name) => urgent::report_stopped(state, &name),
             Input::SendEvent { name, payload } => messages::send_event(state, &name, &payload),
             Input::SetKeyring(keyring) => state.envelope.keyring = keyring,

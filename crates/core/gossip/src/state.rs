@@ -11,7 +11,6 @@ use crate::broadcasts::{BroadcastId, Broadcasts};
 use crate::config::{AllowedNetworks, PoolConfig, TagRules, Timing};
 use crate::coordinates::Coordinates;
 use crate::effect::{Effect, ExchangeId, JoinId, JoinResult, Notice};
-use crate::leave::urgent::Absence;
 use crate::member::{NodeDescription, NodeName};
 use crate::members::Members;
 use crate::nodes::Nodes;
@@ -145,6 +144,14 @@ impl Local {
             versions: VERSIONS,
         }
     }
+}
+
+/// This node lets Consul's agents think that it has failed. It contradicts nobody meanwhile.
+#[derive(Debug)]
+pub(crate) struct Absence {
+    /// It returns with these.
+    pub tags: Tags,
+    pub reports_left: u8,
 }
 
 /// Whether this node is in the pool.

@@ -102,6 +102,11 @@ impl PoolHandle {
         self.send(|answer| Request::Step(Input::Stopped(name.into()), answer)).await;
     }
 
+    /// Tells every member that this one, which may have left before, is here to stay.
+    pub async fn report_returned(&self, name: &str) {
+        self.send(|answer| Request::Step(Input::Returned(name.into()), answer)).await;
+    }
+
     /// Sends an event to all agents, this one too.
     pub async fn send_event(&self, name: String, payload: Vec<u8>) -> Option<()> {
         let input = Input::SendEvent { name: name.clone(), payload: payload.clone() };

@@ -9,29 +9,23 @@ use std::time::Duration;
 
 use crate::broadcasts::Topic;
 use crate::dissemination::{send_to_all, spread_user};
-use crate::member::MemberStatus;
-use crate::state::State;
+use crate::liveness::ABSENCE;
+use crate::member::{Member, MemberStatus};
+use crate::state::{Absence, State};
 use crate::tags::Tags;
 use crate::timers::Timer;
 use crate::wire::message::{Accusation, Message};
-use crate::wire::serf::LeaveIntent;
+use crate::wire::serf::{JoinIntent, LeaveIntent};
 use crate::{liveness, members};
-
-/// The accuser in the failure of an absent node. Tribune's agents ignore such a failure.
-pub(crate) const ABSENCE: &str = "tribune:absence";
 
 /// An absent node reports its failure this often, since packets get lost.
 const FAILURE_REPORTS: u8 = 4;
 /// Consul's agents handle a return before a failure if both wait, so they must be well apart.
 const REPORT_INTERVAL: Duration = Duration::from_millis(100);
 
-/// This node lets Consul's agents think that it has failed. It contradicts nobody meanwhile.
-#[derive(Debug)]
-pub(crate) struct Absence {
-    /// It returns with these.
-    pub tags: Tags,
-    reports_left: u8,
-}
+/// The time of a member's leave grows a little with each exchange of states. A word for it that is
+/// so far ahead is later than all of those.
+const VOUCH_AHEAD: u64 = 1024;
 
 /// Begins an absence, or begins it again.
 pub(crate) fn reappear(state: &mut State, tags: Tags) {
@@ -88,4 +82,21 @@ pub(crate) fn report_stopped(state: &mut State, name: &str) {
         messages.push(Message::Dead(accusation).encode());
     }
     send_to_all(state, messages);
+}
+
+/// Tells every node that a living one stays. Consul's agents take a member for leaving if another
+/// agent still lists its name as left, and the member itself never hears of that.
+pub(crate) fn vouch_for(state: &mut State, name: &str) {
+    let is_it = |member: &&Member| *member.name == *name;
+    if state.members.iter().find(is_it).is_none_or(|member| member.status != MemberStatus::Alive) {
+        return;
+    }
+    let clock = &mut state.members.clock;
+    clock.observe(clock.now().saturating_add(VOUCH_AHEAD));
+    let intent = JoinIntent { time: clock.advance(false), node: name };
+    let encoded = intent.encode();
+    if members::on_join_intent(state, &intent) {
+        spread_user(state, Topic::Intent, &encoded);
+        send_to_all(state, vec![Message::User(&encoded).encode()]);
+    }
 }
