@@ -11,6 +11,7 @@ import { translatedCause, translatedOutput } from './causes.js';
 /** A kind of a later release keeps the server's words. @param {Problem} problem @returns {Wording} */
 export const wordingOf = (problem) =>
   ofServers(problem) ??
+  ofMove(problem) ??
   ofDatacenters(problem) ??
   ofNodes(problem) ??
   ofServices(problem) ??
@@ -82,6 +83,46 @@ function ofServers({ Kind, Node = '' }) {
         what: rich('The disk of the server {name} needs attention.', { name }),
         next: t('Free some space or repair the disk. The server’s log has the details.'),
         href,
+      };
+  }
+}
+
+/** @param {Problem} problem @returns {Wording | undefined} */
+function ofMove({ Kind, Severity, Node = '', Nodes }) {
+  const [names, href] = [Nodes && nameList(Nodes, bold), link('cluster')];
+  const living = names
+    ? rich('These servers of Consul are alive: {names}.', { names })
+    : t('Consul’s servers are in the gossip pool.');
+  switch (Kind) {
+    case 'standby':
+      return {
+        what: t('This cluster is in standby, and accepts no writes.'),
+        why: Severity === 'critical' ? t('None of Consul’s servers is alive.') : living,
+        next: t('Finish the move with tribune migrate, or end the standby by hand.'),
+        href,
+      };
+    case 'consul-servers':
+      return {
+        what: living,
+        why: t('Agents may choose them. Writes fail while they could elect a leader.'),
+        next: t('Stop them, and keep them from starting again.'),
+        href,
+      };
+    case 'consul-agents-unserved':
+      return {
+        what: t('Not all servers serve Consul’s agents.'),
+        why: names
+          ? rich('serve_consul_agents is not set on {names}.', { names })
+          : t('Consul’s servers have failed, and this cluster was not told to replace them.'),
+        next: t('Set serve_consul_agents on every server, and the mode to serving.'),
+        href,
+      };
+    case 'consul-agent-streams':
+      return {
+        what: rich('Consul’s agent on {name} tries to stream.', { name: bold(Node) }),
+        why: t('Its blocking and cached reads of a service’s health fail.'),
+        next: t('Set use_streaming_backend = false on Consul’s agents.'),
+        href: nodeLink(Node),
       };
   }
 }

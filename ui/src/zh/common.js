@@ -131,6 +131,26 @@ export default {
   'use': '用途',
   'Why the leader changed': 'leader 变更的原因',
   'Backups': '备份',
+  'These servers of Consul are alive: {names}.': '这些 Consul 服务器仍在运行：{names}。',
+  'Consul’s servers are in the gossip pool.': 'gossip 池中有 Consul 服务器。',
+  'This cluster is in standby, and accepts no writes.': '此集群处于待命状态，不接受写入。',
+  'None of Consul’s servers is alive.': '没有仍在运行的 Consul 服务器。',
+  'Finish the move with tribune migrate, or end the standby by hand.':
+    '请用 tribune migrate 完成迁移，或手动结束待命。',
+  'Agents may choose them. Writes fail while they could elect a leader.':
+    'agent 可能会选用它们。只要它们能选出 leader，写入就会失败。',
+  'Stop them, and keep them from starting again.': '请停止它们，并防止其再次启动。',
+  'Not all servers serve Consul’s agents.': '并非所有服务器都为 Consul agent 提供服务。',
+  'serve_consul_agents is not set on {names}.': '{names} 上未设置 serve_consul_agents。',
+  'Consul’s servers have failed, and this cluster was not told to replace them.':
+    'Consul 服务器已故障，而此集群尚未被要求接替它们。',
+  'Set serve_consul_agents on every server, and the mode to serving.':
+    '请在每台服务器上设置 serve_consul_agents，并将模式设为 serving。',
+  'Consul’s agent on {name} tries to stream.': '{name} 上的 Consul agent 尝试使用流式传输。',
+  'Its blocking and cached reads of a service’s health fail.':
+    '它对服务健康状况的阻塞读取和缓存读取会失败。',
+  'Set use_streaming_backend = false on Consul’s agents.':
+    '请在 Consul agent 上设置 use_streaming_backend = false。',
   'Backups are late.': '备份已逾期。',
   'One every {time}.': '每 {time} 一次。',
   'Certificates of this agent': '此 agent 的证书',

@@ -24,9 +24,25 @@ pub struct Facts {
     pub leader: LeaderFacts,
     /// What the intentions say now about each pair of the leader's troubled calls.
     pub decisions: BTreeMap<ServicePair, Decision>,
-    /// Those that answer gossip.
+    /// Those of Tribune that answer gossip.
     pub agents: Vec<RunningAgent>,
     pub federation: FederationFacts,
+    pub consul: ConsulFacts,
+}
+
+/// Consul's agents in the gossip pool. They are not among the running agents.
+#[derive(Clone, Debug, Default)]
+pub struct ConsulFacts {
+    pub living_servers: BTreeSet<String>,
+    /// True if those have a leader, or could elect one.
+    pub could_elect: bool,
+    pub has_failed_servers: bool,
+    pub has_clients: bool,
+    /// Tribune's living servers with `serve_consul_agents`, and those without it.
+    pub serving: BTreeSet<String>,
+    pub not_serving: BTreeSet<String>,
+    /// Some of the client agents that have lately tried to stream.
+    pub streaming: BTreeSet<String>,
 }
 
 /// What only the leader knows, or why it is unknown.

@@ -10,6 +10,7 @@
 mod calls;
 mod catalog;
 mod configuration;
+mod consul_agents;
 mod cut_off;
 mod datacenters;
 mod denials;
@@ -74,6 +75,7 @@ fn find(facts: &Facts, history: &History, viewer: Viewer<'_>) -> Vec<Finding> {
     servers::add(&mut findings, facts, history, viewer);
     findings.extend(datacenters::find(facts, history, viewer));
     calls::add(&mut findings, facts, history, viewer);
+    findings.extend(consul_agents::find(facts, viewer));
     findings.extend(denials::find(facts, viewer));
     findings.extend(configuration::find(facts, viewer));
     findings.extend(upkeep::find(facts, viewer));

@@ -215,6 +215,10 @@ macro_rules! problem_kinds {
 problem_kinds! {
     NoServers "no-servers"
     NoLeader "no-leader"
+    Standby "standby"
+    ConsulServers "consul-servers"
+    ConsulAgentsUnserved "consul-agents-unserved"
+    ConsulAgentStreams "consul-agent-streams"
     ServerUnhealthy "server-unhealthy"
     DiskFailing "disk-failing"
     TooFewServers "too-few-servers"

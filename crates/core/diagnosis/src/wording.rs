@@ -18,6 +18,10 @@ pub(crate) fn summary(problem: &Problem) -> String {
         NoLeader => {
             "The servers have no leader, or this one cannot reach it, so writes fail.".to_owned()
         }
+        Standby => "This cluster is in standby, and accepts no writes.".to_owned(),
+        ConsulServers => "Consul's servers are in the gossip pool.".to_owned(),
+        ConsulAgentsUnserved => "Not all servers serve Consul's agents.".to_owned(),
+        ConsulAgentStreams => format!("Consul's agent on {node} tries to stream."),
         ServerUnhealthy => format!("The server {node} is not healthy."),
         DiskFailing => format!("The disk of the server {node} needs attention."),
         TooFewServers => "The datacenter has too few servers.".to_owned(),
@@ -80,6 +84,10 @@ pub(crate) fn next_step(kind: ProblemKind) -> &'static str {
     match kind {
         NoServers => "Check the servers, the firewall and TLS. SIGHUP reloads without servers.",
         NoLeader => "Start the servers that have failed, or repair the links to them.",
+        Standby => "Finish the move with tribune migrate, or end the standby by hand.",
+        ConsulServers => "Stop them, and keep them from starting again.",
+        ConsulAgentsUnserved => "Set serve_consul_agents on every server, and the mode to serving.",
+        ConsulAgentStreams => "Set use_streaming_backend = false on Consul's agents.",
         ServerUnhealthy => "Start or repair it before you stop any other server.",
         DiskFailing => "Free some space or repair the disk. The server's log has the details.",
         TooFewServers => {
@@ -131,6 +139,7 @@ pub(crate) fn command(problem: &Problem, remote: Option<&str>) -> Option<String>
         ServerUnhealthy | DiskFailing | TooFewServers => {
             of_servers("operator autopilot state", &[])
         }
+        Standby | ConsulServers | ConsulAgentsUnserved => of_servers("operator mode", &[]),
         DatacenterUnreachable | CopyFailing => of_servers("why datacenter", &[datacenter]),
         DatacenterNoLeader => {
             command_line("status", Some(format!("-datacenter={datacenter}")), &[])

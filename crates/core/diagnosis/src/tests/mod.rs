@@ -2,6 +2,7 @@
 
 mod catalog;
 mod cluster;
+mod consul_agents;
 mod denials;
 
 use std::sync::Arc;
@@ -16,8 +17,8 @@ use tribune_state::system::SystemCommand;
 use tribune_state::{Caller, Command, Entry, LogIndex, Outcome, Rights, Stamp, Store};
 
 use crate::facts::{
-    Decision, DeniedCalls, Facts, FailingCalls, FederationFacts, LeaderFacts, RunningAgent,
-    TroubledCalls,
+    ConsulFacts, Decision, DeniedCalls, Facts, FailingCalls, FederationFacts, LeaderFacts,
+    RunningAgent, TroubledCalls,
 };
 use crate::report::{Diagnosis, Problem};
 use crate::{
@@ -35,6 +36,7 @@ struct World {
     decision: Decision,
     agents: Vec<RunningAgent>,
     federation: FederationFacts,
+    consul: ConsulFacts,
     history: History,
     term: u64,
     handover: Handover,
@@ -55,6 +57,7 @@ impl World {
             decision: Decision { verdict: intention::Verdict::Allow, has_intention: true },
             agents: Vec::new(),
             federation: FederationFacts::default(),
+            consul: ConsulFacts::default(),
             history: History::default(),
             term: 1,
             handover: Handover::default(),
@@ -144,6 +147,7 @@ impl World {
             leader,
             agents: self.agents.clone(),
             federation: self.federation.clone(),
+            consul: self.consul.clone(),
         };
         self.history.observe(&facts);
         let diagnosis = diagnose(&facts, &self.history, viewer);

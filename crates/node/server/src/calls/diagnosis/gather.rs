@@ -6,15 +6,17 @@ use tokio::time::timeout;
 use tribune_base::clock::wall_ms;
 use tribune_cluster::{ClusterError, ClusterStatus as _, MemberStatus, Signal, SignalOutcome};
 use tribune_diagnosis::facts::{
-    DiskFault, Facts, FederationFacts, LeaderFacts, OtherDatacenter, RunningAgent, ServerHealth,
+    ConsulFacts, DiskFault, Facts, FederationFacts, LeaderFacts, OtherDatacenter, RunningAgent,
+    ServerHealth,
 };
 use tribune_diagnosis::report::UncheckedReason;
 use tribune_diagnosis::{failed_rollouts, notable_checks};
 use tribune_gossip::Member;
 use tribune_mesh_model::intention::Verdict;
 use tribune_replica::agents::{
-    CERTIFICATE_END, CUT_OFF, ENVOY, LOW_SPACE, REFUSED_TOKEN, server_address,
+    CERTIFICATE_END, CUT_OFF, ENVOY, LOW_SPACE, REFUSED_TOKEN, STREAMING_AGENT, server_address,
 };
+use tribune_replica::consul_members::{Census, Rivals, is_consul};
 use tribune_replica::disk_health::DiskHealth;
 use tribune_replica::requests::ServerAccess as _;
 use tribune_state::connect::PairSelection;
@@ -22,6 +24,7 @@ use tribune_state::{Caller, View};
 
 use super::state::{NotableChecks, lock};
 use super::{calls, probes};
+use crate::calls::mode;
 use crate::{Server, copies};
 
 /// Followers elect another leader within this time.
@@ -114,6 +117,7 @@ pub(super) fn facts(server: &Server, leader: LeaderFacts, checks: &mut NotableCh
         leader,
         agents: agents(server, &view),
         federation: federation(server),
+        consul: consul(server),
         view,
     }
 }
@@ -144,7 +148,31 @@ fn agents(server: &Server, view: &View) -> Vec<RunningAgent> {
     let members = pool.members_in(&server.profile.datacenter);
     let running =
         members.iter().filter(|member| member.status == tribune_gossip::MemberStatus::Alive);
-    running.map(agent).collect()
+    running.filter(|member| !is_consul(member)).map(agent).collect()
+}
+
+fn consul(server: &Server) -> ConsulFacts {
+    let Some(pool) = &server.profile.calls.lan else { return ConsulFacts::default() };
+    let watch = pool.watch();
+    let members = watch.borrow();
+    let (census, servers) =
+        (Census::of(&members, &server.profile.datacenter), mode::servers(&members));
+    let with_setting = |is_set: bool| {
+        let found = servers.iter().filter(|own| own.alive && own.serves_consul_agents == is_set);
+        found.map(|own| own.name.clone()).collect()
+    };
+    let running =
+        members.values().filter(|member| member.status == tribune_gossip::MemberStatus::Alive);
+    let streaming = running.filter_map(|member| member.tags.get(STREAMING_AGENT));
+    ConsulFacts {
+        living_servers: census.living_servers().map(str::to_owned).collect(),
+        could_elect: census.rivals == Rivals::Electable,
+        has_failed_servers: census.consul_servers.iter().any(|server| !server.is_alive),
+        has_clients: !census.consul_clients.is_empty(),
+        serving: with_setting(true),
+        not_serving: with_setting(false),
+        streaming: streaming.map(str::to_owned).collect(),
+    }
 }
 
 fn disk_fault(health: DiskHealth) -> Option<DiskFault> {

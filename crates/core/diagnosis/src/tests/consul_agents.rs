@@ -1,0 +1,42 @@
+//! The problems during and after a move from Consul.
+
+use tribune_state::Command;
+use tribune_state::system::{Mode, SystemCommand};
+
+use super::World;
+
+#[test]
+fn a_standby_is_critical_once_no_cluster_serves() {
+    let mut world = World::formed();
+    world.write(Command::System(SystemCommand::Mode(Mode::Withdrawn)));
+    world.consul.living_servers.insert("old1".to_owned());
+    let problem = world.expect(&["warning: This cluster is in standby, and accepts no writes."]);
+    assert_eq!(problem.cause, "the gossip pool has living servers of Consul: old1");
+    let for_others = world.diagnose_with(&[]).problems;
+    assert_eq!(for_others[0].cause, "the gossip pool has living servers of Consul");
+    world.consul.living_servers.clear();
+    world.expect(&["critical: This cluster is in standby, and accepts no writes."]);
+}
+
+#[test]
+fn consul_agents_are_a_problem_only_if_they_are_not_served() {
+    let mut world = World::formed();
+    world.consul.has_clients = true;
+    world.consul.not_serving.insert("new1".to_owned());
+    world.expect(&["critical: Not all servers serve Consul's agents."]);
+    world.consul.serving.insert("new2".to_owned());
+    world.expect(&["warning: Not all servers serve Consul's agents."]);
+    world.consul.not_serving.clear();
+    world.consul.has_failed_servers = true;
+    world.expect(&["critical: Not all servers serve Consul's agents."]);
+    world.write(Command::System(SystemCommand::Mode(Mode::Serving)));
+    world.expect(&[]);
+
+    world.consul.living_servers.insert("old1".to_owned());
+    world.consul.streaming.insert("web1".to_owned());
+    let problem = world.expect(&[
+        "critical: Consul's servers are in the gossip pool.",
+        "critical: Consul's agent on web1 tries to stream.",
+    ]);
+    assert_eq!(problem.nodes.names, ["old1"]);
+}
