@@ -13,14 +13,14 @@ use tribune_certificates::AgentTls;
 use tribune_certificates::expiry::UsedCertificate;
 use tribune_cluster::Cluster;
 use tribune_config::RuntimeConfig;
-use tribune_gossip::{Member, MemberStatus};
+use tribune_gossip::MemberStatus;
 use tribune_http_endpoints::operator::usage;
 use tribune_membership::LanPool;
 use tribune_membership::self_registration::CONSUL_VERSION;
 use tribune_metrics::{ComputedGauge, INTERVAL, Labels, Registry, count_as_f64};
 use tribune_os::clock::unix_time;
 use tribune_os::machine::CpuShares;
-use tribune_replica::agents::{ROLE, ROLE_SERVER};
+use tribune_replica::agents::is_server;
 use tribune_state::View;
 
 /// Adds the gauges of the whole state to a registry. Only a server has that: `state` returns its
@@ -85,8 +85,7 @@ impl Put<'_> {
 fn of_pool(put: &mut Put<'_>, cluster: &dyn Cluster, pool: &LanPool) {
     let mut members = pool.members();
     members.retain(|member| member.status != MemberStatus::Left);
-    let is_server = |member: &&Member| member.tags.get(ROLE) == Some(ROLE_SERVER);
-    let servers = members.iter().filter(is_server).count();
+    let servers = members.iter().filter(|member| is_server(member)).count();
     put.local("members.servers", None, count(servers));
     put.local("members.clients", None, count(members.len() - servers));
     put.local("raft.leader_known", None, cluster.contact().known_leader.into());
@@ -98,7 +97,7 @@ fn of_pool(put: &mut Put<'_>, cluster: &dyn Cluster, pool: &LanPool) {
 /// Servers ask the leader. Client agents are too many for that, so they go by gossip.
 fn estimate_autopilot(put: &mut Put<'_>, cluster: &dyn Cluster, pool: &LanPool) {
     let (status, mut servers) = (cluster.status(), pool.members());
-    servers.retain(|it| it.status == MemberStatus::Alive && it.tags.get(ROLE) == Some(ROLE_SERVER));
+    servers.retain(|it| it.status == MemberStatus::Alive && is_server(it));
     let voters = status.peers.len();
     let alive = if status.leader.is_some() { servers.len().min(voters) } else { 0 };
     put.plain("autopilot.healthy", (alive > 0 && alive == voters).into());

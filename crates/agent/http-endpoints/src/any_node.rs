@@ -14,6 +14,7 @@ use tribune_http_api::audit_sessions::EndingSessions;
 use tribune_http_api::{Api, Call, HttpError, access, options, relay};
 use tribune_http_server::Reply;
 use tribune_http_server::reply::TYPE_JSON;
+use tribune_replica::consul_members::is_consul;
 use tribune_state::acl::{Access, Resource, Rights};
 use tribune_state::catalog::{
     CatalogCommand, CheckRow, CheckStatus, Deregister, NodeRow, Register,
@@ -59,9 +60,17 @@ async fn run(api: &Api, call: &Call, work: NodeWork) -> Result<Reply, HttpError>
     let node = &request.node;
     let members = api.membership.lan.watch();
     let is_it = |name: &str| name.eq_ignore_ascii_case(node.as_str());
-    let status = members.borrow().values().find(|it| is_it(&it.name)).map(|it| it.status);
-    let answer = match status {
+    let member = members.borrow().values().find(|it| is_it(&it.name)).cloned();
+    let answer = match member.as_ref().map(|member| member.status) {
         _ if is_it(&api.config.node.name) => relay::carry_out(api, &request).await,
+        Some(MemberStatus::Alive) if member.as_ref().is_some_and(is_consul) => {
+            let text = format!(
+                "the node {:?} runs Consul's agent, which takes no requests from other nodes: use \
+                 the API of that agent, or replace it with Tribune's",
+                node.as_str()
+            );
+            return Err(HttpError::new(StatusCode::NOT_IMPLEMENTED, text));
+        }
         Some(MemberStatus::Alive) => relay::ask(api, &call.caller, request.clone()).await?,
         // When it comes back, the agent replaces the rows of its node.
         Some(MemberStatus::Failed) if request.work != NodeWork::Deregister => {

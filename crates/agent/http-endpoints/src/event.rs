@@ -14,12 +14,13 @@ use tribune_api::messages;
 use tribune_backup::resync;
 use tribune_cluster::server_call::ServerCall;
 use tribune_cluster::{ClusterError, Read};
-use tribune_gossip::EVENT_BYTES_MAX;
+use tribune_gossip::{ConsulEvent, EVENT_BYTES_MAX};
 use tribune_http_api::meta::{INDEX, mark_filtered};
 use tribune_http_api::options::Options;
 use tribune_http_api::{Api, Call, HttpError, access, lookup, options, relay};
 use tribune_http_server::Reply;
-use tribune_replica::agents::{ROLE, ROLE_SERVER, has_acl};
+use tribune_replica::agents::{ROLE, ROLE_SERVER, has_acl, is_server};
+use tribune_server::NEW_LEADER_EVENT;
 use tribune_state::acl::{Resource, RowFilter};
 use tribune_state::backup::tokens::REPORT_EVENT;
 use tribune_state::catalog::ServiceRow;
@@ -64,6 +65,9 @@ pub async fn fire(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
         return Ok(Reply::json(&event, layout));
     }
     let is_wanted = is_wanted(&api, &filters).await?;
+    if let Some(pool) = api.membership.lan.handle() {
+        pool.copy_event_for_consul(&event.name, &encoded).await;
+    }
     let sent = api.membership.lan.send_event(event.name.clone(), encoded).await;
     let ltime = sent.map_err(|_| ClusterError::Stopping)?;
     if is_wanted {
@@ -75,8 +79,11 @@ pub async fn fire(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
 /// An event passes no server, and starts programs on other nodes. So neither the settings of this
 /// agent nor the permissions that it remembers suffice.
 async fn ask_server(api: &Api, caller: &Caller, name: &str) -> Result<(), HttpError> {
-    let is_server = |member: &&tribune_gossip::Member| member.tags.get(ROLE) == Some(ROLE_SERVER);
-    if !api.membership.agents().iter().filter(is_server).any(has_acl) {
+    // Consul's servers count too: their agents trust the event.
+    let serves = |member: &&tribune_gossip::Member| {
+        is_server(member) || member.tags.get(ROLE) == Some(ROLE_SERVER)
+    };
+    if !api.membership.agents().iter().filter(serves).any(has_acl) {
         return Ok(());
     }
     let rules = match api.cluster.read(query::own_rules(), Read::of(caller)).await {
@@ -101,6 +108,9 @@ pub async fn receive(api: Api, shutdown: CancellationToken) {
             Ok(event) if event.name == resync::EVENT && event.payload.is_empty() => {
                 resync::begin(&api.membership.lan, api.local.clone())
             }
+            Ok(event) if event.name == NEW_LEADER_EVENT && !event.payload.starts_with(b"{") => {
+                resync::begin(&api.membership.lan, api.local.clone())
+            }
             Ok(event) if event.name == REPORT_EVENT && event.payload.is_empty() => {
                 api.security.access.report_request.notify_one()
             }
@@ -119,19 +129,35 @@ pub async fn receive(api: Api, shutdown: CancellationToken) {
 }
 
 async fn remember(api: &Api, received: tribune_gossip::UserEvent) {
-    let tribune_gossip::UserEvent { time, name, payload } = received;
-    // Other programs in the pool have events of their own.
-    let event = serde_json::from_slice::<UserEvent>(&payload).ok();
-    let Some(event) = event.filter(|event| event.version == VERSION) else { return };
+    let Some(event) = decode(received) else { return };
     let is_wanted = async { is_wanted(api, &filters(&event)?).await };
     match is_wanted.await {
-        Ok(true) => api.events.push(UserEvent { name, ltime: time, ..event }),
+        Ok(true) => api.events.push(event),
         Ok(false) => {}
         Err(error) => {
-            let error = &*error.text;
+            let (name, error) = (event.name, &*error.text);
             tracing::warn!(name, error, "ignored a user event: its filters cannot be applied");
         }
     }
+}
+
+/// The event of one of Tribune's or Consul's agents. Other programs in the pool have their own.
+fn decode(received: tribune_gossip::UserEvent) -> Option<UserEvent> {
+    let tribune_gossip::UserEvent { time: ltime, name, payload } = received;
+    if let Some(event) = ConsulEvent::decode(&name, &payload) {
+        return (!event.is_copy).then(|| UserEvent {
+            id: event.id.to_owned(),
+            name: event.name.to_owned(),
+            payload: Base64(event.payload.to_vec().into()),
+            node_filter: event.node_filter.to_owned(),
+            service_filter: event.service_filter.to_owned(),
+            tag_filter: event.tag_filter.to_owned(),
+            version: VERSION,
+            ltime,
+        });
+    }
+    let event = serde_json::from_slice::<UserEvent>(&payload).ok()?;
+    (event.version == VERSION).then_some(UserEvent { name, ltime, ..event })
 }
 
 /// True if an event with these filters is for this agent.

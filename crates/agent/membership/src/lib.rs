@@ -5,6 +5,7 @@
 
 #![deny(clippy::indexing_slicing, clippy::string_slice)]
 
+pub mod consul_agents;
 pub mod free_space;
 pub mod joining;
 pub mod own_cluster;
@@ -17,7 +18,7 @@ pub mod wan_pool;
 use std::collections::BTreeSet;
 use std::fmt::Display;
 use std::future::pending;
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -40,6 +41,7 @@ use tribune_gossip_driver::known_agents::LAN;
 use tribune_gossip_driver::{Gossip, GossipSockets, PoolHandle, Stopped, keys, known_agents};
 use tribune_replica::agents::server_address;
 use tribune_replica::clusters::ClusterTag;
+use tribune_replica::consul_members::Duty;
 use tribune_replica::disk_health::{DISK, DiskHealth};
 use tribune_replica::{agents, clusters};
 use tribune_server::Identity;
@@ -75,6 +77,9 @@ pub struct LanPool {
     has_answer: watch::Sender<bool>,
     /// The names of those that have.
     found: broadcast::Sender<NodeName>,
+    duty: watch::Sender<Duty>,
+    /// The address of the last agent of Consul that has tried to stream.
+    streaming_agent: watch::Sender<Option<IpAddr>>,
 }
 
 /// The most names of found agents that wait for a reader.
@@ -110,6 +115,9 @@ impl LanPool {
         let mut own_tags = self_registration::tags(config, identity);
         let cluster = own_cluster::first_tag(config, identity);
         own_tags.extend(cluster.value().map(|value| (clusters::CLUSTER.to_owned(), value)));
+        if config.join.label.is_empty() && sockets.is_some() {
+            consul_agents::hide(&mut own_tags, config);
+        }
         let tags = Tags::new(&own_tags)?;
         let (gossip, members) = if let Some((bind, sockets)) = sockets {
             let (keyring, key_file) = keyring(config, "lan")?;
@@ -145,6 +153,8 @@ impl LanPool {
             event_time: AtomicU64::new(EVENT_TIME_FIRST),
             has_answer: watch::Sender::default(),
             found: broadcast::Sender::new(FOUND_WAITING_MAX),
+            duty: watch::Sender::default(),
+            streaming_agent: watch::Sender::default(),
         })
     }
 
@@ -322,6 +332,21 @@ impl LanPool {
         }
     }
 
+    /// What the cluster of this server does for Consul's agents, and each change of it.
+    pub fn duty(&self) -> watch::Receiver<Duty> {
+        self.duty.subscribe()
+    }
+
+    /// One of Consul's agents has tried to stream from this server, which cannot serve that.
+    pub fn note_streaming_agent(&self, address: IpAddr) {
+        self.streaming_agent.send_replace(Some(address));
+    }
+
+    /// Why this agent finds no server, if Consul's are the only other ones.
+    pub fn why_only_consul(&self) -> Option<String> {
+        consul_agents::why_only_consul(&self.members.borrow(), &self.name)
+    }
+
     /// Why this agent knows no other; none if it knows some, or has tried none.
     pub fn why_alone(&self) -> Option<String> {
         let (agent, why) = self.handle()?.join_failure()?;
@@ -413,7 +438,7 @@ pub fn keyring(config: &RuntimeConfig, pool: &str) -> Result<(Keyring, Option<Pa
     let JoinConfig { verifies_incoming, verifies_outgoing, .. } = config.join;
     let folder = config.role.data_dir.as_ref();
     let folder = folder.filter(|_| !config.dev && !config.join.disable_keyring_file);
-    let file = folder.map(|folder| folder.join(format!("gossip-keys-{pool}.json")));
+    let file = folder.map(|folder| folder.join(keyring_file(pool)));
     let saved = file.as_deref().map(keys::read).transpose()?.flatten();
     let configured = GossipKey::new(config.encrypt.expose());
     if saved.as_ref().zip(configured.as_ref()).is_some_and(|(saved, key)| !saved.contains(key)) {
@@ -424,6 +449,11 @@ pub fn keyring(config: &RuntimeConfig, pool: &str) -> Result<(Keyring, Option<Pa
     }
     let keys = saved.unwrap_or(Vec::from_iter(configured));
     Ok((Keyring { keys, verifies_incoming, verifies_outgoing }, file))
+}
+
+/// The name of that file within the data directory.
+pub fn keyring_file(pool: &str) -> String {
+    format!("gossip-keys-{pool}.json")
 }
 
 fn timing(config: &JoinConfig) -> Timing {

@@ -24,7 +24,7 @@ use tribune_gossip::{
 use tribune_gossip_driver::keys::PoolKeys;
 use tribune_gossip_driver::known_agents::{KnownServer, WAN};
 use tribune_gossip_driver::{Gossip, GossipSockets, PoolHandle, known_agents};
-use tribune_replica::agents::{PRIMARY, PROMOTION, ROLE, ROLE_SERVER};
+use tribune_replica::agents::{PRIMARY, PROMOTION, is_server};
 use tribune_server::{Identity, Server, copies};
 
 use crate::joining::{JoinError, join_one, keep_joining_agent};
@@ -126,7 +126,12 @@ impl WanPool {
         let interval = config.retry_interval_wan;
         let loss = "no server of another datacenter answers";
         let join = |agent| keep_joining_agent(gossip, agent, interval, has_other, |_| (), loss);
-        let joins = join_all(config.wan_agents.iter().map(|agent| join(agent)));
+        let joins = async {
+            if config.label.is_empty() && !config.wan_agents.is_empty() {
+                crate::consul_agents::await_no_consul_server(lan, datacenter).await;
+            }
+            join_all(config.wan_agents.iter().map(|agent| join(agent))).await
+        };
         let follow = async {
             let mut pause = FIRST_PAUSE;
             loop {
@@ -263,7 +268,7 @@ fn missing(lan: &[Member], wan: &[Member]) -> Vec<SocketAddr> {
     let is_alive = |member: &&Member| member.status == MemberStatus::Alive;
     let known: BTreeSet<&str> = wan.iter().filter(is_alive).map(|member| &*member.name).collect();
     let servers = lan.iter().filter(is_alive);
-    let servers = servers.filter(|member| member.tags.get(ROLE) == Some(ROLE_SERVER));
+    let servers = servers.filter(|member| is_server(member));
     let missing = servers.filter_map(|member| {
         let name = format!("{}.{}", member.name, member.tags.get("dc")?);
         let port = member.tags.get("wan_join_port")?.parse().ok()?;

@@ -190,6 +190,7 @@ impl Cluster for ClientAgent {
                 ServerCall::Datacenters
                 | ServerCall::NameConflicts
                 | ServerCall::Diagnose(_)
+                | ServerCall::Mode(None)
                 | ServerCall::Replication
                 | ServerCall::ClusterTrend
                 | ServerCall::ServiceTrend(_)
@@ -198,7 +199,9 @@ impl Cluster for ClientAgent {
                 | ServerCall::Execute(_, Consistency::Stale)
                 | ServerCall::ExecuteForDns(_, Consistency::Stale)
                 | ServerCall::ExecuteForWatch(_, Consistency::Stale) => RequestKind::Stale,
-                ServerCall::SendEvent { .. } | ServerCall::RemoveDatacenter(_) => RequestKind::Once,
+                ServerCall::SendEvent { .. }
+                | ServerCall::RemoveDatacenter(_)
+                | ServerCall::Mode(Some(_)) => RequestKind::Once,
                 ServerCall::Mesh(ref call) | ServerCall::MeshOfPrimary(ref call) => match **call {
                     MeshCall::Status => RequestKind::Stale,
                     MeshCall::Write(_) | MeshCall::SetCaConfig(_) => RequestKind::Once,

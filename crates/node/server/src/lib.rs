@@ -31,11 +31,14 @@ mod start;
 mod tests;
 
 pub use self::calls::{
-    BackupRequest, CallSettings, DiagnosisState, keep_diagnosing, node_accessor, trends_of,
+    BackupRequest, CallSettings, DiagnosisState, NEW_LEADER_EVENT, await_current, keep_diagnosing,
+    node_accessor, trends_of,
 };
 pub use self::client_agents::accepted::ClientConnections;
 pub use self::connections::RpcConfig;
-pub use self::data_dir::{DataDir, DataDirError, DataDirOptions, DirMonitor};
+pub use self::data_dir::{
+    CONSUL_CLIENT_FILES, CONSUL_SERVER_FILES, DataDir, DataDirError, DataDirOptions, DirMonitor,
+};
 pub use self::handle::Server;
 pub use self::identity::{IDENTITY_FILE, Identity, IdentityError};
 pub use self::start::{NewCluster, ServerConfig, ServerControl, ServerError, start};

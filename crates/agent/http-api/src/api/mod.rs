@@ -296,7 +296,8 @@ impl Api {
             let datacenter = &self.config.node.datacenter;
             return cause.map(|cause| format!("in datacenter {datacenter:?}, {cause}"));
         }
-        let why_alone = self.membership.lan.why_alone();
+        let pool = &self.membership.lan;
+        let why_alone = pool.why_alone().or_else(|| pool.why_only_consul());
         let why_alone = why_alone.filter(|_| !self.cluster.contact().known_leader);
         match (cause, why_alone) {
             (Some(cause), Some(why_alone)) if self.config.role.server => {

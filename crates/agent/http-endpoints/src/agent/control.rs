@@ -14,7 +14,7 @@ use tribune_base::task::boxed;
 use tribune_http_api::options::parse_u64;
 use tribune_http_api::{Api, Call, HttpError, lookup};
 use tribune_http_server::Reply;
-use tribune_replica::agents::{ROLE, ROLE_SERVER};
+use tribune_replica::agents::is_server;
 use tribune_state::system::{LeaveReason, SystemInfo};
 
 use crate::operator;
@@ -119,7 +119,7 @@ pub async fn force_leave(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> 
     let has_left_wan = wan_pool.force_leave(&name, datacenter, is_pruned).await;
     let member = pool.members().into_iter().find(|member| *member.name == *name);
     if let Some(member) = member.filter(|_| !wan) {
-        if member.tags.get(ROLE) == Some(ROLE_SERVER)
+        if is_server(&member)
             && let Some(raft_id) = raft_id(&*lookup::system(&api).await?, &name)
         {
             let reason = if is_pruned { LeaveReason::Pruned } else { LeaveReason::Gone };

@@ -103,7 +103,12 @@ fn member(known: &Member) -> wire::Member {
         known.versions;
     // Programs see the tags that Consul's agents have.
     let tags = known.tags.iter().filter(|(name, _)| !agents::is_own_tag(name));
-    let tags = tags.map(|(name, value)| (name.to_owned(), value.to_owned()));
+    // A server stays one for them while it does not offer itself to Consul's agents.
+    let is_server_role = |name| name == agents::ROLE && agents::is_server(known);
+    let tags = tags.map(|(name, value)| {
+        let value = if is_server_role(name) { agents::ROLE_SERVER } else { value };
+        (name.to_owned(), value.to_owned())
+    });
     wire::Member {
         name: known.name.to_string(),
         addr: known.address.ip().to_string(),

@@ -6,6 +6,7 @@ pub mod copies;
 pub mod datacenter;
 pub mod feature;
 pub mod keyring;
+pub mod mode;
 pub mod snapshot;
 pub mod trends;
 pub mod usage;

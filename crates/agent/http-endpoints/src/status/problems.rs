@@ -99,7 +99,8 @@ async fn without_answer(
     if audience.is_remote {
         return Ok(of_silent_datacenter(datacenter, last_heard_ms(api)));
     }
-    let cause = api.cluster.why_no_leader().await;
+    let cause = api.membership.lan.why_only_consul();
+    let cause = if cause.is_some() { cause } else { api.cluster.why_no_leader().await };
     let cause = cause.as_deref().unwrap_or("no server answers in time");
     Ok(without_servers(datacenter, cause, last_heard_ms(api)))
 }

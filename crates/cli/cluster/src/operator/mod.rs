@@ -6,6 +6,7 @@ pub mod certificates;
 pub mod copies;
 pub mod datacenters;
 pub mod feature;
+pub mod mode;
 pub mod raft;
 pub mod readmit;
 pub mod usage;

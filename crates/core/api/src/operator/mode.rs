@@ -25,6 +25,8 @@ pub struct ModeReport {
     pub consul_servers: Vec<ConsulServer>,
     /// The number of Consul's client agents that are alive in the pool.
     pub consul_clients: u64,
+    /// The names of Tribune's agents in the pool that have not left it, including its servers.
+    pub tribune_agents: Vec<String>,
 }
 
 /// The mode is replicated. It survives restarts and restores, and is in no backup.

@@ -16,6 +16,7 @@ mod recover;
 mod register;
 mod restore;
 mod scale;
+mod standby;
 mod trouble;
 
 use std::path::PathBuf;

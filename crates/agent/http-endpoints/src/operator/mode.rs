@@ -1,0 +1,37 @@
+//! `/v1/operator/mode`: whether the cluster serves or stands by. Consul has no such route.
+
+use std::sync::Arc;
+
+use hyper::StatusCode;
+use tribune_api::operator::mode::{ModeChange, ModeReport};
+use tribune_cluster::ClusterError;
+use tribune_cluster::server_call::{CallOutcome, ServerCall};
+use tribune_http_api::{Api, Call, HttpError, options};
+use tribune_http_server::Reply;
+use tribune_http_server::body::too_large;
+
+/// The limit of a request body, which has the names of a few servers.
+const BODY_BYTES_MAX: usize = 64 << 10;
+
+pub async fn read(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
+    options::own_datacenter(&call.params, &api.config)?;
+    let outcome = api.cluster.call(ServerCall::Mode(None), call.caller).await?;
+    Ok(Reply::json(&report(outcome)?, api.layout(&call.params)))
+}
+
+pub async fn change(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
+    options::own_datacenter(&call.params, &api.config)?;
+    let body = call.body.read(BODY_BYTES_MAX, too_large).await?;
+    let change: ModeChange = serde_json::from_slice(&body)
+        .map_err(|error| HttpError::bad(format!("cannot read the change of the mode: {error}")))?;
+    let outcome = api.cluster.call(ServerCall::Mode(Some(change)), call.caller).await?;
+    Ok(Reply::json(&report(outcome)?, api.layout(&call.params)))
+}
+
+fn report(outcome: CallOutcome) -> Result<ModeReport, HttpError> {
+    match outcome {
+        CallOutcome::Mode(report) => Ok(*report),
+        CallOutcome::Failed(why) => Err(HttpError::new(StatusCode::CONFLICT, why)),
+        _ => Err(ClusterError::UnknownRequest.into()),
+    }
+}

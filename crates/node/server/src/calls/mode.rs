@@ -1,0 +1,285 @@
+//! Reports and changes the mode of the cluster for an operator.
+//!
+//! Invariant: the cluster is not told to serve while one of Consul's servers may still run.
+
+use std::net::SocketAddr;
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use tokio::net::TcpStream;
+use tokio::time::timeout;
+use tribune_api::operator::mode::{self as api, ModeChange, ModeReport, ModeServer};
+use tribune_cluster::server_call::CallOutcome;
+use tribune_cluster::{Cluster, ClusterError, ClusterStatus as _, Read, Write};
+use tribune_gossip::{Member, MemberStatus, Members};
+use tribune_gossip_driver::PoolHandle;
+use tribune_replica::agents::{ROLE, ROLE_SERVER, SERVES_CONSUL, TRIBUNE_ROLE, server_address};
+use tribune_replica::consul_members::{Census, ConsulServer, Duty};
+use tribune_state::acl::Resource;
+use tribune_state::level::LEVEL_STANDBY;
+use tribune_state::system::{Mode, SystemCommand};
+use tribune_state::{Caller, Command, Outcome, Rights, query};
+
+use crate::{Server, access};
+
+/// Consul's agents and Tribune's take this event as a hint to write what they could not before.
+pub const NEW_LEADER_EVENT: &str = "consul:new-leader";
+
+/// A stopped server refuses a connection at once. One whose machine is off costs this time, in
+/// which no cluster serves.
+const PROBE_TIME_MAX: Duration = Duration::from_millis(250);
+/// How long a change waits until the tags of all servers show it.
+const TAGS_WAIT_MAX: Duration = Duration::from_secs(2);
+
+/// Why the mode stays as it is.
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+enum ModeRefusal {
+    #[error(
+        "Consul's server {0:?} is alive in the gossip pool: stop it, and name it as stopped or \
+         wait until it has failed"
+    )]
+    NotNamed(String),
+    #[error("Consul's server {name:?} still accepts connections at {address}: stop it first")]
+    StillAnswers { name: String, address: SocketAddr },
+    #[error(
+        "the pool has Consul's client agents, but the server {0:?} would not answer them: set \
+         serve_consul_agents = true there, and restart it"
+    )]
+    NotServing(String),
+    #[error("a server runs an earlier version, which has no standby: upgrade it first")]
+    EarlierVersion,
+}
+
+pub(super) async fn call(
+    server: &Server,
+    change: Option<ModeChange>,
+    caller: Caller,
+    rights: &Rights,
+) -> Result<CallOutcome, ClusterError> {
+    match change {
+        Some(change) => {
+            rights.require(Resource::Operator.write(""))?;
+            if let Err(why) = carry_out(server, &change, caller).await? {
+                return Ok(CallOutcome::Failed(why.to_string()));
+            }
+        }
+        None => {
+            rights.require(Resource::Operator.read(""))?;
+            if server.contact().known_leader {
+                catch_up(server).await?;
+            }
+        }
+    }
+    Ok(CallOutcome::Mode(Box::new(report(server))))
+}
+
+/// Returns once the state of this server has all that was committed before.
+async fn catch_up(server: &Server) -> Result<(), ClusterError> {
+    let info = <dyn Cluster>::read(server, query::system(), Read::of(&Caller::Server)).await?;
+    // The leader answers for a server that is far behind.
+    if server.view().at() < info.shared().answer().at {
+        Err(ClusterError::NoLeader)
+    } else {
+        Ok(())
+    }
+}
+
+/// Waits until a leader has confirmed the state of this server, and so its mode.
+pub async fn await_current(server: &Server) {
+    while catch_up(server).await.is_err() {
+        tokio::time::sleep(PROBE_TIME_MAX).await;
+    }
+}
+
+async fn carry_out(
+    server: &Server,
+    change: &ModeChange,
+    caller: Caller,
+) -> Result<Result<(), ModeRefusal>, ClusterError> {
+    catch_up(server).await?;
+    if !access::await_level(server, LEVEL_STANDBY).await {
+        return Ok(Err(ModeRefusal::EarlierVersion));
+    }
+    let pool = server.profile.calls.lan.as_ref();
+    if let Some(pool) = pool
+        && let Err(why) = clear_pool(pool, &server.profile.datacenter, change).await
+    {
+        return Ok(Err(why));
+    }
+    let mode = match change.mode {
+        api::Mode::Serving => Mode::Serving,
+        api::Mode::Standby => Mode::Standby,
+        api::Mode::Withdrawn => Mode::Withdrawn,
+    };
+    let command = Command::System(SystemCommand::Mode(mode));
+    let outcome = server.propose(command, Write { caller, ..Write::default() }).await?;
+    if let Outcome::Refused(_) = outcome {
+        return Ok(Err(ModeRefusal::EarlierVersion));
+    }
+    if let Some(pool) = pool.filter(|_| mode != Mode::Standby) {
+        await_tags(pool, mode == Mode::Serving).await;
+        if mode == Mode::Serving && outcome == Outcome::Flag(true) {
+            pool.send_event(NEW_LEADER_EVENT.to_owned(), pool.name().as_bytes().to_vec()).await;
+        }
+    }
+    Ok(Ok(()))
+}
+
+/// Checks that the pool allows the change, and tells it which of Consul's servers have stopped.
+async fn clear_pool(
+    pool: &PoolHandle,
+    datacenter: &str,
+    change: &ModeChange,
+) -> Result<(), ModeRefusal> {
+    let members = pool.watch().borrow().clone();
+    let (census, own_servers) = (Census::of(&members, datacenter), servers(&members));
+    let stopped = stopped_servers(change, &census, &own_servers)?;
+    let probes = stopped.iter().map(|server| probe(server, &own_servers));
+    join_all(probes).await.into_iter().collect::<Result<(), _>>()?;
+    for server in stopped {
+        tracing::info!(server = server.name, "telling all agents that Consul's server has stopped");
+        pool.report_stopped(&server.name).await;
+    }
+    Ok(())
+}
+
+/// Those of Consul's servers that agents must drop: the named ones and, in order to serve, all.
+fn stopped_servers<'a>(
+    change: &ModeChange,
+    census: &'a Census,
+    own_servers: &[ModeServer],
+) -> Result<Vec<&'a ConsulServer>, ModeRefusal> {
+    let is_named = |name: &str| change.stopped.iter().any(|named| named.eq_ignore_ascii_case(name));
+    let all = census.consul_servers.iter();
+    if change.mode != api::Mode::Serving {
+        return Ok(all.filter(|server| is_named(&server.name)).collect());
+    }
+    if let Some(name) = census.living_servers().find(|name| !is_named(name)) {
+        return Err(ModeRefusal::NotNamed(name.to_owned()));
+    }
+    let unfit = own_servers.iter().find(|server| server.alive && !server.serves_consul_agents);
+    match unfit.filter(|_| !census.consul_clients.is_empty()) {
+        Some(server) => Err(ModeRefusal::NotServing(server.name.clone())),
+        None => Ok(all.collect()),
+    }
+}
+
+/// Fails if the server accepts a connection, unless one of Tribune's has taken over its address.
+async fn probe(server: &ConsulServer, own_servers: &[ModeServer]) -> Result<(), ModeRefusal> {
+    let is_taken = |address: &SocketAddr| {
+        own_servers.iter().any(|own| own.alive && own.address == address.to_string())
+    };
+    let Some(address) = server.address.filter(|address| !is_taken(address)) else { return Ok(()) };
+    match timeout(PROBE_TIME_MAX, TcpStream::connect(address)).await {
+        Ok(Ok(_)) => Err(ModeRefusal::StillAnswers { name: server.name.clone(), address }),
+        Ok(Err(_)) | Err(_) => Ok(()),
+    }
+}
+
+/// The report names the servers that have not followed in time.
+async fn await_tags(pool: &PoolHandle, serves: bool) {
+    let has_followed = |server: &ModeServer| match serves {
+        true => server.offered || !server.serves_consul_agents,
+        false => !server.offered,
+    };
+    let have_all =
+        |members: &Members| servers(members).iter().filter(|server| server.alive).all(has_followed);
+    let mut members = pool.watch();
+    drop(timeout(TAGS_WAIT_MAX, members.wait_for(have_all)).await);
+}
+
+fn report(server: &Server) -> ModeReport {
+    let (row, census) = (server.view().mode_row(), census(server));
+    let duty = Duty { mode: row.map(|row| row.mode), rivals: census.rivals };
+    let consul_server = |server: &ConsulServer| api::ConsulServer {
+        name: server.name.clone(),
+        address: server.address.map(|address| address.to_string()).unwrap_or_default(),
+        alive: server.is_alive,
+    };
+    let pool = server.profile.calls.lan.as_ref();
+    ModeReport {
+        mode: match duty.mode {
+            None | Some(Mode::Serving) => api::Mode::Serving,
+            Some(Mode::Standby) => api::Mode::Standby,
+            Some(Mode::Withdrawn) => api::Mode::Withdrawn,
+        },
+        index: row.map_or(0, |row| row.index.0),
+        accepts_writes: duty.accepts_writes(),
+        has_leader: server.contact().known_leader,
+        restored_backup_index: row.and_then(|row| row.restored_backup).map(|index| index.0),
+        servers: pool.map(|pool| servers(&pool.watch().borrow())).unwrap_or_default(),
+        consul_servers: census.consul_servers.iter().map(consul_server).collect(),
+        consul_clients: census.consul_clients.len() as u64,
+        tribune_agents: census.tribune_agents,
+    }
+}
+
+fn census(server: &Server) -> Census {
+    let count = |pool: &PoolHandle| Census::of(&pool.watch().borrow(), &server.profile.datacenter);
+    server.profile.calls.lan.as_ref().map(count).unwrap_or_default()
+}
+
+/// Tribune's servers that have not left.
+pub(super) fn servers(members: &Members) -> Vec<ModeServer> {
+    let server = |member: &Member| {
+        let tag = |name| member.tags.get(name);
+        Some(ModeServer {
+            address: server_address(member)?.to_string(),
+            name: member.name.to_string(),
+            alive: member.status != MemberStatus::Failed,
+            // Consul's agents cannot join a pool with a label, whose servers lack the second tag.
+            offered: tag(ROLE) == Some(ROLE_SERVER) && tag(TRIBUNE_ROLE).is_some(),
+            serves_consul_agents: tag(SERVES_CONSUL).is_some(),
+        })
+    };
+    members
+        .values()
+        .filter(|member| member.status != MemberStatus::Left)
+        .filter_map(server)
+        .collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn consul_server(name: &str, is_alive: bool) -> ConsulServer {
+        ConsulServer { name: name.to_owned(), address: None, is_alive }
+    }
+
+    #[test]
+    fn serving_needs_every_living_server_named_and_servers_for_the_agents() {
+        use api::Mode::{Serving, Withdrawn};
+        let census = Census {
+            consul_servers: vec![consul_server("a", true), consul_server("b", false)],
+            consul_clients: vec![([10, 0, 0, 1], 8301).into()],
+            ..Census::default()
+        };
+        for (mode, named, serves_consul_agents, expected) in [
+            (Serving, "b", true, Err(ModeRefusal::NotNamed("a".to_owned()))),
+            (Serving, "A", true, Ok(vec!["a", "b"])),
+            (Serving, "a", false, Err(ModeRefusal::NotServing("s".to_owned()))),
+            (Withdrawn, "b", false, Ok(vec!["b"])),
+            (Withdrawn, "unknown", false, Ok(vec![])),
+        ] {
+            let change = ModeChange { mode, stopped: vec![named.to_owned()] };
+            let name = "s".to_owned();
+            let own =
+                ModeServer { name, alive: true, serves_consul_agents, ..ModeServer::default() };
+            let names = stopped_servers(&change, &census, &[own])
+                .map(|servers| Vec::from_iter(servers.iter().map(|server| server.name.as_str())));
+            assert_eq!(names, expected, "{change:?}");
+        }
+    }
+
+    #[tokio::test]
+    async fn a_server_that_accepts_connections_has_not_stopped() {
+        let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+        let address = listener.local_addr().unwrap();
+        let server = ConsulServer { address: Some(address), ..consul_server("a", true) };
+        let refusal = ModeRefusal::StillAnswers { name: "a".to_owned(), address };
+        assert_eq!(probe(&server, &[]).await, Err(refusal));
+        let own = ModeServer { address: address.to_string(), alive: true, ..ModeServer::default() };
+        assert_eq!(probe(&server, &[own]).await, Ok(()));
+    }
+}

@@ -1,0 +1,193 @@
+"""What Consul's client agents see when Tribune's servers begin to serve, restart and withdraw."""
+
+import re
+import time
+from collections.abc import Iterator
+from dataclasses import dataclass
+from functools import partial
+from typing import Any
+
+import pytest
+from fleet import Fleet, new_gossip_key, running_fleet
+from node import Node, Program
+
+from harness import ApiError, Sandbox, eventually
+
+MODE = "/v1/operator/mode"
+# Gossip alone would need several seconds to find that a server has failed.
+SWITCH_SECONDS_MAX = 2
+
+
+@dataclass
+class Pool:
+    """One Consul server with its client agents, and three Tribune servers that have joined them."""
+
+    fleet: Fleet
+    old: Node
+    new: list[Node]
+
+    def set_mode(self, mode: str, *stopped: Node) -> Any:
+        return self.new[0].api.put(MODE, {"Mode": mode, "Stopped": [n.name for n in stopped]})
+
+    def wait_until_clients_use(self, servers: list[Node]) -> None:
+        names = {server.name for server in servers}
+        for client in self.fleet.clients:
+            client.process.wait_for(names, partial(listed_servers, client), "its servers")
+
+
+@pytest.fixture(scope="module")
+def pool(sandbox: Sandbox) -> Iterator[Pool]:
+    with running_fleet(sandbox, Program.CONSUL, servers=1, clients=2, is_secure=False) as fleet:
+        (old,) = fleet.servers
+        new = fleet.new_servers(Program.TRIBUNE, "new", 3, {"retry_join": [old.host]})
+        for server in new:
+            server.start()
+        eventually(lambda: len(new[0].api.get("/v1/status/peers")) == 3, "Tribune's cluster")
+        eventually(lambda: new[0].api.get(MODE)["Mode"] == "withdrawn", "the standby")
+        yield Pool(fleet, old, new)
+
+
+def test_a_running_server_of_consul_prevents_serving(pool: Pool) -> None:
+    with pytest.raises(ApiError, match="is alive in the gossip pool"):
+        pool.set_mode("serving")
+    with pytest.raises(ApiError, match="still accepts connections"):
+        pool.set_mode("serving", pool.old)
+
+
+def test_a_restart_in_standby_shows_no_server(pool: Pool) -> None:
+    restart(pool.new[1])
+    for client in pool.fleet.clients:
+        assert 'server="new' not in client.process.log()
+    assert len(pool.old.api.get("/v1/operator/raft/configuration")["Servers"]) == 1
+
+
+def test_a_client_agent_of_tribune_is_told_to_wait_for_the_servers(sandbox: Sandbox) -> None:
+    with running_fleet(sandbox, Program.CONSUL, servers=1, clients=0, is_secure=False) as fleet:
+        early = fleet.new_node(Program.TRIBUNE, "early")
+        settings = {"bind_addr": early.host, "client_addr": early.host, "gossip_label": ""}
+        settings["data_dir"] = str(early.data_dir)
+        early.configure("agent.json", {**settings, "retry_join": [fleet.servers[0].host]})
+        early.start()
+        cause = "only Consul's servers (server-1)"
+        eventually(lambda: cause in early.process.log(), "the cause in the log")
+        assert cause in " ".join(early.run("status", check=False).stdout.split())
+
+
+def test_either_program_changes_the_gossip_key_of_both(sandbox: Sandbox) -> None:
+    with running_fleet(sandbox, Program.CONSUL, servers=1, clients=1) as fleet:
+        (old,) = fleet.servers
+        (new,) = fleet.new_servers(Program.TRIBUNE, "new", 1, {"retry_join": [old.host]})
+        new.start()
+        eventually(lambda: new.api.get(MODE)["Mode"] == "withdrawn", "the standby")
+        eventually(lambda: len(fleet.clients[0].live_members()) == 3, "the server to join")
+        key = fleet.gossip_key
+        for operator in (old, new):
+            previous, key = key, new_gossip_key()
+            for flag in (f"-install={key}", f"-use={key}", f"-remove={previous}"):
+                operator.run("keyring", flag)
+            for node in (old, new):
+                (lan,) = [ring for ring in node.api.get("/v1/operator/keyring") if not ring["WAN"]]
+                assert lan["Keys"] == {key: 3}
+
+
+def test_serving_moves_the_agents_and_the_catalog(pool: Pool) -> None:
+    client, api = pool.fleet.clients[0], pool.new[0].api
+    session = client.api.put("/v1/session/create", {"TTL": "30s"})["ID"]
+    node = client.api.get(f"/v1/catalog/node/{client.name}")["Node"]
+    (health,) = client.api.get(f"/v1/health/node/{client.name}")
+    pool.old.run("snapshot", "save", "old.snap")
+    pool.old.kill()
+    pool.new[0].run("snapshot", "restore", "old.snap")
+    assert api.get(MODE)["RestoredBackupIndex"] >= health["ModifyIndex"]
+
+    began = time.monotonic()
+    report = pool.set_mode("serving", pool.old)
+    pool.wait_until_clients_use(pool.new)
+    assert time.monotonic() - began < SWITCH_SECONDS_MAX
+    assert report["ConsulServers"] == []
+    assert pool.set_mode("serving", pool.old)["Index"] == report["Index"]
+
+    def servers() -> list[str]:
+        return [row["Node"] for row in api.get("/v1/catalog/service/consul")]
+
+    eventually(lambda: servers() == [server.name for server in pool.new], "the new servers only")
+    assert api.get(f"/v1/session/info/{session}")
+    assert api.get(f"/v1/catalog/node/{client.name}")["Node"]["Meta"] == node["Meta"]
+    assert api.get(f"/v1/health/node/{client.name}")[0]["ModifyIndex"] == health["ModifyIndex"]
+    eventually(lambda: api.get("/v1/status/problems")["Status"] == "well", "no problem")
+
+
+def test_events_follow_their_filters_in_both_directions(pool: Pool) -> None:
+    first, second = pool.fleet.clients
+    pool.new[0].run("event", "-name=to-consul", f"-node={first.name}", "a")
+    first.run("event", "-name=to-tribune", f"-node={pool.new[1].name}", "b")
+    pool.new[0].run("event", "-name=last")
+    for node in (first, second, *pool.new):
+        wanted = {"last"} | {first: {"to-consul"}, pool.new[1]: {"to-tribune"}}.get(node, set())
+        wait_for_events(node, wanted)
+
+
+def test_a_request_for_another_node_names_consul(pool: Pool) -> None:
+    with pytest.raises(ApiError, match="runs Consul's agent"):
+        pool.new[0].api.put(f"/v1/node/maintenance/{pool.fleet.clients[0].name}?enable=true", b"")
+
+
+def test_agents_that_leave_or_are_removed_leave_the_catalog(pool: Pool) -> None:
+    leaving, failing = pool.fleet.start_clients(2, {"retry_join": [pool.new[0].host]})
+    del pool.fleet.clients[-2:]
+    api = pool.new[0].api
+    leaving.run("leave")
+    failing.kill()
+    pool.fleet.clients[0].run("force-leave", failing.name)
+
+    def nodes() -> set[str]:
+        return {row["Node"] for row in api.get("/v1/catalog/nodes")}
+
+    eventually(lambda: not nodes() & {leaving.name, failing.name}, "both nodes to go")
+
+
+def test_a_server_offers_itself_again_after_a_restart(pool: Pool) -> None:
+    restart(pool.new[2])
+    eventually(lambda: all(row["Offered"] for row in pool.new[0].api.get(MODE)["Servers"]), "it")
+    pool.set_mode("standby")
+    pool.wait_until_clients_use(pool.new)
+
+
+def test_withdrawn_servers_are_client_agents_to_consul(pool: Pool) -> None:
+    began = time.monotonic()
+    report = pool.set_mode("withdrawn")
+    pool.wait_until_clients_use([])
+    assert time.monotonic() - began < SWITCH_SECONDS_MAX
+    assert not any(server["Offered"] for server in report["Servers"])
+
+    joins = {"retry_join": [pool.new[0].host, pool.fleet.clients[0].host]}
+    (fresh,) = pool.fleet.new_servers(Program.CONSUL, "fresh", 1, joins)
+    fresh.start()
+    pool.wait_until_clients_use([fresh])
+    nodes = {server.name for server in pool.new}
+    eventually(lambda: nodes <= {n["Node"] for n in fresh.api.get("/v1/catalog/nodes")}, "nodes")
+    assert len(fresh.api.get("/v1/operator/raft/configuration")["Servers"]) == 1
+    assert [row["Node"] for row in fresh.api.get("/v1/catalog/service/consul")] == [fresh.name]
+
+
+def restart(server: Node) -> None:
+    server.kill()
+    server.start()
+    eventually(lambda: server.api.get(MODE)["HasLeader"], f"{server} to find its leader")
+
+
+def wait_for_events(node: Node, names: set[str]) -> None:
+    def listed() -> list[str]:
+        return sorted(event["Name"] for event in node.api.get("/v1/event/list"))
+
+    eventually(lambda: listed() == sorted(names), f"{node} to have the events {names}")
+
+
+def listed_servers(client: Node) -> set[str]:
+    """Returns the servers that a Consul agent chooses from. Only its log names them."""
+    servers: set[str] = set()
+    pattern = r'(adding|updating|removing) server: server="(\S+)'
+    for change, name in re.findall(pattern, client.process.log()):
+        servers = servers - {name} if change == "removing" else servers | {name}
+    assert int(client.api.get("/v1/agent/self")["Stats"]["consul"]["known_servers"]) == len(servers)
+    return servers
