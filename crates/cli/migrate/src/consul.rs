@@ -11,6 +11,7 @@ use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use serde::Deserialize;
 use serde::de::{DeserializeOwned, IgnoredAny};
+use serde_json::Value;
 use tokio::time::timeout;
 use tribune_api::operator::keys::PoolKeyring;
 use tribune_cli_base::Failure;
@@ -22,6 +23,7 @@ use crate::failed;
 const ANSWER_TIME_MAX: Duration = Duration::from_secs(10);
 /// The longest time without any bytes of a snapshot. Consul first writes all of it to its disk.
 const SILENCE_MAX: Duration = Duration::from_secs(300);
+const KEYRING_ATTEMPTS_MAX: u32 = 5;
 const ALIVE: i64 = 1;
 const LEFT: i64 = 3;
 /// For AES-256.
@@ -153,14 +155,32 @@ pub(crate) async fn count(client: &Client, path: &str) -> Result<usize, Failure>
 
 /// The gossip keys of the datacenter. The one that most agents encrypt with comes first.
 pub(crate) async fn gossip_keys(client: &Client) -> Result<Vec<String>, Failure> {
-    const PATH: &str = "/v1/operator/keyring";
-    // It takes longer than other reads: the agent asks all members.
-    let answer = client.get(PATH).await.and_then(|body| decode::<Vec<PoolKeyring>>(PATH, &body));
+    let answer = keyring(client, "GET", &Value::Null).await;
     let pools = answer.map_err(failed("Cannot list the gossip keys"))?;
+    let pools: Vec<PoolKeyring> =
+        serde_json::from_value(pools).map_err(failed("The list of gossip keys is invalid"))?;
     let pool = pools.into_iter().find(|pool| !pool.wan).unwrap_or_default();
     let mut keys = Vec::from_iter(pool.keys.into_keys());
     keys.sort_by_key(|key| std::cmp::Reverse(pool.primary_keys.get(key)));
     Ok(keys)
+}
+
+/// The agent asks all members by gossip, and fails if it misses one by chance. Every operation on
+/// the keys can be repeated.
+pub(crate) async fn keyring(
+    client: &Client,
+    method: &'static str,
+    body: &Value,
+) -> Result<Value, Error> {
+    let mut attempts = 1;
+    loop {
+        match raw::send(client, method, "/v1/operator/keyring", "", body).await {
+            Err(error) if error.status() == Some(500) && attempts < KEYRING_ATTEMPTS_MAX => {
+                attempts += 1;
+            }
+            answer => return answer,
+        }
+    }
 }
 
 pub(crate) fn new_gossip_key() -> String {

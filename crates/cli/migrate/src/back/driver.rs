@@ -13,7 +13,7 @@ use tribune_api::operator::mode::Mode;
 use tribune_archive::ConsulVersion;
 use tribune_base::clock::wall_ms;
 use tribune_cli_base::{Console, Failure, Parsed};
-use tribune_client::{Client, raw};
+use tribune_client::Client;
 use tribune_state::catalog::SERVER_SERVICE;
 
 use super::decision::{self, Facts, Progress, Step};
@@ -29,7 +29,8 @@ const JOINS_MAX: usize = 32;
 const JOIN_TIME_MAX: Duration = Duration::from_secs(1);
 /// A second copy repairs what Consul's leader has removed. More would not help.
 const COPIES_MAX: u32 = 3;
-const KEYRING: &str = "/v1/operator/keyring";
+/// How long Consul may take to list all of its servers as alive after the join.
+const HEALTH_TIME_MAX: Duration = Duration::from_secs(15);
 
 struct Driver {
     directory: Directory,
@@ -203,8 +204,7 @@ impl Driver {
 
     async fn change_keys(&self, method: &'static str, keys: &[String]) -> Result<(), Failure> {
         for key in keys {
-            let changed =
-                raw::send(&self.consul, method, KEYRING, "", &json!({ "Key": key })).await;
+            let changed = consul::keyring(&self.consul, method, &json!({ "Key": key })).await;
             changed.map_err(failed("Cannot change the gossip keys of Consul's servers"))?;
         }
         Ok(())
@@ -237,8 +237,30 @@ impl Driver {
             ));
         }
         self.directory.remove(JOURNAL)?;
+        if !self.await_servers_alive().await? {
+            console.error(&format!(
+                "Consul does not list all of its servers as alive. Run `consul join {}` on each \
+                 of them, and check `consul members`",
+                self.agents.first().map(SocketAddr::to_string).unwrap_or_default()
+            ));
+        }
         console.line("Consul's servers serve the datacenter. You can stop Tribune's servers.");
         Ok(())
+    }
+
+    /// Agents remember that servers of these names have left, and may convince the new ones of it.
+    async fn await_servers_alive(&self) -> Result<bool, Failure> {
+        let began = Instant::now();
+        while began.elapsed() < HEALTH_TIME_MAX {
+            let members = consul::members(&self.consul).await?;
+            let mut own =
+                members.iter().filter(|member| self.journal.servers.contains_key(&member.name));
+            if own.all(|server| server.is_alive()) {
+                return Ok(true);
+            }
+            sleep(10 * POLL_INTERVAL).await;
+        }
+        Ok(false)
     }
 
     /// The restored catalog has Tribune's servers as the service `consul`. Consul's leader would

@@ -64,7 +64,8 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     let routes = Routes::new(console.client(flags)?, flags);
     let directory = Directory::open(flags)?;
     let runtime = runtime()?;
-    let survey = runtime.block_on(Survey::read(&routes))?;
+    let mut survey = runtime.block_on(Survey::read(&routes))?;
+    runtime.block_on(survey.read_gossip_keys(&routes.entry))?;
     let (datacenter, servers) = (&survey.entry.config.datacenter, survey.raft.servers.len());
     let clients = survey.clients().count();
     console.line(&format!("Datacenter {datacenter}: {servers} servers, {clients} client agents"));

@@ -116,7 +116,8 @@ impl Drop for TemporaryServer {
 fn start(folder: &Path, datacenter: &str) -> io::Result<(TemporaryServer, Client)> {
     let listen = || TcpListener::bind((Ipv4Addr::LOCALHOST, 0));
     let listeners = [listen()?, listen()?, listen()?];
-    let [http, server, gossip] = listeners.map(|it| it.local_addr().map(|address| address.port()));
+    let [http, server, gossip] =
+        listeners.map(|listener| listener.local_addr().map(|address| address.port()));
     let (http, token) = (http?, uuid::Uuid::new_v4().to_string());
     let config = json!({
         "server": true,

@@ -25,7 +25,7 @@ pub(crate) struct Survey {
     pub is_healthy: bool,
     /// None without access control.
     pub token: Option<OwnToken>,
-    /// Empty without encryption.
+    /// Empty without encryption, and until they are read.
     pub gossip_keys: Vec<String>,
 }
 
@@ -88,13 +88,6 @@ impl Survey {
         let raft = consul::read(client, "/v1/operator/raft/configuration").await?;
         let health = client.get("/v1/operator/autopilot/health").await;
         let leader = reach_leader(routes, &raft).await.map_err(|why| why.text.unwrap_or_default());
-        // Only a server lists the keys.
-        let gossip_keys = match &leader {
-            _ if !entry.stats.is_gossip_encrypted() => Vec::new(),
-            Ok(leader) => consul::gossip_keys(&leader.client).await?,
-            Err(_) if entry.config.server => consul::gossip_keys(client).await?,
-            Err(why) => return Err(Failure::text(why.clone())),
-        };
         Ok(Survey {
             leader,
             raft,
@@ -103,9 +96,20 @@ impl Survey {
             // Consul answers 429 if a server is unhealthy.
             is_healthy: health.is_ok(),
             token,
-            gossip_keys,
+            gossip_keys: Vec::new(),
             entry,
         })
+    }
+
+    /// It asks every agent, so only the plan does this. Only a server lists the keys.
+    pub async fn read_gossip_keys(&mut self, entry: &Client) -> Result<(), Failure> {
+        self.gossip_keys = match &self.leader {
+            _ if !self.entry.stats.is_gossip_encrypted() => Vec::new(),
+            Ok(leader) => consul::gossip_keys(&leader.client).await?,
+            Err(_) if self.entry.config.server => consul::gossip_keys(entry).await?,
+            Err(why) => return Err(Failure::text(why.clone())),
+        };
+        Ok(())
     }
 
     /// Consul's own agents that have not left.
