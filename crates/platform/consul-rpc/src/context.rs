@@ -11,11 +11,11 @@ use tribune_http_api::error::ANSWERS_BUSY;
 use tribune_http_api::options::Options;
 use tribune_http_server::memory::{Transfer, held};
 use tribune_http_server::reply::ANSWER_BYTES_FREE;
-use tribune_pki::{PeerRole, Purpose};
+use tribune_pki::Purpose;
 use tribune_state::acl::Need;
 use tribune_state::filter::{Filter, Model};
 use tribune_state::query::TypedQuery;
-use tribune_state::{Caller, Command, Outcome, Query, Rights, Source};
+use tribune_state::{Caller, Query, Rights, Source};
 
 use crate::msgpack::CodecError;
 use crate::options::CallOptions;
@@ -27,7 +27,6 @@ pub struct Peer {
     pub address: SocketAddr,
     /// With `Purpose::Certificate`, it has shown no certificate, and may only ask for one.
     pub purpose: Purpose,
-    pub role: PeerRole,
 }
 
 #[derive(Clone)]
@@ -160,12 +159,6 @@ impl Context {
     pub fn write_of_keys(&self) -> Write {
         let note = WriteNote { address: Some(self.peer.address.ip()), reason: String::new() };
         Write { note: Some(Box::new(note)), ..self.write() }
-    }
-
-    /// # Errors
-    /// If the cluster fails the write. A refusal is an outcome.
-    pub async fn propose(&self, command: Command) -> Result<Outcome, RpcError> {
-        Ok(self.api.cluster.propose(command, self.write()).await?)
     }
 
     /// The permissions of the caller.

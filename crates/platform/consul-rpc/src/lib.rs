@@ -6,20 +6,20 @@
 
 #![deny(clippy::indexing_slicing, clippy::string_slice)]
 
-pub mod context;
-pub mod dispatch;
-pub mod error;
+mod context;
+mod dispatch;
+mod error;
 mod methods;
-pub mod msgpack;
-pub mod options;
+mod msgpack;
+mod options;
 mod port;
-pub mod reply;
-pub mod route;
-pub mod table;
+mod reply;
+mod route;
+mod table;
 #[cfg(test)]
 mod testing;
 
-pub use self::context::{Context, Peer};
-pub use self::error::RpcError;
+use self::context::{Context, Peer};
+use self::error::RpcError;
 pub use self::port::serve;
-pub use self::reply::{QueryMeta, Reply};
+use self::reply::{QueryMeta, Reply};

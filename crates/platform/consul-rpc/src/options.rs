@@ -27,8 +27,8 @@ pub struct CallOptions {
 }
 
 impl CallOptions {
-    /// Reads them from the arguments of any method. In [`msgpack::Packed`] arguments, the last value
-    /// has them.
+    /// Reads them from the arguments of any method. In [`msgpack::Packed`] arguments, the last
+    /// value has them.
     ///
     /// # Errors
     /// If one of them has another type.

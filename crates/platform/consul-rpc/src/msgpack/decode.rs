@@ -25,7 +25,7 @@ const EXACT_MAX: f64 = 9e15;
 
 /// Reads values one after the other.
 #[derive(Debug)]
-pub struct Decoder<'de> {
+pub(super) struct Decoder<'de> {
     input: &'de [u8],
     depth: usize,
     items_bytes: usize,

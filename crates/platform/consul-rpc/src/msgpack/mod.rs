@@ -20,9 +20,9 @@ use std::fmt::Display;
 
 use bytes::Bytes;
 use serde::de::DeserializeOwned;
-use serde::{Deserialize, Deserializer, Serialize, Serializer};
+use serde::{Serialize, Serializer};
 
-pub use self::decode::Decoder;
+use self::decode::Decoder;
 use self::encode::Encoder;
 
 /// # Errors
@@ -102,22 +102,11 @@ impl Packed {
     pub fn push<T: Serialize + ?Sized>(&mut self, value: &T) -> Result<(), CodecError> {
         append(&mut self.0, value)
     }
-
-    /// Each call of [`Decoder::value`] reads the next one.
-    pub fn values(&self) -> Decoder<'_> {
-        Decoder::new(&self.0)
-    }
 }
 
 impl Serialize for Packed {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         serializer.serialize_bytes(&self.0)
-    }
-}
-
-impl<'de> Deserialize<'de> for Packed {
-    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Packed, D::Error> {
-        Bytes::deserialize(deserializer).map(|bytes| Packed(bytes.into()))
     }
 }
 

@@ -9,7 +9,7 @@ use tribune_api::prepared_query::PreparedQuery;
 use tribune_api::session::Session;
 
 use crate::msgpack::scan::{Scanner, split_value};
-use crate::msgpack::{Packed, decode, encode};
+use crate::msgpack::{decode, encode};
 
 /// # Panics
 /// If a property does not hold.
@@ -18,10 +18,6 @@ pub fn check(bytes: &[u8]) {
     assert_eq!(length_in_pieces(bytes), length);
     if decode::<Value>(bytes).is_ok() {
         assert!(length.is_some(), "only the decoder finds a value");
-    }
-    if let Ok(packed) = decode::<Packed>(bytes) {
-        let mut values = packed.values();
-        while values.value::<Value>().is_ok() {}
     }
     check_encoding::<Value>(bytes);
     check_encoding::<CatalogRegistration>(bytes);

@@ -2,6 +2,7 @@
 
 use proptest::prelude::*;
 use proptest::test_runner::RngSeed;
+use serde::Deserialize;
 use serde_json::{Value, json};
 use tribune_api::duration::GoDuration;
 use tribune_api::duration::json::as_text;

@@ -4,15 +4,17 @@
 //! Invariant: every call whose header can be read gets a reply, unless it is a blocking call and
 //! the agent closes the stream first.
 
+use std::future::poll_fn;
 use std::io::{self, ErrorKind};
-use std::pin::pin;
+use std::pin::{Pin, pin};
 use std::sync::Arc;
+use std::task::{Poll, ready};
 use std::time::{Duration, Instant};
 
 use bytes::Buf as _;
 use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt as _, ReadHalf, WriteHalf};
-use tokio::sync::Semaphore;
+use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio::time::timeout;
 use tokio_util::task::TaskTracker;
 use tribune_http_api::error::ANSWERS_BUSY;
@@ -178,11 +180,10 @@ async fn send(
     rest.advance(room);
     let write = async {
         for frame in first.chunks(FRAME_BYTES_MAX).chain(rest.chunks(FRAME_BYTES_MAX)) {
-            if let Some(credit) = &connection.send_credit {
-                let bytes = u32::try_from(frame.len()).map_err(invalid)?;
-                credit.acquire_many(bytes).await.map_err(invalid)?.forget();
+            match &connection.send_credit {
+                Some(credit) => write_with_credit(writer, frame, credit).await?,
+                None => writer.write_all(frame).await?,
             }
-            writer.write_all(frame).await?;
             transfer.iter().for_each(|transfer| transfer.moved(frame.len()));
         }
         writer.flush().await
@@ -194,6 +195,29 @@ async fn send(
             () = transfer.gives_way() => Err(io::Error::other("the agent reads too slowly")),
         },
     }
+}
+
+/// Queues bytes once the connection has room for them. A stream whose own window is full holds no
+/// credit while it waits, so that it keeps no other stream waiting.
+async fn write_with_credit(
+    writer: &mut (impl AsyncWrite + Unpin),
+    mut bytes: &[u8],
+    credit: &Semaphore,
+) -> io::Result<()> {
+    while !bytes.is_empty() {
+        let count = u32::try_from(bytes.len()).map_err(invalid)?;
+        let mut permits = Some(credit.acquire_many(count).await.map_err(invalid)?);
+        let attempt = poll_fn(|context| {
+            // The window has opened since the first poll: the next attempt needs credit again.
+            let Some(mut permits) = permits.take() else { return Poll::Ready(Ok(0)) };
+            let written = ready!(Pin::new(&mut *writer).poll_write(context, bytes))?;
+            permits.split(written).into_iter().for_each(SemaphorePermit::forget);
+            Poll::Ready(io::Result::Ok(written))
+        });
+        let written = attempt.await?;
+        bytes.advance(written);
+    }
+    Ok(())
 }
 
 /// Counts the memory of a long reply until it is sent. A shared one is counted with its answer.

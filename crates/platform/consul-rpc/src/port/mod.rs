@@ -22,7 +22,6 @@ use tokio_util::sync::CancellationToken;
 use tribune_base::task::{Task, boxed};
 use tribune_http_api::ApiHandle;
 use tribune_metrics::count_as_f64;
-use tribune_pki::PeerRole;
 use tribune_rpc::{ConsulConnection, ConsulProtocol, ReportedAddresses, consul_node_at};
 use tribune_server::Server;
 
@@ -115,8 +114,7 @@ impl Port {
         stream.move_here()?;
         let mut address = stream.socket().peer_addr()?;
         address.set_ip(address.ip().to_canonical());
-        let role = session.admitted.clone().map_or(PeerRole::Any, |(_, role)| role);
-        let peer = Arc::new(Peer { address, purpose: protocol.purpose(), role });
+        let peer = Arc::new(Peer { address, purpose: protocol.purpose() });
         let work = match protocol {
             ConsulProtocol::Calls => boxed(multiplex::serve(self, peer, stream)),
             ConsulProtocol::Snapshot => boxed(snapshot::serve(self, peer, stream)),

@@ -84,7 +84,8 @@ async fn serve_stream(
         Err(error) => Err(error),
     };
     if let Err(error) = ended {
-        tracing::debug!(address = %connection.peer.address, %error, "closed a stream of a Consul agent");
+        let address = connection.peer.address;
+        tracing::debug!(%address, %error, "closed a stream of a Consul agent");
     }
 }
 

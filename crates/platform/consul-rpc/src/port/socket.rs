@@ -26,9 +26,7 @@ pub(super) struct Socket {
     unsent: Vec<u8>,
     /// True from a write until the next complete flush.
     needs_flush: bool,
-    /// True while yamux has a frame for which there is no room.
-    is_full: bool,
-    /// A stream takes one permit for each byte before it queues a frame.
+    /// A stream takes one permit for each byte that it queues. They return in `poll_write`.
     pub send_credit: Arc<Semaphore>,
     /// Set whenever bytes arrive.
     pub has_received: Arc<AtomicBool>,
@@ -40,7 +38,6 @@ impl Socket {
             stream: BufReader::with_capacity(IDLE_BYTES_MAX, stream),
             unsent: Vec::new(),
             needs_flush: false,
-            is_full: false,
             send_credit: Arc::new(Semaphore::new(QUEUED_BYTES_MAX)),
             has_received: Arc::default(),
         }
@@ -67,10 +64,8 @@ impl futures_util::AsyncRead for Socket {
         context: &mut Context<'_>,
         buffer: &mut [u8],
     ) -> Poll<io::Result<usize>> {
-        if self.poll_send(context)?.is_ready() && !self.is_full {
+        if self.poll_send(context)?.is_ready() {
             self.unsent.shrink_to(IDLE_BYTES_MAX);
-            let used = QUEUED_BYTES_MAX.saturating_sub(self.send_credit.available_permits());
-            self.send_credit.add_permits(used);
         }
         let mut buffer = ReadBuf::new(buffer);
         ready!(Pin::new(&mut self.stream).poll_read(context, &mut buffer))?;
@@ -85,11 +80,12 @@ impl futures_util::AsyncWrite for Socket {
         context: &mut Context<'_>,
         bytes: &[u8],
     ) -> Poll<io::Result<usize>> {
-        self.is_full =
-            self.unsent.len() >= WRITE_BYTES_MAX && self.poll_send(context)?.is_pending();
-        if self.is_full {
-            return Poll::Pending;
+        if self.unsent.len() >= WRITE_BYTES_MAX {
+            ready!(self.poll_send(context))?;
         }
+        // The headers of frames have taken no permits.
+        let taken = QUEUED_BYTES_MAX.saturating_sub(self.send_credit.available_permits());
+        self.send_credit.add_permits(taken.min(bytes.len()));
         self.unsent.extend_from_slice(bytes);
         self.needs_flush = true;
         Poll::Ready(Ok(bytes.len()))

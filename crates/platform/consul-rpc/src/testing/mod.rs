@@ -24,8 +24,8 @@ use tribune_http_endpoints::ROUTES;
 use tribune_log::Log;
 use tribune_membership::{LanPool, self_registration};
 use tribune_metrics::Registry;
+use tribune_pki::Purpose;
 use tribune_pki::built_in::{self, Lifetimes};
-use tribune_pki::{PeerRole, Purpose};
 use tribune_server::mesh::{MeshSettings, MeshState};
 use tribune_server::{
     CallSettings, Identity, NewCluster, RpcConfig, Server, ServerConfig, ServerControl,
@@ -101,7 +101,7 @@ impl TestServer {
         arguments: &impl Serialize,
     ) -> Result<Vec<u8>, RpcError> {
         let address = ([127, 0, 0, 4], 40_000).into();
-        let peer = Arc::new(Peer { address, purpose: Purpose::Requests, role: PeerRole::Any });
+        let peer = Arc::new(Peer { address, purpose: Purpose::Requests });
         let arguments = msgpack::encode(arguments).unwrap();
         let request = dispatch::Request::new(method, arguments, &peer)?;
         let reply = request.answer(self.api.clone(), &peer).await?;

@@ -64,13 +64,15 @@ fn rest(mut socket: impl Read) -> Vec<u8> {
     bytes
 }
 
+/// The server has a few more of its own.
 fn await_blocking_queries(server: &Agent, count: u32) {
     let waiting = || {
         let metrics = server.get("/v1/agent/metrics?format=prometheus")?;
         let line = metrics.lines().find(|line| line.starts_with("consul_rpc_queries_blocking"));
-        Ok(line.and_then(|line| line.rsplit(' ').next()?.parse().ok()))
+        let all = line.and_then(|line| line.rsplit(' ').next()?.parse::<u32>().ok());
+        Ok(all.is_some_and(|all| (count..count + 10).contains(&all)))
     };
-    wait_until_equal("the blocking queries", &Some(count), waiting).expect("in time");
+    wait_until_equal("the blocking queries", &true, waiting).expect("in time");
 }
 
 #[test]
@@ -138,9 +140,12 @@ fn one_connection_carries_many_blocking_calls_and_long_replies() {
         let value = if key == "watched" { "old" } else { &long };
         agent.call("KVS.Apply", &set(key, value, "")).unwrap().unwrap();
     }
-    // This reply is not read for now, and must hold up no other.
-    let slow = agent.open().unwrap();
-    agent.send(slow, "KVS.List", &json!({"Key": "long/"})).unwrap();
+    // These replies fill their windows and the socket, and must hold up no other.
+    let unread: Vec<_> = (0..60).map(|_| agent.open().unwrap()).collect();
+    for stream in &unread {
+        agent.send(*stream, "KVS.List", &json!({"Key": "long/"})).unwrap();
+    }
+    let slow = unread[0];
 
     let index = agent.call("KVS.Get", &json!({"Key": "watched"})).unwrap().unwrap()["Index"].take();
     let watch = json!({"Key": "watched", "MinQueryIndex": index});
@@ -172,12 +177,14 @@ fn one_connection_carries_many_blocking_calls_and_long_replies() {
 
     let forever = json!({"Key": "watched", "MinQueryIndex": 1 << 30});
     let mut gone = ConsulAgent::new(dial(&command, &[])).unwrap();
-    let stream = gone.open().unwrap();
-    gone.send(stream, "KVS.Get", &forever).unwrap();
-    agent.send(streams[0], "KVS.Get", &forever).unwrap();
-    await_blocking_queries(&server, 2);
+    for reused in &streams[..50] {
+        let stream = gone.open().unwrap();
+        gone.send(stream, "KVS.Get", &forever).unwrap();
+        agent.send(*reused, "KVS.Get", &forever).unwrap();
+    }
+    await_blocking_queries(&server, 100);
     drop(gone);
-    await_blocking_queries(&server, 1);
+    await_blocking_queries(&server, 50);
     server.process.signal(Signal::TERM).unwrap();
     assert_eq!(agent.reply(streams[0]).unwrap().unwrap()["Entries"][0]["Value"], "new");
     server.process.finish().unwrap();
@@ -222,4 +229,25 @@ fn the_connections_of_one_address_are_limited() {
     server.process.wait_for_log("raise limits.rpc_max_conns_per_client").unwrap();
     drop(first);
     wait_until_equal("a free place", &true, || Ok(is_served(dial(&command, &[])))).unwrap();
+}
+
+#[test]
+fn standby_refuses_writes_and_a_withdrawn_server_sends_agents_away() {
+    let metrics = "telemetry { prometheus_retention_time = \"1m\" }";
+    let command = AgentCommand::dev(program_path()).config(&format!("{SERVES}{metrics}"));
+    let server = crate::start(&command);
+    let set_mode = |mode: &str| server.put("/v1/operator/mode", &json!({"Mode": mode}).to_string());
+    let mut agent = ConsulAgent::new(dial(&command, &[])).unwrap();
+    agent.call("KVS.Apply", &set("a", "1", "")).unwrap().unwrap();
+    set_mode("standby").unwrap();
+    let refusal = agent.call("KVS.Apply", &set("a", "2", "")).unwrap().unwrap_err();
+    assert!(refusal.starts_with("No cluster leader"), "{refusal}");
+
+    let streams: Vec<_> = (0..20).map(|_| agent.open().unwrap()).collect();
+    let forever = json!({"Key": "a", "MinQueryIndex": 1 << 30});
+    streams.iter().for_each(|stream| agent.send(*stream, "KVS.Get", &forever).unwrap());
+    await_blocking_queries(&server, 20);
+    set_mode("withdrawn").unwrap();
+    assert_eq!(agent.reply(streams[0]).unwrap().unwrap()["Entries"][0]["Value"], "1");
+    assert_eq!(agent.call("KVS.Get", &forever).unwrap().unwrap_err(), "No cluster leader");
 }
