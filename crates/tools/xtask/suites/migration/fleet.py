@@ -154,6 +154,7 @@ class Fleet:
             config["serve_consul_agents"] = True
         else:
             config["performance"] = {"raft_multiplier": 1 if len(servers) == 1 else 2}
+            config["autopilot"] = {"server_stabilization_time": "1s"}
         if self.is_secure:
             config |= self._certificate("server")
             config |= {"verify_incoming": True, "auto_encrypt": {"allow_tls": True}}

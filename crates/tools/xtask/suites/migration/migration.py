@@ -31,6 +31,7 @@ class Migration:
 
     def start_tribune_servers(self) -> None:
         """Runs `plan`, and starts the servers with the files that it writes."""
+        self._wait_for_consul()
         self.finish(PAGE.block("plan"))
         for server in self.tribune_servers:
             server.config_dir.mkdir(parents=True)
@@ -39,7 +40,7 @@ class Migration:
             server.start()
         api = self.tribune_servers[0].api
         eventually(lambda: len(api.get("/v1/status/peers")) == 3, "Tribune's servers to vote")
-        self._wait_until_healthy(self.tribune_servers)
+        _wait_until_healthy(self.tribune_servers, index_min=0)
 
     def move(self) -> str:
         output = self.finish(PAGE.block("run"))
@@ -48,7 +49,7 @@ class Migration:
 
     def undo_move(self) -> None:
         self.finish(PAGE.block("undo"))
-        self._wait_until_healthy(self.consul_servers)
+        self._wait_for_consul()
 
     def start_empty_consul_servers(self) -> None:
         """Runs `back -prepare`, and starts the old servers with the file that it writes."""
@@ -66,7 +67,7 @@ class Migration:
     def go_back(self) -> str:
         output = self.finish(PAGE.block("back"))
         self.fleet.servers = self.consul_servers
-        self._wait_until_healthy(self.consul_servers)
+        self._wait_for_consul()
         return output
 
     def undo_way_back(self) -> None:
@@ -106,12 +107,11 @@ class Migration:
         env = {"PATH": path, "CONSUL_HTTP_TOKEN": self.fleet.token}
         return self._sandbox.start("migrate", "sh", "-ec", script, env=env)
 
-    def _wait_until_healthy(self, servers: list[Node]) -> None:
-        def tolerates_a_failure() -> bool:
-            health = leader(servers).api.get("/v1/operator/autopilot/health")
-            return bool(health["FailureTolerance"] == 1)
-
-        eventually(tolerates_a_failure, f"{servers} to be healthy")
+    def _wait_for_consul(self) -> None:
+        # Autopilot's report may be seconds old. One that includes this write is current.
+        api = leader(self.consul_servers).api
+        eventually(lambda: api.put("/v1/kv/healthy", str(time.time()).encode()), "a write")
+        _wait_until_healthy(self.consul_servers, api.get("/v1/kv/healthy")[0]["ModifyIndex"])
 
     def _install_programs(self) -> None:
         """Provides `tribune`, and an `ssh` that hands its arguments to this process."""
@@ -122,6 +122,15 @@ class Migration:
         server = self._sandbox.enter_context(_ServiceManager(port, self.consul_servers))
         threading.Thread(target=server.serve_forever, args=(0.1,), daemon=True).start()
         self._sandbox.callback(server.shutdown)
+
+
+def _wait_until_healthy(servers: list[Node], index_min: int) -> None:
+    def is_healthy() -> bool:
+        health = leader(servers).api.get("/v1/operator/autopilot/health")
+        is_current = all(server["LastIndex"] >= index_min for server in health["Servers"])
+        return is_current and health["FailureTolerance"] == 1
+
+    eventually(is_healthy, f"{servers} to be healthy")
 
 
 class _ServiceManager(socketserver.TCPServer):

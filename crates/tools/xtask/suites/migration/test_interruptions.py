@@ -11,7 +11,7 @@ from fleet import running_fleet
 from node import Node, Program
 from probes import Writer
 
-from harness import Sandbox
+from harness import Sandbox, eventually
 from migration import PAGE, Migration
 
 RUN_STEPS = [
@@ -48,6 +48,7 @@ class Witness:
 
     def verify_one_cluster_at_most(self) -> None:
         servers = [*self._migration.consul_servers, *self._migration.tribune_servers]
+        servers = [server for server in servers if not self._is_apart(server)]
         with ThreadPoolExecutor(len(servers)) as threads:
             answers = list(threads.map(self._accepts_write, servers))
         writable = [node for node, accepts in zip(servers, answers, strict=True) if accepts]
@@ -67,15 +68,15 @@ class Witness:
                 is_accepted = connection.getresponse().status == 200
             except OSError:
                 return False
-        if not is_accepted or self._is_apart(node):
-            return False
-        self._acknowledged.add(key)
-        return True
+        if is_accepted:
+            self._acknowledged.add(key)
+        return is_accepted
 
     def _is_apart(self, node: Node) -> bool:
         """Until they join the pool, the new servers of the way back are not part of the fleet."""
-        is_new = node.data_dir.name != "data"
-        return is_new and self._client.name not in node.live_members()
+        if node.data_dir.name == "data" or not node.is_running():
+            return False
+        return self._client.name not in eventually(node.live_members, f"the members of {node}")
 
 
 @pytest.fixture(scope="module")
