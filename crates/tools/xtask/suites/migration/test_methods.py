@@ -120,6 +120,8 @@ SCENARIOS: dict[str, list[Step]] = {
         "PUT /v1/session/renew/SESSION",
         "PUT /v1/kv/lock?acquire=SESSION",
         f"PUT /v1/kv/lock?acquire={UNKNOWN_ID}",
+        "PUT /v1/kv/lock?acquire=",
+        "PUT /v1/kv/free?acquire=",
         "PUT /v1/kv/lock?release=SESSION",
         "PUT /v1/kv/lock?release=SESSION",
         "PUT /v1/kv/lock?acquire=SESSION",
