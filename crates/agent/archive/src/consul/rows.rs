@@ -126,9 +126,9 @@ fn instance(node: &str, mut service: NodeService) -> io::Result<Row> {
 
 /// Most records are keys, so they are read without a JSON value.
 pub(super) fn key(decoder: &mut Decoder<'_>) -> io::Result<Row> {
-    let number = |decoder: &mut Decoder<'_>| match decoder.value()? {
+    let number = |decoder: &mut Decoder<'_>, name: &str| match decoder.value()? {
         Value::Null => Ok(0),
-        value => value.as_u64().ok_or_else(|| invalid("a field is invalid: it must be a number")),
+        value => value.as_u64().ok_or_else(|| invalid(format!("the field {name} is not a number"))),
     };
     let (mut record, mut others) = (KeyRecord::default(), Map::new());
     for _ in 0..decoder.map()? {
@@ -136,10 +136,10 @@ pub(super) fn key(decoder: &mut Decoder<'_>) -> io::Result<Row> {
             b"Key" => record.key = decoder.bytes()?,
             b"Value" => record.value = decoder.bytes()?,
             b"Session" => record.session = decoder.bytes()?,
-            b"Flags" => record.flags = number(decoder)?,
-            b"LockIndex" => record.lock_index = number(decoder)?,
-            b"CreateIndex" => record.create_index = number(decoder)?,
-            b"ModifyIndex" => record.modify_index = number(decoder)?,
+            b"Flags" => record.flags = number(decoder, "Flags")?,
+            b"LockIndex" => record.lock_index = number(decoder, "LockIndex")?,
+            b"CreateIndex" => record.create_index = number(decoder, "CreateIndex")?,
+            b"ModifyIndex" => record.modify_index = number(decoder, "ModifyIndex")?,
             name => _ = others.insert(String::from_utf8_lossy(name).into(), decoder.value()?),
         }
     }

@@ -39,7 +39,8 @@ servers as -http-addr. Writes fail during a short gap.
 If it is interrupted, run it again to continue, or add -undo.
 
     $ {program} migrate back -prepare -tribune-addr=10.0.0.11:8500
-    $ {program} migrate back -tribune-addr=10.0.0.11:8500 -http-addr=10.0.0.1:8500
+    $ {program} migrate back -tribune-addr=10.0.0.11:8500 \\
+        -http-addr=10.0.0.1:8500
 ",
     flags: &[
         Flag::text(

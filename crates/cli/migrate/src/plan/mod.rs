@@ -26,7 +26,7 @@ use crate::{listed, seconds};
 
 pub const COMMAND: Command = Command {
     name: "migrate plan",
-    synopsis: "Checks whether a Consul datacenter can move, and prepares the new servers",
+    synopsis: "Checks a Consul datacenter, and prepares the new servers",
     help: "
 Reads a running Consul datacenter and the configuration files of one of its
 servers, and says what to change before a move. It restores Consul's snapshot
