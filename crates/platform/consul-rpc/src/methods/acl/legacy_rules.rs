@@ -1,8 +1,8 @@
 //! `ACL.GetPolicy`: all rules of a token, in the form of Consul before 1.4.
 //!
-//! An agent before 1.11 uses this after its start, until it notices that the servers are newer. That
-//! form has only rules for prefixes. So a rule for one name becomes a prefix, and each prefix that is
-//! one byte longer gets back what it had without that rule.
+//! An agent before 1.11 uses this after its start, until it notices that the servers are newer.
+//! That form has only rules for prefixes. So a rule for one name becomes a prefix, and each prefix
+//! that is one byte longer gets back what it had without that rule.
 
 use std::collections::BTreeSet;
 
@@ -30,7 +30,7 @@ pub(super) struct TokenSecret {
 #[serde(rename_all = "PascalCase")]
 struct RulesReply {
     e_tag: String,
-    /// The default policy. It never decides, since each kind has a rule for the empty prefix.
+    /// The default policy. The agent takes `acl` only from this, and all else has a rule.
     parent: &'static str,
     policy: LegacyPolicy,
     #[serde(rename = "TTL")]
@@ -42,8 +42,6 @@ struct RulesReply {
 struct LegacyPolicy {
     #[serde(rename = "ID")]
     id: String,
-    #[serde(rename = "ACL")]
-    acl: String,
     keyring: String,
     operator: String,
     agents: Vec<PrefixRule>,
@@ -63,7 +61,6 @@ pub(super) async fn of_token(context: Context, token: TokenSecret) -> Result<Rep
     let single = |resource| access(&verdicts.by_all_rules, resource, b"").to_string();
     let policy = LegacyPolicy {
         id: id.clone(),
-        acl: single(Resource::Acl),
         keyring: single(Resource::Keyring),
         operator: single(Resource::Operator),
         agents: verdicts.rules(Resource::Agent),
@@ -76,7 +73,8 @@ pub(super) async fn of_token(context: Context, token: TokenSecret) -> Result<Rep
     };
     let ttl = context.home.config.security.acl_token_ttl;
     let ttl_ns = u64::try_from(ttl.as_nanos()).unwrap_or_default();
-    Reply::of(&RulesReply { e_tag: id, parent: "deny", policy, ttl_ns })
+    let parent = if rights.allows(Resource::Acl.write("")) { "manage" } else { "deny" };
+    Reply::of(&RulesReply { e_tag: id, parent, policy, ttl_ns })
 }
 
 struct Verdicts<'a> {
@@ -198,7 +196,8 @@ mod tests {
             let sent = verdicts.rules(Resource::Key);
             for name in names.iter().map(String::as_bytes) {
                 let longest = sent.iter().rfind(|rule| name.starts_with(&rule.prefix)).unwrap();
-                prop_assert_eq!(longest.access, access(&verdicts.by_all_rules, Resource::Key, name));
+                let expected = access(&verdicts.by_all_rules, Resource::Key, name);
+                prop_assert_eq!(longest.access, expected);
             }
         }
     }

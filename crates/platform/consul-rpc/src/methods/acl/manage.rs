@@ -6,6 +6,7 @@ use hyper::{Method, StatusCode};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use tribune_api::acl::{AuthMethod, BindingRule, Policy, Role, Token};
+use tribune_api::decode::{Unknown, decode};
 
 use crate::route::RouteRequest;
 use crate::{Context, Reply, RpcError};
@@ -24,12 +25,12 @@ pub(super) trait Noun: Default + Serialize + DeserializeOwned + Send + Sync {
 }
 
 macro_rules! noun {
-    ($row:ident.$id:ident, $path:literal, $list_path:literal, $list_field:literal, $deleted:expr) => {
+    ($row:ident.$id:ident, $path:literal, $list_path:literal, $list:literal, $deleted:expr) => {
         impl Noun for $row {
             const PATH: &'static str = $path;
             const LIST_PATH: &'static str = $list_path;
             const FIELD: &'static str = stringify!($row);
-            const LIST_FIELD: &'static str = $list_field;
+            const LIST_FIELD: &'static str = $list;
 
             fn id(&self) -> &str {
                 &self.$id
@@ -97,7 +98,10 @@ pub(super) async fn list<N: Noun>(context: Context, filter: ListFilter) -> Resul
         }
     }
     let response = request.send().await;
-    let rows = response.json::<Vec<N>>()?;
+    response.check()?;
+    // Unlike serde, this takes null for an empty list, as in the summary of a policy.
+    let rows: Vec<N> = decode(&response.0.body, Unknown::Ignore)
+        .map_err(|why| RpcError::failed(format!("cannot read this server's list: {why}")))?;
     Reply::with_meta(response.meta(), &BTreeMap::from([(N::LIST_FIELD, rows)]))
 }
 

@@ -1,6 +1,6 @@
 //! The methods `ACL.*`.
 //!
-//! Source: recordings of a Consul 1.8.7 client agent and its server, for each route below `/v1/acl/`.
+//! Source: recordings of a Consul 1.8.7 client agent and its server, for each route of `acl/`.
 
 mod legacy_rules;
 mod manage;

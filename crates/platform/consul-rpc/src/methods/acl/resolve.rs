@@ -1,11 +1,13 @@
 //! Gives an agent a token, its roles and its policies, from which it decides on its own data.
 //!
-//! The agent must reach the verdict of the servers, whatever its version is. So a policy has the
-//! rules that the servers have parsed, printed in plain HCL, and a templated policy becomes a link
-//! to a stand-in policy with its rules.
+//! The agent must reach the verdict of the servers, whatever its version is. So its token has one
+//! policy: all rules that hold in this datacenter, as the servers have parsed and merged them.
+//! Old agents do not know templated policies, and when 1.8.7 merges two policies for one token, it
+//! changes what the first allows other tokens. Stored roles and policies are for the tokens that an
+//! agent still has from Consul's servers.
 //! Invariant: without `acl:read`, a token shows only its own roles and policies.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use hyper::StatusCode;
 use serde::de::DeserializeOwned;
@@ -13,19 +15,19 @@ use serde::{Deserialize, Serialize};
 use tribune_api::acl::{Credential, Link, Policy, Role, Token};
 use tribune_cluster::{Consistency, Read};
 use tribune_http_api::{Api, HttpError};
-use tribune_state::acl::templates::Template;
-use tribune_state::acl::{AclKind, AclQuery, AclRow, Denial, Details, Grant, to_hcl};
-use tribune_state::ids::is_same_datacenter;
+use tribune_state::acl::{
+    AclKind, AclQuery, AclRow, Denial, Details, Grant, PolicyDetails, Resource, to_hcl,
+};
 use tribune_state::secret::HIDDEN;
-use tribune_state::{Caller, Source, query};
+use tribune_state::{Caller, Rights, Source, query};
 
 use crate::route::RouteRequest;
 use crate::{Context, QueryMeta, Reply, RpcError};
 
 /// The most roles or policies in one call. Each costs a read.
 const IDS_MAX: usize = 10_000;
-/// Between the template and its variable in the id of a stand-in policy. No stored id contains it.
-const STAND_IN_SEPARATOR: char = ':';
+/// The start of the id of a token's merged policy. A fingerprint of its rules follows.
+const MERGED: &str = "merged-rules-";
 
 #[derive(Default, Deserialize)]
 #[serde(default)]
@@ -60,7 +62,7 @@ pub(super) async fn token(context: Context, name: TokenName) -> Result<Reply, Rp
         IdKind::Secret => match own_token(&context, &context.api, name.id.expose().into()).await? {
             // An agent resolves a token with a stale read. Other reads are for `acl/token/self`.
             Some((row, meta)) if context.options.allow_stale => {
-                (Some(token_for_agent(&row, datacenter)?), meta)
+                (Some(token_for_agent(&context, &row, name.id).await?), meta)
             }
             Some((row, meta)) => (Some(in_api_form(&row)?), meta),
             None => (None, tribune_http_api::meta::Meta::unread().into()),
@@ -108,20 +110,21 @@ async fn own_token(
     }
 }
 
-/// `acl/token/self?stale` shows this too, so identities stay unless an agent would misread them.
-fn token_for_agent(row: &AclRow, datacenter: &str) -> Result<Token, RpcError> {
-    let is_plain = |grant: &Grant| match grant {
-        Grant::Service { datacenters, .. } => {
-            datacenters.is_empty() || datacenters.iter().any(|name| name == datacenter)
-        }
-        Grant::Node { datacenter: name, .. } => name == datacenter,
-        Grant::Link { .. } | Grant::Template { .. } => false,
-    };
-    let mut token: Token = in_api_form(row)?;
-    token.templated_policies.clear();
-    let others = row.grants().iter().filter(|grant| !is_plain(grant));
-    token.policies.extend(others.filter_map(|grant| stand_in_link(grant, datacenter)));
-    Ok(token)
+async fn token_for_agent(
+    context: &Context,
+    row: &AclRow,
+    secret: Credential,
+) -> Result<Token, RpcError> {
+    let rights = context.api.cluster.rights(Caller::Token(secret), Consistency::Stale).await?;
+    let id = merged_id(&rights);
+    Ok(Token {
+        policies: vec![Link { name: id.clone(), id }],
+        roles: Vec::new(),
+        service_identities: Vec::new(),
+        node_identities: Vec::new(),
+        templated_policies: Vec::new(),
+        ..in_api_form(row)?
+    })
 }
 
 #[derive(Default, Deserialize)]
@@ -141,19 +144,8 @@ pub(super) async fn roles(context: Context, Ids { ids }: Ids) -> Result<Reply, R
     let (token, meta) = caller_token(&context, &ids).await?;
     let own = linked_ids(&token, AclKind::Role).collect();
     let rows = own_rows(&context, AclKind::Role, ids, own).await?;
-    let datacenter = &context.home.config.node.datacenter;
-    let roles = rows.iter().map(|row| role_for_agent(row, datacenter));
-    Reply::with_meta(meta, &RolesReply { roles: roles.collect::<Result<_, _>>()? })
-}
-
-/// No user sees this form, so it has only links.
-fn role_for_agent(row: &AclRow, datacenter: &str) -> Result<Role, RpcError> {
-    let mut role: Role = in_api_form(row)?;
-    role.service_identities.clear();
-    role.node_identities.clear();
-    role.templated_policies.clear();
-    role.policies.extend(row.grants().iter().filter_map(|grant| stand_in_link(grant, datacenter)));
-    Ok(role)
+    let roles = rows.iter().map(in_api_form).collect::<Result<_, _>>()?;
+    Reply::with_meta(meta, &RolesReply { roles })
 }
 
 #[derive(Serialize)]
@@ -164,16 +156,20 @@ struct PoliciesReply {
 
 pub(super) async fn policies(context: Context, Ids { mut ids }: Ids) -> Result<Reply, RpcError> {
     let (token, meta) = caller_token(&context, &ids).await?;
+    let merged: Vec<_> = ids.extract_if(.., |id| id.starts_with(MERGED)).collect();
+    let rights = context.home.cluster.rights(context.caller.clone(), Consistency::Stale).await?;
+    // The rules have changed since the agent read the token, so it must read that again.
+    if merged.iter().any(|id| *id != merged_id(&rights)) {
+        return Err(Denial::ServersOnly.into());
+    }
     let mut own: BTreeSet<_> = linked_ids(&token, AclKind::Policy).collect();
-    for id in linked_ids(&token, AclKind::Role) {
+    for id in linked_ids(&token, AclKind::Role).filter(|_| !ids.is_empty()).collect::<Vec<_>>() {
         let role = stored_row(&context, AclKind::Role, id).await?;
         own.extend(role.iter().flat_map(|role| linked_ids(role, AclKind::Policy)));
     }
-    // These follow from their ids, so they tell the caller nothing.
-    let stand_ins: Vec<_> = ids.extract_if(.., |id| id.contains(STAND_IN_SEPARATOR)).collect();
     let mut rows = own_rows(&context, AclKind::Policy, ids, own).await?;
-    rows.extend(stand_ins.iter().filter_map(|id| stand_in_policy(id)));
     let encode = async move {
+        rows.extend(merged.into_iter().map(|id| merged_policy(id, &rights)));
         let policies = rows.into_iter().map(policy_for_agent).collect::<Result<_, _>>()?;
         Reply::with_meta(meta, &PoliciesReply { policies })
     };
@@ -240,23 +236,26 @@ async fn stored_row(
     Ok(rows.first().cloned())
 }
 
-/// For an identity or a templated policy that holds in this datacenter.
-fn stand_in_link(grant: &Grant, datacenter: &str) -> Option<Link> {
-    let (template, variable, datacenters) = grant.template()?;
-    let holds = datacenters.is_empty()
-        || datacenters.iter().any(|name| is_same_datacenter(name, datacenter));
-    let id = format!("{template}{STAND_IN_SEPARATOR}{variable}");
-    holds.then(|| Link { id, name: template.to_owned() })
+/// Tokens with the same rules share the id, and so the agent's cache.
+fn merged_id(rights: &Rights) -> String {
+    format!("{MERGED}{:016x}", rights.fingerprint())
 }
 
-fn stand_in_policy(id: &str) -> Option<AclRow> {
-    let (template, variable) = id.split_once(STAND_IN_SEPARATOR)?;
-    let policy = Policy { id: id.to_owned(), name: template.to_owned(), ..Policy::default() };
-    let mut row = AclRow::from(policy);
-    if let Details::Policy(policy) = &mut row.details {
-        policy.rules = (Template::named(template)?.rules)(variable).into();
+fn merged_policy(id: String, rights: &Rights) -> AclRow {
+    let policies = rights.rules().into_iter().flat_map(|token| &token.policies);
+    let mut merged = BTreeMap::new();
+    for rule in policies.flat_map(|policy| policy.rules.iter()) {
+        // In this order, a rule for intentions follows that of its service.
+        let is_intention = rule.resource == Resource::Intention;
+        let block = if is_intention { Resource::Service } else { rule.resource };
+        let known = merged.entry((block, &rule.name, rule.is_prefix, is_intention)).or_insert(rule);
+        if rule.access > known.access {
+            *known = rule;
+        }
     }
-    Some(row)
+    let rules = merged.into_values().cloned().collect();
+    let policy = PolicyDetails { text: String::new(), rules, datacenters: Vec::new() };
+    AclRow { name: id.clone(), ..AclRow::new(&id, Details::Policy(policy)) }
 }
 
 fn in_api_form<T: DeserializeOwned>(row: &AclRow) -> Result<T, RpcError> {

@@ -69,6 +69,8 @@ async fn only_the_holder_and_those_who_make_tokens_see_a_secret() {
         (&hidden["Token"]["SecretID"], &hidden["Redacted"]),
         (&json!("<hidden>"), &json!(true))
     );
+    let policies = server.call("ACL.PolicyList", &json!({"Token": reader["SecretID"]})).await;
+    assert_eq!(policies.unwrap()["Policies"][2]["Name"], "reader");
     let list = server.call("ACL.TokenList", &json!({"Token": reader["SecretID"]})).await.unwrap();
     assert!(list["Tokens"].as_array().unwrap().iter().all(|row| row["SecretID"] == "<hidden>"));
     for refused in [by_accessor(&json!("")).await, server.call("ACL.TokenList", &json!({})).await] {
@@ -77,21 +79,25 @@ async fn only_the_holder_and_those_who_make_tokens_see_a_secret() {
 }
 
 #[tokio::test]
-async fn a_templated_policy_reaches_an_agent_as_a_policy_if_it_holds_in_its_datacenter() {
+async fn an_agent_gets_one_policy_with_the_rules_that_hold_in_its_datacenter() {
     let server = TestServer::with_acl().await;
+    let name = json!({"Name": "n1"});
     let templated = json!([
-        {"TemplateName": "builtin/node", "TemplateVariables": {"Name": "n1"}, "Datacenters": ["DC1"]},
+        {"TemplateName": "builtin/node", "TemplateVariables": name, "Datacenters": ["DC1"]},
         {"TemplateName": "builtin/nomad-server", "Datacenters": ["dc2"]},
     ]);
     let sent =
         json!({"ACLToken": {"TemplatedPolicies": templated}, "Create": true, "Token": ROOT_TOKEN});
     let made = server.call("ACL.TokenSet", &sent).await.unwrap();
-    assert_eq!(made["TemplatedPolicies"][0]["TemplateVariables"], json!({"Name": "n1"}));
+    assert_eq!(made["TemplatedPolicies"][0]["TemplateVariables"], name);
 
     let token = by_secret(&server, &made["SecretID"]).await;
-    assert_eq!(token["Policies"], json!([{"ID": "builtin/node:n1", "Name": "builtin/node"}]));
-    let wanted = json!({"PolicyIDs": ["builtin/node:n1"], "Token": made["SecretID"]});
-    let reply = server.call("ACL.PolicyResolve", &wanted).await.unwrap();
-    let rules = reply["Policies"][0]["Rules"].as_str().unwrap();
-    assert!(rules.starts_with("\nnode \"n1\" {\n\tpolicy = \"write\""), "{rules}");
+    let resolve = async |secret: &Value| {
+        let wanted = json!({"PolicyIDs": [token["Policies"][0]["ID"]], "Token": secret});
+        server.call("ACL.PolicyResolve", &wanted).await
+    };
+    let rules =
+        "\nnode \"n1\" {\n\tpolicy = \"write\"\n}\nservice_prefix \"\" {\n\tpolicy = \"read\"\n}";
+    assert_eq!(resolve(&made["SecretID"]).await.unwrap()["Policies"][0]["Rules"], rules);
+    assert_eq!(resolve(&json!("anonymous")).await, Err(RpcError::failed("Permission denied")));
 }

@@ -1,6 +1,6 @@
 //! `AutoEncrypt.Sign`: the first certificate of an agent, and the CAs that it is to trust.
 //!
-//! The agent renews it with `ConnectCA.Sign`. It checks servers against the configured CA, as before.
+//! The agent renews it with `ConnectCA.Sign`. It checks servers against the configured CA.
 //! Source: the replies of a Consul 1.8.7 server.
 
 use serde::Serialize;

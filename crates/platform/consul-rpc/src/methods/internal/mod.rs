@@ -38,7 +38,9 @@ async fn all_nodes(context: Context, request: CatalogRequest) -> Result<Reply, R
     request.answer(&context, query::node_infos(), &NODE_INFO, |found| node_dump(found)).await
 }
 
-async fn one_node(context: Context, request: CatalogRequest) -> Result<Reply, RpcError> {
+async fn one_node(mut context: Context, request: CatalogRequest) -> Result<Reply, RpcError> {
+    // The agent sends the filter of its request, but Consul's servers ignore it here.
+    context.options.filter.clear();
     let wanted = query::node_info(request.node_name()?);
     request.answer(&context, wanted, &NODE_INFO, |found| node_dump(found)).await
 }
