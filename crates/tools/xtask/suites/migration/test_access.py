@@ -1,0 +1,168 @@
+"""Consul's agents with a Tribune server: tokens, certificates, and the operator's commands."""
+
+import itertools
+import socket
+import ssl
+import time
+import uuid
+from dataclasses import replace
+from typing import Any
+
+import pytest
+from fleet import Fleet, wait_until_registered
+from node import Node
+
+from harness import ApiError, eventually
+
+# Consul 1.8 would read none of this as the servers do: it has a byte-order mark, for example.
+ODD_RULES = """\ufeffKEY_PREFIX "a" { Policy = "WRITE" }\r
+key "a/\\"${b}é" { policy = "deny" }\r
+mesh = "read"\r
+service "web" { policy = "read" intentions = "write" }"""
+NAMES = ["", "a", "a/", 'a/"${b}é', "web", "web2", "web-sidecar-proxy", "n1", "n12"]
+KINDS = ["acl", "agent", "event", "intention", "key", "keyring", "node", "operator", "service"]
+SHORT_CACHES = {"acl": dict.fromkeys(("token_ttl", "policy_ttl", "role_ttl"), "100ms")}
+
+
+def verdicts(node: Node, secret: str) -> list[tuple[str, str, str]]:
+    """Returns what a token may do. An agent answers this by itself."""
+    allowed = []
+    for kind in KINDS:
+        questions = [
+            {"Resource": kind, "Segment": name, "Access": access}
+            for name, access in itertools.product(NAMES, ("read", "write"))
+        ]
+        api = replace(node.api, token=secret)
+        answers = api.request("POST", "/v1/internal/acl/authorize", questions)
+        allowed += [
+            (kind, row.get("Segment", ""), row["Access"]) for row in answers if row["Allow"]
+        ]
+    return allowed
+
+
+def restart(node: Node, settings: dict[str, Any]) -> None:
+    node.kill()
+    node.configure("test.json", settings)
+    node.start()
+    node.wait_for_http()
+
+
+@pytest.fixture(scope="module")
+def secrets(tribune_fleet: Fleet) -> list[str]:
+    """Tokens with each source of rules."""
+    api = tribune_fleet.servers[0].api
+    api.put("/v1/acl/policy", {"Name": "odd", "Rules": ODD_RULES})
+    deny = 'key_prefix "a/" { policy = "deny" }'
+    api.put("/v1/acl/policy", {"Name": "here", "Rules": deny, "Datacenters": ["DC1"]})
+    api.put("/v1/acl/policy", {"Name": "there", "Rules": deny, "Datacenters": ["dc2"]})
+    node = {"TemplateName": "builtin/node", "TemplateVariables": {"Name": "n1"}}
+    grants: list[dict[str, Any]] = [
+        # This comes first: if the agent merged the two, the node's identity would write services.
+        {"TemplatedPolicies": [node, {"TemplateName": "builtin/nomad-client"}]},
+        {"Policies": [{"Name": "odd"}, {"Name": "here"}]},
+        {"Policies": [{"Name": "odd"}, {"Name": "there"}]},
+        {"Policies": [{"Name": "builtin/global-read-only"}]},
+        {"ServiceIdentities": [{"ServiceName": "web"}]},
+        {"ServiceIdentities": [{"ServiceName": "web", "Datacenters": ["DC1"]}]},
+        {"ServiceIdentities": [{"ServiceName": "web", "Datacenters": ["dc2"]}]},
+        {"NodeIdentities": [{"NodeName": "n1", "Datacenter": "dc1"}]},
+        {"NodeIdentities": [{"NodeName": "n1", "Datacenter": "dc2"}]},
+    ]
+    roles = [api.put("/v1/acl/role", {"Name": uuid.uuid4().hex, **grant}) for grant in grants]
+    tokens = grants + [{"Roles": [{"ID": role["ID"]}], "Local": True} for role in roles]
+    made = [api.put("/v1/acl/token", token)["SecretID"] for token in tokens]
+    return [*made, tribune_fleet.token, "anonymous"]
+
+
+def test_an_agent_reaches_the_verdicts_of_the_server(
+    tribune_fleet: Fleet, secrets: list[str]
+) -> None:
+    server, agent = tribune_fleet.servers[0], tribune_fleet.clients[0]
+    eventually(lambda: agent.live_members()[agent.name]["acls"] == "1", "the agent's ACL mode")
+    for secret in secrets:
+        assert verdicts(agent, secret) == verdicts(server, secret)
+
+
+def test_so_does_an_agent_that_has_just_found_its_servers(
+    tribune_fleet: Fleet, secrets: list[str]
+) -> None:
+    server, agent = tribune_fleet.servers[0], tribune_fleet.clients[0]
+    expected = [verdicts(server, secret) for secret in secrets]
+    config = agent.config_dir / "agent.json"
+    joining = config.read_text()
+    config.write_text(joining.replace(f'"{server.host}"', ""))
+    restart(agent, {"acl": {"tokens": {"agent_master": "recovery"}}})
+    config.write_text(joining)
+    # It asks for tokens in the old form until it looks at the servers' tags, at growing intervals.
+    time.sleep(3.3)
+    replace(agent.api, token="recovery").put(f"/v1/agent/join/{server.host}")
+    eventually(lambda: agent.api.get("/v1/status/leader"), "the agent to use the server")
+    for secret, allowed in zip(secrets, expected, strict=True):
+        found = set(verdicts(agent, secret))
+        assert found <= set(allowed)
+        # That form cannot give `acl:read` without `acl:write`.
+        assert {(kind, access) for kind, _, access in set(allowed) - found} <= {("acl", "read")}
+
+
+def test_an_agent_follows_changes_of_policies_and_tokens(tribune_fleet: Fleet) -> None:
+    server, agent = tribune_fleet.servers[0], tribune_fleet.clients[0]
+    restart(agent, SHORT_CACHES)
+    wait_until_registered(agent)
+    policy = agent.api.put("/v1/acl/policy", {"Name": "p", "Rules": 'keyring = "write"'})
+    token = agent.api.put("/v1/acl/token", {"Policies": [{"Name": "p"}], "ExpirationTTL": "1h"})
+    secret = token["SecretID"]
+
+    def wait_for_the_same() -> None:
+        agent.process.wait_for(verdicts(server, secret), lambda: verdicts(agent, secret), "rules")
+
+    assert ("keyring", "", "write") in verdicts(agent, secret)
+    shown = replace(agent.api, token=secret).get("/v1/acl/token/self")
+    assert shown["ExpirationTime"] == token["ExpirationTime"]
+    agent.api.put(f"/v1/acl/policy/{policy['ID']}", {**policy, "Rules": 'operator = "read"'})
+    wait_for_the_same()
+    agent.api.delete(f"/v1/acl/policy/{policy['ID']}")
+    wait_for_the_same()
+    agent.api.delete(f"/v1/acl/token/{token['AccessorID']}")
+
+    def is_unknown() -> bool:
+        try:
+            verdicts(agent, secret)
+        except ApiError as error:
+            return "403 ACL not found" in str(error)
+        return False
+
+    eventually(is_unknown, "the agent to forget the token")
+
+
+def test_the_commands_of_operators_work(tribune_fleet: Fleet) -> None:
+    server, agent = tribune_fleet.servers[0], tribune_fleet.clients[1]
+    peers = agent.run("operator", "raft", "list-peers").stdout.splitlines()[1].split()
+    assert [peers[0], *peers[2:]] == [server.name, f"{server.host}:8300", "leader", "true", "3"]
+    agent.run("operator", "autopilot", "set-config", "-last-contact-threshold=350ms")
+    assert "Threshold = 350ms" in agent.run("operator", "autopilot", "get-config").stdout
+    (health,) = agent.api.get("/v1/operator/autopilot/health")["Servers"]
+    assert (health["Name"], health["SerfStatus"], health["Leader"]) == (server.name, "alive", True)
+    with pytest.raises(ApiError, match="403 .*Permission denied"):
+        replace(agent.api, token="anonymous").get("/v1/operator/raft/configuration")
+
+
+def test_an_agent_needs_no_ca_file_for_auto_encrypt(tribune_fleet: Fleet) -> None:
+    agent = tribune_fleet.clients[1]
+    restart(
+        agent,
+        {
+            "ca_file": "",
+            "verify_outgoing": False,
+            "verify_server_hostname": False,
+            "ports": {"https": 8501},
+        },
+    )
+    eventually(lambda: agent.api.put("/v1/kv/encrypted", b"1"), "a write through the agent")
+    roots = agent.api.get("/v1/connect/ca/roots")["Roots"]
+    context = ssl.create_default_context(cadata="".join(root["RootCert"] for root in roots))
+    with (
+        socket.create_connection((agent.host, 8501)) as plain,
+        context.wrap_socket(plain, server_hostname="localhost") as connection,
+    ):
+        names = dict((connection.getpeercert() or {})["subjectAltName"])  # type: ignore[arg-type]
+    assert names["URI"].endswith(f"/agent/client/dc/dc1/id/{agent.name}")
