@@ -46,6 +46,16 @@ def test_a_node_changes_hands_without_a_failing_check(tribune_fleet: Fleet) -> N
     assert _consul_files(node) == files
 
 
+def test_a_new_agent_learns_which_label_to_set(pair: Fleet) -> None:
+    node = pair.new_node(Program.TRIBUNE, "new")
+    addresses = {"bind_addr": node.host, "client_addr": node.host}
+    node.configure("agent.json", {"data_dir": str(node.data_dir), **addresses})
+    node.start()
+    node.wait_for_http()
+    for other in (pair.servers[0], pair.clients[0]):
+        assert 'gossip_label = ""' in node.run("join", other.host, check=False).stderr
+
+
 def test_the_two_programs_take_turns(pair: Fleet) -> None:
     server, node = pair.servers[0], pair.clients[0]
     for name in ("kept", "gone-under-tribune", "gone-under-consul"):
@@ -69,16 +79,6 @@ def test_the_two_programs_take_turns(pair: Fleet) -> None:
     _replace(node, Program.TRIBUNE, server)
     assert _services(node) == {"kept", "new-under-tribune", "new-under-consul"}
     assert server.api.get(f"/v1/session/info/{session}")
-
-
-def test_a_new_agent_learns_which_label_to_set(pair: Fleet) -> None:
-    node = pair.new_node(Program.TRIBUNE, "new")
-    addresses = {"bind_addr": node.host, "client_addr": node.host}
-    node.configure("agent.json", {"data_dir": str(node.data_dir), **addresses})
-    node.start()
-    node.wait_for_http()
-    for other in (pair.servers[0], *pair.start_clients(1)):
-        assert 'gossip_label = ""' in node.run("join", other.host, check=False).stderr
 
 
 def test_it_refuses_while_the_servers_are_consuls(consul_fleet: Fleet) -> None:
