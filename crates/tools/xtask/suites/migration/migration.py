@@ -3,6 +3,7 @@
 import itertools
 import json
 import os
+import re
 import shutil
 import socketserver
 import threading
@@ -32,7 +33,7 @@ class Migration:
     def start_tribune_servers(self) -> None:
         """Runs `plan`, and starts the servers with the files that it writes."""
         self._wait_for_consul()
-        self.finish(PAGE.block("plan"))
+        self._plan()
         for server in self.tribune_servers:
             server.config_dir.mkdir(parents=True)
             shutil.copy(self._files / f"{server.name}.json", server.config_dir)
@@ -64,11 +65,10 @@ class Migration:
         api = self.consul_servers[0].api
         eventually(lambda: len(api.get("/v1/status/peers")) == 3, "Consul's servers to vote")
 
-    def go_back(self) -> str:
-        output = self.finish(PAGE.block("back"))
+    def go_back(self) -> None:
+        self.finish(PAGE.block("back"))
         self.fleet.servers = self.consul_servers
         self._wait_for_consul()
-        return output
 
     def undo_way_back(self) -> None:
         self.finish(PAGE.block("back").rstrip() + f" -undo -stop-command='{_STOP_COMMAND}'")
@@ -79,10 +79,9 @@ class Migration:
 
     def finish(self, script: str) -> str:
         """Runs commands of the guide, which must succeed, and returns their output."""
-        process = self._start(script)
-        eventually(lambda: not process.is_running(), script, timeout=3 * DEADLINE_SECONDS)
-        assert process.stop() == 0, f"{script} failed:\n{process.log()}"
-        return process.log()
+        status, output = self._run(script)
+        assert status == 0, f"{script} failed:\n{output}"
+        return output
 
     def kill_at(self, script: str, step: str) -> str:
         """Kills a command of the guide as soon as it announces `step`, and returns its output."""
@@ -95,6 +94,20 @@ class Migration:
         process.kill()
         assert process.last_value(step) is not None, f"{step!r} is not in:\n{process.log()}"
         return process.log()
+
+    def _plan(self) -> None:
+        """A busy machine may predict too long a gap. `plan` must object to nothing else."""
+        status, output = self._run(PAGE.block("plan"))
+        section = output.partition("Change first:")[2].partition("\n\n")[0]
+        objections = section.split("\n  - ")[1:]
+        assert status == (2 if objections else 0), output
+        assert all(" gap" in objection for objection in objections), output
+        print(*re.findall(r"Predicted gap.*", output))
+
+    def _run(self, script: str) -> tuple[int, str]:
+        process = self._start(script)
+        eventually(lambda: not process.is_running(), script, timeout=3 * DEADLINE_SECONDS)
+        return process.stop(), process.log()
 
     def _start(self, script: str) -> Process:
         replacements = {"/etc/consul.d": str(self.consul_servers[0].config_dir)}

@@ -17,7 +17,7 @@ from harness import ApiError, Instance, Sandbox, eventually, fetch, free_port
 
 CENTRAL_DEFAULTS = {"enable_central_service_config": True}
 SUBSETS = {"v1": {"Filter": "Service.Meta.v == 1"}, "v2": {"OnlyPassing": True}}
-ENTRIES = [
+ENTRIES: list[tuple[str, str, dict[str, Any]]] = [
     ("proxy-defaults", "global", {"Config": {"n": [5, 0.5]}, "MeshGateway": {"Mode": "local"}}),
     ("service-defaults", "shop", {"Protocol": "http", "Meta": {"team": "a"}}),
     ("service-resolver", "shop", {"ConnectTimeout": "3s", "Subsets": SUBSETS}),
@@ -134,7 +134,7 @@ def test_sidecars_follow_intentions_and_a_new_root(mesh: Fleet) -> None:
 def test_an_old_agent_denies_what_it_cannot_check(mesh: Fleet) -> None:
     server, agent = mesh.servers[0], mesh.clients[0]
     server.api.write_entry("service-defaults", "admin", Protocol="http")
-    sources = [
+    sources: list[dict[str, Any]] = [
         {"Name": "by-path", "Permissions": BY_PATH},
         {"Name": "of-peer", "Action": "allow", "Peer": "east"},
         {"Name": "plain", "Action": "allow"},

@@ -222,7 +222,7 @@ def dig(fleet: Fleet, question: str) -> list[str]:
 
 def comparable(fields: dict[str, Any]) -> dict[str, Any]:
     """Leaves out indexes, and the virtual addresses that Consul has had since 1.11."""
-    kept = {}
+    kept: dict[str, Any] = {}
     for name, value in fields.items():
         is_empty_address_map = name.endswith("TaggedAddresses") and not value
         if name not in ("CreateIndex", "ModifyIndex", "Index", "consul-virtual"):

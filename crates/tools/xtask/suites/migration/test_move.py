@@ -62,7 +62,7 @@ def test_waiting_servers_stay_out_of_use(migration: Migration, workload: Workloa
 
 def test_the_move_loses_nothing(migration: Migration, workload: Workload) -> None:
     with workload.during("the move"):
-        print(migration.move())
+        migration.move()
     verify_data(migration.fleet, workload)
 
 
@@ -82,13 +82,13 @@ def test_the_way_back_loses_nothing(migration: Migration, workload: Workload) ->
     with workload.during("the start of empty Consul servers"):
         migration.start_empty_consul_servers()
     with workload.during("the way back"):
-        print(migration.go_back())
+        migration.go_back()
     verify_data(migration.fleet, workload)
 
 
 def test_the_fleet_can_move_again(migration: Migration, workload: Workload) -> None:
     with workload.during("the second move"):
-        print(migration.move())
+        migration.move()
     verify_data(migration.fleet, workload)
 
 
