@@ -217,6 +217,8 @@ pub(crate) struct LeaderState {
     pub running: BTreeSet<u64>,
     /// The last entry with which this leader registered itself.
     pub registered_through: u64,
+    /// The last entry with which this leader has finished a restore.
+    pub restored_through: u64,
     pub acl: acl::AclTasks,
     pub tokens: agent_tokens::ReportedTokens,
     pub relays: relay::Relays,

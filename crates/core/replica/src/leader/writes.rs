@@ -7,6 +7,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use bytes::Bytes;
+use tribune_state::backup::BackupCommand;
 use tribune_state::codec::{decode_entry, encode_entry, encoded_bytes};
 use tribune_state::session::{SessionCommand, at_risk};
 use tribune_state::stamp::Origin;
@@ -327,10 +328,13 @@ pub(crate) struct LoggedWrite {
 
 /// True if the limit for entries that are not durable allows another of this size, and no other
 /// server takes over. A new leader applies its own first entries before it admits a write: they may
-/// create the token that is the write's author.
+/// create the token that is the write's author. So it does with a restore, which may start the
+/// delay of a lock although the session of its holder goes on.
 fn log_accepts(context: &WriteContext<'_>, bytes: usize) -> bool {
     let consensus = &context.consensus;
-    if consensus.is_handing_over() || context.apply.at() < context.leader_state.registered_through {
+    let LeaderState { registered_through, restored_through, .. } = *context.leader_state;
+    if consensus.is_handing_over() || context.apply.at() < registered_through.max(restored_through)
+    {
         return false;
     }
     let unsynced_bytes = consensus.unsynced_bytes();
@@ -340,6 +344,9 @@ fn log_accepts(context: &WriteContext<'_>, bytes: usize) -> bool {
 /// Records what a write in the log means for later ones: the mode, and which sessions may end.
 fn note_effects(context: &mut WriteContext<'_>, command: &Command) {
     let sessions = context.apply.view().sessions();
+    if let Command::Backup(BackupCommand::Finish { .. }) = command {
+        context.leader_state.restored_through = context.consensus.last_index();
+    }
     match command {
         Command::System(SystemCommand::Mode(wanted)) => {
             let duty = &mut context.leader_state.duty;
