@@ -17,7 +17,7 @@ use tribune_gossip::Members;
 use tribune_gossip_driver::{Gossip, Stopped};
 use tribune_replica::agents::{self, ROLE, ROLE_CLIENT, SERVES_CONSUL, TRIBUNE_ROLE};
 use tribune_replica::consul_members::{Candidate, Census, Duty, Rivals, is_consul};
-use tribune_server::Server;
+use tribune_server::{NEW_LEADER_EVENT, Server};
 use tribune_state::system::Mode;
 use tribune_state::{Caller, Index, Source, query};
 
@@ -161,7 +161,10 @@ async fn change_role(pool: &LanPool, gossip: &Gossip, offers: bool) -> Result<()
         (true, false) => gossip.announce_tags(tags).await,
         (true, true) => {
             tracing::info!("this server now offers itself to Consul's agents");
-            gossip.announce_tags(tags).await
+            gossip.announce_tags(tags).await?;
+            // A change of tags gives them a server, but does not make them register at once.
+            let name = pool.name.clone().into_bytes();
+            gossip.send_event(NEW_LEADER_EVENT.to_owned(), name).await.map(drop)
         }
         (false, true) => {
             tracing::info!("this server no longer offers itself to Consul's agents");

@@ -146,6 +146,11 @@ impl Duty {
         matches!(self.mode, None | Some(Mode::Serving)) && self.rivals != Rivals::Electable
     }
 
+    /// False if Consul's servers may give the locks of this cluster's sessions to others.
+    pub fn renews_sessions(self) -> bool {
+        self.mode != Some(Mode::Withdrawn) && self.rivals != Rivals::Electable
+    }
+
     /// False if Consul's agents have other servers, or are about to.
     pub fn answers_consul_agents(self) -> bool {
         match self.mode {

@@ -805,3 +805,22 @@ fn a_cluster_with_data_pauses_only_while_consul_could_elect_a_leader() {
         assert_eq!(rig.replica.view().mode(), mode);
     }
 }
+
+#[test]
+fn no_session_is_renewed_while_consul_may_give_its_locks_away() {
+    let mut rig = Rig::at_highest_level();
+    rig.write(node("node1"));
+    let Outcome::SessionCreated(id) = rig.write(session(10_000)) else { panic!("a session") };
+    for (mode, servers, expected) in [
+        (Mode::Standby, 0, Ok(SignalOutcome::Done)),
+        (Mode::Withdrawn, 0, Err(ClusterError::NoLeader)),
+        (Mode::Serving, 1, Ok(SignalOutcome::Done)),
+        (Mode::Serving, 2, Err(ClusterError::NoLeader)),
+    ] {
+        rig.write(change_mode(mode));
+        rig.meet_consul_servers(servers);
+        let signal = Signal::SessionRenew(id);
+        rig.run(vec![Input::Signal { request: RequestId(0), signal }], true);
+        assert_eq!(rig.signalled.pop(), Some(expected), "{mode:?} {servers}");
+    }
+}

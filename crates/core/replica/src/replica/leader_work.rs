@@ -169,6 +169,10 @@ fn carry_out_signal(
     let moment = Moment { now: replica.clock.now(), wall_ms: replica.clock.wall_ms };
     Some(Ok(match signal {
         Signal::TransferLeadership { term, to } => transfer::request(replica, *term, *to)?,
+        // Servers of all versions know this error.
+        Signal::SessionRenew(_) if !state.duty.renews_sessions() => {
+            return Some(Err(ClusterError::NoLeader));
+        }
         Signal::SessionRenew(id) => {
             state.renew_session(replica.clock.now(), replica.log.view(), *id)
         }
