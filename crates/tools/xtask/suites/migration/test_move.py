@@ -13,7 +13,7 @@ from fleet import Fleet, leader, running_fleet
 from node import Node, Program
 from workload import SERVICES, Workload, store_keys
 
-from harness import Sandbox, eventually
+from harness import Load, Sandbox, eventually
 from migration import Migration
 
 CLIENT_COUNT = int(os.environ.get("MIGRATION_CLIENTS", "10"))
@@ -81,7 +81,10 @@ def test_agents_survive_the_loss_of_the_leader(fleet: Fleet, workload: Workload)
 def test_the_way_back_loses_nothing(migration: Migration, workload: Workload) -> None:
     with workload.during("the start of empty Consul servers"):
         migration.start_empty_consul_servers()
-    with workload.during("the way back"):
+    # An agent that restarts with its old `retry_join` does this.
+    path = f"/v1/agent/join/{migration.consul_servers[0].host}"
+    joins = Load(lambda: migration.fleet.clients[-1].api.put(path), workers=1, pause_seconds=0.2)
+    with workload.during("the way back"), joins:
         migration.go_back()
     verify_data(migration.fleet, workload)
 
