@@ -13,7 +13,6 @@ import pytest
 from nomad_agent import HOST_ADDRESS, Nomad
 
 from harness import Agent, Load, Response, Sandbox, eventually, fetch, secure_cluster
-from manual import Page
 
 PROXIES = ("envoy", "tribune")
 each_proxy = pytest.mark.parametrize("proxy", PROXIES)
@@ -30,7 +29,7 @@ def nomad(sandbox: Sandbox, agent: Agent) -> Nomad:
     nomad = Nomad(sandbox, agent)
     nomad.run(Path(__file__).with_name("plain.nomad.hcl").read_text())
     for proxy in PROXIES:
-        defaults = rename(Page("mesh/routing.md").block("defaults.hcl"), proxy)
+        defaults = rename(guide.block("api-defaults.hcl"), proxy)
         agent.run("config", "write", str(sandbox.write("defaults.hcl", defaults)))
         allow(agent, "web", proxy)
         # The tests call the upstream from outside the allocation.
