@@ -171,7 +171,7 @@ pub fn is_of_node(certificate: &CertificateInfo, node: &str) -> bool {
 }
 
 /// False for a wildcard, and for the name of a server in any datacenter.
-fn may_be_of_client(name: &str) -> bool {
+pub fn may_be_of_client(name: &str) -> bool {
     DnsName::try_from(name).is_ok()
         && !name.split('.').any(|label| label.eq_ignore_ascii_case("server"))
 }

@@ -104,7 +104,7 @@ impl TlsFault {
                  one of its CAs"
             ),
             TlsFault::Algorithm => format!(
-                "the certificate of {who} is signed with an algorithm that is weak or not \
+                "the certificate of {who} has a key or a signature that is weak or not \
                  supported, such as SHA-1, Ed448, RSA below 2048 bits, or RSA-PSS with a salt that \
                  is not as long as its hash"
             ),

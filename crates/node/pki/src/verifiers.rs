@@ -9,8 +9,11 @@ use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::server::ParsedCertificate;
 use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
 use rustls::{DigitallySignedStruct, DistinguishedName, Error, RootCertStore, SignatureScheme};
-use tribune_client::tls::chain::{self, Role};
+use tribune_client::tls::chain::{self, ChainError, Role};
 use tribune_client::tls::readable;
+use x509_parser::public_key::PublicKey;
+
+const RSA_MODULUS_BYTES_MIN: usize = 2048 / 8;
 
 /// The peer must prove that it has the key of its certificate.
 macro_rules! verify_signatures {
@@ -22,6 +25,7 @@ macro_rules! verify_signatures {
             signed: &DigitallySignedStruct,
         ) -> Result<HandshakeSignatureValid, Error> {
             verify_tls12_signature(message, &readable(certificate), signed, &self.algorithms)
+                .map_err(|error| with_cause(error, certificate))
         }
 
         fn verify_tls13_signature(
@@ -31,12 +35,24 @@ macro_rules! verify_signatures {
             signed: &DigitallySignedStruct,
         ) -> Result<HandshakeSignatureValid, Error> {
             verify_tls13_signature(message, &readable(certificate), signed, &self.algorithms)
+                .map_err(|error| with_cause(error, certificate))
         }
 
         fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
             self.algorithms.supported_schemes()
         }
     };
+}
+
+/// rustls reports a key that is too short as a bad signature, which would point to the CA.
+fn with_cause(error: Error, certificate: &CertificateDer<'_>) -> Error {
+    let Ok((_, parsed)) = x509_parser::parse_x509_certificate(certificate) else { return error };
+    match parsed.public_key().parsed() {
+        Ok(PublicKey::RSA(key)) if key.modulus.len() < RSA_MODULUS_BYTES_MIN => {
+            ChainError::WeakKey.into()
+        }
+        _ => error,
+    }
 }
 
 /// A service of the mesh is no agent, even if a CA file contains the root of the mesh.
