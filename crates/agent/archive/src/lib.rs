@@ -23,11 +23,15 @@ use tribune_state::backup::RowDecoder;
 
 pub use self::comparison::{Change, Comparison, Difference, Side};
 pub use self::consul::entries::{EntryRequest, put_entry};
+pub use self::consul::head::{Head, HeadInput};
 pub use self::consul::version::ConsulVersion;
-pub use self::consul::write::{convert as convert_for_consul, losses as losses_for_consul};
+pub use self::consul::write::{
+    Converted, convert as convert_for_consul, convert_in_memory as convert_for_consul_in_memory,
+    losses as losses_for_consul,
+};
 use self::container::VERSION;
 pub use self::container::{ArchiveWriter, Meta};
-pub use self::contents::{Contents, Count};
+pub use self::contents::{CA_ROOTS, Contents, Count, INTERNAL_RECORDS, UNUSABLE_AUTH_METHODS};
 use self::error::invalid;
 pub use self::json::to_json;
 pub use self::origin::Origin;

@@ -41,6 +41,8 @@ pub struct CheckedArchive {
     scope: RestoreScope,
     /// True if it has rows that only servers with access control can read.
     has_acl: bool,
+    /// True if it says which of its writes other datacenters have copied.
+    has_lineage: bool,
     /// The level that all servers need for its other rows, if they need one.
     level: Option<Level>,
     /// The tokens, policies and so on. They are sent last, with the tokens that must stay.
@@ -78,6 +80,7 @@ impl CheckedArchive {
         let (mut ranks, mut bytes, mut count) = (std::collections::BTreeMap::new(), Vec::new(), 0);
         let (mut has_acl, mut level, mut unusable) = (false, None, 0);
         let (mut acl, mut origin) = (AclTables::default(), tribune_archive::Origin::default());
+        let mut has_lineage = false;
         let contents = tribune_archive::read(input, &mut |row| {
             origin.add(&row);
             match (&scope, &row) {
@@ -88,6 +91,7 @@ impl CheckedArchive {
                 _ => return Ok(()),
             }
             has_acl |= row.is_secret();
+            has_lineage |= matches!(row, Row::Lineage(_));
             level = level.max(match row {
                 Row::History(_) => Some(LEVEL_HISTORY),
                 Row::Prepared(_) => Some(LEVEL_QUERIES),
@@ -113,8 +117,7 @@ impl CheckedArchive {
         let mut report = contents.report;
         report.other_datacenter = origin.other_than(datacenter);
         if unusable > 0 {
-            let what = "ACL auth methods among these cannot be used to log in: see the agent's log";
-            report.taken.insert(what.to_owned(), unusable);
+            report.taken.insert(tribune_archive::UNUSABLE_AUTH_METHODS.to_owned(), unusable);
         }
         match &scope {
             RestoreScope::All(_) => {}
@@ -126,14 +129,23 @@ impl CheckedArchive {
         if let RestoreScope::All(index) | RestoreScope::Acl(index) = &mut scope {
             *index = Index(report.index);
         }
-        Ok(Self { report, scope, has_acl, level, acl, rows, needs_standby: false })
+        Ok(Self { report, scope, has_acl, has_lineage, level, acl, rows, needs_standby: false })
     }
 
-    /// Lets the indexes after a whole restore be above this one too.
-    pub fn continue_above(&mut self, lowest: Index) {
-        if let RestoreScope::All(index) = &mut self.scope {
-            *index = lowest.max(*index);
+    /// Takes a whole backup to be complete up to this index, so that later indexes are above it.
+    ///
+    /// # Errors
+    /// If other datacenters may have copied writes after the backup's own index. They would then
+    /// not notice that the restore has lost them.
+    pub fn continue_above(&mut self, lowest: Index) -> Result<(), RestoreError> {
+        let RestoreScope::All(index) = &mut self.scope else { return Ok(()) };
+        if self.has_lineage && lowest > *index {
+            let why = "the parameter above is not for a backup of a datacenter that shares rows \
+                       with others";
+            return Err(RestoreError::Unchanged(why.to_owned()));
         }
+        *index = lowest.max(*index);
+        Ok(())
     }
 
     /// What a restore would do now.

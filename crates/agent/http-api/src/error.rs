@@ -15,7 +15,7 @@ use tribune_api::messages;
 use tribune_cluster::ClusterError;
 use tribune_config::policy::PolicyError;
 use tribune_http_server::body::BodyError;
-use tribune_http_server::reply::Reply;
+use tribune_http_server::reply::{ErrorCause, Reply};
 use tribune_mesh_control::ControlError;
 use tribune_mesh_rules::OVER_LIMIT;
 use tribune_state::acl::Denial;
@@ -33,8 +33,8 @@ pub struct HttpError {
     pub hangs_up: bool,
     /// True if the cluster has no leader. The cause is added to the text later.
     pub lacks_leader: bool,
-    /// True if the leader was lost during a write, so that sending it again may apply it twice.
-    pub may_be_applied: bool,
+    /// Tells apart errors that have the same status.
+    pub cause: Option<ErrorCause>,
     /// Why access control refuses the request.
     pub denial: Option<Denial>,
     /// Where a policy is wrong. It goes into a header, since the text is Consul's.
@@ -49,7 +49,7 @@ impl HttpError {
             has_meta: false,
             hangs_up: false,
             lacks_leader: false,
-            may_be_applied: false,
+            cause: None,
             denial: None,
             hint: None,
         }
@@ -84,6 +84,11 @@ impl HttpError {
 
     pub fn hang_up(reason: &'static str) -> Self {
         HttpError { hangs_up: true, ..HttpError::bad(reason) }
+    }
+
+    #[must_use]
+    pub fn because(self, cause: ErrorCause) -> Self {
+        HttpError { cause: Some(cause), ..self }
     }
 
     /// The same error to a read, with the headers of a read.
@@ -150,13 +155,13 @@ impl From<FilterError> for HttpError {
 
 impl From<ClusterError> for HttpError {
     fn from(error: ClusterError) -> Self {
+        let no_leader =
+            HttpError { lacks_leader: true, ..HttpError::internal(messages::NO_LEADER) };
         let status = match error {
-            ClusterError::NoLeader | ClusterError::LeadershipLost => {
-                return HttpError {
-                    lacks_leader: true,
-                    may_be_applied: error == ClusterError::LeadershipLost,
-                    ..HttpError::internal(messages::NO_LEADER)
-                };
+            ClusterError::NoLeader => return no_leader.because(ErrorCause::NoLeader),
+            ClusterError::LeadershipLost => return no_leader.because(ErrorCause::LeadershipLost),
+            ClusterError::Standby => {
+                return HttpError::internal(error.to_string()).because(ErrorCause::Standby);
             }
             ClusterError::Overloaded | ClusterError::TooManyWait | ClusterError::RateLimited => {
                 StatusCode::TOO_MANY_REQUESTS
@@ -164,14 +169,17 @@ impl From<ClusterError> for HttpError {
             ClusterError::Denied(why) => return why.into(),
             ClusterError::TooLarge { .. } => StatusCode::PAYLOAD_TOO_LARGE,
             ClusterError::AnswerTooLong => StatusCode::BAD_REQUEST,
-            ClusterError::Stopping => StatusCode::SERVICE_UNAVAILABLE,
+            ClusterError::Stopping => {
+                let stopping = HttpError::new(StatusCode::SERVICE_UNAVAILABLE, error.to_string());
+                return stopping.because(ErrorCause::Stopping);
+            }
             ClusterError::DiskFull | ClusterError::DiskSpent | ClusterError::Unsaved => {
                 StatusCode::INSUFFICIENT_STORAGE
             }
             // Consul sends 500 for these, and clients decide by the text.
-            ClusterError::NoPathToDatacenter
-            | ClusterError::UnknownRequest
-            | ClusterError::Standby => StatusCode::INTERNAL_SERVER_ERROR,
+            ClusterError::NoPathToDatacenter | ClusterError::UnknownRequest => {
+                StatusCode::INTERNAL_SERVER_ERROR
+            }
         };
         HttpError::new(status, error.to_string())
     }
@@ -213,6 +221,7 @@ impl From<HttpError> for Reply {
     fn from(error: HttpError) -> Self {
         let mut reply = Reply::text(error.status, error.text);
         reply.hangs_up = error.hangs_up;
+        reply.cause = error.cause;
         if let Some(hint) = error.hint {
             reply = reply.with_text(HeaderName::from_static(REASON_HEADER), &hint);
         }

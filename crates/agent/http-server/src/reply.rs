@@ -61,6 +61,20 @@ pub struct Reply {
     pub reading: Option<Reading>,
     /// True to send nothing and close the connection.
     pub hangs_up: bool,
+    /// For a caller within the process. It is not sent.
+    pub cause: Option<ErrorCause>,
+}
+
+/// Why a request has failed, where the status does not tell.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ErrorCause {
+    NoLeader,
+    /// The leader was lost during a write, so that sending it again may apply it twice.
+    LeadershipLost,
+    Standby,
+    Stopping,
+    /// The request names a token that does not exist, which is not the caller's own.
+    MissingToken,
 }
 
 /// The answer that the body was encoded from, and the number of its compressed form.

@@ -143,7 +143,7 @@ async fn sign(
     let (key, signing_request) = built_in::new_key().map_err(ControlError::failed)?;
     let request =
         LeafRequest { service: service.clone(), host_names: host_names.clone(), signing_request };
-    let (pem, trust, index) = sign_request(control, caller, &request).await?;
+    let Signature { pem, trust, index } = sign_request(control, caller, &request).await?;
     let info = CertificateInfo::parse_pem(pem.as_bytes()).pop();
     let leaf = Arc::new(Leaf {
         info: info.ok_or(ClusterError::UnknownRequest)?,
@@ -158,21 +158,36 @@ async fn sign(
     Ok(leaf)
 }
 
-/// The certificate for a request, with the roots and the index at its signing. It waits while the
-/// server signs as fast as it may.
+/// A certificate, with the roots and the index at its signing.
+pub struct Signature {
+    pub pem: String,
+    pub trust: Trust,
+    pub index: Index,
+}
+
+/// The certificate of a service.
 ///
 /// # Errors
-/// If the server refuses the request, or stays at its limit.
+/// As [`await_signature`].
 pub async fn sign_request(
     control: &MeshControl,
     caller: &Caller,
     request: &LeafRequest,
-) -> Result<(String, Trust, Index), ControlError> {
+) -> Result<Signature, ControlError> {
+    await_signature(|| control.call(caller, MeshCall::SignLeaf(request.clone()))).await
+}
+
+/// Repeats a request while the server signs as fast as it may.
+///
+/// # Errors
+/// If the server refuses it, or stays at its limit.
+pub async fn await_signature<F: Future<Output = Result<MeshOutcome, ControlError>>>(
+    request: impl Fn() -> F,
+) -> Result<Signature, ControlError> {
     let began = Instant::now();
     while began.elapsed() < BUSY_TIME_MAX {
-        let outcome = control.call(caller, MeshCall::SignLeaf(request.clone())).await?;
-        if let MeshOutcome::Signed { pem, trust, index } = outcome {
-            return Ok((pem, trust, index));
+        if let MeshOutcome::Signed { pem, trust, index } = request().await? {
+            return Ok(Signature { pem, trust, index });
         }
         let pause_ms = Renewal::busy_pause_ms(whole_ms(began.elapsed()), random_u64());
         sleep(Duration::from_millis(pause_ms)).await;

@@ -24,7 +24,7 @@ pub struct SharedAnswer {
     /// The contact of the server that answered, on a client agent.
     contact: Option<Contact>,
     /// Locked while a request encodes. It holds the encodings that have a name.
-    encoder: Mutex<Vec<(&'static str, Bytes)>>,
+    encoder: Mutex<Vec<(Box<str>, Bytes)>>,
 }
 
 /// The bytes for client agents, with the memory that they need if they are many.
@@ -38,6 +38,9 @@ pub const ANSWER_BYTES_MAX: usize = 64 << 20;
 const COPIED_ENTRIES_BYTES_MAX: usize = 128 << 20;
 
 const LONG_ROWS_BYTES: usize = 64 << 10;
+
+/// The most encodings with a name that one answer keeps. A new one replaces the oldest.
+const NAMED_ENCODINGS_MAX: usize = 64;
 
 /// The number of forms of an answer. The HTTP API numbers them.
 pub const FORMS: usize = 8;
@@ -119,7 +122,7 @@ impl SharedAnswer {
     /// The encoding with this name, if it exists and no request is encoding now.
     pub fn named_encoding(&self, name: &str) -> Option<Bytes> {
         let named = self.encoder.try_lock().ok()?;
-        named.iter().find(|(known, _)| *known == name).map(|(_, bytes)| bytes.clone())
+        named.iter().find(|(known, _)| **known == *name).map(|(_, bytes)| bytes.clone())
     }
 
     /// The encoding with this name, made now if necessary. Protocols other than HTTP name theirs.
@@ -128,16 +131,19 @@ impl SharedAnswer {
     /// That of `render`.
     pub fn encode_as<E>(
         &self,
-        name: &'static str,
+        name: &str,
         render: impl FnOnce() -> Result<Bytes, E>,
     ) -> Result<Bytes, E> {
         let mut named = self.encoder.lock().unwrap_or_else(PoisonError::into_inner);
-        if let Some((_, bytes)) = named.iter().find(|(known, _)| *known == name) {
+        if let Some((_, bytes)) = named.iter().find(|(known, _)| **known == *name) {
             return Ok(bytes.clone());
         }
         let bytes = render()?;
-        self.answer.add_bytes(bytes.len());
-        named.push((name, bytes.clone()));
+        self.answer.add_bytes(name.len() + bytes.len());
+        if named.len() >= NAMED_ENCODINGS_MAX {
+            named.remove(0);
+        }
+        named.push((name.into(), bytes.clone()));
         Ok(bytes)
     }
 

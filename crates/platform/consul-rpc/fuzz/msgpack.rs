@@ -1,5 +1,5 @@
-//! Gives any bytes to the scanner and the decoder. It includes their files, since the crate itself
-//! would bring the whole server into this build.
+//! Gives any bytes to the decoders of calls, entries and events. It includes the files of the
+//! first, since the crate itself would bring the whole server into this build.
 
 #![no_main]
 

@@ -7,16 +7,14 @@ use bytes::Bytes;
 use tribune_cluster::shared_answer::{Rows, SharedAnswer};
 use tribune_cluster::{Consistency, Read, Write, WriteNote};
 use tribune_http_api::Api;
-use tribune_http_api::error::ANSWERS_BUSY;
 use tribune_http_api::options::Options;
-use tribune_http_server::memory::{Transfer, held};
-use tribune_http_server::reply::ANSWER_BYTES_FREE;
 use tribune_pki::Purpose;
 use tribune_state::acl::Need;
 use tribune_state::filter::{Filter, Model};
 use tribune_state::query::TypedQuery;
 use tribune_state::{Caller, Query, Rights, Source};
 
+use crate::memory::count_shared;
 use crate::msgpack::CodecError;
 use crate::options::CallOptions;
 use crate::{QueryMeta, Reply, RpcError};
@@ -83,20 +81,42 @@ impl Context {
         rows: &Rows<T>,
         encode: fn(&T) -> Result<Bytes, CodecError>,
     ) -> Result<Reply, RpcError> {
-        let (answer, method) = (rows.shared(), self.method);
-        let fields = match answer.named_encoding(method) {
-            Some(fields) => fields,
-            None => {
-                let (rows, context) = (rows.share(), self.clone());
-                let work =
-                    move || rows.shared().encode_as(method, || context.reserve(encode(&rows)?));
-                self.work_on(answer, work).await??
-            }
-        };
-        Reply::with_encoded(self.meta(answer), &fields)
+        let handle = rows.share();
+        let fields =
+            self.encoding(rows.shared(), self.method, move || Ok(encode(&handle)?)).await?;
+        Reply::with_encoded(self.meta(rows.shared()), &fields)
     }
 
-    /// The same for a reply that also depends on the arguments of this call.
+    /// The fields of a reply that depends on more than the rows. Calls share them if `variant` is
+    /// the same too, so it must show all else that `encode` uses.
+    ///
+    /// # Errors
+    /// If `encode` fails.
+    pub async fn shared_fields<T: 'static>(
+        &self,
+        rows: &Rows<T>,
+        variant: &str,
+        encode: impl FnOnce(&T) -> Result<Bytes, RpcError> + Send + 'static,
+    ) -> Result<Bytes, RpcError> {
+        let (name, handle) = (format!("{} {variant}", self.method), rows.share());
+        self.encoding(rows.shared(), &name, move || encode(&handle)).await
+    }
+
+    /// [`Context::shared_fields`] as a reply.
+    ///
+    /// # Errors
+    /// If `encode` fails.
+    pub async fn variant_reply<T: 'static>(
+        &self,
+        rows: &Rows<T>,
+        variant: &str,
+        encode: impl FnOnce(&T) -> Result<Bytes, RpcError> + Send + 'static,
+    ) -> Result<Reply, RpcError> {
+        let fields = self.shared_fields(rows, variant, encode).await?;
+        Reply::with_encoded(self.meta(rows.shared()), &fields)
+    }
+
+    /// A reply that no other call is likely to need.
     ///
     /// # Errors
     /// If `encode` fails.
@@ -110,17 +130,19 @@ impl Context {
         Reply::with_encoded(self.meta(rows.shared()), &fields)
     }
 
-    /// Counts the memory of a long shared reply, until its last reader drops it.
-    fn reserve(&self, bytes: Bytes) -> Result<Bytes, RpcError> {
-        if bytes.len() <= ANSWER_BYTES_FREE {
+    async fn encoding(
+        &self,
+        answer: &Arc<SharedAnswer>,
+        name: &str,
+        encode: impl FnOnce() -> Result<Bytes, RpcError> + Send + 'static,
+    ) -> Result<Bytes, RpcError> {
+        if let Some(bytes) = answer.named_encoding(name) {
             return Ok(bytes);
         }
-        let transfer = Arc::new(Transfer::of(self.peer.address));
-        let mut reservation = self.api.budgets.answer_reservation(&transfer);
-        match reservation.grow_to(bytes.len()) || reservation.grow_alone_to(bytes.len()) {
-            true => Ok(held(bytes, reservation)),
-            false => Err(RpcError::Busy(ANSWERS_BUSY.to_owned())),
-        }
+        let (api, address) = (self.api.clone(), self.peer.address);
+        let (handle, name) = (answer.clone(), name.to_owned());
+        let work = move || handle.encode_as(&name, || count_shared(&api, address, encode()?));
+        self.work_on(answer, work).await?
     }
 
     /// Runs `work` here if the answer is short, and else on the threads for long work.

@@ -10,16 +10,19 @@ use std::time::Duration;
 use bytes::Bytes;
 use tokio::time::{Instant, sleep, timeout};
 use tribune_api::duration::GoDuration;
-use tribune_cluster::ClusterError;
+use tribune_cluster::{ClusterError, Consistency};
 use tribune_http_api::Api;
 use tribune_http_api::options::other_datacenter;
+use tribune_http_server::body::BODY_BYTES_FREE;
+use tribune_http_server::memory::held;
 use tribune_pki::Purpose;
 use tribune_state::Caller;
 use tribune_state::acl::SECRET_BYTES_MAX;
 
+use crate::memory::count_arguments;
 use crate::methods::TABLES;
 use crate::options::CallOptions;
-use crate::table::{Method, MethodKind};
+use crate::table::{Method, MethodKind, Work};
 use crate::{Context, Peer, Reply, RpcError};
 
 /// The only method for an agent that has no certificate yet.
@@ -29,6 +32,8 @@ const SIGN_CERTIFICATE: &str = "AutoEncrypt.Sign";
 const HOLD_TIME_MAX: Duration = Duration::from_millis(500);
 /// The pause before a write that standby has refused is proposed again.
 const RETRY_PAUSE: Duration = Duration::from_millis(50);
+/// A blocking call may keep this much of its arguments without counting: more than the usual ones.
+const WAITING_BYTES_FREE: usize = 2 << 10;
 const NO_LEADER: RpcError = RpcError::NoLeader { cause: None };
 
 static METHODS: LazyLock<BTreeMap<&str, &Method>> = LazyLock::new(|| {
@@ -59,6 +64,10 @@ impl Request {
         await_duty(&home).await?;
         let (is_blocking, Request { method, options, arguments }) = (self.is_blocking(), self);
         let mut context = context(home, peer.clone(), method.name, options).await?;
+        if arguments.len() > BODY_BYTES_FREE {
+            Box::pin(check_token(&context)).await?;
+        }
+        let arguments = if is_blocking { for_waiting(&context, arguments)? } else { arguments };
         let result = match method.kind {
             MethodKind::Write => write(method, &context, &arguments).await,
             _ if is_blocking => wait(method, &mut context, &arguments).await,
@@ -78,36 +87,93 @@ impl Request {
     }
 }
 
-async fn run(method: &Method, context: &Context, arguments: &[u8]) -> Result<Reply, RpcError> {
-    let work = (method.handler)(context.clone(), arguments)?;
-    if method.kind == MethodKind::LongRead || !context.options.filter.is_empty() {
+/// Refuses an unknown token, before a call costs much.
+async fn check_token(context: &Context) -> Result<(), RpcError> {
+    if context.rights().await.is_err() {
+        // The token may be newer than the state of this server.
+        context.api.cluster.rights(context.caller.clone(), Consistency::Default).await?;
+    }
+    Ok(())
+}
+
+/// Moves the long arguments of a blocking call to the budget for the parameters of HTTP requests,
+/// so that no write lacks memory for as long as the call waits.
+fn for_waiting(context: &Context, arguments: Bytes) -> Result<Bytes, RpcError> {
+    if arguments.len() <= WAITING_BYTES_FREE {
+        return Ok(arguments);
+    }
+    let budget = &context.home.budgets.targets;
+    let reservation = count_arguments(budget, context.peer.address, arguments.len())?;
+    Ok(held(arguments.to_vec(), reservation))
+}
+
+async fn run(
+    method: &'static Method,
+    context: &Context,
+    arguments: &Bytes,
+) -> Result<Reply, RpcError> {
+    let is_long = method.kind == MethodKind::LongRead
+        || arguments.len() > BODY_BYTES_FREE
+        || !context.options.filter.is_empty();
+    if is_long {
+        let (handle, arguments) = (context.clone(), arguments.clone());
+        let work = async move { decode_and_run(method, &handle, &arguments).await };
         return context.api.long_work.run(work).await?;
     }
-    work.await
+    decode_and_run(method, context, arguments).await
+}
+
+async fn decode_and_run(
+    method: &Method,
+    context: &Context,
+    arguments: &[u8],
+) -> Result<Reply, RpcError> {
+    let Work { reply, items_bytes } = (method.handler)(context.clone(), arguments)?;
+    let (budget, bytes_free) = match context.options.min_query_index {
+        0 => (&context.home.budgets.bodies, BODY_BYTES_FREE),
+        _ => (&context.home.budgets.targets, WAITING_BYTES_FREE),
+    };
+    let _memory = (items_bytes > bytes_free)
+        .then(|| count_arguments(budget, context.peer.address, items_bytes))
+        .transpose()?;
+    reply.await
 }
 
 /// Runs a write, and runs it again if standby ends soon.
-async fn write(method: &Method, context: &Context, arguments: &[u8]) -> Result<Reply, RpcError> {
+async fn write(
+    method: &'static Method,
+    context: &Context,
+    arguments: &Bytes,
+) -> Result<Reply, RpcError> {
     let deadline = Instant::now() + HOLD_TIME_MAX;
     loop {
         match run(method, context, arguments).await {
             Err(RpcError::Standby) if Instant::now() < deadline => sleep(RETRY_PAUSE).await,
-            result => return result,
+            result => return result.map(|reply| Reply { is_of_write: true, ..reply }),
         }
     }
 }
 
 /// Runs a blocking call. It must not go on waiting here once the agents have other servers.
-async fn wait(method: &Method, context: &mut Context, arguments: &[u8]) -> Result<Reply, RpcError> {
+async fn wait(
+    method: &'static Method,
+    context: &mut Context,
+    arguments: &Bytes,
+) -> Result<Reply, RpcError> {
     let mut duty = context.home.membership.lan.duty();
     tokio::select! {
         biased;
-        result = run(method, context, arguments) => return result,
+        result = run(method, context, arguments) => match result {
+            Err(RpcError::NoLeader { .. }) if context.home.cluster.is_superseded() => {}
+            result => return result,
+        },
         true = async { duty.wait_for(|duty| !duty.answers_consul_agents()).await.is_ok() } => {}
     }
     // An agent does not repeat a call that has waited long, so an error would reach its client.
     // It gets the answer that it already has, and its next call goes to another server.
     context.options.max_query_time = GoDuration(1);
+    context.options.allow_stale = true;
+    context.options.require_consistent = false;
     run(method, context, arguments).await
 }
 

@@ -5,11 +5,16 @@ use hyper::StatusCode;
 use tribune_api::messages;
 use tribune_cluster::ClusterError;
 use tribune_http_api::HttpError;
+use tribune_http_server::reply::ErrorCause;
 use tribune_state::Refusal;
 use tribune_state::acl::Denial;
 use tribune_state::filter::FilterError;
 
 use crate::msgpack::CodecError;
+
+/// An agent answers its client with status 403 if an error begins with this.
+pub const PERMISSION_DENIED: &str = "Permission denied";
+pub const MUST_PROVIDE_SERVICE: &str = "Must provide service name";
 
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum RpcError {
@@ -21,6 +26,9 @@ pub enum RpcError {
     Standby,
     #[error("leadership lost while committing log: the write may still have been applied")]
     LeadershipLost,
+    /// A route may write first, and miss the leader only then.
+    #[error("the cluster has no leader: the write may still have been applied")]
+    Unconfirmed,
     #[error("the server is stopping: the write may still have been applied")]
     Stopping,
     /// The agent answers its client with status 429.
@@ -32,8 +40,13 @@ pub enum RpcError {
     UnknownMethod(String),
     #[error("the arguments are larger than the limit of {bytes_max} bytes")]
     TooLarge { bytes_max: usize },
+    #[error("{PERMISSION_DENIED}")]
+    Denied,
     #[error("msgpack error: {0}")]
     Codec(#[from] CodecError),
+    /// The agent gets no certificate for itself until somebody changes a setting or a token.
+    #[error("{0}")]
+    Uncertified(String),
     /// Any other error, with the text that Consul's servers have for it.
     #[error("{0}")]
     Failed(String),
@@ -47,13 +60,15 @@ impl RpcError {
 
 impl From<HttpError> for RpcError {
     fn from(error: HttpError) -> RpcError {
-        match error.status {
-            _ if error.may_be_applied => RpcError::LeadershipLost,
-            _ if error.lacks_leader => RpcError::NoLeader { cause: None },
-            _ if error.text == ClusterError::Standby.to_string() => RpcError::Standby,
-            _ if error.text == ClusterError::Stopping.to_string() => RpcError::Stopping,
-            StatusCode::TOO_MANY_REQUESTS => RpcError::Busy(error.text.into()),
-            _ => RpcError::failed(error.text),
+        match error.cause {
+            Some(ErrorCause::NoLeader) => RpcError::NoLeader { cause: None },
+            Some(ErrorCause::LeadershipLost) => RpcError::LeadershipLost,
+            Some(ErrorCause::Standby) => RpcError::Standby,
+            Some(ErrorCause::Stopping) => RpcError::Stopping,
+            None if error.status == StatusCode::TOO_MANY_REQUESTS => {
+                RpcError::Busy(error.text.into())
+            }
+            None | Some(ErrorCause::MissingToken) => RpcError::failed(error.text),
         }
     }
 }

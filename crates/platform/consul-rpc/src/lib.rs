@@ -9,6 +9,7 @@
 mod context;
 mod dispatch;
 mod error;
+mod memory;
 mod methods;
 mod msgpack;
 mod options;

@@ -8,7 +8,7 @@ use tribune_cluster::{Consistency, Wait};
 use tribune_config::runtime::LimitsConfig;
 use tribune_state::Index;
 
-use crate::msgpack::scan::{Head, split_value};
+use crate::msgpack::scan::{Head, read_head, split_value};
 use crate::msgpack::{self, CodecError};
 
 /// Source: the recordings in `testdata/`.
@@ -27,14 +27,14 @@ pub struct CallOptions {
 }
 
 impl CallOptions {
-    /// Reads them from the arguments of any method. In [`msgpack::Packed`] arguments, the last
+    /// Reads them from the arguments of any method. In packed arguments, the last
     /// value has them.
     ///
     /// # Errors
     /// If one of them has another type.
     pub fn of(arguments: &[u8]) -> Result<CallOptions, CodecError> {
         let mut rest = arguments;
-        let Head::Bytes(_) = Head::read(&mut rest)? else { return msgpack::decode(arguments) };
+        let Head::Bytes(_) = read_head(&mut rest)? else { return msgpack::decode(arguments) };
         loop {
             match split_value(rest)? {
                 (last, []) => return msgpack::decode(last),

@@ -9,7 +9,7 @@ use serde::{Serialize, Serializer};
 use tribune_http_api::meta::Meta;
 
 use crate::RpcError;
-use crate::msgpack::scan::Head;
+use crate::msgpack::scan::{Head, read_head};
 use crate::msgpack::{self, CodecError};
 
 /// One value, in two parts, so that many calls can share the second.
@@ -17,18 +17,20 @@ use crate::msgpack::{self, CodecError};
 pub struct Reply {
     pub(crate) start: Vec<u8>,
     pub(crate) rest: Bytes,
+    /// True if the call may have changed something.
+    pub(crate) is_of_write: bool,
 }
 
 impl Reply {
     /// The reply of a method that returns nothing. It also follows an error.
     pub fn empty() -> Reply {
-        Reply { start: vec![Marker::FixMap(0).to_u8()], rest: Bytes::new() }
+        Reply { start: vec![Marker::FixMap(0).to_u8()], rest: Bytes::new(), is_of_write: false }
     }
 
     /// # Errors
     /// If the value cannot be encoded.
     pub fn of<T: Serialize + ?Sized>(value: &T) -> Result<Reply, RpcError> {
-        Ok(Reply { start: Vec::new(), rest: msgpack::encode(value)? })
+        Ok(Reply { start: Vec::new(), rest: msgpack::encode(value)?, is_of_write: false })
     }
 
     /// One struct with the fields of both.
@@ -45,7 +47,17 @@ impl Reply {
         let mut start = vec![Marker::Map32.to_u8()];
         start.extend_from_slice(&(meta_count + count).to_be_bytes());
         start.extend_from_slice(&meta);
-        Ok(Reply { start, rest })
+        Ok(Reply { start, rest, is_of_write: false })
+    }
+
+    /// The packed form: a string with the values `before`, and then this one.
+    pub(crate) fn packed(self, before: &[u8]) -> Result<Reply, RpcError> {
+        let length = u32::try_from(before.len() + self.start.len() + self.rest.len());
+        let mut start = vec![Marker::Str32.to_u8()];
+        start.extend_from_slice(&length.map_err(CodecError::invalid)?.to_be_bytes());
+        start.extend_from_slice(before);
+        start.extend_from_slice(&self.start);
+        Ok(Reply { start, ..self })
     }
 }
 
@@ -109,7 +121,7 @@ impl<I: Iterator<Item: Serialize>> Serialize for LazyList<I> {
 /// The number of pairs of an encoded map, and their bytes.
 fn split_map(map: &Bytes) -> Result<(u32, Bytes), CodecError> {
     let mut pairs = &map[..];
-    let count = match Head::read(&mut pairs)? {
+    let count = match read_head(&mut pairs)? {
         Head::Map(count) => u32::try_from(count).ok(),
         _ => None,
     };

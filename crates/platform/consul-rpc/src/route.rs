@@ -10,6 +10,7 @@ use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tribune_api::duration::GoDuration;
+use tribune_api::messages;
 use tribune_auth::agent_tokens::AgentAccess;
 use tribune_cluster::Consistency;
 use tribune_config::RuntimeConfig;
@@ -92,6 +93,7 @@ impl<'a> RouteRequest<'a> {
 
     pub async fn send(self) -> RouteResponse {
         let RouteRequest { context, method, path, query, body } = self;
+        let is_write = method != Method::GET;
         let call = Call {
             caller: context.caller.clone(),
             transfer: Arc::new(Transfer::of(context.peer.address)),
@@ -99,32 +101,45 @@ impl<'a> RouteRequest<'a> {
             ..Call::in_process(method, &query, Bytes::new())
         };
         let api = without_own_settings(&context.home);
-        RouteResponse(Box::pin(tribune_http_api::answer(&api, &path, call)).await)
+        let reply = Box::pin(tribune_http_api::answer(&api, &path, call)).await;
+        RouteResponse { reply, is_write }
     }
 }
 
-pub struct RouteResponse(pub tribune_http_server::Reply);
+pub struct RouteResponse {
+    pub reply: tribune_http_server::Reply,
+    is_write: bool,
+}
 
 impl RouteResponse {
     pub fn status(&self) -> StatusCode {
-        self.0.status
+        self.reply.status
     }
 
     /// # Errors
-    /// The text of the route, unless it has succeeded.
+    /// The error of the route, unless it has succeeded. An agent repeats a write after it only if
+    /// standby has refused that.
     pub fn check(&self) -> Result<(), RpcError> {
         if self.status().is_success() {
             return Ok(());
         }
-        let text = String::from_utf8_lossy(&self.0.body).into_owned();
-        Err(HttpError::new(self.status(), text).into())
+        let text = String::from_utf8_lossy(&self.reply.body).into_owned();
+        let error = HttpError { cause: self.reply.cause, ..HttpError::new(self.status(), text) };
+        Err(match RpcError::from(error) {
+            RpcError::NoLeader { .. } if self.is_write => RpcError::Unconfirmed,
+            // An agent finds these words anywhere, also where an error quotes another.
+            RpcError::Failed(text) if self.is_write => {
+                RpcError::Failed(text.replace(messages::NO_LEADER, "the cluster has no leader"))
+            }
+            error => error,
+        })
     }
 
     /// # Errors
     /// As [`RouteResponse::check`], and if the body is not a `T`.
     pub fn json<T: DeserializeOwned>(&self) -> Result<T, RpcError> {
         self.check()?;
-        serde_json::from_slice(&self.0.body).map_err(|error| {
+        serde_json::from_slice(&self.reply.body).map_err(|error| {
             RpcError::failed(format!("cannot read the response of this server's API: {error}"))
         })
     }
@@ -139,7 +154,7 @@ impl RouteResponse {
 
     /// What the headers of a read say.
     pub fn meta(&self) -> QueryMeta {
-        let text = |name| self.0.headers.get(name).and_then(|value| value.to_str().ok());
+        let text = |name| self.reply.headers.get(name).and_then(|value| value.to_str().ok());
         let number = |name| text(name).and_then(|text| text.parse().ok()).unwrap_or_default();
         QueryMeta::from(Meta {
             index: number(INDEX),
@@ -166,4 +181,28 @@ fn without_own_settings(home: &Api) -> Arc<Api> {
         api.config = Arc::new(config);
     }
     Arc::new(api)
+}
+
+#[cfg(test)]
+mod tests {
+    use tribune_cluster::ClusterError;
+
+    use super::*;
+
+    fn error_of(error: impl Into<HttpError>, is_write: bool) -> RpcError {
+        RouteResponse { reply: error.into().into(), is_write }.check().unwrap_err()
+    }
+
+    #[test]
+    fn a_write_that_may_be_applied_is_not_repeated() {
+        let quoting = HttpError::internal(format!("failed to restore: {}", ClusterError::NoLeader));
+        let lost = [ClusterError::LeadershipLost, ClusterError::NoLeader, ClusterError::Stopping];
+        for error in lost.map(HttpError::from).into_iter().chain([quoting]) {
+            let text = error_of(error, true).to_string();
+            assert!(!text.contains(messages::NO_LEADER), "{text}");
+        }
+        assert_eq!(error_of(ClusterError::LeadershipLost, true), RpcError::LeadershipLost);
+        assert_eq!(error_of(ClusterError::Standby, true), RpcError::Standby);
+        assert_eq!(error_of(ClusterError::NoLeader, false), RpcError::NoLeader { cause: None });
+    }
 }

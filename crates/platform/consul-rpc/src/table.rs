@@ -8,7 +8,13 @@ use crate::{Context, Reply, RpcError};
 pub type PendingReply = Pending<'static, Result<Reply, RpcError>>;
 
 /// Decodes the arguments, and begins the work.
-pub type Handler = fn(Context, &[u8]) -> Result<PendingReply, CodecError>;
+pub type Handler = fn(Context, &[u8]) -> Result<Work, CodecError>;
+
+pub struct Work {
+    pub reply: PendingReply,
+    /// The memory of the lists and maps in the decoded arguments.
+    pub items_bytes: usize,
+}
 
 #[derive(Debug)]
 pub struct Method {
@@ -33,7 +39,9 @@ macro_rules! method {
             name: $name,
             kind: $crate::table::MethodKind::$kind,
             handler: |context, arguments| {
-                Ok(Box::pin($function(context, $crate::msgpack::decode(arguments)?)))
+                let (arguments, items_bytes) = $crate::msgpack::decode_counted(arguments)?;
+                let reply = Box::pin($function(context, arguments));
+                Ok($crate::table::Work { reply, items_bytes })
             },
         }
     };

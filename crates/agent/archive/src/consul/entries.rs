@@ -26,7 +26,7 @@ pub(super) const TIMES: &[&str] = &[
 /// A write of one entry. In an archive, only the kind and the entry are set.
 pub struct EntryRequest {
     pub(super) kind: String,
-    operation: String,
+    is_conditional: bool,
     fields: Value,
 }
 
@@ -42,11 +42,14 @@ impl EntryRequest {
         if !tribune_api::connect::ENTRY_KINDS.contains(&kind.as_str()) {
             return Err(invalid(format!("unknown kind of configuration entry \"{kind:.64}\"")));
         }
-        let mut request = EntryRequest { kind, operation: String::new(), fields: Value::Null };
+        let mut request = EntryRequest { kind, is_conditional: false, fields: Value::Null };
         for _ in 0..decoder.map()? {
             match &*decoder.bytes()? {
                 b"Entry" => request.fields = decoder.embedded()?,
-                b"Op" => request.operation = text(&mut decoder)?,
+                b"Op" => {
+                    request.is_conditional =
+                        matches!(&*decoder.bytes()?, b"upsert-cas" | b"delete-cas");
+                }
                 _ => drop(decoder.value()?),
             }
         }
@@ -69,7 +72,7 @@ impl EntryRequest {
 
     /// The index that the stored entry must have, if the write has such a condition.
     pub fn condition(&self) -> Option<u64> {
-        self.operation.ends_with("-cas").then(|| self.modify_index())
+        self.is_conditional.then(|| self.modify_index())
     }
 
     pub(super) fn create_index(&self) -> u64 {

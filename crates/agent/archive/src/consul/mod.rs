@@ -5,6 +5,7 @@
 
 mod acl;
 pub(crate) mod entries;
+pub(crate) mod head;
 mod mesh;
 mod mesh_export;
 pub(crate) mod msgpack;
@@ -19,6 +20,7 @@ pub(crate) const VERSION: u64 = 1;
 const REGISTER: u8 = 0;
 const KEY: u8 = 2;
 const SESSION: u8 = 3;
+const TOMBSTONE: u8 = 5;
 const COORDINATES: u8 = 6;
 const PREPARED_QUERY: u8 = 7;
 const AUTOPILOT: u8 = 9;
@@ -32,7 +34,7 @@ const SYSTEM_METADATA: u8 = 31;
 
 const NO_LEGACY: &str = "they are older than Consul 1.4";
 const NO_PEERING: &str = "Tribune has no cluster peering";
-const INTERNAL: Option<(&str, &str)> = Some(("internal records", "only Consul needs them"));
+const INTERNAL: Option<(&str, &str)> = Some((crate::INTERNAL_RECORDS, "only Consul needs them"));
 
 /// A number and a name. If a restore leaves such records out: what they are, and why.
 type RecordType = (u8, &'static str, Option<(&'static str, &'static str)>);
@@ -42,7 +44,7 @@ const RECORD_TYPES: &[RecordType] = &[
     (KEY, "KVS", None),
     (SESSION, "Session", None),
     (4, "ACL", Some(("legacy ACL tokens", NO_LEGACY))),
-    (5, "Tombstone", INTERNAL),
+    (TOMBSTONE, "Tombstone", INTERNAL),
     (COORDINATES, "CoordinateBatchUpdate", None),
     (PREPARED_QUERY, "PreparedQuery", None),
     (AUTOPILOT, "Autopilot", None),

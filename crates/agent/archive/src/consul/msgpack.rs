@@ -3,19 +3,18 @@
 
 use std::io::{self, Read};
 
-use rmp::{Marker, encode};
+use rmp::encode;
 use serde_json::{Map, Value};
 use tribune_api::time::GoTime;
 use tribune_state::backup::ROW_BYTES_MAX;
 
+use super::head::{Head, HeadInput};
 use crate::error::invalid;
 
 /// Deeper than any configuration of a proxy.
 const DEPTH_MAX: usize = 64;
 /// A value of one byte takes hundreds as JSON.
 const VALUES_MAX: usize = 200_000;
-/// Above this, floats have no exact integers.
-const EXACT_MAX: f64 = 9e15;
 
 /// Reads the values of one record.
 pub(crate) struct Decoder<'a> {
@@ -28,7 +27,7 @@ pub(crate) struct Decoder<'a> {
 }
 
 /// A value, or the beginning of one with so many parts.
-enum Head {
+enum Start {
     Plain(Value),
     Bytes(Vec<u8>),
     Array(usize),
@@ -47,8 +46,8 @@ impl<'a> Decoder<'a> {
     /// A string that need not be UTF-8.
     pub fn bytes(&mut self) -> io::Result<Vec<u8>> {
         match self.head()? {
-            Head::Bytes(bytes) => Ok(bytes),
-            Head::Plain(Value::Null) => Ok(Vec::new()),
+            Start::Bytes(bytes) => Ok(bytes),
+            Start::Plain(Value::Null) => Ok(Vec::new()),
             _ => Err(invalid("a value has the wrong type: it must be a string")),
         }
     }
@@ -56,7 +55,7 @@ impl<'a> Decoder<'a> {
     /// The number of pairs that follow.
     pub fn map(&mut self) -> io::Result<usize> {
         match self.head()? {
-            Head::Map(pairs) => Ok(pairs),
+            Start::Map(pairs) => Ok(pairs),
             _ => Err(invalid("a value has the wrong type: it must be a map")),
         }
     }
@@ -72,7 +71,7 @@ impl<'a> Decoder<'a> {
     /// A value that may be wrapped in a string.
     pub fn embedded(&mut self) -> io::Result<Value> {
         match self.head()? {
-            Head::Bytes(bytes) => {
+            Start::Bytes(bytes) => {
                 Decoder { times: self.times, ..Decoder::new(&mut &*bytes) }.value()
             }
             head => self.rest(head, 0),
@@ -85,19 +84,19 @@ impl<'a> Decoder<'a> {
         }
         // Metadata may have such a name too. A time begins with its version.
         match self.head()? {
-            Head::Bytes(bytes) if matches!(*bytes, [1 | 2, ..]) => {
+            Start::Bytes(bytes) if matches!(*bytes, [1 | 2, ..]) => {
                 Ok(time(&bytes)?.to_string().into())
             }
             head => self.rest(head, depth),
         }
     }
 
-    fn rest(&mut self, head: Head, depth: usize) -> io::Result<Value> {
+    fn rest(&mut self, head: Start, depth: usize) -> io::Result<Value> {
         match head {
-            Head::Plain(value) => Ok(value),
-            Head::Bytes(bytes) => Ok(String::from_utf8_lossy(&bytes).into()),
-            Head::Array(items) => (0..items).map(|_| self.nested(depth + 1)).collect(),
-            Head::Map(pairs) => {
+            Start::Plain(value) => Ok(value),
+            Start::Bytes(bytes) => Ok(String::from_utf8_lossy(&bytes).into()),
+            Start::Array(items) => (0..items).map(|_| self.nested(depth + 1)).collect(),
+            Start::Map(pairs) => {
                 let mut map = Map::new();
                 for number in 0..pairs {
                     // Only records that are not stored have other keys than texts.
@@ -115,58 +114,30 @@ impl<'a> Decoder<'a> {
         }
     }
 
-    fn head(&mut self) -> io::Result<Head> {
+    fn head(&mut self) -> io::Result<Start> {
         self.values += 1;
         if self.values > VALUES_MAX {
             return Err(invalid(format!("it has more than {VALUES_MAX} values")));
         }
-        let [byte] = self.take()?;
-        Ok(Head::Plain(match Marker::from_u8(byte) {
-            Marker::Null => Value::Null,
-            Marker::True => true.into(),
-            Marker::False => false.into(),
-            Marker::FixPos(number) => number.into(),
-            Marker::FixNeg(number) => number.into(),
-            Marker::U8 => self.length::<1>()?.into(),
-            Marker::U16 => self.length::<2>()?.into(),
-            Marker::U32 => self.length::<4>()?.into(),
-            Marker::U64 => u64::from_be_bytes(self.take()?).into(),
-            Marker::I8 => i8::from_be_bytes(self.take()?).into(),
-            Marker::I16 => i16::from_be_bytes(self.take()?).into(),
-            Marker::I32 => i32::from_be_bytes(self.take()?).into(),
-            Marker::I64 => i64::from_be_bytes(self.take()?).into(),
-            Marker::F32 => float(widened(f32::from_be_bytes(self.take()?))),
-            Marker::F64 => float(f64::from_be_bytes(self.take()?)),
-            Marker::FixStr(length) => return self.text(length.into()),
-            Marker::Str8 | Marker::Bin8 => return self.length::<1>().and_then(|n| self.text(n)),
-            Marker::Str16 | Marker::Bin16 => return self.length::<2>().and_then(|n| self.text(n)),
-            Marker::Str32 | Marker::Bin32 => return self.length::<4>().and_then(|n| self.text(n)),
-            Marker::FixArray(items) => return Ok(Head::Array(items.into())),
-            Marker::Array16 => return self.length::<2>().map(Head::Array),
-            Marker::Array32 => return self.length::<4>().map(Head::Array),
-            Marker::FixMap(pairs) => return Ok(Head::Map(pairs.into())),
-            Marker::Map16 => return self.length::<2>().map(Head::Map),
-            Marker::Map32 => return self.length::<4>().map(Head::Map),
-            _ => return Err(invalid(format!("no value begins with the byte {byte:#04x}"))),
+        Ok(Start::Plain(match Head::read(self)?.with_whole_float_as_integer() {
+            Head::Nil => Value::Null,
+            Head::Bool(flag) => flag.into(),
+            Head::Unsigned(number) => number.into(),
+            Head::Signed(number) => number.into(),
+            Head::Float(number) => number.into(),
+            Head::Bytes(length) => return self.text(length),
+            Head::Array(items) => return Ok(Start::Array(items)),
+            Head::Map(pairs) => return Ok(Start::Map(pairs)),
         }))
     }
 
-    fn length<const N: usize>(&mut self) -> io::Result<usize> {
-        Ok(self.take::<N>()?.into_iter().fold(0, |sum, byte| sum << 8 | usize::from(byte)))
-    }
-
-    fn text(&mut self, length: usize) -> io::Result<Head> {
+    fn text(&mut self, length: usize) -> io::Result<Start> {
         if self.bytes.saturating_add(length) > ROW_BYTES_MAX {
             let limit = format!("the record size limit is {ROW_BYTES_MAX}");
             return Err(invalid(format!("a value of {length} bytes is too large: {limit}")));
         }
         let mut bytes = vec![0; length];
-        self.fill(&mut bytes).map(|()| Head::Bytes(bytes))
-    }
-
-    fn take<const N: usize>(&mut self) -> io::Result<[u8; N]> {
-        let mut bytes = [0; N];
-        self.fill(&mut bytes).map(|()| bytes)
+        self.fill(&mut bytes).map(|()| Start::Bytes(bytes))
     }
 
     fn fill(&mut self, buffer: &mut [u8]) -> io::Result<()> {
@@ -178,16 +149,17 @@ impl<'a> Decoder<'a> {
     }
 }
 
-/// Keeps the digits: a weight of 33.33 does not become 33.33000183105469.
-fn widened(number: f32) -> f64 {
-    number.to_string().parse().unwrap_or(number.into())
-}
+impl HeadInput for Decoder<'_> {
+    type Error = io::Error;
 
-/// Consul stores all numbers of free settings as floats, and shows whole ones without a fraction.
-#[expect(clippy::cast_possible_truncation, reason = "it is whole and in range")]
-fn float(number: f64) -> Value {
-    let is_whole = number.fract() == 0.0 && number.abs() < EXACT_MAX;
-    if is_whole { (number as i64).into() } else { number.into() }
+    fn take<const N: usize>(&mut self) -> io::Result<[u8; N]> {
+        let mut bytes = [0; N];
+        self.fill(&mut bytes).map(|()| bytes)
+    }
+
+    fn unknown_marker(byte: u8) -> io::Error {
+        invalid(format!("no value begins with the byte {byte:#04x}"))
+    }
 }
 
 pub(crate) fn put(out: &mut Vec<u8>, value: &Value) -> io::Result<()> {

@@ -24,6 +24,7 @@ use tribune_http_api::error::undecodable;
 use tribune_http_api::{Api, Call, HttpError, json_body, options};
 use tribune_http_server::Reply;
 use tribune_http_server::body::{BODY_BYTES_FREE, too_large};
+use tribune_http_server::reply::ErrorCause;
 use tribune_state::acl::{AclCommand, AclKind, AclQuery, AclRow, AclTables};
 use tribune_state::{Caller, Command, Outcome, Refusal, query};
 
@@ -160,7 +161,9 @@ fn id_of(call: &Call, kind: AclKind) -> Result<String, HttpError> {
 fn not_found(kind: AclKind) -> HttpError {
     match kind {
         AclKind::Token => {
-            HttpError::new(StatusCode::FORBIDDEN, "token does not exist: ACL not found").with_meta()
+            HttpError::new(StatusCode::FORBIDDEN, "token does not exist: ACL not found")
+                .because(ErrorCause::MissingToken)
+                .with_meta()
         }
         _ => HttpError::new(
             StatusCode::NOT_FOUND,

@@ -23,6 +23,7 @@ use tribune_state::ids::ServiceId;
 use tribune_state::session::EndCause;
 use tribune_state::{Caller, Command, Outcome, Source};
 
+pub use super::validation::WAN_FEDERATION;
 use super::validation::{self, RegistrationError};
 
 /// The limit of a request body: one node, one service and its checks.
@@ -71,19 +72,21 @@ fn to_register(body: CatalogRegistration, datacenter: &str) -> Result<Register, 
     registration(body, datacenter, validation::check_service)
 }
 
-/// The command for a registration of a Consul agent on its own node. The agent has checked the
-/// service by the rules of its version, and would send a refused one again and again.
+/// The command for a registration through a Consul agent on its own node. The rules for ports and
+/// proxies differ by version. The agent has applied its own, and would send a refused service again
+/// and again.
 ///
 /// # Errors
-/// If the node or the service has no name, or a limit is exceeded.
+/// If a name, an address or the metadata is invalid, or a limit is exceeded.
 pub fn agent_registration(
     body: CatalogRegistration,
     datacenter: &str,
 ) -> Result<Register, HttpError> {
-    registration(body, datacenter, |service| match service.service.is_empty() {
-        true => Err(RegistrationError::NoServiceName),
-        false => Ok(()),
-    })
+    if let Some(service) = &body.service {
+        validation::check_agent_service_meta(&body.node, service)
+            .map_err(|why| HttpError::internal(why.to_string()))?;
+    }
+    registration(body, datacenter, validation::check_name_and_address)
 }
 
 fn registration(

@@ -2,12 +2,14 @@
 //! The state has the rules that depend on registered rows.
 //! Source: recordings catalog/basic, random/catalog*, random/txn*.
 
-use tribune_api::catalog::NodeService;
 use tribune_api::catalog::rules::{self, is_unspecified};
+use tribune_api::catalog::{NodeService, TextMap};
 use tribune_api::{messages, metadata};
 
 /// The length of a UUID in the only accepted form.
 const UUID_BYTES: usize = 36;
+/// In the metadata of a mesh gateway of Consul that carries the traffic between servers.
+pub const WAN_FEDERATION: &str = "consul-wan-federation";
 
 /// Why a node or a service is refused.
 #[derive(Debug, thiserror::Error)]
@@ -54,6 +56,11 @@ pub fn check_service(service: &NodeService) -> Result<(), RegistrationError> {
     if !mistakes.is_empty() {
         return Err(RegistrationError::Fields(mistakes));
     }
+    check_name_and_address(service)
+}
+
+/// The part of [`check_service`] that all versions of Consul share.
+pub fn check_name_and_address(service: &NodeService) -> Result<(), RegistrationError> {
     let error = match (service.service.is_empty(), service.id.is_empty()) {
         (true, true) => RegistrationError::NoService,
         (true, false) => RegistrationError::NoServiceName,
@@ -65,9 +72,21 @@ pub fn check_service(service: &NodeService) -> Result<(), RegistrationError> {
 
 /// Checks the metadata of a service of `node`.
 pub fn check_service_meta(node: &str, service: &NodeService) -> Result<(), RegistrationError> {
-    let Some(complaint) = service.meta.as_ref().and_then(metadata::complaint) else {
-        return Ok(());
-    };
+    service.meta.as_ref().map_or(Ok(()), |meta| check_meta(node, service, meta))
+}
+
+/// The same for a service of a Consul agent, which may have one reserved key.
+pub fn check_agent_service_meta(
+    node: &str,
+    service: &NodeService,
+) -> Result<(), RegistrationError> {
+    let mut meta = service.meta.clone().unwrap_or_default();
+    meta.retain(|key, value| key != WAN_FEDERATION || value != "1");
+    check_meta(node, service, &meta)
+}
+
+fn check_meta(node: &str, service: &NodeService, meta: &TextMap) -> Result<(), RegistrationError> {
+    let Some(complaint) = metadata::complaint(meta) else { return Ok(()) };
     let id = if service.id.is_empty() { &service.service } else { &service.id };
     Err(RegistrationError::Metadata { node: node.to_owned(), service: id.clone(), complaint })
 }

@@ -1,6 +1,7 @@
 //! `/v1/discovery-chain/`: where the traffic for a service goes. Source: recording
 //! discovery_chain/basic.
 
+use std::net::IpAddr;
 use std::sync::Arc;
 
 use hyper::Method;
@@ -39,30 +40,42 @@ pub async fn read(api: Arc<Api>, mut call: Call) -> Result<Reply, HttpError> {
     let which = EntryQuery::Related { chains: vec![service.clone()], destinations: Vec::new() };
     let mut found = Entries::read(&api, &call, which).await?;
     found.meta.effective = Some(consistency);
-    let chain = compile(&api, &call.caller, &found.rows, &request).await?;
+    let chain =
+        ChainFacts::read(&api, &call.caller, service).await?.compile(&found.rows, &request)?;
     found.reply(&Response { chain })
 }
 
-/// The chain of a service with its virtual addresses, from the entries that are related to it.
-pub async fn compile(
-    api: &Api,
-    caller: &Caller,
-    rows: &[Arc<EntryRow>],
-    request: &ChainRequest<'_>,
-) -> Result<ApiChain, HttpError> {
-    let service = request.service;
-    let trust = lookup::ask(api, caller, query::trust()).await?;
-    let address = lookup::ask(api, caller, query::virtual_address(service.into())).await?;
-    let entries = EntryTables::of(rows);
-    let domain = trust_domain(trust.active().map_or("", |root| &root.root_cert));
-    let mut chain = chain::shown(&entries, request, &domain)
-        .map_err(|why| ControlError::Failed(why.to_string()))?;
-    if let Some(address) = *address {
-        chain.auto_virtual_ips = vec![address.to_string()].into();
-        chain.manual_virtual_ips =
-            entries.find_or_empty::<ManualAddresses>(service).addresses.into();
+/// What a chain needs besides the entries.
+#[derive(Debug)]
+pub struct ChainFacts {
+    trust_domain: String,
+    virtual_address: Option<IpAddr>,
+}
+
+impl ChainFacts {
+    pub async fn read(api: &Api, caller: &Caller, service: &str) -> Result<ChainFacts, HttpError> {
+        let trust = lookup::ask(api, caller, query::trust()).await?;
+        let address = lookup::ask(api, caller, query::virtual_address(service.into())).await?;
+        let trust_domain = trust_domain(trust.active().map_or("", |root| &root.root_cert));
+        Ok(ChainFacts { trust_domain, virtual_address: *address })
     }
-    Ok(chain)
+
+    /// The chain of a service with its virtual addresses, from the entries that are related to it.
+    pub fn compile(
+        &self,
+        rows: &[Arc<EntryRow>],
+        request: &ChainRequest<'_>,
+    ) -> Result<ApiChain, HttpError> {
+        let entries = EntryTables::of(rows);
+        let mut chain = chain::shown(&entries, request, &self.trust_domain)
+            .map_err(|why| ControlError::Failed(why.to_string()))?;
+        if let Some(address) = self.virtual_address {
+            chain.auto_virtual_ips = vec![address.to_string()].into();
+            chain.manual_virtual_ips =
+                entries.find_or_empty::<ManualAddresses>(request.service).addresses.into();
+        }
+        Ok(chain)
+    }
 }
 
 /// Unknown keys are ignored, as in Consul.

@@ -13,8 +13,9 @@ use tribune_mesh_model::{EntryRow, EntryTables, ProxyKind, WILDCARD, kind};
 use tribune_mesh_rules::gateway::{self, GatewayService};
 use tribune_mesh_rules::intention::Intention;
 use tribune_state::acl::Resource;
+use tribune_state::catalog::Instance;
 use tribune_state::config_entry::EntryQuery;
-use tribune_state::{Caller, query};
+use tribune_state::{Rights, query};
 
 use super::Entries;
 use crate::internal_ui::summaries;
@@ -114,8 +115,14 @@ async fn links_for_ui(api: &Api, call: &Call) -> Result<(Entries, Vec<GatewaySer
 async fn links(api: &Api, call: &Call) -> Result<(Entries, Vec<GatewayService>), HttpError> {
     let name = call.rest_or(messages::MISSING_GATEWAY_NAME)?;
     let mut found = Entries::read(api, call, EntryQuery::List(String::new())).await?;
+    let rights = access::rights(api, &call.caller).await?;
+    let mut catalog = None;
+    if has_wildcard(&found.rows, &name) {
+        catalog = Some(lookup::ask(api, &call.caller, query::all_instances()).await?);
+    }
+    let catalog = catalog.as_deref().map_or(&[][..], Vec::as_slice);
     let take = |bytes| found.memory.add(bytes);
-    let links = linked_services(api, &call.caller, &found.rows, &name, take).await?;
+    let links = linked_services(&rights, &found.rows, catalog, &name, take)?;
     Ok((found, links))
 }
 
@@ -129,21 +136,19 @@ pub fn has_wildcard(rows: &[Arc<EntryRow>], gateway: &str) -> bool {
     gateway_entry(rows, gateway).is_some_and(|row| row.links_to(WILDCARD))
 }
 
-/// The services of a gateway that the caller may read. `rows` are all entries, and `take` gets the
-/// memory of each service.
-pub async fn linked_services(
-    api: &Api,
-    caller: &Caller,
+/// The services of a gateway that the caller may read. `rows` are all entries, only a wildcard
+/// needs the `catalog`, and `take` gets the memory of each service.
+pub fn linked_services(
+    rights: &Rights,
     rows: &[Arc<EntryRow>],
+    catalog: &[Instance],
     gateway: &str,
     take: impl FnMut(usize) -> Result<(), HttpError>,
 ) -> Result<Vec<GatewayService>, HttpError> {
-    let rights = access::rights(api, caller).await?;
     let Some(row) = gateway_entry(rows, gateway) else { return Ok(Vec::new()) };
     let mut wildcard = Vec::new();
     if let Some(kind) = ProxyKind::of(&row.kind).filter(|_| row.links_to(WILDCARD)) {
-        let catalog = lookup::ask(api, caller, query::all_instances()).await?;
-        wildcard = gateway::wildcard_services(kind, &catalog);
+        wildcard = gateway::wildcard_services(kind, catalog);
     }
     let mut links = gateway::services(&EntryTables::of(rows), row, &wildcard, take)?;
     links.retain(|link| rights.allows(Resource::Service.read(&link.service.name)));

@@ -135,7 +135,7 @@ async fn restore_rows(api: Arc<Api>, call: Call, scope: RestoreScope) -> Result<
     let above = call.params.find("above").map_or(Ok(0), str::parse);
     let above = above.map_err(|_| HttpError::bad("the parameter above must be an index"))?;
     let (mut checked, _permit) = read_archive(&api, call.body, scope).await?;
-    checked.continue_above(Index(above));
+    checked.continue_above(Index(above)).map_err(|why| HttpError::bad(why.to_string()))?;
     checked.needs_standby = call.params.is_on("standby");
     let warning = origin_warning(&api, &checked.report).await;
     if let Some(warning) = &warning {

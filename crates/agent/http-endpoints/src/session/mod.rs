@@ -232,7 +232,7 @@ async fn list_of(
     Ok(meta.put(encode(rows.shared(), 0, api.layout(&call.params), || sessions_of(&rows))))
 }
 
-pub fn sessions_of(rows: &[Arc<SessionRow>]) -> Vec<tribune_api::session::Session> {
+fn sessions_of(rows: &[Arc<SessionRow>]) -> Vec<tribune_api::session::Session> {
     rows.iter().map(|row| convert::session(row)).collect()
 }
 

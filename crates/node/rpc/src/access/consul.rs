@@ -7,7 +7,7 @@
 
 use std::io::{self, ErrorKind};
 use std::net::IpAddr;
-use std::sync::{Arc, PoisonError};
+use std::sync::Arc;
 
 use tokio::io::AsyncReadExt as _;
 use tokio::sync::watch;
@@ -73,19 +73,13 @@ impl ConsulProtocol {
 /// Decides on a connection whose protocol is not ours, and passes it on.
 pub(super) async fn accept(
     access: &PortAccess,
-    (tls, changes): (&PortTls, watch::Receiver<Arc<PortTls>>),
+    tls: &PortTls,
+    changes: watch::Receiver<Arc<PortTls>>,
     mut stream: Stream,
     byte: u8,
 ) -> io::Result<()> {
     let peer = stream.peer_ip()?;
-    let refuse = |why: &str| {
-        if access.reported.lock().unwrap_or_else(PoisonError::into_inner).is_due(peer, why) {
-            let pool = access.pool.lock().unwrap_or_else(PoisonError::into_inner);
-            let node = consul_node_at(&pool.members.borrow(), peer);
-            tracing::warn!(node, address = %peer, "{REFUSAL}: {why}");
-        }
-        io::Error::new(ErrorKind::PermissionDenied, why)
-    };
+    let refuse = |why: &str| access.report(peer, REFUSAL, why);
     let protocol = match ConsulProtocol::of(byte, &mut stream).await? {
         Some(protocol) => protocol,
         None if byte == RAFT => return Err(refuse(WANTS_RAFT)),
@@ -95,6 +89,7 @@ pub(super) async fn accept(
     };
     let connections = access.consul_agents.get().ok_or_else(|| refuse(IS_OFF))?;
     let role = access.admit(tls, &stream, protocol.purpose());
+    let role = role.inspect_err(|_| access.note_uncertified(peer));
     let role =
         role.map_err(|fault| refuse(&fault.explain("the agent", &tls.settings.server_name)))?;
     let session = Session::new(&stream, changes, Some((protocol.purpose(), role)));

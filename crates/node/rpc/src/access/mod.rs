@@ -74,6 +74,8 @@ pub struct PortAccess {
     pub certificate_refused: Notify,
     /// On a server that serves Consul's agents: where their connections go.
     consul_agents: OnceLock<mpsc::Sender<ConsulConnection>>,
+    /// On such a server: it gets the address of each peer that is refused for its certificate.
+    pub on_uncertified: OnceLock<Box<dyn Fn(IpAddr) + Send + Sync>>,
     datacenter: String,
     pool: Mutex<Pool>,
     reported: Mutex<ReportedAddresses>,
@@ -163,6 +165,7 @@ impl PortAccess {
             state: OnceLock::new(),
             certificate_refused: Notify::new(),
             consul_agents: OnceLock::new(),
+            on_uncertified: OnceLock::new(),
             datacenter: datacenter.to_owned(),
             pool: Mutex::new(Pool { members, old: Arc::default(), read_at: None }),
             reported: Mutex::default(),
@@ -304,7 +307,7 @@ impl PortAccess {
         let tls = changes.borrow_and_update().clone();
         let (mut stream, protocol) = self.accept_tls(&tls, socket, peer).await?;
         if protocol != PROTOCOL {
-            return consul::accept(self, (&tls, changes), stream, protocol).await.map(|()| None);
+            return consul::accept(self, &tls, changes, stream, protocol).await.map(|()| None);
         }
         let (purpose, dialler) = read_purpose(&mut stream).await?;
         let wish = match purpose {
@@ -371,6 +374,9 @@ impl PortAccess {
         let fault = lacks_own.then_some(TlsFault::NoCertificate).or_else(|| fault_of(&error));
         // rustls also refuses a certificate of the peer that it cannot read.
         let is_of_peer = matches!(rustls_error(&error), Some(rustls::Error::InvalidCertificate(_)));
+        if is_of_peer {
+            self.note_uncertified(peer);
+        }
         let who = if is_of_peer { "the agent" } else { "this server" };
         let why = fault.ok_or(error)?.explain(who, &tls.settings.server_name);
         Err(self.report(peer, "cannot use TLS with an agent", &why))
@@ -408,9 +414,17 @@ impl PortAccess {
     /// Logs a refusal, but not each time. Returns its error.
     fn report(&self, address: IpAddr, what: &str, why: &str) -> io::Error {
         if self.reported.lock().unwrap_or_else(PoisonError::into_inner).is_due(address, why) {
-            tracing::warn!(%address, "{what}: {why}");
+            let pool = self.pool.lock().unwrap_or_else(PoisonError::into_inner);
+            let node = consul_node_at(&pool.members.borrow(), address);
+            tracing::warn!(node, %address, "{what}: {why}");
         }
         io::Error::new(ErrorKind::PermissionDenied, why)
+    }
+
+    fn note_uncertified(&self, address: IpAddr) {
+        if let Some(note) = self.on_uncertified.get() {
+            note(address);
+        }
     }
 
     /// True if the settings forbid plain text in one direction or both.

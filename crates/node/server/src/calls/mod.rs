@@ -123,7 +123,11 @@ pub(super) async fn call(
             diagnosis::answer(server, audience, rights.await?).await.map(CallOutcome::Diagnosis)
         }
         ServerCall::Mode(change) => {
-            Box::pin(mode::call(server, change, caller, &rights.await?)).await
+            Box::pin(mode::call(server, change, mode::NeedsData::Yes, caller, &rights.await?)).await
+        }
+        ServerCall::ForceMode(change) => {
+            Box::pin(mode::call(server, Some(change), mode::NeedsData::No, caller, &rights.await?))
+                .await
         }
         ServerCall::SignAgent(request) => Box::pin(sign_agent(server, &request, caller)).await,
         ServerCall::Keyring(request) => change_keys(settings, &request, &rights.await?).await,
@@ -293,6 +297,11 @@ pub(super) async fn sign(
     server: &Server,
     request: &CertificateRequest,
 ) -> Result<String, AgentRefusal> {
+    allow_signing(server, request).await?;
+    issue(server, request)
+}
+
+async fn allow_signing(server: &Server, request: &CertificateRequest) -> Result<(), AgentRefusal> {
     let CertificateRequest { node, datacenter, caller, new_node, .. } = request;
     let own_datacenter = &server.profile.datacenter;
     if !is_same_datacenter(datacenter, own_datacenter) {
@@ -317,7 +326,10 @@ pub(super) async fn sign(
         }
         (None, _) => why.to_string().into(),
     })?;
-    check_is_no_server(server, node)?;
+    check_is_no_server(server, node)
+}
+
+fn issue(server: &Server, request: &CertificateRequest) -> Result<String, AgentRefusal> {
     let view = server.view();
     let root =
         view.connect().active().ok_or(AgentRefusal::NotReady("its built-in CA has no root"))?;
@@ -326,7 +338,7 @@ pub(super) async fn sign(
     Ok(signed.map_err(|why| why.to_string())? + &view.trust().chain.concat())
 }
 
-/// [`sign`] as the outcome of a call. The certificate has its chain.
+/// [`sign`] as the outcome of a call, within the CA's rate limit. The certificate has its chain.
 async fn sign_agent(
     server: &Server,
     request: &CertificateRequest,
@@ -335,7 +347,11 @@ async fn sign_agent(
     if caller != Caller::Server {
         return Err(ClusterError::UnknownRequest);
     }
-    match sign(server, request).await {
+    let allowed = allow_signing(server, request).await;
+    if allowed.is_ok() && !mesh::ca::may_sign_now(server) {
+        return Ok(CallOutcome::Mesh(MeshOutcome::NotNow));
+    }
+    match allowed.and_then(|()| issue(server, request)) {
         Ok(pem) => {
             let view = server.view();
             Ok(CallOutcome::Mesh(MeshOutcome::Signed {

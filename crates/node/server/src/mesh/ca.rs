@@ -180,12 +180,14 @@ fn signing_time(settings: &CaSettings) -> Duration {
     Duration::try_from_secs_f64(settings.leaves_per_s.recip()).unwrap_or_default().min(10 * BURST)
 }
 
-fn may_sign_now(server: &dyn MeshHost, settings: &CaSettings) -> bool {
+/// Counts one signature against `CSRMaxPerSecond`. False if the limit allows none now.
+pub(crate) fn may_sign_now(server: &dyn MeshHost) -> bool {
+    let interval = signing_time(&settings(server, &server.state()));
     let mut until = server.mesh().signing_until.lock().unwrap_or_else(PoisonError::into_inner);
     let now = Instant::now();
     let start = until.map_or(now, |until| until.max(now));
     let has_room = start <= now + BURST;
-    *until = Some(if has_room { start + signing_time(settings) } else { start });
+    *until = Some(if has_room { start + interval } else { start });
     has_room
 }
 
@@ -197,7 +199,7 @@ pub(super) async fn sign_leaf(
     if !(1..=NAME_BYTES_MAX).contains(&service.len()) {
         return Err(format!("the name of a service needs 1 to {NAME_BYTES_MAX} bytes").into());
     }
-    if !may_sign_now(server, &settings(server, &server.state())) {
+    if !may_sign_now(server) {
         return Ok(MeshOutcome::NotNow);
     }
     let view = signing_view(server).await?;

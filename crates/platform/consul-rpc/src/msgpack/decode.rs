@@ -1,10 +1,9 @@
 //! A serde deserializer with the rules of Go's decoder.
 //!
-//! A field that is nil keeps its default. Where text is wanted, a time becomes its RFC 3339 form,
-//! and bytes that are not UTF-8 become U+FFFD. `#[serde(flatten)]` hides which type is wanted, so
-//! it must not be used around bytes.
+//! A field that is nil keeps its default. Where text is wanted, bytes that are not UTF-8 become
+//! U+FFFD. `#[serde(flatten)]` hides which type is wanted, so it must not be used around bytes or
+//! times.
 
-use std::borrow::Cow;
 use std::collections::BTreeMap;
 
 use serde::de::value::MapDeserializer;
@@ -13,27 +12,28 @@ use tribune_api::acl::Variables;
 use tribune_api::json::{Base64, encode_base64};
 use tribune_api::time::GoTime;
 
-use super::scan::{Head, split_value};
+use super::scan::{Head, read_head, split_value};
 use super::{CodecError, is_same_type};
 
 /// Deeper than any configuration of a proxy.
 pub(super) const DEPTH_MAX: usize = 64;
 /// The memory of the items of all lists and maps. One byte of input may become a large struct.
-pub(super) const ITEMS_BYTES_MAX: usize = 32 << 20;
-/// Above this, floats have no exact integers.
-const EXACT_MAX: f64 = 9e15;
+pub(super) const ITEMS_BYTES_MAX: usize = 16 << 20;
 
 /// Reads values one after the other.
 #[derive(Debug)]
 pub(super) struct Decoder<'de> {
     input: &'de [u8],
     depth: usize,
-    items_bytes: usize,
+    /// The memory of the items of all lists and maps so far.
+    pub items_bytes: usize,
+    /// True while the value of a field is a time. Its type asks only for a string.
+    wants_time: bool,
 }
 
 impl<'de> Decoder<'de> {
     pub fn new(input: &'de [u8]) -> Decoder<'de> {
-        Decoder { input, depth: 0, items_bytes: 0 }
+        Decoder { input, depth: 0, items_bytes: 0, wants_time: false }
     }
 
     /// # Errors
@@ -57,7 +57,7 @@ impl<'de> Decoder<'de> {
     /// Reads the next value if it is a string or nil.
     fn string(&mut self) -> Result<Option<&'de [u8]>, CodecError> {
         let mut rest = self.input;
-        let length = match Head::read(&mut rest)? {
+        let length = match read_head(&mut rest)? {
             Head::Nil => 0,
             Head::Bytes(length) => length,
             _ => return Ok(None),
@@ -69,19 +69,16 @@ impl<'de> Decoder<'de> {
 
     /// Reads the head of any value. Nil becomes `zero`.
     fn head_or(&mut self, zero: Head) -> Result<Head, CodecError> {
-        Head::read(&mut self.input).map(|head| if head == Head::Nil { zero } else { head })
+        read_head(&mut self.input).map(|head| if head == Head::Nil { zero } else { head })
     }
 
     fn scalar<V: Visitor<'de>>(&mut self, zero: Head, visitor: V) -> Result<V::Value, CodecError> {
-        match self.head_or(zero)? {
+        match self.head_or(zero)?.with_whole_float_as_integer() {
             Head::Nil => visitor.visit_unit(),
             Head::Bool(flag) => visitor.visit_bool(flag),
             Head::Unsigned(number) => visitor.visit_u64(number),
             Head::Signed(number) => visitor.visit_i64(number),
-            Head::Float(number) => match whole(number) {
-                Some(number) => visitor.visit_i64(number),
-                None => visitor.visit_f64(number),
-            },
+            Head::Float(number) => visitor.visit_f64(number),
             other => Err(mismatch(other, &visitor)),
         }
     }
@@ -134,7 +131,7 @@ impl<'de> Deserializer<'de> for &mut Decoder<'de> {
     serde::forward_to_deserialize_any! { char tuple tuple_struct }
 
     fn deserialize_any<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, CodecError> {
-        match Head::read(&mut { self.input })? {
+        match read_head(&mut { self.input })? {
             Head::Array(_) => self.deserialize_seq(visitor),
             Head::Map(_) => self.deserialize_map(visitor),
             Head::Bytes(_) => {
@@ -142,7 +139,7 @@ impl<'de> Deserializer<'de> for &mut Decoder<'de> {
                 if is_same_type::<V::Value, Base64>() {
                     return visitor.visit_str(&encode_base64(bytes));
                 }
-                visitor.visit_str(&text(bytes))
+                visitor.visit_str(&String::from_utf8_lossy(bytes))
             }
             _ => self.scalar(Head::Nil, visitor),
         }
@@ -154,8 +151,11 @@ impl<'de> Deserializer<'de> for &mut Decoder<'de> {
 
     fn deserialize_str<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, CodecError> {
         match self.string()? {
-            Some(bytes) => visitor.visit_str(&text(bytes)),
-            None => Err(mismatch(Head::read(&mut self.input)?, &visitor)),
+            Some(bytes) => match self.wants_time.then(|| GoTime::from_binary(bytes)).flatten() {
+                Some(time) => visitor.visit_str(&time.to_string()),
+                None => visitor.visit_str(&String::from_utf8_lossy(bytes)),
+            },
+            None => Err(mismatch(read_head(&mut self.input)?, &visitor)),
         }
     }
 
@@ -170,7 +170,7 @@ impl<'de> Deserializer<'de> for &mut Decoder<'de> {
     fn deserialize_bytes<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, CodecError> {
         match self.string()? {
             Some(bytes) => visitor.visit_borrowed_bytes(bytes),
-            None => Err(mismatch(Head::read(&mut self.input)?, &visitor)),
+            None => Err(mismatch(read_head(&mut self.input)?, &visitor)),
         }
     }
 
@@ -319,22 +319,11 @@ impl<'de> de::MapAccess<'de> for Items<'_, 'de> {
         if !self.skips_nil {
             self.decoder.count_item(size_of::<T::Value>())?;
         }
-        seed.deserialize(&mut *self.decoder)
+        self.decoder.wants_time = is_same_type::<T::Value, GoTime>();
+        let value = seed.deserialize(&mut *self.decoder);
+        self.decoder.wants_time = false;
+        value
     }
-}
-
-/// A time begins with the bytes 1 and 0, and real text does not.
-fn text(bytes: &[u8]) -> Cow<'_, str> {
-    match GoTime::from_binary(bytes) {
-        Some(time) => time.to_string().into(),
-        None => String::from_utf8_lossy(bytes),
-    }
-}
-
-/// Go sends all numbers of free-form settings as floats, and shows whole ones without a fraction.
-#[expect(clippy::cast_possible_truncation, reason = "it is whole and in range")]
-fn whole(number: f64) -> Option<i64> {
-    (number.fract() == 0.0 && number.abs() < EXACT_MAX).then_some(number as i64)
 }
 
 fn mismatch(found: Head, wanted: &dyn de::Expected) -> CodecError {

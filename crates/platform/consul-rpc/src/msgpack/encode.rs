@@ -45,7 +45,7 @@ impl<'a> Encoder<'a> {
     /// Begins a list or a map with four bytes for its length, which is known only at its end.
     fn begin(self, marker: Marker) -> Compound<'a> {
         self.out.extend_from_slice(&[marker.to_u8(), 0, 0, 0, 0]);
-        Compound { items_at: self.out.len(), length: 0, encoder: self }
+        Compound { items_at: self.out.len(), length: 0, is_variables: false, encoder: self }
     }
 }
 
@@ -153,6 +153,7 @@ impl<'a> Serializer for Encoder<'a> {
         _length: usize,
     ) -> Result<Compound<'a>, CodecError> {
         let mut fields = self.begin(Marker::Map32);
+        fields.is_variables = name == "Variables";
         // They come first: of two fields with one name, Go keeps the later one.
         for absent in absent_fields::of(name) {
             ser::SerializeStruct::skip_field(&mut fields, absent)?;
@@ -205,6 +206,8 @@ pub(super) struct Compound<'a> {
     /// The position after the bytes for the length.
     items_at: usize,
     length: u32,
+    /// True for the variables of a templated policy, whose one field only JSON has in lower case.
+    is_variables: bool,
 }
 
 impl Compound<'_> {
@@ -272,8 +275,7 @@ impl ser::SerializeStruct for Compound<'_> {
         name: &'static str,
         value: &T,
     ) -> Result<(), CodecError> {
-        // The variable of a templated policy is the only field that JSON spells differently.
-        let name = if name == "name" { "Name" } else { name };
+        let name = if self.is_variables { "Name" } else { name };
         self.encoder.string(name.as_bytes())?;
         self.item(value)
     }

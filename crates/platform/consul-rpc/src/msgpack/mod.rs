@@ -48,6 +48,15 @@ pub fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, CodecError> {
     Decoder::new(bytes).value()
 }
 
+/// The same, with the memory of the lists and maps in the value.
+///
+/// # Errors
+/// As [`decode()`].
+pub fn decode_counted<T: DeserializeOwned>(bytes: &[u8]) -> Result<(T, usize), CodecError> {
+    let mut decoder = Decoder::new(bytes);
+    Ok((decoder.value()?, decoder.items_bytes))
+}
+
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum CodecError {
     #[error("the data ends before the value is complete")]
@@ -60,6 +69,12 @@ pub enum CodecError {
     TooManyItems,
     #[error("{0}")]
     Invalid(String),
+}
+
+impl CodecError {
+    pub fn invalid(why: impl Display) -> CodecError {
+        CodecError::Invalid(why.to_string())
+    }
 }
 
 impl serde::ser::Error for CodecError {
@@ -88,25 +103,6 @@ pub struct RawBytes<'a>(pub &'a [u8]);
 impl Serialize for RawBytes<'_> {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         serializer.serialize_bytes(self.0)
-    }
-}
-
-/// Values one after the other, wrapped in a string. Configuration entries travel like this: first
-/// their kind, and then the struct.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Packed(Vec<u8>);
-
-impl Packed {
-    /// # Errors
-    /// As [`encode()`].
-    pub fn push<T: Serialize + ?Sized>(&mut self, value: &T) -> Result<(), CodecError> {
-        append(&mut self.0, value)
-    }
-}
-
-impl Serialize for Packed {
-    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        serializer.serialize_bytes(&self.0)
     }
 }
 

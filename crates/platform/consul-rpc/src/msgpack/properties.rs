@@ -7,6 +7,8 @@ use tribune_api::acl::Token;
 use tribune_api::catalog::CatalogRegistration;
 use tribune_api::prepared_query::PreparedQuery;
 use tribune_api::session::Session;
+use tribune_archive::EntryRequest;
+use tribune_gossip::ConsulEvent;
 
 use crate::msgpack::scan::{Scanner, split_value};
 use crate::msgpack::{decode, encode};
@@ -24,6 +26,13 @@ pub fn check(bytes: &[u8]) {
     check_encoding::<PreparedQuery>(bytes);
     check_encoding::<Session>(bytes);
     check_encoding::<Token>(bytes);
+    if let Ok(request) = EntryRequest::decode(bytes) {
+        let _ = (request.condition(), request.entry().map(|entry| entry.to_row()));
+    }
+    if let Some(event) = ConsulEvent::decode("consul:event:deploy", bytes) {
+        let (name, payload) = event.encode();
+        assert_eq!(ConsulEvent::decode(&name, &payload), Some(event));
+    }
 }
 
 /// Scans bytes that arrive one at a time, and keeps none of them.

@@ -1,59 +1,32 @@
 //! Finds where values begin and end, without decoding them.
 //! Invariant: it allocates nothing, and looks at each byte at most once per complete head.
 
-use rmp::Marker;
+pub use tribune_archive::Head;
+use tribune_archive::HeadInput;
 
 use super::CodecError;
 
-/// A scalar, or the start of a value with its length.
-#[derive(Clone, Copy, Debug, PartialEq)]
-pub enum Head {
-    Nil,
-    Bool(bool),
-    Unsigned(u64),
-    Signed(i64),
-    Float(f64),
-    /// A string or bytes.
-    Bytes(usize),
-    Array(usize),
-    Map(usize),
+/// Reads a head from the start of `input`, and advances it.
+///
+/// # Errors
+/// If the input ends within the head, or has an extension type.
+pub fn read_head(input: &mut &[u8]) -> Result<Head, CodecError> {
+    Head::read(&mut Slice(input))
 }
 
-impl Head {
-    /// Reads a head from the start of `input`, and advances it.
-    ///
-    /// # Errors
-    /// If the input ends within the head, or has an extension type.
-    pub fn read(input: &mut &[u8]) -> Result<Head, CodecError> {
-        let [byte] = take(input)?;
-        Ok(match Marker::from_u8(byte) {
-            Marker::Null => Head::Nil,
-            Marker::True => Head::Bool(true),
-            Marker::False => Head::Bool(false),
-            Marker::FixPos(number) => Head::Unsigned(number.into()),
-            Marker::FixNeg(number) => Head::Signed(number.into()),
-            Marker::U8 => Head::Unsigned(u8::from_be_bytes(take(input)?).into()),
-            Marker::U16 => Head::Unsigned(u16::from_be_bytes(take(input)?).into()),
-            Marker::U32 => Head::Unsigned(u32::from_be_bytes(take(input)?).into()),
-            Marker::U64 => Head::Unsigned(u64::from_be_bytes(take(input)?)),
-            Marker::I8 => Head::Signed(i8::from_be_bytes(take(input)?).into()),
-            Marker::I16 => Head::Signed(i16::from_be_bytes(take(input)?).into()),
-            Marker::I32 => Head::Signed(i32::from_be_bytes(take(input)?).into()),
-            Marker::I64 => Head::Signed(i64::from_be_bytes(take(input)?)),
-            Marker::F32 => Head::Float(f32::from_be_bytes(take(input)?).into()),
-            Marker::F64 => Head::Float(f64::from_be_bytes(take(input)?)),
-            Marker::FixStr(bytes) => Head::Bytes(bytes.into()),
-            Marker::Str8 | Marker::Bin8 => Head::Bytes(length::<1>(input)?),
-            Marker::Str16 | Marker::Bin16 => Head::Bytes(length::<2>(input)?),
-            Marker::Str32 | Marker::Bin32 => Head::Bytes(length::<4>(input)?),
-            Marker::FixArray(items) => Head::Array(items.into()),
-            Marker::Array16 => Head::Array(length::<2>(input)?),
-            Marker::Array32 => Head::Array(length::<4>(input)?),
-            Marker::FixMap(pairs) => Head::Map(pairs.into()),
-            Marker::Map16 => Head::Map(length::<2>(input)?),
-            Marker::Map32 => Head::Map(length::<4>(input)?),
-            _ => return Err(CodecError::UnknownMarker(byte)),
-        })
+struct Slice<'a, 'b>(&'a mut &'b [u8]);
+
+impl HeadInput for Slice<'_, '_> {
+    type Error = CodecError;
+
+    fn take<const N: usize>(&mut self) -> Result<[u8; N], CodecError> {
+        let (bytes, rest) = self.0.split_first_chunk().ok_or(CodecError::Truncated)?;
+        *self.0 = rest;
+        Ok(*bytes)
+    }
+
+    fn unknown_marker(byte: u8) -> CodecError {
+        CodecError::UnknownMarker(byte)
     }
 }
 
@@ -79,7 +52,7 @@ impl Scanner {
     pub fn advance(&mut self, buffer: &[u8]) -> Result<Option<usize>, CodecError> {
         while self.values_left > 0 {
             let mut rest = buffer.get(self.offset..).unwrap_or_default();
-            let (bytes, values) = match Head::read(&mut rest) {
+            let (bytes, values) = match read_head(&mut rest) {
                 Err(CodecError::Truncated) => return Ok(None),
                 Err(error) => return Err(error),
                 Ok(Head::Bytes(bytes)) => (bytes, 0),
@@ -113,14 +86,4 @@ impl Scanner {
 pub fn split_value(input: &[u8]) -> Result<(&[u8], &[u8]), CodecError> {
     let length = Scanner::default().advance(input)?;
     length.and_then(|length| input.split_at_checked(length)).ok_or(CodecError::Truncated)
-}
-
-fn take<const N: usize>(input: &mut &[u8]) -> Result<[u8; N], CodecError> {
-    let (bytes, rest) = input.split_first_chunk().ok_or(CodecError::Truncated)?;
-    *input = rest;
-    Ok(*bytes)
-}
-
-fn length<const N: usize>(input: &mut &[u8]) -> Result<usize, CodecError> {
-    Ok(take::<N>(input)?.into_iter().fold(0, |sum, byte| sum << 8 | usize::from(byte)))
 }

@@ -12,7 +12,7 @@ use tribune_api::time::GoTime;
 
 use super::*;
 use crate::options::CallOptions;
-use crate::testing::{recordings, to_json};
+use crate::testing::{Packed, recordings, to_json};
 
 #[derive(Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
@@ -57,6 +57,15 @@ fn nil_is_zero_and_unknown_fields_and_broken_text_are_accepted() {
 }
 
 #[test]
+fn text_with_the_bytes_of_a_time_stays_text() {
+    let bytes = GoTime::from_unix_secs(1_700_000_000).to_binary();
+    let sent = encode(&std::collections::BTreeMap::from([("Output", RawBytes(&bytes))])).unwrap();
+    let text = String::from_utf8_lossy(&bytes);
+    assert_eq!(decode::<HealthCheck>(&sent).unwrap().output, text);
+    assert_eq!(decode::<Value>(&sent).unwrap(), json!({"Output": text}));
+}
+
+#[test]
 fn depth_and_memory_are_limited() {
     assert_eq!(decode::<Value>(&[0x91; 100_000]), Err(CodecError::TooDeep));
     let empty_checks = [&[0xdd, 0, 0x10, 0, 0][..], &[0x80; 1 << 20]].concat();
@@ -94,6 +103,18 @@ proptest! {
     fn any_bytes_give_a_value_or_an_error(bytes: Vec<u8>) {
         properties::check(&bytes);
         let _ = CallOptions::of(&bytes);
+    }
+
+    #[test]
+    fn a_damaged_entry_gives_a_value_or_an_error(damage: [(prop::sample::Index, u8); 2]) {
+        let sources = json!([{"Name": "web", "Action": "allow", "LegacyCreateTime": null}]);
+        let mut bytes = encode("service-intentions").unwrap().to_vec();
+        let request = json!({"Op": "upsert-cas", "Entry": {"Name": "db", "Sources": sources}});
+        append(&mut bytes, &request).unwrap();
+        for (place, byte) in damage {
+            *place.get_mut(&mut bytes) = byte;
+        }
+        properties::check(&bytes);
     }
 
     #[test]

@@ -17,15 +17,15 @@ use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt as _, ReadHalf, WriteHalf};
 use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio::time::timeout;
 use tokio_util::task::TaskTracker;
-use tribune_http_api::error::ANSWERS_BUSY;
 use tribune_http_server::body::BODY_BYTES_FREE;
-use tribune_http_server::memory::{SPEED_BYTES_MIN, Transfer, held};
-use tribune_http_server::reply::ANSWER_BYTES_FREE;
+use tribune_http_server::memory::SPEED_BYTES_MIN;
 use tribune_pki::Purpose;
 
 use super::Port;
 use super::messages::{MessageReader, invalid};
+use super::warnings::Warning;
 use crate::dispatch::Request;
+use crate::memory::count_reply;
 use crate::{Peer, Reply, RpcError, msgpack};
 
 /// A header has only the name of a method and a number.
@@ -145,16 +145,27 @@ fn report(connection: &Connection, method: &str, error: Option<&RpcError>, began
     let Connection { port, peer, .. } = connection;
     let (from, text) = (peer.address, error.map(tracing::field::display));
     tracing::debug!(method, %from, error = text, latency = ?began.elapsed(), "call finished");
-    let problem = match error {
-        Some(RpcError::UnknownMethod(_) | RpcError::UnknownService(_)) => {
-            "which Tribune does not serve, so the feature that needs it fails on that agent"
+    let (warning, problem) = match error {
+        Some(RpcError::UnknownMethod(_) | RpcError::UnknownService(_)) => (
+            Warning::UnknownMethod,
+            "which Tribune does not serve, so the feature that needs it fails on that agent",
+        ),
+        Some(RpcError::Codec(_)) => {
+            (Warning::Arguments, "with arguments that this server cannot read")
         }
-        Some(RpcError::Codec(_)) => "with arguments that this server cannot read",
-        Some(RpcError::TooLarge { .. }) => "with arguments that are too large",
+        Some(RpcError::TooLarge { .. }) => {
+            (Warning::Arguments, "with arguments that are too large")
+        }
+        Some(RpcError::Uncertified(why)) => {
+            port.handle.api().membership.lan.refused.note_uncertified(from.ip());
+            let why = why.replace(char::is_control, " ");
+            let text = format!("refused to sign a certificate for a Consul agent: {why:.512}");
+            return port.warn(Warning::Uncertified, from.ip(), &text);
+        }
         _ => return,
     };
     port.server.count_unreadable_request();
-    port.warn(from.ip(), &format!("a Consul agent called {method:?}, {problem}"));
+    port.warn(warning, from.ip(), &format!("a Consul agent called {method:?}, {problem}"));
 }
 
 async fn send(
@@ -163,14 +174,15 @@ async fn send(
     mut header: Header,
     result: Result<Reply, RpcError>,
 ) -> io::Result<()> {
-    let (reply, transfer) = match result.and_then(|reply| reserve(connection, reply)) {
+    let (budget, address) = (&connection.port.answers, connection.peer.address);
+    let (reply, transfer) = match result.and_then(|reply| count_reply(budget, address, reply)) {
         Ok(reserved) => reserved,
         Err(error) => {
             header.error = error.to_string();
             (Reply::empty(), None)
         }
     };
-    let Reply { start, mut rest } = reply;
+    let Reply { start, mut rest, .. } = reply;
     let time_max = REPLY_TIME_MAX + Duration::from_secs(rest.len() as u64 / SPEED_BYTES_MIN);
     let mut first = Vec::with_capacity(HEADER_BYTES_MAX + rest.len().min(FRAME_BYTES_MAX));
     msgpack::append(&mut first, &header).map_err(invalid)?;
@@ -218,22 +230,4 @@ async fn write_with_credit(
         bytes.advance(written);
     }
     Ok(())
-}
-
-/// Counts the memory of a long reply until it is sent. A shared one is counted with its answer.
-fn reserve(
-    connection: &Connection,
-    reply: Reply,
-) -> Result<(Reply, Option<Arc<Transfer>>), RpcError> {
-    let bytes = reply.rest.len();
-    if bytes <= ANSWER_BYTES_FREE || !reply.rest.is_unique() {
-        return Ok((reply, None));
-    }
-    let transfer = Arc::new(Transfer::of(connection.peer.address));
-    let mut reservation = connection.port.handle.api().budgets.answers.reservation(&transfer);
-    // It does not wait for room, since the memory is already in use.
-    if !reservation.grow_to(bytes) && !reservation.grow_alone_to(bytes) {
-        return Err(RpcError::Busy(ANSWERS_BUSY.to_owned()));
-    }
-    Ok((Reply { rest: held(reply.rest, reservation), ..reply }, Some(transfer)))
 }

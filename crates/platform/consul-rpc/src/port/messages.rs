@@ -17,12 +17,15 @@ use tribune_http_server::body::{BODY_BYTES_FREE, BODY_ROOM_TIME_MAX};
 use tribune_http_server::memory::{MemoryBudget, Reservation, Transfer, held};
 
 use crate::RpcError;
+use crate::memory::ARGUMENTS_BUSY;
 use crate::msgpack::scan::Scanner;
 
 /// The longest pause within a call. Other streams of the connection may have their turn first.
 pub(super) const SILENCE_MAX: Duration = Duration::from_secs(30);
 /// The most bytes of one read.
 const CHUNK_BYTES: usize = 8 << 10;
+/// Those of the first read, which most calls fit into. The adapter for yamux zeroes them each time.
+const FIRST_CHUNK_BYTES: usize = 1 << 10;
 
 pub struct MessageReader<R> {
     input: R,
@@ -49,7 +52,7 @@ impl<R: AsyncRead + Unpin> MessageReader<R> {
     /// # Errors
     /// If the stream fails.
     pub async fn has_more(&mut self) -> io::Result<bool> {
-        Ok(!self.buffer.is_empty() || self.receive().await? > 0)
+        Ok(!self.buffer.is_empty() || self.receive(FIRST_CHUNK_BYTES).await? > 0)
     }
 
     /// The next value. One that is refused is skipped, so that the stream can go on.
@@ -77,7 +80,7 @@ impl<R: AsyncRead + Unpin> MessageReader<R> {
                 });
             }
             if refusal.is_none() && !Box::pin(self.reserve(&mut memory)).await {
-                refusal = Some(RpcError::Busy("too many large requests at a time".to_owned()));
+                refusal = Some(RpcError::Busy(ARGUMENTS_BUSY.to_owned()));
             }
             if refusal.is_some() {
                 scanner.discard(&mut self.buffer);
@@ -110,7 +113,7 @@ impl<R: AsyncRead + Unpin> MessageReader<R> {
         };
         let bytes = tokio::select! {
             biased;
-            bytes = timeout(SILENCE_MAX, self.receive()) => bytes??,
+            bytes = timeout(SILENCE_MAX, self.receive(CHUNK_BYTES)) => bytes??,
             () = gives_way => return Err(ErrorKind::TimedOut.into()),
         };
         if let Some(transfer) = transfer {
@@ -124,7 +127,7 @@ impl<R: AsyncRead + Unpin> MessageReader<R> {
     /// # Errors
     /// If the stream fails, or the peer sends much before it has its reply.
     pub async fn closed(&mut self) -> io::Result<()> {
-        while self.receive().await? > 0 {
+        while self.receive(FIRST_CHUNK_BYTES).await? > 0 {
             if self.buffer.len() > BODY_BYTES_FREE {
                 return Err(invalid("the agent sends further calls before it has its reply"));
             }
@@ -137,15 +140,17 @@ impl<R: AsyncRead + Unpin> MessageReader<R> {
     /// # Errors
     /// If the stream fails or pauses.
     pub async fn raw(&mut self) -> io::Result<Option<Bytes>> {
-        let has_more = timeout(SILENCE_MAX, self.has_more()).await??;
+        let has_more =
+            !self.buffer.is_empty() || timeout(SILENCE_MAX, self.receive(CHUNK_BYTES)).await?? > 0;
         Ok(has_more.then(|| std::mem::take(&mut self.buffer).into()))
     }
 
     /// Reads once. A stream that waits holds no buffer for that.
-    async fn receive(&mut self) -> io::Result<usize> {
+    async fn receive(&mut self, bytes_max: usize) -> io::Result<usize> {
         poll_fn(|context| {
             let mut chunk = [MaybeUninit::uninit(); CHUNK_BYTES];
-            let mut chunk = ReadBuf::uninit(&mut chunk);
+            let (chunk, _) = chunk.split_at_mut(bytes_max.min(CHUNK_BYTES));
+            let mut chunk = ReadBuf::uninit(chunk);
             ready!(Pin::new(&mut self.input).poll_read(context, &mut chunk))?;
             self.buffer.extend_from_slice(chunk.filled());
             Poll::Ready(Ok(chunk.filled().len()))

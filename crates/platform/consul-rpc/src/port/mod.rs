@@ -8,6 +8,8 @@ mod messages;
 mod multiplex;
 mod snapshot;
 mod socket;
+mod streams;
+mod warnings;
 
 use std::collections::BTreeMap;
 use std::io;
@@ -15,22 +17,23 @@ use std::net::IpAddr;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use tokio::sync::{Semaphore, mpsc};
+use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 use tribune_base::task::{Task, boxed};
 use tribune_http_api::ApiHandle;
+use tribune_http_server::memory::MemoryBudget;
 use tribune_metrics::count_as_f64;
-use tribune_rpc::{ConsulConnection, ConsulProtocol, ReportedAddresses, consul_node_at};
+use tribune_rpc::{ConsulConnection, ConsulProtocol, consul_node_at};
 use tribune_server::Server;
 
+use self::streams::StreamLimits;
+use self::warnings::{Warning, Warnings};
 use crate::Peer;
 
 /// The most connections of Consul's agents to one server. Others must use another server.
 const CONSUL_CONNECTIONS_MAX: usize = 8192;
-/// The most streams of all connections: twice the blocking queries that a server accepts.
-const ALL_STREAMS_MAX: usize = 128 << 10;
 /// The time for the whole connection of an agent that has shown no certificate.
 const AUTO_ENCRYPT_TIME_MAX: Duration = Duration::from_secs(20);
 /// How long a server that stops lets calls finish.
@@ -40,8 +43,10 @@ const DRAIN_TIME_MAX: Duration = Duration::from_secs(3);
 struct Port {
     handle: Arc<ApiHandle>,
     server: Server,
-    streams: Arc<Semaphore>,
-    reported: Mutex<ReportedAddresses>,
+    streams: StreamLimits,
+    /// The memory of long replies.
+    answers: Arc<MemoryBudget>,
+    warnings: Mutex<Warnings>,
     /// Cancelled when the agent stops.
     ending: CancellationToken,
 }
@@ -52,9 +57,15 @@ pub fn serve(
     server: Server,
     handle: Arc<ApiHandle>,
 ) -> Task {
-    let (ending, streams) =
-        (handle.api().lifecycle.ending.clone(), Semaphore::new(ALL_STREAMS_MAX));
-    let port = Port { handle, server, streams: streams.into(), reported: Mutex::default(), ending };
+    let api = handle.api();
+    let port = Port {
+        handle,
+        server,
+        streams: StreamLimits::default(),
+        answers: api.budgets.answers.clone(),
+        warnings: Mutex::default(),
+        ending: api.lifecycle.ending.clone(),
+    };
     boxed(Arc::new(port).accept(connections))
 }
 
@@ -79,7 +90,7 @@ impl Port {
             let Ok(address) = connection.stream.peer_ip() else { continue };
             let of_address = counts.get(&address).copied().unwrap_or_default();
             if let Some(why) = self.refusal(tasks.len(), of_address) {
-                self.warn(address, &format!("refused a Consul agent: {why}"));
+                self.warn(Warning::Connections, address, &format!("refused a Consul agent: {why}"));
                 continue;
             }
             counts.insert(address, of_address + 1);
@@ -122,8 +133,8 @@ impl Port {
                 timeout(AUTO_ENCRYPT_TIME_MAX, calls::serve_one(&self, &peer, stream)).await?
             }),
             ConsulProtocol::Streaming => {
-                self.handle.api().membership.lan.note_streaming_agent(address.ip());
-                self.warn(address.ip(), CANNOT_STREAM);
+                self.handle.api().membership.lan.refused.note_streaming(address.ip());
+                self.warn(Warning::Streaming, address.ip(), CANNOT_STREAM);
                 return Ok(());
             }
         };
@@ -134,8 +145,8 @@ impl Port {
     }
 
     /// Logs a line about an agent, but not each time.
-    fn warn(&self, address: IpAddr, text: &str) {
-        if self.reported.lock().unwrap_or_else(PoisonError::into_inner).is_due(address, text) {
+    fn warn(&self, warning: Warning, address: IpAddr, text: &str) {
+        if self.warnings.lock().unwrap_or_else(PoisonError::into_inner).is_due(warning, address) {
             let node = consul_node_at(&self.handle.api().membership.lan.watch().borrow(), address);
             tracing::warn!(node, %address, "{text}");
         }

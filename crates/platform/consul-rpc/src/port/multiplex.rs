@@ -11,7 +11,6 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use futures_util::AsyncWriteExt as _;
-use tokio::sync::OwnedSemaphorePermit;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, MissedTickBehavior, interval_at, sleep};
 use tokio_util::compat::FuturesAsyncReadCompatExt as _;
@@ -22,10 +21,10 @@ use tribune_rpc::Stream;
 use super::Port;
 use super::calls::{self, Connection};
 use super::socket::Socket;
+use super::streams::{ADDRESS_STREAMS_MAX, StreamPermit};
+use super::warnings::Warning;
 use crate::Peer;
 
-/// The most streams of one agent. Each blocking query has one.
-const AGENT_STREAMS_MAX: usize = 16 << 10;
 /// An agent sends a ping every 30 seconds. A connection that is silent for a whole interval ends.
 const SILENCE_INTERVAL: Duration = Duration::from_secs(45);
 /// A server that stops answers `No cluster leader` for this long. Agents that get this change to
@@ -47,7 +46,7 @@ pub(super) async fn serve(port: Arc<Port>, peer: Arc<Peer>, stream: Stream) -> i
         calls.close();
         calls.wait().await;
     });
-    let mut streams = JoinSet::new();
+    let (mut streams, limits) = (JoinSet::new(), port.streams.of_connection(peer.address.ip()));
     loop {
         let next = tokio::select! {
             biased;
@@ -61,12 +60,15 @@ pub(super) async fn serve(port: Arc<Port>, peer: Arc<Peer>, stream: Stream) -> i
         };
         let Some(stream) = next.transpose().map_err(io::Error::other)? else { return Ok(()) };
         while streams.try_join_next().is_some() {}
-        match port.streams.clone().try_acquire_owned() {
-            Ok(place) if streams.len() < AGENT_STREAMS_MAX => {
-                streams.spawn(boxed(serve_stream(connection.clone(), stream, place)));
+        match limits.admit() {
+            Ok(permit) => {
+                streams.spawn(boxed(serve_stream(connection.clone(), stream, permit)));
             }
             // Dropping the stream resets it. The others go on.
-            _ => port.warn(peer.address.ip(), TOO_MANY_STREAMS),
+            Err(why) => {
+                let text = format!("refused a call of a Consul agent: {why}");
+                port.warn(Warning::Streams, peer.address.ip(), &text);
+            }
         }
     }
     poll_fn(|context| session.poll_close(context)).await.map_err(io::Error::other)
@@ -75,7 +77,7 @@ pub(super) async fn serve(port: Arc<Port>, peer: Arc<Peer>, stream: Stream) -> i
 async fn serve_stream(
     connection: Arc<Connection>,
     mut stream: yamux::Stream,
-    _place: OwnedSemaphorePermit,
+    _permit: StreamPermit,
 ) {
     // yamux acknowledges a stream with its first frame, which a blocking call sends only after
     // minutes. Go opens no further stream while 256 lack that, so an empty frame goes first.
@@ -91,13 +93,10 @@ async fn serve_stream(
 
 fn settings() -> yamux::Config {
     // At its own limit, yamux ends the whole connection. Ours must come first.
-    let streams_max = 2 * AGENT_STREAMS_MAX;
+    let streams_max = 2 * ADDRESS_STREAMS_MAX;
     // No stream gets more than its first window: requests are short.
     let window_bytes = streams_max.saturating_mul(yamux::DEFAULT_CREDIT as usize);
     let mut settings = yamux::Config::default();
     settings.set_max_connection_receive_window(Some(window_bytes)).set_max_num_streams(streams_max);
     settings
 }
-
-const TOO_MANY_STREAMS: &str = "refused a call of a Consul agent, since that agent or this server \
-    has too many calls under way: use fewer blocking queries there, or add servers";

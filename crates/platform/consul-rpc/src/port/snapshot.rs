@@ -48,9 +48,10 @@ pub(super) async fn serve(port: Arc<Port>, peer: Arc<Peer>, stream: Stream) -> i
     let mut reader = MessageReader::new(input, budget, peer.address);
     let request = reader.value(BODY_BYTES_FREE).await?;
     let (header, archive) = match answer(&port, peer, request, &mut reader).await {
-        Ok(response) => {
-            (SnapshotResponse { error: String::new(), meta: response.meta() }, response.0.stream)
-        }
+        Ok(response) => (
+            SnapshotResponse { error: String::new(), meta: response.meta() },
+            response.reply.stream,
+        ),
         Err(error) => {
             (SnapshotResponse { error: error.to_string(), meta: Default::default() }, None)
         }

@@ -1,7 +1,9 @@
 //! For tests: a real server that keeps its data in memory, and calls to it without a connection.
 
+mod budgets;
 mod malformed;
 pub mod recordings;
+mod restores;
 
 use std::net::TcpListener;
 use std::sync::{Arc, OnceLock};
@@ -9,7 +11,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::FutureExt as _;
-use serde::Serialize;
+use serde::{Serialize, Serializer};
 use serde_json::Value;
 use tokio::runtime::Handle;
 use tokio::sync::{mpsc, watch};
@@ -34,8 +36,9 @@ use tribune_state::Caller;
 use tribune_state::level::LEVEL_MAX;
 use tribune_telemetry::Telemetry;
 
-use crate::msgpack::scan::Head;
-use crate::{Peer, RpcError, dispatch, msgpack};
+use crate::msgpack::CodecError;
+use crate::msgpack::scan::{Head, read_head};
+use crate::{Peer, Reply, RpcError, dispatch, msgpack};
 
 /// The management token of [`TestServer::with_acl`].
 pub const ROOT_TOKEN: &str = "5c1d9e1e-6f0a-4b58-9c53-2f6f1b0e7a11";
@@ -100,12 +103,16 @@ impl TestServer {
         method: &str,
         arguments: &impl Serialize,
     ) -> Result<Vec<u8>, RpcError> {
+        self.reply(method, arguments).await.map(|reply| [&reply.start[..], &reply.rest].concat())
+    }
+
+    /// The same with the reply as the port gets it.
+    pub async fn reply(&self, method: &str, arguments: &impl Serialize) -> Result<Reply, RpcError> {
         let address = ([127, 0, 0, 4], 40_000).into();
         let peer = Arc::new(Peer { address, purpose: Purpose::Requests });
         let arguments = msgpack::encode(arguments).unwrap();
         let request = dispatch::Request::new(method, arguments, &peer)?;
-        let reply = request.answer(self.api.clone(), &peer).await?;
-        Ok([&reply.start[..], &reply.rest].concat())
+        request.answer(self.api.clone(), &peer).await
     }
 
     /// Sends a request such as `PUT /v1/kv/a` with the server's default token. It must succeed.
@@ -169,9 +176,26 @@ fn server_config(
     }
 }
 
+/// Values one after the other, wrapped in a string. Configuration entries travel like this: first
+/// their kind, and then the struct.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Packed(Vec<u8>);
+
+impl Packed {
+    pub fn push<T: Serialize + ?Sized>(&mut self, value: &T) -> Result<(), CodecError> {
+        msgpack::append(&mut self.0, value)
+    }
+}
+
+impl Serialize for Packed {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.serialize_bytes(&self.0)
+    }
+}
+
 /// Reads one value as it is on the wire. Bytes that are not UTF-8 become U+FFFD.
 pub fn to_json(input: &mut &[u8]) -> Value {
-    match Head::read(input).unwrap() {
+    match read_head(input).unwrap() {
         Head::Nil => Value::Null,
         Head::Bool(flag) => flag.into(),
         Head::Unsigned(number) => number.into(),

@@ -9,9 +9,9 @@ use std::collections::BTreeMap;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-use super::TestServer;
+use super::{Packed, TestServer};
 use crate::RpcError;
-use crate::msgpack::{Packed, RawBytes};
+use crate::msgpack::RawBytes;
 
 #[derive(Deserialize)]
 pub struct Recording {

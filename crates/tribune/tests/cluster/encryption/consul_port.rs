@@ -129,6 +129,70 @@ fn certificates_and_tokens_count_as_for_our_own_agents() {
 }
 
 #[test]
+fn a_certificate_from_auto_encrypt_opens_no_channel_of_servers() {
+    const TRIBUNE: u8 = 0xA7;
+    const FIRST_CHANNEL: u8 = 1;
+    let dir = temp_dir();
+    let ca = dir.path();
+    make_ca(ca);
+    let tls = format!("{}{}{STRICT}\n", trust(ca), show(ca, "server-consul-0"));
+    let config = format!("{SERVES}{tls}auto_encrypt {{ allow_tls = true }}");
+    let command = crate::server(&ca.join("data")).config(&config);
+    let mut server = crate::start(&command);
+    let key = rcgen::KeyPair::generate().unwrap();
+    let mut params = rcgen::CertificateParams::new(["localhost".to_owned()]).unwrap();
+    let uri = "spiffe://dummy.trustdomain/agent/client/dc/dc1/id/a".try_into().unwrap();
+    params.subject_alt_names.push(rcgen::SanType::URI(uri));
+    let request = json!({"CSR": params.serialize_request(&key).unwrap().pem().unwrap()});
+    let mut socket = secure(dial(&command, &[AUTO_ENCRYPT]), ca, None);
+    socket.write_all(&pack_call("AutoEncrypt.Sign", &request).unwrap()).unwrap();
+    let reply = unpack_reply(&mut &rest(socket)[..]).unwrap().unwrap();
+    std::fs::write(ca.join("dc1-a.pem"), reply["IssuedCert"]["CertPEM"].as_str().unwrap()).unwrap();
+    std::fs::write(ca.join("dc1-a-key.pem"), key.serialize_pem()).unwrap();
+
+    let connect = || secure(dial(&command, &[TLS]), ca, Some("a"));
+    assert!(is_served(connect()));
+    let mut socket = connect();
+    socket.write_all(&[TRIBUNE, FIRST_CHANNEL]).and_then(|()| socket.flush()).unwrap();
+    assert!(String::from_utf8_lossy(&rest(socket)).contains("the server refuses this agent"));
+    server.process.wait_for_log("so it is not a server certificate").unwrap();
+}
+
+#[test]
+fn a_follower_passes_calls_to_the_leader_and_to_another_datacenter() {
+    let dir = temp_dir();
+    let commands = AgentCommand::cluster(&program_path(), dir.path(), 2);
+    let commands = Vec::from_iter(commands.into_iter().map(|command| command.config(SERVES)));
+    let far = crate::server(&dir.path().join("far")).config(SERVES).arg("-datacenter=dc2");
+    let far = far.arg(format!("-retry-join-wan=127.0.0.1:{}", commands[0].ports["serf_wan"]));
+    let mut servers = Vec::from_iter(commands.iter().map(|command| command.spawn().unwrap()));
+    for server in &mut servers {
+        server.first_write().unwrap();
+    }
+    let far = crate::start(&far);
+    let leader = servers[0].get("/v1/status/leader").unwrap();
+    let follower = commands.iter().find(|command| !leader.contains(&command.rpc().to_string()));
+    let follower = follower.unwrap();
+    eventually(follower.http(), "", "GET", "/v1/catalog/nodes?dc=dc2", "");
+
+    let mut agent = ConsulAgent::new(dial(follower, &[])).unwrap();
+    for (datacenter, server) in [("dc1", &servers[0]), ("dc2", &far)] {
+        let mut call = |method, mut arguments: Value| {
+            arguments["Datacenter"] = datacenter.into();
+            agent.call(method, &arguments).unwrap().unwrap()
+        };
+        call("KVS.Apply", set("where", datacenter, ""));
+        assert_eq!(server.get("/v1/kv/where?raw").unwrap(), datacenter);
+        let read = call("KVS.Get", json!({"Key": "where", "RequireConsistent": true}));
+        assert_eq!(read["Entries"][0]["Value"], datacenter);
+        let raft = call("Operator.RaftGetConfiguration", json!({}));
+        assert_eq!(raft["Servers"].as_array().unwrap().len() == 1, datacenter == "dc2");
+    }
+    let unknown = agent.call("KVS.Get", &json!({"Key": "where", "Datacenter": "dc3"})).unwrap();
+    assert_eq!(unknown.unwrap_err(), "No path to datacenter");
+}
+
+#[test]
 fn one_connection_carries_many_blocking_calls_and_long_replies() {
     let metrics = "telemetry { prometheus_retention_time = \"1m\" }";
     let command = AgentCommand::dev(program_path()).arg("-log-level=info");

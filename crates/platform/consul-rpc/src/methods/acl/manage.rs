@@ -100,7 +100,7 @@ pub(super) async fn list<N: Noun>(context: Context, filter: ListFilter) -> Resul
     let response = request.send().await;
     response.check()?;
     // Unlike serde, this takes null for an empty list, as in the summary of a policy.
-    let rows: Vec<N> = decode(&response.0.body, Unknown::Ignore)
+    let rows: Vec<N> = decode(&response.reply.body, Unknown::Ignore)
         .map_err(|why| RpcError::failed(format!("cannot read this server's list: {why}")))?;
     Reply::with_meta(response.meta(), &BTreeMap::from([(N::LIST_FIELD, rows)]))
 }

@@ -8,12 +8,13 @@ mod resolve;
 #[cfg(test)]
 mod tests;
 
-use hyper::Method as Verb;
+use hyper::{Method as Verb, StatusCode};
 use serde::{Deserialize, Serialize};
 use tribune_api::acl::{AuthMethod, BindingRule, Bootstrap, Login, Policy, Role, Token};
 use tribune_api::time::GoTime;
 use tribune_state::acl::Denial;
 
+use crate::error::PERMISSION_DENIED;
 use crate::route::RouteRequest;
 use crate::table::{Method, method};
 use crate::{Context, Reply, RpcError};
@@ -51,13 +52,13 @@ pub(super) static METHODS: &[Method] = &[
 
 async fn bootstrap(context: Context, sent: Bootstrap) -> Result<Reply, RpcError> {
     let request = RouteRequest::new(&context, Verb::PUT, "/v1/acl/bootstrap").json(&sent)?;
-    match request.send().await.json::<Token>() {
-        Ok(token) => Reply::of(&token),
+    let response = request.send().await;
+    match response.json::<Token>() {
         // The agent puts these words before the refusal itself.
-        Err(RpcError::Failed(why)) => {
-            Err(RpcError::failed(why.trim_start_matches(&format!("{}: ", Denial::ServersOnly))))
+        Err(RpcError::Failed(why)) if response.status() == StatusCode::FORBIDDEN => {
+            Err(RpcError::failed(why.trim_start_matches(&format!("{PERMISSION_DENIED}: "))))
         }
-        Err(error) => Err(error),
+        token => Reply::of(&token?),
     }
 }
 

@@ -9,12 +9,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use hyper::StatusCode;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use tribune_api::acl::{Credential, Link, Policy, Role, Token};
 use tribune_cluster::{Consistency, Read};
 use tribune_http_api::{Api, HttpError};
+use tribune_http_server::reply::ErrorCause;
 use tribune_state::acl::{
     AclKind, AclQuery, AclRow, Denial, Details, Grant, PolicyDetails, Resource, to_hcl,
 };
@@ -74,8 +74,7 @@ pub(super) async fn token(context: Context, name: TokenName) -> Result<Reply, Rp
 
 async fn by_accessor(context: &Context, id: &str) -> Result<(Option<Token>, QueryMeta), RpcError> {
     let response = RouteRequest::get(context, "/v1/acl/token").name(id).send().await;
-    let is_missing = response.status() == StatusCode::FORBIDDEN
-        && response.0.body.starts_with(b"token does not exist");
+    let is_missing = response.reply.cause == Some(ErrorCause::MissingToken);
     Ok((if is_missing { None } else { Some(response.json()?) }, response.meta()))
 }
 
@@ -160,7 +159,7 @@ pub(super) async fn policies(context: Context, Ids { mut ids }: Ids) -> Result<R
     let rights = context.home.cluster.rights(context.caller.clone(), Consistency::Stale).await?;
     // The rules have changed since the agent read the token, so it must read that again.
     if merged.iter().any(|id| *id != merged_id(&rights)) {
-        return Err(Denial::ServersOnly.into());
+        return Err(RpcError::Denied);
     }
     let mut own: BTreeSet<_> = linked_ids(&token, AclKind::Policy).collect();
     for id in linked_ids(&token, AclKind::Role).filter(|_| !ids.is_empty()).collect::<Vec<_>>() {
@@ -217,7 +216,7 @@ async fn own_rows(
     for id in wanted {
         match stored_row(context, kind, id).await? {
             Some(row) if own.contains(&row.id) => rows.push(row),
-            Some(_) => return Err(Denial::ServersOnly.into()),
+            Some(_) => return Err(RpcError::Denied),
             None => {}
         }
     }

@@ -26,7 +26,7 @@ async fn a_token_resolves_only_its_own_roles_and_policies() {
     let resolve = async |method: &str, field: &str, row: &Value, token: &Value| {
         server.call(method, &json!({field: [row["ID"]], "Token": token})).await
     };
-    let (secret, denied) = (&token["SecretID"], Err(RpcError::failed("Permission denied")));
+    let (secret, denied) = (&token["SecretID"], Err(RpcError::Denied));
 
     let roles = resolve("ACL.RoleResolve", "RoleIDs", &role, secret).await.unwrap();
     assert_eq!(roles["Roles"][0]["Policies"][0]["ID"], own["ID"]);
@@ -69,6 +69,9 @@ async fn only_the_holder_and_those_who_make_tokens_see_a_secret() {
         (&hidden["Token"]["SecretID"], &hidden["Redacted"]),
         (&json!("<hidden>"), &json!(true))
     );
+    let absent = "00000000-1111-2222-3333-444444444444";
+    let absent = json!({"TokenID": absent, "TokenIDType": "accessor", "Token": ROOT_TOKEN});
+    assert_eq!(server.call("ACL.TokenRead", &absent).await.unwrap()["Token"], Value::Null);
     let policies = server.call("ACL.PolicyList", &json!({"Token": reader["SecretID"]})).await;
     assert_eq!(policies.unwrap()["Policies"][2]["Name"], "reader");
     let list = server.call("ACL.TokenList", &json!({"Token": reader["SecretID"]})).await.unwrap();
@@ -99,5 +102,5 @@ async fn an_agent_gets_one_policy_with_the_rules_that_hold_in_its_datacenter() {
     let rules =
         "\nnode \"n1\" {\n\tpolicy = \"write\"\n}\nservice_prefix \"\" {\n\tpolicy = \"read\"\n}";
     assert_eq!(resolve(&made["SecretID"]).await.unwrap()["Policies"][0]["Rules"], rules);
-    assert_eq!(resolve(&json!("anonymous")).await, Err(RpcError::failed("Permission denied")));
+    assert_eq!(resolve(&json!("anonymous")).await, Err(RpcError::Denied));
 }

@@ -14,6 +14,7 @@ use tribune_state::ids::is_same_datacenter;
 use tribune_state::query::{self, TypedQuery};
 use tribune_state::{NodeName, Query, Source};
 
+use crate::error::MUST_PROVIDE_SERVICE;
 use crate::msgpack::CodecError;
 use crate::{Context, Reply, RpcError};
 
@@ -33,13 +34,33 @@ pub(crate) struct CatalogRequest {
     pub service_tags: Vec<String>,
     pub connect: bool,
     pub ingress: bool,
-    pub health_filter_type: u8,
+    pub health_filter_type: HealthFilter,
     pub state: String,
     pub node_meta_filters: TextMap,
     pub source: QuerySource,
     /// Agents of versions without cluster peering do not send it.
     pub peer_name: Option<String>,
     pub sameness_group: String,
+}
+
+/// Old agents do not send it, and filter the reply themselves.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
+#[serde(from = "u8")]
+pub(crate) enum HealthFilter {
+    #[default]
+    All,
+    WithoutCritical,
+    OnlyPassing,
+}
+
+impl From<u8> for HealthFilter {
+    fn from(number: u8) -> HealthFilter {
+        match number {
+            1 => HealthFilter::WithoutCritical,
+            2 => HealthFilter::OnlyPassing,
+            _ => HealthFilter::All,
+        }
+    }
 }
 
 /// The node from which distances count.
@@ -67,7 +88,7 @@ impl CatalogRequest {
     /// The instances with the name and the tags, whatever their health is.
     pub fn service_read(&self) -> Result<ServiceRead, RpcError> {
         if self.service_name.is_empty() {
-            return Err(RpcError::failed("Must provide service name"));
+            return Err(RpcError::failed(MUST_PROVIDE_SERVICE));
         }
         if !self.sameness_group.is_empty() {
             return Err(RpcError::failed(messages::SAMENESS_GROUPS_ENTERPRISE));
@@ -110,20 +131,30 @@ impl CatalogRequest {
         if context.options.allow_stale && super::is_own_node(context, &self.node) {
             options.read.source = Source::Agent;
         }
+        let query = self.into_query(context, rows.query, model)?;
+        Ok(Some(context.api.read(TypedQuery { query, rows: rows.rows }, &options).await?))
+    }
+
+    /// Drops all else, so that a blocking call does not keep it.
+    fn into_query(
+        self,
+        context: &Context,
+        what: Catalog,
+        model: &'static Model,
+    ) -> Result<Query, RpcError> {
         let QuerySource { datacenter, node, .. } = self.source;
         let is_here = is_same_datacenter(&datacenter, &context.api.config.node.datacenter);
-        let query = Query::Catalog(CatalogQuery {
-            what: rows.query,
+        Ok(Query::Catalog(CatalogQuery {
+            what,
             node_meta: self.node_meta_filters,
             filter: context.filter(model)?,
             near: (is_here && !node.is_empty()).then(|| node.into()),
-        });
-        Ok(Some(context.api.read(TypedQuery { query, rows: rows.rows }, &options).await?))
+        }))
     }
 }
 
 /// A reply with only an index. A blocking call waits for it.
-pub(super) async fn without_rows(context: &Context) -> Result<Reply, RpcError> {
+pub(crate) async fn without_rows(context: &Context) -> Result<Reply, RpcError> {
     let nothing = context.read(query::nothing()).await?;
     Reply::with_meta(context.meta(nothing.shared()), &BTreeMap::<&str, ()>::new())
 }

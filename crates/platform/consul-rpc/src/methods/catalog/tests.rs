@@ -84,3 +84,32 @@ async fn a_reply_that_one_token_got_is_not_shared_with_another() {
         assert!(error.to_string().starts_with("Permission denied"), "{method}: {error}");
     }
 }
+
+#[tokio::test]
+async fn gateways_get_the_names_of_services() {
+    let server = TestServer::with_acl().await;
+    register(&server, "a", &json!({"ID": "web", "Service": "web"}), "passing").await;
+    let names = async |token| {
+        let reply = server.call("Catalog.ServiceList", &json!({"Token": token})).await;
+        reply.unwrap()["Services"].take()
+    };
+    assert!(names(ROOT_TOKEN).await.as_array().unwrap().contains(&json!({"Name": "web"})));
+    assert_eq!(names("").await, Value::Null);
+}
+
+#[test]
+fn an_agents_own_service_needs_a_valid_address_and_valid_metadata() {
+    for (mut service, expected) in [
+        (json!({"Address": "0.0.0.0"}), "Invalid service address"),
+        (json!({"Meta": {"a b": "1"}}), "invalid characters"),
+        (json!({"Meta": {"consul-x": "1"}}), "reserved"),
+        (json!({"Meta": {"a": "v".repeat(5000)}}), "too long"),
+        (json!({"Kind": "mesh-gateway", "Meta": {"consul-wan-federation": "1"}}), "accepted"),
+    ] {
+        service["Service"] = "web".into();
+        let sent = json!({"Node": "a", "Address": "127.0.0.7", "Service": service});
+        let result = super::agent_registration(serde_json::from_value(sent).unwrap(), "dc1");
+        let text = result.map_or_else(|error| error.to_string(), |_| "accepted".to_owned());
+        assert!(text.contains(expected), "{text:.200}");
+    }
+}

@@ -14,9 +14,8 @@ use hyper::Method as HttpMethod;
 use serde::{Deserialize, Serialize};
 use tribune_archive::{EntryRequest, put_entry};
 use tribune_http_endpoints::mesh::config::{DEFAULTS, matching_defaults};
-use tribune_mesh_model::codec::{self, Opaque};
 use tribune_mesh_model::entry::{DecodeError, Entry, EntryKind as _, InlineCertificate, read_row};
-use tribune_mesh_model::{EntryRow, kind};
+use tribune_mesh_model::{EntryRow, codec, kind};
 use tribune_state::config_entry::EntryQuery;
 use tribune_state::query;
 
@@ -45,12 +44,13 @@ async fn get(context: Context, arguments: ReadArguments) -> Result<Reply, RpcErr
     let ReadArguments { kind, name } = arguments;
     check_kind(&kind)?;
     let rows = context.read(query::entries(EntryQuery::Get { kind, name })).await?;
-    let entry = rows.shared().encode_as(context.method, || {
+    let encode = |rows: &Vec<Arc<EntryRow>>| {
         let mut out = Vec::new();
         msgpack::append(&mut out, rows.first().map_or("", |row| &row.kind))?;
         rows.iter().try_for_each(|row| append_entry(&mut out, row))?;
-        Ok::<_, CodecError>(out.into())
-    })?;
+        Ok(out.into())
+    };
+    let entry = context.shared_fields(&rows, "", encode).await?;
     let meta = msgpack::encode(&context.meta(rows.shared()))?;
     Reply::of(&RawBytes(&[entry, meta].concat()))
 }
@@ -69,38 +69,33 @@ async fn list(context: Context, arguments: ReadArguments) -> Result<Reply, RpcEr
         let matches = matching_defaults(filter, &rows)?;
         (matches.len(), encode_list(&kind, &matches)?)
     } else {
-        (rows.len(), rows.shared().encode_as(context.method, || encode_list(&kind, &rows))?)
+        let listed = kind.clone();
+        let encode = move |rows: &Vec<Arc<EntryRow>>| Ok(encode_list(&listed, rows)?);
+        (rows.len(), context.shared_fields(&rows, &kind, encode).await?)
     };
-    let list = Reply::with_encoded(context.meta(rows.shared()), &fields)?;
-    let mut head = Vec::new();
-    msgpack::append(&mut head, &count)?;
-    msgpack::append(&mut head, &kind)?;
-    head.extend_from_slice(&list.start);
-    // The entries stay shared with other calls, so the string's length is written here.
-    let mut start = Vec::new();
-    let length = u32::try_from(head.len() + list.rest.len()).map_err(invalid)?;
-    rmp::encode::write_str_len(&mut start, length).map_err(invalid)?;
-    start.append(&mut head);
-    Ok(Reply { start, rest: list.rest })
+    let mut before = Vec::new();
+    msgpack::append(&mut before, &count)?;
+    msgpack::append(&mut before, &kind)?;
+    Reply::with_encoded(context.meta(rows.shared()), &fields)?.packed(&before)
 }
 
 fn encode_list(kind: &str, rows: &[Arc<EntryRow>]) -> Result<Bytes, CodecError> {
     let mut out = Vec::new();
-    rmp::encode::write_map_len(&mut out, 2).map_err(invalid)?;
+    rmp::encode::write_map_len(&mut out, 2).map_err(CodecError::invalid)?;
     ["Kind", kind, "Entries"].iter().try_for_each(|text| msgpack::append(&mut out, text))?;
-    let count = u32::try_from(rows.len()).map_err(invalid)?;
-    rmp::encode::write_array_len(&mut out, count).map_err(invalid)?;
+    let count = u32::try_from(rows.len()).map_err(CodecError::invalid)?;
+    rmp::encode::write_array_len(&mut out, count).map_err(CodecError::invalid)?;
     rows.iter().try_for_each(|row| append_entry(&mut out, row))?;
     Ok(out.into())
 }
 
 fn append_entry(out: &mut Vec<u8>, row: &EntryRow) -> Result<(), CodecError> {
     if row.kind != InlineCertificate::KIND {
-        return put_entry(out, row).map_err(invalid);
+        return put_entry(out, row).map_err(CodecError::invalid);
     }
     let public = InlineCertificate { private_key: String::new(), ..read_row(row) };
     put_entry(out, &EntryRow { json: Entry::from(public).to_row().json, ..row.clone() })
-        .map_err(invalid)
+        .map_err(CodecError::invalid)
 }
 
 /// An agent cannot decode a list of several kinds, so the empty kind is refused too.
@@ -112,8 +107,8 @@ fn check_kind(name: &str) -> Result<(), RpcError> {
 }
 
 async fn apply(context: Context, packed: Bytes) -> Result<Reply, RpcError> {
-    let sent = EntryRequest::decode(&packed).map_err(invalid)?;
-    let entry = codec::encode(sent.entry().map_err(invalid)?.as_field());
+    let sent = EntryRequest::decode(&packed).map_err(CodecError::invalid)?;
+    let entry = codec::encode(sent.entry().map_err(CodecError::invalid)?.as_field());
     let request = RouteRequest::new(&context, HttpMethod::PUT, "/v1/config").json(&entry)?;
     let cas = sent.condition();
     // They take much more memory than the JSON, and many writes may wait.
@@ -127,12 +122,15 @@ async fn delete(context: Context, packed: Bytes) -> Result<Reply, RpcError> {
     struct Deletion {
         deleted: bool,
     }
-    let sent = EntryRequest::decode(&packed).map_err(invalid)?;
-    let entry = sent.entry().map_err(invalid)?;
+    let sent = EntryRequest::decode(&packed).map_err(CodecError::invalid)?;
+    let entry = sent.entry().map_err(CodecError::invalid)?;
     let request = RouteRequest::new(&context, HttpMethod::DELETE, "/v1/config/");
-    let response = send(request.name(entry.kind()).name(entry.name()), sent.condition()).await;
+    let (request, cas) = (request.name(entry.kind()).name(entry.name()), sent.condition());
+    drop((sent, entry));
+    let response = send(request, cas).await;
     // The response is a boolean only with a condition.
-    Reply::of(&Deletion { deleted: response.json::<Opaque>()?.0 != false })
+    let deleted = if cas.is_some() { response.json()? } else { response.check().map(|()| true)? };
+    Reply::of(&Deletion { deleted })
 }
 
 async fn send(request: RouteRequest<'_>, cas: Option<u64>) -> RouteResponse {
@@ -140,8 +138,4 @@ async fn send(request: RouteRequest<'_>, cas: Option<u64>) -> RouteResponse {
         Some(index) => request.param("cas", index).send().await,
         None => request.send().await,
     }
-}
-
-fn invalid(why: impl ToString) -> CodecError {
-    CodecError::Invalid(why.to_string())
 }

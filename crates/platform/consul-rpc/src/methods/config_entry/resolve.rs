@@ -3,18 +3,19 @@
 //! Source: the calls of Consul 1.8.7. Later versions name their upstreams in a form that is not
 //! recorded, so they get only the defaults of the service itself.
 
+use std::sync::Arc;
+
 use serde::{Deserialize, Serialize};
 use tribune_api::proxy::{ConnectProxy, Expose, MeshGateway, Upstream};
-use tribune_mesh_model::EntryTables;
 use tribune_mesh_model::settings::RawConfig;
+use tribune_mesh_model::{EntryRow, EntryTables};
 use tribune_mesh_rules::plan::with_defaults;
 use tribune_state::acl::Resource;
 use tribune_state::config_entry::EntryQuery;
 use tribune_state::query;
 
 use crate::methods::catalog::rows::numbers_as_floats;
-use crate::msgpack::Packed;
-use crate::{Context, QueryMeta, Reply, RpcError};
+use crate::{Context, Reply, RpcError, msgpack};
 
 /// More upstreams than a machine has ports to spare for.
 const UPSTREAMS_MAX: usize = 10_000;
@@ -42,8 +43,6 @@ struct ServiceConfig {
     upstreams: Vec<UpstreamConfig>,
     mesh_gateway: MeshGateway,
     expose: Expose,
-    #[serde(flatten)]
-    meta: QueryMeta,
 }
 
 #[derive(Serialize)]
@@ -68,27 +67,30 @@ pub(super) async fn resolve(
     let chains = upstreams.iter().chain([&name]).cloned().collect();
     let which = EntryQuery::Related { chains, destinations: Vec::new() };
     let rows = context.read(query::entries(which)).await?;
+    let variant = format!("{name:?} {upstreams:?}");
+    let encode =
+        move |rows: &Vec<Arc<EntryRow>>| Ok(msgpack::encode(&merge(name, upstreams, rows))?);
+    context.variant_reply(&rows, &variant, encode).await?.packed(&[])
+}
 
+fn merge(name: String, upstreams: Vec<String>, rows: &[Arc<EntryRow>]) -> ServiceConfig {
     let upstream = |destination_name| Upstream { destination_name, ..Upstream::default() };
     let bare = ConnectProxy {
         destination_service_name: name,
         upstreams: Some(upstreams.into_iter().map(upstream).collect()),
         ..ConnectProxy::default()
     };
-    let merged = with_defaults(&bare, &EntryTables::of(&rows));
+    let merged = with_defaults(&bare, &EntryTables::of(rows));
     let upstreams = merged.upstreams.into_iter().flatten().filter_map(|upstream| {
         let config = as_agents_have_it(upstream.config?);
         Some(UpstreamConfig { upstream: ServiceId { name: upstream.destination_name }, config })
     });
-    let mut reply = Packed::default();
-    reply.push(&ServiceConfig {
+    ServiceConfig {
         proxy_config: merged.config.map(as_agents_have_it),
         upstreams: upstreams.collect(),
         mesh_gateway: merged.mesh_gateway,
         expose: merged.expose,
-        meta: context.meta(rows.shared()),
-    })?;
-    Reply::of(&reply)
+    }
 }
 
 /// The agent compares its merged registration with the catalog's, type by type.

@@ -4,8 +4,8 @@ use bytes::Bytes;
 use serde::Serialize;
 use serde_json::{Value, json};
 
-use crate::msgpack::{self, Packed};
-use crate::testing::{TestServer, to_json};
+use crate::msgpack;
+use crate::testing::{Packed, TestServer, to_json};
 
 fn write_of(kind: &str, op: &str, entry: &impl Serialize) -> Packed {
     #[derive(Serialize)]
@@ -46,6 +46,8 @@ async fn an_entry_is_written_read_listed_and_deleted() {
     assert_eq!(listed[..2], [json!(1), json!(kind)]);
     assert_eq!(listed[2]["Entries"], json!([found[1]]));
 
+    let outdated = write_of(kind, "delete-cas", &json!({ "Name": "db", "ModifyIndex": 1 }));
+    assert_eq!(server.call("ConfigEntry.Delete", &outdated).await, Ok(json!({ "Deleted": false })));
     server.call("ConfigEntry.Delete", &write_of(kind, "", &json!({ "Name": "db" }))).await.unwrap();
     let missing = read(&server, "ConfigEntry.Get", names).await;
     assert_eq!((missing.len(), &missing[0]), (2, &json!("")));

@@ -11,14 +11,13 @@ use serde::{Deserialize, Serialize};
 use tribune_api::connect::CaRoots;
 use tribune_api::schema::is_same_field;
 use tribune_http_api::HttpError;
-use tribune_http_api::options::Options;
-use tribune_http_endpoints::mesh::ca::read_roots;
+use tribune_http_endpoints::mesh::ca::StoredRoots;
 use tribune_mesh_model::codec::Opaque;
 use tribune_mesh_model::settings::RawConfig;
 
 use crate::route::RouteRequest;
 use crate::table::{Method, method};
-use crate::{Context, QueryMeta, Reply, RpcError};
+use crate::{Context, QueryMeta, Reply, RpcError, msgpack};
 
 pub(super) static METHODS: &[Method] = &[
     method!(Read, "ConnectCA.Roots", roots),
@@ -34,22 +33,24 @@ async fn roots(context: Context, (): ()) -> Result<Reply, RpcError> {
     if !context.api.config.security.signs_certificates {
         context.api.mesh().require_enabled().map_err(HttpError::from)?;
     }
-    let (meta, roots) = roots_for_agents(&context, context.read_options()).await?;
-    Reply::with_meta(meta, &roots)
+    let stored = StoredRoots::read(&context.api, context.read_options()).await?;
+    let (own, meta, api) = (stored.own.share(), stored.meta.clone(), context.api.clone());
+    let ids = Vec::from_iter(stored.trust.roots.iter().map(|root| (&root.id, root.active)));
+    let variant = format!("{} {ids:?} {}", stored.cluster_id, stored.trust.chain.concat());
+    let encode = move |_: &_| Ok(msgpack::encode(&for_agents(stored.shown(&api)))?);
+    Reply::with_encoded(meta.into(), &context.shared_fields(&own, &variant, encode).await?)
 }
 
 /// The roots as they are now, whatever index the call has.
 pub(super) async fn current_roots(context: &Context) -> Result<(QueryMeta, CaRoots), RpcError> {
     let mut options = context.read_options();
     options.read.wait = None;
-    roots_for_agents(context, options).await
+    let stored = StoredRoots::read(&context.api, options).await?;
+    let roots = for_agents(stored.shown(&context.api));
+    Ok((stored.meta.into(), roots))
 }
 
-async fn roots_for_agents(
-    context: &Context,
-    options: Options,
-) -> Result<(QueryMeta, CaRoots), RpcError> {
-    let (meta, mut roots) = read_roots(&context.api, options).await?;
+fn for_agents(mut roots: CaRoots) -> CaRoots {
     let cluster_id = cluster_id(&roots);
     for root in &mut roots.roots {
         root.external_trust_domain.clone_from(&cluster_id);
@@ -60,7 +61,7 @@ async fn roots_for_agents(
             root.signing_key_id = key_id;
         }
     }
-    Ok((meta.into(), roots))
+    roots
 }
 
 fn cluster_id(roots: &CaRoots) -> String {

@@ -6,13 +6,14 @@
 use percent_encoding::percent_decode_str;
 use serde::{Deserialize, Serialize};
 use tribune_api::time::GoTime;
-use tribune_cluster::server_call::{CallOutcome, LeafRequest, MeshOutcome, ServerCall};
+use tribune_cluster::server_call::{CallOutcome, LeafRequest, ServerCall};
 use tribune_cluster::{ClusterError, Write};
 use tribune_http_api::HttpError;
-use tribune_mesh_control::leaves;
+use tribune_mesh_control::ControlError;
+use tribune_mesh_control::leaves::{self, Signature};
 use tribune_mesh_model::WILDCARD;
 use tribune_mesh_model::identity::ServiceIdentity;
-use tribune_pki::built_in::CertificateRequest;
+use tribune_pki::built_in::{CertificateRequest, may_be_of_client};
 use tribune_pki::{CertificateInfo, RequestedNames};
 use tribune_state::ids::is_same_datacenter;
 use tribune_state::system::SystemCommand;
@@ -109,7 +110,7 @@ async fn sign_for_service(
     };
     let control = context.api.mesh();
     let signed = leaves::sign_request(&control, &context.caller, &request).await;
-    let (pem, trust, index) = signed.map_err(HttpError::from)?;
+    let Signature { pem, trust, index } = signed.map_err(HttpError::from)?;
     let (issued, service_uri) = issued(context, pem + &trust.chain.concat(), index).await?;
     Ok(IssuedCertificate { service, service_uri, ..issued })
 }
@@ -137,32 +138,50 @@ async fn sign_for_agent(
         )));
     };
     if !context.api.config.security.signs_certificates {
-        return Err(RpcError::failed(
-            "this server signs no certificates for agents: set auto_encrypt.allow_tls = true",
+        return Err(RpcError::Uncertified(
+            "this server signs no certificates for agents: set auto_encrypt.allow_tls = true"
+                .into(),
         ));
     }
     let node = percent_decode_str(node).decode_utf8_lossy().into_owned();
     // The server adds these itself.
     names.dns_names.retain(|name| name != LOCALHOST);
     names.addresses.retain(|address| !["127.0.0.1", "::1"].contains(&&*address.to_string()));
+    // Consul's servers sign any name. A refusal would cut the agent off when its certificate ends.
+    let (dns_names, left_out): (Vec<_>, Vec<_>) =
+        names.dns_names.into_iter().partition(|name| may_be_of_client(name));
     let request = CertificateRequest {
         node: node.clone(),
         datacenter: datacenter.to_owned(),
         caller: context.caller.clone(),
         new_node: None,
         signing_request: names.der,
-        dns_names: names.dns_names,
+        dns_names,
         addresses: names.addresses,
     };
-    let call = ServerCall::SignAgent(request.into());
-    match context.api.cluster.call(call, Caller::Server).await? {
-        CallOutcome::Mesh(MeshOutcome::Signed { pem, index, .. }) => {
-            let (issued, agent_uri) = issued(context, pem, index).await?;
-            Ok(IssuedCertificate { agent: node, agent_uri, ..issued })
+    let signed = leaves::await_signature(|| async {
+        let call = ServerCall::SignAgent(request.clone().into());
+        match context.api.cluster.call(call, Caller::Server).await? {
+            CallOutcome::Mesh(outcome) => Ok(outcome),
+            CallOutcome::Failed(why) => Err(ControlError::Failed(why)),
+            _ => Err(ClusterError::UnknownRequest.into()),
         }
-        CallOutcome::Failed(why) => Err(RpcError::failed(why)),
-        _ => Err(ClusterError::UnknownRequest.into()),
+    });
+    let Signature { pem, index, .. } = signed.await.map_err(|error| match error {
+        ControlError::Failed(why) => RpcError::Uncertified(why),
+        error => HttpError::from(error).into(),
+    })?;
+    let (issued, agent_uri) = issued(context, pem, index).await?;
+    if !left_out.is_empty() {
+        tracing::warn!(
+            node,
+            left_out = format!("{:.512}", format!("{left_out:?}")),
+            "signed the certificate of a Consul agent without some of its names, because they \
+             could pass for a server or are not plain DNS names. HTTPS clients cannot reach the \
+             agent by them: remove them from auto_encrypt.dns_san, or give HTTPS a cert_file"
+        );
     }
+    Ok(IssuedCertificate { agent: node, agent_uri, ..issued })
 }
 
 /// The reply for a certificate that was signed at this index, and its URI.

@@ -1,7 +1,12 @@
 //! What the CA signs for Consul's agents, and what it refuses.
 
+use std::sync::Arc;
+use std::time::Duration;
+
 use rcgen::{CertificateParams, KeyPair, SanType};
 use serde_json::{Value, json};
+use tokio::time::timeout;
+use tribune_http_api::Api;
 use tribune_pki::CertificateInfo;
 
 use crate::RpcError;
@@ -89,4 +94,17 @@ async fn a_new_key_makes_a_root_and_is_never_returned() {
     let leaf = sign(&server, "", &[WEB]).await.unwrap();
     assert_eq!(leaf["CertPEM"].as_str().unwrap().matches("BEGIN CERTIFICATE").count(), 2);
     assert!(!json!([roots, configuration, leaf]).to_string().contains("PRIVATE KEY"));
+}
+
+#[tokio::test]
+async fn certificates_for_agents_wait_for_the_rate_limit() {
+    let mut server = TestServer::start("").await;
+    let mut api = Api::clone(&server.api);
+    Arc::make_mut(&mut api.config).security.signs_certificates = true;
+    server.api = api.into();
+    let settings = json!({ "Provider": "consul", "Config": { "CSRMaxPerSecond": 0.1 } });
+    server.http("PUT /v1/connect/ca/configuration", &settings.to_string()).await;
+    let names = ["spiffe://DOMAIN/agent/client/dc/dc1/id/a"];
+    assert_eq!(sign(&server, "", &names).await.unwrap()["Agent"], "a");
+    assert!(timeout(Duration::from_millis(300), sign(&server, "", &names)).await.is_err());
 }

@@ -2,11 +2,14 @@
 
 mod rows;
 
+use std::sync::Arc;
+
 use serde::{Deserialize, Serialize};
 use tribune_api::duration::GoDuration;
 use tribune_api::proxy;
 use tribune_http_api::HttpError;
-use tribune_http_endpoints::mesh::chain::compile;
+use tribune_http_endpoints::mesh::chain::ChainFacts;
+use tribune_mesh_model::EntryRow;
 use tribune_mesh_model::chain::{ApiChain, ChainOverrides};
 use tribune_mesh_model::codec::{Field as _, Keyword};
 use tribune_mesh_model::entry::MeshGateway;
@@ -16,15 +19,16 @@ use tribune_state::ids::is_same_datacenter;
 use tribune_state::query;
 
 use self::rows::ChainRow;
+use crate::error::MUST_PROVIDE_SERVICE;
 use crate::table::{Method, method};
-use crate::{Context, Reply, RpcError};
+use crate::{Context, Reply, RpcError, msgpack};
 
 pub(super) static METHODS: &[Method] = &[method!(LongRead, "DiscoveryChain.Get", get)];
 
 /// The filter that no instance passes.
 const NO_INSTANCE: &str = r#"Service.ID == """#;
 
-#[derive(Default, Deserialize)]
+#[derive(Debug, Default, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 struct ChainArguments {
     name: String,
@@ -40,34 +44,48 @@ struct ChainReply {
     chain: ChainRow,
 }
 
-async fn get(context: Context, arguments: ChainArguments) -> Result<Reply, RpcError> {
+async fn get(context: Context, mut arguments: ChainArguments) -> Result<Reply, RpcError> {
     let (api, service) = (&context.api, &arguments.name);
     if service.is_empty() {
-        return Err(RpcError::failed("Must provide service name"));
+        return Err(RpcError::failed(MUST_PROVIDE_SERVICE));
     }
     api.mesh().require_enabled().map_err(HttpError::from)?;
     let which = EntryQuery::Related { chains: vec![service.clone()], destinations: Vec::new() };
     let rows = context.read(query::entries(which)).await?;
-    let datacenter = match arguments.evaluate_in_datacenter.as_str() {
-        "" => &api.config.node.datacenter,
-        given => given,
+    let facts = ChainFacts::read(api, &context.caller, service).await?;
+    if arguments.evaluate_in_datacenter.is_empty() {
+        arguments.evaluate_in_datacenter.clone_from(&api.config.node.datacenter);
+    }
+    let (variant, home) = (format!("{arguments:?} {facts:?}"), context.home.clone());
+    let encode = move |rows: &Vec<Arc<EntryRow>>| {
+        let mut chain = compile(&arguments, &facts, rows)?;
+        adapt_targets(&mut chain, &home.config.node.datacenter);
+        Ok(msgpack::encode(&ChainReply { chain: chain.into() })?)
     };
+    context.variant_reply(&rows, &variant, encode).await
+}
+
+fn compile(
+    arguments: &ChainArguments,
+    facts: &ChainFacts,
+    rows: &[Arc<EntryRow>],
+) -> Result<ApiChain, HttpError> {
     let overrides = ChainOverrides {
         protocol: Keyword::Unset,
         connect_timeout: arguments.override_connect_timeout,
         mesh_gateway: MeshGateway { mode: Keyword::parse(&arguments.override_mesh_gateway.mode) },
     };
+    let (service, datacenter) = (&arguments.name, &arguments.evaluate_in_datacenter);
     let mut request = ChainRequest { service, subset: "", datacenter, overrides };
-    let mut chain = compile(api, &context.caller, &rows, &request).await?;
+    let chain = facts.compile(rows, &request)?;
     // Agents send the protocol of the defaults as an override. Consul does not count that as one,
     // and Envoy's clusters would get other names if Tribune did.
     let protocol = Keyword::parse(&arguments.override_protocol.to_lowercase());
-    if protocol.is_set() && protocol != chain.protocol {
-        request.overrides.protocol = protocol;
-        chain = compile(api, &context.caller, &rows, &request).await?;
+    if !protocol.is_set() || protocol == chain.protocol {
+        return Ok(chain);
     }
-    adapt_targets(&mut chain, &context.home.config.node.datacenter);
-    Reply::with_meta(context.meta(rows.shared()), &ChainReply { chain: chain.into() })
+    request.overrides.protocol = protocol;
+    facts.compile(rows, &request)
 }
 
 /// Version 1.8 leaves it to the server which targets need a mesh gateway. It also knows no peers,

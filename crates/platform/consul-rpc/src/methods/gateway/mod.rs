@@ -2,11 +2,13 @@
 
 use std::sync::Arc;
 
+use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use tribune_api::catalog::{Node, NodeService};
 use tribune_api::health::HealthCheck;
-use tribune_cluster::shared_answer::{ANSWER_BYTES_MAX, Rows};
+use tribune_cluster::shared_answer::ANSWER_BYTES_MAX;
 use tribune_http_api::HttpError;
+use tribune_http_api::options::Options;
 use tribune_http_endpoints::mesh::gateway::{has_wildcard, linked_services};
 use tribune_http_endpoints::read_both::{Both, read_both};
 use tribune_mesh_model::EntryRow;
@@ -14,11 +16,11 @@ use tribune_mesh_rules::gateway::GatewayService;
 use tribune_state::acl::Resource;
 use tribune_state::catalog::Instance;
 use tribune_state::config_entry::EntryQuery;
-use tribune_state::query;
+use tribune_state::{Rights, query};
 
 use super::catalog::rows;
 use crate::table::{Method, method};
-use crate::{Context, Reply, RpcError};
+use crate::{Context, Reply, RpcError, msgpack};
 
 pub(super) static METHODS: &[Method] = &[
     method!(LongRead, "Catalog.GatewayServices", services),
@@ -32,29 +34,37 @@ struct GatewayArguments {
     gateway: String,
 }
 
+#[derive(Serialize)]
+#[serde(rename_all = "PascalCase")]
+struct Services {
+    services: Option<Vec<GatewayService>>,
+}
+
 async fn services(context: Context, arguments: GatewayArguments) -> Result<Reply, RpcError> {
-    #[derive(Serialize)]
-    #[serde(rename_all = "PascalCase")]
-    struct Services {
-        services: Option<Vec<GatewayService>>,
-    }
-    let gateway = &arguments.gateway;
-    context.require(Resource::Service.read(gateway)).await?;
+    let gateway = arguments.gateway;
+    context.require(Resource::Service.read(&gateway)).await?;
     let all_entries = || query::entries(EntryQuery::List(String::new()));
     let mut at_once = context.read_options();
     at_once.read.wait = None;
     // Only a gateway with a wildcard has to wake for changes of the catalog.
-    let (entries, meta) =
-        if has_wildcard(&context.api.read(all_entries(), &at_once).await?, gateway) {
-            let Both { second: entries, meta, .. } = catalog_and_entries(&context).await?;
-            (entries, meta.into())
-        } else {
-            let entries = context.read(all_entries()).await?;
-            let meta = context.meta(entries.shared());
-            (entries, meta)
-        };
-    let links = links(&context, &entries, gateway).await?;
-    Reply::with_meta(meta, &Services { services: (!links.is_empty()).then_some(links) })
+    let mut options = context.read_options();
+    if !has_wildcard(&context.api.read(all_entries(), &at_once).await?, &gateway) {
+        let entries = context.read(all_entries()).await?;
+        if !has_wildcard(&entries, &gateway) {
+            let rights = context.rights().await?;
+            let variant = format!("{gateway:?} {:?}", rights.id());
+            let encode = move |entries: &Vec<Arc<EntryRow>>| {
+                encode_links(links(&rights, entries, &[], &gateway)?, &[])
+            };
+            return context.variant_reply(&entries, &variant, encode).await;
+        }
+        options = at_once;
+    }
+    reply_with_catalog(&context, &options, gateway, encode_links).await
+}
+
+fn encode_links(links: Vec<GatewayService>, _catalog: &[Instance]) -> Result<Bytes, RpcError> {
+    Ok(msgpack::encode(&Services { services: (!links.is_empty()).then_some(links) })?)
 }
 
 /// One instance of a linked service. A service without instances has one row, with only its link.
@@ -68,14 +78,16 @@ struct LinkedInstance<'a> {
 }
 
 async fn dump(context: Context, arguments: GatewayArguments) -> Result<Reply, RpcError> {
+    context.require(Resource::Service.read(&arguments.gateway)).await?;
+    reply_with_catalog(&context, &context.read_options(), arguments.gateway, encode_dump).await
+}
+
+fn encode_dump(links: Vec<GatewayService>, catalog: &[Instance]) -> Result<Bytes, RpcError> {
     #[derive(Serialize)]
     #[serde(rename_all = "PascalCase")]
     struct Dump<'a> {
         dump: Vec<LinkedInstance<'a>>,
     }
-    context.require(Resource::Service.read(&arguments.gateway)).await?;
-    let Both { first: catalog, second: entries, meta } = catalog_and_entries(&context).await?;
-    let links = links(&context, &entries, &arguments.gateway).await?;
     let mut dump = Vec::new();
     for link in &links {
         let row = |instance: Option<&Instance>| LinkedInstance {
@@ -92,19 +104,31 @@ async fn dump(context: Context, arguments: GatewayArguments) -> Result<Reply, Rp
         dump.push(row(instances.next()));
         dump.extend(instances.map(Some).map(row));
     }
-    Reply::with_meta(meta.into(), &Dump { dump })
+    Ok(msgpack::encode(&Dump { dump })?)
 }
 
-async fn catalog_and_entries(
+/// Waits for a change of the catalog or of the entries.
+async fn reply_with_catalog(
     context: &Context,
-) -> Result<Both<Vec<Instance>, Vec<Arc<EntryRow>>>, HttpError> {
+    options: &Options,
+    gateway: String,
+    encode: fn(Vec<GatewayService>, &[Instance]) -> Result<Bytes, RpcError>,
+) -> Result<Reply, RpcError> {
     let entries = query::entries(EntryQuery::List(String::new()));
-    read_both(&context.api, query::all_instances(), entries, &context.read_options()).await
+    let Both { first: catalog, second: entries, meta } =
+        read_both(&context.api, query::all_instances(), entries, options).await?;
+    let rights = context.rights().await?;
+    let variant = format!("{gateway:?} {:?} {:?}", rights.id(), entries.shared().answer().index);
+    let encode = move |catalog: &Vec<Instance>| {
+        encode(links(&rights, &entries, catalog, &gateway)?, catalog)
+    };
+    Reply::with_encoded(meta.into(), &context.shared_fields(&catalog, &variant, encode).await?)
 }
 
-async fn links(
-    context: &Context,
-    entries: &Rows<Vec<Arc<EntryRow>>>,
+fn links(
+    rights: &Rights,
+    entries: &[Arc<EntryRow>],
+    catalog: &[Instance],
     gateway: &str,
 ) -> Result<Vec<GatewayService>, HttpError> {
     let mut bytes_left = ANSWER_BYTES_MAX;
@@ -113,7 +137,7 @@ async fn links(
         bytes_left = bytes_left.checked_sub(bytes).ok_or_else(too_many)?;
         Ok(())
     };
-    linked_services(&context.api, &context.caller, entries, gateway, take).await
+    linked_services(rights, entries, catalog, gateway, take)
 }
 
 #[cfg(test)]

@@ -9,7 +9,7 @@ use tribune_state::catalog::{CheckRow, Consumer, Instance, ServiceRead};
 use tribune_state::filter::{CHECK, INSTANCE};
 use tribune_state::query;
 
-use super::catalog::request::CatalogRequest;
+use super::catalog::request::{CatalogRequest, HealthFilter, without_rows};
 use super::catalog::rows;
 use crate::msgpack::CodecError;
 use crate::reply::list_field;
@@ -23,25 +23,23 @@ pub(super) static METHODS: &[Method] = &[
     method!(LongRead, "Health.ChecksInState", checks_in_state),
 ];
 
-/// The values of `HealthFilterType`. Old agents do not send it, and filter the reply themselves.
-const WITHOUT_CRITICAL: u8 = 1;
-const ONLY_PASSING: u8 = 2;
-
 async fn instances(context: Context, request: CatalogRequest) -> Result<Reply, RpcError> {
-    let passing = request.health_filter_type == ONLY_PASSING;
+    let passing = request.health_filter_type == HealthFilter::OnlyPassing;
     let read = ServiceRead { passing, ..request.service_read()? };
     // Without this permission the state finds nothing, which is what old agents expect.
     if (request.connect || request.ingress) && !request.is_from_old_agent() {
         context.require(Resource::Service.read(&read.service)).await?;
     }
     let wanted = if request.ingress { query::ingress(read) } else { query::instances(read) };
-    if request.health_filter_type == WITHOUT_CRITICAL {
-        let context = Context { method: "Health.ServiceNodes without critical ones", ..context };
-        return request
-            .answer(&context, wanted, &INSTANCE, |found| {
-                list_field("Nodes", found.iter().filter(|row| is_usable(row)).map(rows::instance))
-            })
-            .await;
+    if request.health_filter_type == HealthFilter::WithoutCritical {
+        let Some(found) = request.read(&context, wanted, &INSTANCE).await? else {
+            return without_rows(&context).await;
+        };
+        let encode = |found: &Vec<Instance>| {
+            let usable = found.iter().filter(|row| is_usable(row));
+            Ok(list_field("Nodes", usable.map(rows::instance))?)
+        };
+        return context.variant_reply(&found, "without critical ones", encode).await;
     }
     request
         .answer(&context, wanted, &INSTANCE, |found| {

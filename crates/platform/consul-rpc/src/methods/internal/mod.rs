@@ -10,12 +10,12 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use tribune_api::catalog::{Node, NodeService, TextMap};
 use tribune_api::health::{CheckServiceNode, HealthCheck};
-use tribune_state::Query;
-use tribune_state::catalog::{CatalogQuery, Instance, NodeInfo};
+use tribune_http_endpoints::catalog::register::WAN_FEDERATION;
+use tribune_state::catalog::{Instance, NodeInfo};
 use tribune_state::filter::{INSTANCE, NODE_INFO};
-use tribune_state::query::{self, TypedQuery};
+use tribune_state::query;
 
-use super::catalog::request::CatalogRequest;
+use super::catalog::request::{CatalogRequest, without_rows};
 use super::catalog::rows;
 use crate::msgpack::{self, CodecError};
 use crate::table::{Method, method};
@@ -30,8 +30,6 @@ pub(super) static METHODS: &[Method] = &[
 ];
 
 const MESH_GATEWAY: &str = "mesh-gateway";
-/// In the metadata of a mesh gateway that carries the traffic between servers.
-const WAN_FEDERATION: &str = "consul-wan-federation";
 
 async fn all_nodes(context: Context, request: CatalogRequest) -> Result<Reply, RpcError> {
     let request = CatalogRequest { peer_name: request.peer_name, ..CatalogRequest::default() };
@@ -109,22 +107,19 @@ struct ServiceDump {
 /// Proxies ask for one kind, to find the mesh gateways.
 async fn all_instances(context: Context, selection: InstanceSelection) -> Result<Reply, RpcError> {
     let InstanceSelection { use_service_kind, service_kind, peer_name } = selection;
-    let all = query::all_instances();
-    if !use_service_kind || peer_name.as_ref().is_some_and(|name| !name.is_empty()) {
-        let request = CatalogRequest { peer_name, ..CatalogRequest::default() };
-        return request.answer(&context, all, &INSTANCE, |found| service_dump(found.iter())).await;
-    }
-    let query = Query::Catalog(CatalogQuery {
-        what: all.query,
-        node_meta: TextMap::new(),
-        filter: context.filter(&INSTANCE)?,
-        near: None,
-    });
-    let found = context.read(TypedQuery { query, rows: all.rows }).await?;
-    let encode = move |found: &Vec<Instance>| {
-        service_dump(found.iter().filter(|instance| instance.service.kind == service_kind))
+    let request = CatalogRequest { peer_name, ..CatalogRequest::default() };
+    let Some(found) = request.read(&context, query::all_instances(), &INSTANCE).await? else {
+        return without_rows(&context).await;
     };
-    context.own_reply(&found, encode).await
+    let wanted = use_service_kind.then_some(service_kind);
+    let variant = format!("{wanted:?}");
+    let encode = move |found: &Vec<Instance>| {
+        let is_wanted = |instance: &&Instance| {
+            wanted.as_ref().is_none_or(|kind| instance.service.kind == *kind)
+        };
+        Ok(service_dump(found.iter().filter(is_wanted))?)
+    };
+    context.variant_reply(&found, &variant, encode).await
 }
 
 fn service_dump<'a>(found: impl Iterator<Item = &'a Instance>) -> Result<Bytes, CodecError> {
@@ -147,9 +142,9 @@ async fn federation_gateways(context: Context, (): ()) -> Result<Reply, RpcError
         let gateways = found.iter().filter(|instance| carries_federation(instance));
         let gateways: Vec<_> = gateways.map(rows::instance).collect();
         let own = (!gateways.is_empty()).then_some((datacenter, gateways));
-        msgpack::encode(&FederationGateways { datacenter_nodes: own.into_iter().collect() })
+        Ok(msgpack::encode(&FederationGateways { datacenter_nodes: own.into_iter().collect() })?)
     };
-    context.own_reply(&found, encode).await
+    context.variant_reply(&found, &context.api.config.node.datacenter, encode).await
 }
 
 fn carries_federation(Instance { service, .. }: &Instance) -> bool {

@@ -55,7 +55,7 @@ impl<'a> From<&'a KvRow> for KvEntry<RawBytes<'a>> {
 #[derive(Debug, Default, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 struct WriteRequest {
-    op: String,
+    op: Operation,
     #[serde(rename = "DirEnt")]
     entry: KvEntry<Bytes>,
 }
@@ -68,6 +68,21 @@ struct ReadRequest {
     /// Agents spell it like this.
     #[serde(rename = "Seperator")]
     separator: Bytes,
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+enum Operation {
+    Set,
+    Cas,
+    Lock,
+    Unlock,
+    Delete,
+    DeleteCas,
+    DeleteTree,
+    #[default]
+    #[serde(other)]
+    Unknown,
 }
 
 /// Replies whether the condition held. The agent ignores the reply to a write without one.
@@ -86,19 +101,19 @@ fn command(
 ) -> Result<KvCommand, RpcError> {
     let KvEntry { key, value, flags, session, modify_index, .. } = entry;
     let (key, index) = (Key(key), Index(modify_index));
-    if key.is_empty() && op != "delete-tree" {
+    if key.is_empty() && op != Operation::DeleteTree {
         return Err(RpcError::failed(messages::TXN_MUST_PROVIDE_KEY));
     }
     let set = |key| checked(KvSet { key, value, flags }, config);
-    Ok(match op.as_str() {
-        "set" => KvCommand::Set(set(key)?),
-        "cas" => KvCommand::Cas(set(key)?, index),
-        "lock" => KvCommand::Lock(set(key)?, session),
-        "unlock" => KvCommand::Unlock(set(key)?, session),
-        "delete" => KvCommand::Delete(key),
-        "delete-cas" => KvCommand::DeleteCas(key, index),
-        "delete-tree" => KvCommand::DeleteTree(key),
-        other => return Err(RpcError::failed(format!("unknown KV operation: {other:.32}"))),
+    Ok(match op {
+        Operation::Set => KvCommand::Set(set(key)?),
+        Operation::Cas => KvCommand::Cas(set(key)?, index),
+        Operation::Lock => KvCommand::Lock(set(key)?, session),
+        Operation::Unlock => KvCommand::Unlock(set(key)?, session),
+        Operation::Delete => KvCommand::Delete(key),
+        Operation::DeleteCas => KvCommand::DeleteCas(key, index),
+        Operation::DeleteTree => KvCommand::DeleteTree(key),
+        Operation::Unknown => return Err(RpcError::failed("unknown KV operation")),
     })
 }
 

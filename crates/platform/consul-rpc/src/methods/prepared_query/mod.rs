@@ -30,7 +30,7 @@ const QUICK_INSTANCES_MAX: usize = 64;
 #[derive(Debug, Default, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 struct WriteRequest {
-    op: String,
+    op: Operation,
     query: PreparedQuery,
 }
 
@@ -53,6 +53,17 @@ struct ExecuteRequest {
     agent: QuerySource,
 }
 
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+enum Operation {
+    Create,
+    Update,
+    Delete,
+    #[default]
+    #[serde(other)]
+    Unknown,
+}
+
 /// Replies with the id of the query.
 async fn apply(
     context: Context,
@@ -65,13 +76,13 @@ async fn apply(
         )));
     }
     let id = query.id.clone();
-    let command = match op.as_str() {
-        "create" => return Reply::of(&store_new(&context.api, query, context.write()).await?),
-        "update" => PreparedCommand::Update(PreparedRow::from(query).into()),
-        "delete" => PreparedCommand::Delete(query.id),
-        other => {
-            return Err(RpcError::failed(format!("Unknown prepared query operation: {other:.32}")));
+    let command = match op {
+        Operation::Create => {
+            return Reply::of(&store_new(&context.api, query, context.write()).await?);
         }
+        Operation::Update => PreparedCommand::Update(PreparedRow::from(query).into()),
+        Operation::Delete => PreparedCommand::Delete(query.id),
+        Operation::Unknown => return Err(RpcError::failed("Unknown prepared query operation")),
     };
     propose(&context.api, command, context.write()).await?;
     Reply::of(&id)

@@ -29,7 +29,7 @@ pub(super) static METHODS: &[Method] = &[
 #[derive(Debug, Default, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 struct WriteRequest {
-    op: String,
+    op: Operation,
     session: Session,
 }
 
@@ -41,15 +41,25 @@ struct ReadRequest {
     node: String,
 }
 
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+enum Operation {
+    Create,
+    Destroy,
+    #[default]
+    #[serde(other)]
+    Unknown,
+}
+
 /// Replies with the id of a new session.
 async fn apply(
     context: Context,
     WriteRequest { op, session }: WriteRequest,
 ) -> Result<Reply, RpcError> {
-    match op.as_str() {
-        "create" => create(&context, session).await,
-        "destroy" => destroy(&context, &session.id).await,
-        other => Err(RpcError::failed(format!("Invalid session operation {other:.32}"))),
+    match op {
+        Operation::Create => create(&context, session).await,
+        Operation::Destroy => destroy(&context, &session.id).await,
+        Operation::Unknown => Err(RpcError::failed("Invalid session operation")),
     }
 }
 

@@ -1,5 +1,7 @@
 //! The methods `Txn.*`. The operations are checked as those of `PUT /v1/txn` are.
-//! Invariant: a transaction whose reply would be too long is refused before it writes anything.
+//! Invariant: a transaction whose reply is too long or lacks memory is refused before it writes.
+
+use std::sync::Arc;
 
 use bytes::Bytes;
 use serde::de::IgnoredAny;
@@ -13,6 +15,7 @@ use tribune_cluster::shared_answer::ANSWER_BYTES_MAX;
 use tribune_cluster::{ClusterError, Read};
 use tribune_http_api::meta::Meta;
 use tribune_http_endpoints::txn::{OPS_MAX, TxnOperations, answer_bytes, check_sizes, error};
+use tribune_http_server::memory::Transfer;
 use tribune_state::codec::encode_ops;
 use tribune_state::txn::{TxnCommand, TxnOutcome, TxnResult};
 use tribune_state::{Command, Outcome, query};
@@ -124,6 +127,8 @@ async fn run(context: &Context, plan: TxnOperations) -> Result<Reply, RpcError> 
     if bytes > ANSWER_BYTES_MAX {
         return Err(ClusterError::AnswerTooLong.into());
     }
+    let transfer = Arc::new(Transfer::of(context.peer.address));
+    let _memory = api.budgets.reserve_answer(&transfer, bytes).await?;
     let outcome = if plan.writes {
         match api.cluster.propose(Command::Txn(TxnCommand { ops: plan.ops }), write).await? {
             Outcome::Txn(outcome) => *outcome,

@@ -1,0 +1,90 @@
+//! The start of a MessagePack value, for the readers of Consul's archives and of its agents' calls.
+//! Invariant: it allocates nothing by a length that the input claims.
+
+use rmp::Marker;
+
+/// Above this, floats have no exact integers.
+const EXACT_MAX: f64 = 9e15;
+
+/// A scalar, or the start of a value with its length.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub enum Head {
+    Nil,
+    Bool(bool),
+    Unsigned(u64),
+    Signed(i64),
+    Float(f64),
+    /// A string or bytes.
+    Bytes(usize),
+    Array(usize),
+    Map(usize),
+}
+
+/// Where the bytes of a head come from.
+pub trait HeadInput {
+    type Error;
+
+    /// # Errors
+    /// If the input ends first.
+    fn take<const N: usize>(&mut self) -> Result<[u8; N], Self::Error>;
+
+    /// The error for a byte that begins no value, or one of an extension type.
+    fn unknown_marker(byte: u8) -> Self::Error;
+}
+
+impl Head {
+    /// # Errors
+    /// If the input ends within the head, or has an extension type.
+    pub fn read<I: HeadInput>(input: &mut I) -> Result<Head, I::Error> {
+        let [byte] = input.take()?;
+        Ok(match Marker::from_u8(byte) {
+            Marker::Null => Head::Nil,
+            Marker::True => Head::Bool(true),
+            Marker::False => Head::Bool(false),
+            Marker::FixPos(number) => Head::Unsigned(number.into()),
+            Marker::FixNeg(number) => Head::Signed(number.into()),
+            Marker::U8 => Head::Unsigned(u8::from_be_bytes(input.take()?).into()),
+            Marker::U16 => Head::Unsigned(u16::from_be_bytes(input.take()?).into()),
+            Marker::U32 => Head::Unsigned(u32::from_be_bytes(input.take()?).into()),
+            Marker::U64 => Head::Unsigned(u64::from_be_bytes(input.take()?)),
+            Marker::I8 => Head::Signed(i8::from_be_bytes(input.take()?).into()),
+            Marker::I16 => Head::Signed(i16::from_be_bytes(input.take()?).into()),
+            Marker::I32 => Head::Signed(i32::from_be_bytes(input.take()?).into()),
+            Marker::I64 => Head::Signed(i64::from_be_bytes(input.take()?)),
+            Marker::F32 => Head::Float(widened(f32::from_be_bytes(input.take()?))),
+            Marker::F64 => Head::Float(f64::from_be_bytes(input.take()?)),
+            Marker::FixStr(bytes) => Head::Bytes(bytes.into()),
+            Marker::Str8 | Marker::Bin8 => Head::Bytes(length::<1>(input.take()?)),
+            Marker::Str16 | Marker::Bin16 => Head::Bytes(length::<2>(input.take()?)),
+            Marker::Str32 | Marker::Bin32 => Head::Bytes(length::<4>(input.take()?)),
+            Marker::FixArray(items) => Head::Array(items.into()),
+            Marker::Array16 => Head::Array(length::<2>(input.take()?)),
+            Marker::Array32 => Head::Array(length::<4>(input.take()?)),
+            Marker::FixMap(pairs) => Head::Map(pairs.into()),
+            Marker::Map16 => Head::Map(length::<2>(input.take()?)),
+            Marker::Map32 => Head::Map(length::<4>(input.take()?)),
+            _ => return Err(I::unknown_marker(byte)),
+        })
+    }
+
+    /// Go sends all numbers of free-form settings as floats, and shows whole ones as integers.
+    #[must_use]
+    #[expect(clippy::cast_possible_truncation, reason = "it is whole and in range")]
+    pub fn with_whole_float_as_integer(self) -> Head {
+        match self {
+            Head::Float(number) if number.fract() == 0.0 && number.abs() < EXACT_MAX => {
+                Head::Signed(number as i64)
+            }
+            other => other,
+        }
+    }
+}
+
+fn length<const N: usize>(bytes: [u8; N]) -> usize {
+    bytes.into_iter().fold(0, |sum, byte| sum << 8 | usize::from(byte))
+}
+
+/// Keeps the digits: a weight of 33.33 does not become 33.33000183105469.
+fn widened(number: f32) -> f64 {
+    number.to_string().parse().unwrap_or(number.into())
+}

@@ -1,0 +1,40 @@
+//! Decides which problems with agents the log names.
+//! Invariant: however many problems of one kind there are, they hide none of another.
+
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+
+use tribune_rpc::ReportedAddresses;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Warning {
+    Connections,
+    Streams,
+    Streaming,
+    UnknownMethod,
+    Arguments,
+    Uncertified,
+}
+
+#[derive(Default)]
+pub struct Warnings(BTreeMap<Warning, ReportedAddresses>);
+
+impl Warnings {
+    /// True if the log must name an address now, and not again for a while with this warning.
+    pub fn is_due(&mut self, warning: Warning, address: IpAddr) -> bool {
+        self.0.entry(warning).or_default().is_due(address, "")
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn many_warnings_of_one_kind_hide_no_other() {
+        let (mut warnings, address) = (Warnings::default(), |last| [10, 0, 0, last].into());
+        assert!((0..=255).all(|last| warnings.is_due(Warning::UnknownMethod, address(last))));
+        assert!(!warnings.is_due(Warning::UnknownMethod, address(0)));
+        assert!(warnings.is_due(Warning::Streaming, address(0)));
+    }
+}
