@@ -50,6 +50,10 @@ pub(crate) enum Topic {
     OldLiveness,
 }
 
+impl Topic {
+    pub const LAST: Topic = Topic::OldLiveness;
+}
+
 /// Identifies a broadcast.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct BroadcastId(u64);
@@ -90,11 +94,18 @@ impl Broadcasts {
     }
 
     /// Takes the next messages for `free` bytes, each with its length. A message is forgotten when
-    /// it was sent as often as `sends_max` says for its topic.
-    pub fn take(&mut self, mut free: usize, sends_max: impl Fn(Topic) -> u32) -> Vec<Vec<u8>> {
+    /// it was sent as often as `sends_max` says for its topic. Topics after `last` are left out.
+    pub fn take(
+        &mut self,
+        mut free: usize,
+        last: Topic,
+        sends_max: impl Fn(Topic) -> u32,
+    ) -> Vec<Vec<u8>> {
         let mut taken = Vec::new();
         let mut from = Bound::Unbounded;
-        while let Some((position, _)) = self.queue.range((from, Bound::Unbounded)).next() {
+        while let Some((position, _)) = self.queue.range((from, Bound::Unbounded)).next()
+            && position.topic <= last
+        {
             let position = *position;
             let fits = free.saturating_sub(PART_BYTES);
             if position.bytes.0 <= fits {
@@ -158,7 +169,7 @@ mod tests {
     }
 
     fn take(broadcasts: &mut Broadcasts, free: usize) -> String {
-        let taken = broadcasts.take(free, |_| 2);
+        let taken = broadcasts.take(free, Topic::LAST, |_| 2);
         taken.iter().map(|message| char::from(message[0])).collect()
     }
 

@@ -20,7 +20,7 @@ pub(crate) fn send(state: &mut State, to: SocketAddr, messages: &[Message<'_>]) 
     let mut parts: Vec<_> = messages.iter().map(Message::encode).collect();
     let used: usize = parts.iter().map(|part| part.len() + PART_BYTES).sum();
     let free = room(state).saturating_sub(used);
-    parts.extend(take_news(state, free));
+    parts.extend(take_news(state, free, Topic::LAST));
     send_packet(state, to, parts);
 }
 
@@ -33,11 +33,11 @@ pub(crate) fn send_to_all(state: &mut State, parts: Vec<Vec<u8>>) {
     }
 }
 
-/// Sends only news, in several packets if there is much.
-fn send_news(state: &mut State, to: SocketAddr) {
+/// Sends only news, in several packets if there is much. Topics after `last` are left out.
+fn send_news(state: &mut State, to: SocketAddr, last: Topic) {
     let room = room(state);
     let (mut parts, mut free) = (Vec::new(), room);
-    for part in take_news(state, PACKETS_MAX * room) {
+    for part in take_news(state, PACKETS_MAX * room, last) {
         let bytes = part.len() + PART_BYTES;
         if bytes > free {
             send_packet(state, to, std::mem::take(&mut parts));
@@ -95,12 +95,15 @@ pub(crate) fn on_due(state: &mut State) {
     state.gossip_after = state.now + state.timing.gossip_interval;
     // Also a node that has failed, until it is forgotten.
     let is_wanted = |node: &Node| node.state != NodeState::Left;
-    for address in state.nodes.next_for_gossip(state.timing.gossip_nodes, is_wanted) {
-        send_news(state, address);
+    for (name, address) in state.nodes.next_for_gossip(state.timing.gossip_nodes, is_wanted) {
+        // A node that another has removed gets only what it must contradict if it still runs. An
+        // event has few repeats, and those that go to stopped nodes are lost for the living ones.
+        let last = if state.members.has_left(&name) { Topic::Intent } else { Topic::LAST };
+        send_news(state, address, last);
     }
 }
 
-fn take_news(state: &mut State, free: usize) -> Vec<Vec<u8>> {
+fn take_news(state: &mut State, free: usize, last: Topic) -> Vec<Vec<u8>> {
     // The digits of the number of nodes: its logarithm to base 10, rounded up.
     let others = u32::try_from(state.nodes.len()).unwrap_or(u32::MAX);
     let digits = (others + 1).ilog10() + 1;
@@ -108,7 +111,7 @@ fn take_news(state: &mut State, free: usize) -> Vec<Vec<u8>> {
     // In a small pool, once to each node.
     let sends_max = (mult * digits).max(others.min(2 * mult));
     let sends_max = |topic| if topic == Topic::OldLiveness { mult } else { sends_max };
-    state.broadcasts.take(free, sends_max)
+    state.broadcasts.take(free, last, sends_max)
 }
 
 /// The bytes for the messages of a packet and their lengths.

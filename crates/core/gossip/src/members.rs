@@ -127,6 +127,10 @@ impl Members {
         self.listed.values().map(|listed| &listed.member)
     }
 
+    pub fn has_left(&self, name: &str) -> bool {
+        self.listed.get(name).is_some_and(|listed| listed.member.status == MemberStatus::Left)
+    }
+
     /// The state for a push/pull exchange, without the names that do not fit.
     pub fn describe(&self) -> SerfState<'_> {
         let mut free = NAMES_BYTES_MAX;

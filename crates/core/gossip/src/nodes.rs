@@ -195,12 +195,14 @@ impl Nodes {
         &mut self,
         count: usize,
         is_wanted: impl Fn(&Node) -> bool,
-    ) -> Vec<SocketAddr> {
+    ) -> Vec<(NodeName, SocketAddr)> {
         let mut chosen = Vec::new();
         for _ in 0..self.order.len() {
             self.next_gossip = (self.next_gossip + 1) % self.order.len();
             let node = self.order.get(self.next_gossip).and_then(|name| self.known.get(name));
-            chosen.extend(node.filter(|node| is_wanted(node)).map(|node| node.description.address));
+            if let Some(Node { description, .. }) = node.filter(|node| is_wanted(node)) {
+                chosen.push((description.name.clone(), description.address));
+            }
             if chosen.len() == count {
                 break;
             }

@@ -137,3 +137,30 @@ fn a_failed_probe_slows_the_next_ones_only_a_little() {
     probes::on_end(state);
     assert_eq!(state.local.awareness, 1);
 }
+
+/// Three servers have just been replaced. Two of the five other agents repeat news only as often as
+/// Consul's do.
+#[test]
+fn news_is_not_spent_on_nodes_that_have_stopped_for_good() {
+    let settings = |number: usize| {
+        let mut config = super::world::config(number);
+        config.timing.retransmit_mult = if number < 6 { 4 } else { 2 };
+        config
+    };
+    for seed in seeds(100) {
+        let mut world = World::converged(seed, 8, settings);
+        world.run(seconds(3.0));
+        let pause = Duration::from_millis(world.random(7000).try_into().unwrap());
+        world.run(pause);
+        for stopped in 0..3 {
+            world.kill(stopped);
+            world.step(3, Input::Stopped(name(stopped).as_str().into()));
+        }
+        world.run(seconds(0.2));
+        world.step(4, Input::SendEvent { name: "deploy".to_owned(), payload: Vec::new() });
+        world.run(seconds(3.0));
+        for at in [3, 5, 6, 7] {
+            assert_eq!(world.nodes[at].user_events.len(), 1, "SEED={seed} node {at}");
+        }
+    }
+}
