@@ -98,7 +98,7 @@ function ofMove({ Kind, Severity, Node = '', Nodes }) {
       return {
         what: t('This cluster is in standby, and accepts no writes.'),
         why: Severity === 'critical' ? t('None of Consul’s servers is alive.') : living,
-        next: t('Finish the move with tribune migrate, or end the standby by hand.'),
+        next: t('Finish the move with tribune migrate, or start the old servers again.'),
         href,
       };
     case 'consul-servers':
@@ -122,6 +122,13 @@ function ofMove({ Kind, Severity, Node = '', Nodes }) {
         what: rich('Consul’s agent on {name} tries to stream.', { name: bold(Node) }),
         why: t('Its blocking and cached reads of a service’s health fail.'),
         next: t('Set use_streaming_backend = false on Consul’s agents.'),
+        href: nodeLink(Node),
+      };
+    case 'consul-agent-certificate':
+      return {
+        what: rich('Consul’s agent on {name} needs a certificate.', { name: bold(Node) }),
+        why: t('A server has refused its certificate, or refused to sign a new one.'),
+        next: t('Find its name in the servers’ logs, which say what to change.'),
         href: nodeLink(Node),
       };
   }

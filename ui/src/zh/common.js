@@ -135,8 +135,8 @@ export default {
   'Consul’s servers are in the gossip pool.': 'gossip 池中有 Consul 服务器。',
   'This cluster is in standby, and accepts no writes.': '此集群处于待命状态，不接受写入。',
   'None of Consul’s servers is alive.': '没有仍在运行的 Consul 服务器。',
-  'Finish the move with tribune migrate, or end the standby by hand.':
-    '请用 tribune migrate 完成迁移，或手动结束待命。',
+  'Finish the move with tribune migrate, or start the old servers again.':
+    '请用 tribune migrate 完成迁移，或重新启动旧服务器。',
   'Agents may choose them. Writes fail while they could elect a leader.':
     'agent 可能会选用它们。只要它们能选出 leader，写入就会失败。',
   'Stop them, and keep them from starting again.': '请停止它们，并防止其再次启动。',
@@ -151,6 +151,11 @@ export default {
     '它对服务健康状况的阻塞读取和缓存读取会失败。',
   'Set use_streaming_backend = false on Consul’s agents.':
     '请在 Consul agent 上设置 use_streaming_backend = false。',
+  'Consul’s agent on {name} needs a certificate.': '{name} 上的 Consul agent 需要证书。',
+  'A server has refused its certificate, or refused to sign a new one.':
+    '有服务器拒绝了它的证书，或拒绝为它签发新证书。',
+  'Find its name in the servers’ logs, which say what to change.':
+    '请在服务器日志中查找它的名称，日志会说明需要修改什么。',
   'Backups are late.': '备份已逾期。',
   'One every {time}.': '每 {time} 一次。',
   'Certificates of this agent': '此 agent 的证书',

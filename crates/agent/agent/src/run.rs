@@ -139,6 +139,10 @@ async fn serve(
     let (reload, mut reloads) = mpsc::channel(RELOADS_MAX);
     let node_id = data.identity.node_id.to_string();
     let long_work = LongWork(threads.long_work.handle().clone());
+    // An agent that has replaced one of Consul's never has a label by default.
+    if !tribune_takeover::has_taken_over(&config) {
+        tribune_membership::pool_marks::keep_label(&config)?;
+    }
     let pool = Arc::new(LanPool::open(&config, &data.identity).await?);
     let wan_pool = Arc::new(WanPool::open(&config, &data.identity).await?);
     let datacenter = &config.node.datacenter;

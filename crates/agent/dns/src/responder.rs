@@ -102,7 +102,7 @@ impl Responder {
             client: None,
             zones: self.zones.clone(),
             is_stale,
-            is_too_old,
+            is_too_old: is_too_old || self.cluster.is_superseded(),
             config,
             unix_s,
         }

@@ -23,7 +23,7 @@ pub struct Source {
     pub zones: Arc<CallerZones>,
     /// True if there is no leader: the state may be old, and the agent answers all the same.
     pub is_stale: bool,
-    /// True if the state is older than the configuration allows.
+    /// True if the state is older than the configuration allows, or Consul's servers replace it.
     pub is_too_old: bool,
     pub config: Arc<RuntimeConfig>,
     /// The serial number of the SOA record: the time in seconds since 1970.

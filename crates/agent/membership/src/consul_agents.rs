@@ -5,24 +5,27 @@
 //! names members one by one, so Consul's clients may be known before their servers.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::{IpAddr, SocketAddr};
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
+use tribune_base::task::spawn_blocking;
 use tribune_cluster::{Cluster, Read, Wait};
 use tribune_config::RuntimeConfig;
-use tribune_gossip::Members;
+use tribune_gossip::{MemberStatus, Members};
 use tribune_gossip_driver::{Gossip, Stopped};
-use tribune_replica::agents::{self, ROLE, ROLE_CLIENT, SERVES_CONSUL, TRIBUNE_ROLE};
+use tribune_replica::agents::{self, MET_SERVERS, ROLE, ROLE_CLIENT, SERVES_CONSUL, TRIBUNE_ROLE};
+use tribune_replica::clusters::{ClusterTag, OtherServers};
 use tribune_replica::consul_members::{Candidate, Census, Duty, Rivals, is_consul};
 use tribune_server::{NEW_LEADER_EVENT, Server};
 use tribune_state::system::Mode;
 use tribune_state::{Caller, Index, Source, query};
 
-use crate::LanPool;
 use crate::joining::join_one;
+use crate::pool_marks::{self, MET_CONSUL};
+use crate::{LanPool, refused_agents};
 
 /// After this time, another member is asked for its state.
 const EXCHANGE_TIME_MAX: Duration = Duration::from_secs(1);
@@ -30,8 +33,6 @@ const RETRY_PAUSE: Duration = Duration::from_millis(100);
 /// In a large pool that changes all the time, this task rests so many times as long as it works.
 const REST_FACTOR: u32 = 9;
 const MODE_WAIT_MAX: Duration = Duration::from_secs(600);
-/// An agent that streams tries again within seconds. It is named for this long after its last try.
-const STREAMING_SHOWN_FOR: Duration = Duration::from_secs(120);
 /// A client agent may find Tribune's servers a moment after Consul's.
 const WARNING_DELAY: Duration = Duration::from_secs(5);
 /// Within this time, gossip has told a pool that a server is back.
@@ -51,6 +52,9 @@ pub(crate) fn hide(tags: &mut BTreeMap<String, String>, config: &RuntimeConfig) 
     tags.insert(ROLE.to_owned(), ROLE_CLIENT.to_owned());
     if config.role.server && config.join.serves_consul_agents {
         tags.insert(SERVES_CONSUL.to_owned(), "1".to_owned());
+    }
+    if config.role.data_dir.as_ref().is_some_and(|dir| dir.join(MET_CONSUL).exists()) {
+        tags.insert(MET_SERVERS.to_owned(), "1".to_owned());
     }
 }
 
@@ -74,12 +78,13 @@ pub async fn run_on_server(pool: Arc<LanPool>, server: Server, config: RuntimeCo
         tokio::join!(
             confirm,
             follow_mode(&server, &candidate),
-            name_streaming_agents(&pool),
+            refused_agents::publish(&pool),
             returns
         )
     };
+    let datacenter = &config.node.datacenter;
     tokio::select! {
-        _ = follow_pool(&pool, gossip, candidate.subscribe(), &config.node.datacenter) => {}
+        _ = follow_pool(&pool, gossip, &server, candidate.subscribe(), datacenter) => {}
         _ = others => {}
     }
 }
@@ -100,6 +105,7 @@ async fn follow_mode(server: &Server, candidate: &watch::Sender<Candidate>) {
 async fn follow_pool(
     pool: &LanPool,
     gossip: &Gossip,
+    server: &Server,
     mut candidates: watch::Receiver<Candidate>,
     datacenter: &str,
 ) -> Result<(), Stopped> {
@@ -110,13 +116,24 @@ async fn follow_pool(
         // The members are complete before this is true.
         let is_complete = *knows_pool.borrow_and_update();
         let candidate = *candidates.borrow_and_update();
-        let census = Census::of(&members.borrow_and_update(), datacenter);
+        let (census, others) = {
+            let members = members.borrow_and_update();
+            (Census::of(&members, datacenter), OtherServers::of(&members, datacenter, &pool.name))
+        };
         let rest = began.elapsed() * REST_FACTOR;
         let duty = Duty { mode: candidate.mode, rivals: census.rivals };
         if pool.duty.send_if_modified(|known| std::mem::replace(known, duty) != duty) {
             log_duty(duty, &census);
         }
-        let offers = candidate.offers_itself(&census);
+        server.set_rivals(duty.rivals);
+        let is_settled = duty.has_replaced_consul() && has_company(&members.borrow());
+        pool.is_settled
+            .send_if_modified(|known| std::mem::replace(known, is_settled) != is_settled);
+        let is_undecided = candidate.mode.is_none() && others.were_met;
+        // Until its tags name its cluster, it cannot tell its own servers from others.
+        let awaits_tag = candidate.is_current && !is_offered && !names_cluster(pool);
+        let is_free = others.preferred.is_empty() && !is_undecided && !awaits_tag;
+        let offers = is_free && candidate.offers_itself(&census);
         // A cluster with a mode has met Consul's servers. Any other may be joining them just now.
         let is_sure = has_exchanged || (candidate.mode.is_some() && is_complete);
         if offers != is_offered && (is_sure || !offers) {
@@ -134,12 +151,74 @@ async fn follow_pool(
             continue;
         }
         has_exchanged = false;
+        note_other_servers(pool, server, &others, candidate.mode).await?;
         sleep(rest).await;
         tokio::select! {
             changed = members.changed() => changed.map_err(|_| Stopped)?,
             Ok(()) = knows_pool.changed() => {}
             Ok(()) = candidates.changed() => {}
         }
+    }
+}
+
+/// Tells the first leader of a new cluster that other servers are at work in the pool. It may start
+/// after those have stopped, and after this server has restarted.
+async fn note_other_servers(
+    pool: &LanPool,
+    server: &Server,
+    others: &OtherServers,
+    mode: Option<Mode>,
+) -> Result<(), Stopped> {
+    let is_new = !matches!(*server.watch_cluster().borrow(), ClusterTag::Of(_));
+    let has_met = match mode {
+        Some(_) => false,
+        None if is_new && (others.lists_consul_server || !others.preferred.is_empty()) => true,
+        None => return Ok(()),
+    };
+    let is_tagged = pool
+        .members
+        .borrow()
+        .get(&*pool.name)
+        .is_some_and(|own| own.tags.get(MET_SERVERS).is_some());
+    if is_tagged == has_met {
+        return Ok(());
+    }
+    // A server that meets another Tribune cluster may join it, and must not put that in standby.
+    let is_marked = has_met && others.lists_consul_server;
+    if let Some(dir) = pool.data_dir.clone()
+        && let Ok(Err(error)) = spawn_blocking(move || {
+            pool_marks::set(&dir, MET_CONSUL, is_marked).map_err(|why| why.to_string())
+        })
+        .await
+    {
+        tracing::warn!(error, "cannot note whether this server has met Consul's: check the disk");
+    }
+    pool.set_tags([(MET_SERVERS, has_met.then_some("1"))]).await
+}
+
+fn names_cluster(pool: &LanPool) -> bool {
+    pool.members
+        .borrow()
+        .get(&*pool.name)
+        .is_some_and(|own| ClusterTag::of(own).cluster().is_some())
+}
+
+/// True if a member other than this one is alive.
+fn has_company(members: &Members) -> bool {
+    members.values().filter(|member| member.status == MemberStatus::Alive).nth(1).is_some()
+}
+
+/// Runs `joins` only while this server needs them. After a move, `retry_join` may still name the
+/// old machines. For the way back, Consul's servers start there without data, and must stay apart.
+pub(crate) async fn join_until_settled<F: Future>(pool: &LanPool, joins: impl Fn() -> F) {
+    let mut settled = pool.is_settled.subscribe();
+    // The sender lives as long as the pool.
+    while settled.wait_for(|is_settled| !is_settled).await.is_ok() {
+        tokio::select! {
+            _ = joins() => return,
+            _ = settled.wait_for(|is_settled| *is_settled) => {}
+        }
+        pool.has_answer.send_replace(true);
     }
 }
 
@@ -223,31 +302,6 @@ async fn confirm_returns(gossip: &Gossip, server: &Server, datacenter: &str) {
         }
         known = living;
     }
-}
-
-/// Tells the other servers of the last agent that has tried to stream, for the diagnosis.
-async fn name_streaming_agents(pool: &LanPool) -> Result<(), Stopped> {
-    let (mut streaming, mut is_named) = (pool.streaming_agent.subscribe(), false);
-    loop {
-        let name = match timeout(STREAMING_SHOWN_FOR, streaming.changed()).await {
-            Ok(_) => name_of(&pool.members.borrow(), *streaming.borrow_and_update()),
-            Err(_) => None,
-        };
-        if name.is_some() || is_named {
-            pool.set_tags([(agents::STREAMING_AGENT, name.as_deref())]).await?;
-        }
-        is_named = name.is_some();
-        // Many agents may stream, and each change of a tag goes to the whole pool.
-        if is_named {
-            sleep(STREAMING_SHOWN_FOR / 2).await;
-        }
-    }
-}
-
-/// Anybody can connect, so only one of Consul's members is named.
-fn name_of(members: &Members, address: Option<IpAddr>) -> Option<String> {
-    let mut agents = members.values().filter(|member| is_consul(member));
-    agents.find(|member| Some(member.address.ip()) == address).map(|member| member.name.to_string())
 }
 
 /// Waits until this datacenter has no living server of Consul. Until then, Consul's other

@@ -10,6 +10,8 @@ pub mod free_space;
 pub mod joining;
 pub mod own_cluster;
 mod own_tags;
+pub mod pool_marks;
+pub mod refused_agents;
 mod removed_datacenters;
 pub mod self_registration;
 mod wan_clusters;
@@ -18,7 +20,7 @@ pub mod wan_pool;
 use std::collections::BTreeSet;
 use std::fmt::Display;
 use std::future::pending;
-use std::net::{IpAddr, SocketAddr};
+use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -78,8 +80,9 @@ pub struct LanPool {
     /// The names of those that have.
     found: broadcast::Sender<NodeName>,
     duty: watch::Sender<Duty>,
-    /// The address of the last agent of Consul that has tried to stream.
-    streaming_agent: watch::Sender<Option<IpAddr>>,
+    /// True while this server has replaced Consul's, and knows another living member.
+    is_settled: watch::Sender<bool>,
+    pub refused: refused_agents::RefusedAgents,
 }
 
 /// The most names of found agents that wait for a reader.
@@ -146,6 +149,7 @@ impl LanPool {
         Ok(LanPool {
             data_dir: config.role.data_dir.clone().filter(|_| !config.dev && gossip.is_some()),
             gossip,
+            refused: refused_agents::RefusedAgents::new(members.clone()),
             members,
             name: config.node.name.clone(),
             tags: OwnTags::new(own_tags).into(),
@@ -154,7 +158,7 @@ impl LanPool {
             has_answer: watch::Sender::default(),
             found: broadcast::Sender::new(FOUND_WAITING_MAX),
             duty: watch::Sender::default(),
-            streaming_agent: watch::Sender::default(),
+            is_settled: watch::Sender::default(),
         })
     }
 
@@ -190,7 +194,9 @@ impl LanPool {
             };
             keep_joining_agent(gossip, agent, interval, has_server, answered, &loss)
         };
-        let joins = join_all(agents.iter().map(|agent| join(agent)));
+        let joins = consul_agents::join_until_settled(self, || {
+            join_all(agents.iter().map(|agent| join(agent)))
+        });
         let give_up = async {
             sleep(interval.saturating_mul(retry_max)).await;
             let never_ends = retry_max == 0 || agents.is_empty();
@@ -335,11 +341,6 @@ impl LanPool {
     /// What the cluster of this server does for Consul's agents, and each change of it.
     pub fn duty(&self) -> watch::Receiver<Duty> {
         self.duty.subscribe()
-    }
-
-    /// One of Consul's agents has tried to stream from this server, which cannot serve that.
-    pub fn note_streaming_agent(&self, address: IpAddr) {
-        self.streaming_agent.send_replace(Some(address));
     }
 
     /// Why this agent finds no server, if Consul's are the only other ones.
@@ -573,6 +574,25 @@ mod tests {
             () = count => {}
         }
         assert_eq!(one.members().len(), 2);
+    }
+
+    #[tokio::test]
+    async fn a_server_that_has_replaced_consul_joins_only_while_it_is_alone() {
+        let (pool, ..) = start(12, "127.0.0.1").await;
+        let attempts = watch::Sender::new(());
+        let join = || {
+            let attempt = attempts.subscribe();
+            async move {
+                pending::<()>().await;
+                drop(attempt)
+            }
+        };
+        let mut joins = std::pin::pin!(consul_agents::join_until_settled(&pool, join));
+        for (is_settled, running) in [(false, 1), (true, 0), (false, 1)] {
+            pool.is_settled.send_replace(is_settled);
+            assert!(futures_util::FutureExt::now_or_never(joins.as_mut()).is_none());
+            assert_eq!(attempts.receiver_count(), running);
+        }
     }
 
     #[tokio::test]

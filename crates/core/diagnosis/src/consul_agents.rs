@@ -1,6 +1,8 @@
 //! The problems of a move from Consul: a standby, Consul's servers in the pool, and Consul's client
 //! agents that are not served. A client agent of Consul is no problem by itself.
 
+use std::collections::BTreeSet;
+
 use tribune_state::system::Mode;
 
 use crate::facts::{ConsulFacts, Facts};
@@ -8,14 +10,25 @@ use crate::finding::{Finding, first_names};
 use crate::report::{ProblemKind, Severity};
 use crate::viewer::Viewer;
 
+const STREAMS: &str = "its blocking and cached reads of a service's health fail";
+const UNCERTIFIED: &str = "a server has refused its certificate, or refused to sign a new one";
+
 pub(crate) fn find(facts: &Facts, viewer: Viewer<'_>) -> Vec<Finding> {
     let (consul, mode) = (&facts.consul, facts.view.mode());
     let of_servers = match mode {
+        _ if !consul.preferred_servers.is_empty() && viewer.is_operator() => {
+            Some(other_cluster(consul))
+        }
         Some(Mode::Standby | Mode::Withdrawn) => Some(standby(consul, viewer)),
         _ if !consul.living_servers.is_empty() => Some(rivals(consul, viewer)),
         _ => unserved(consul, mode).filter(|_| viewer.is_operator()),
     };
-    of_servers.into_iter().chain(streaming(consul).filter(|_| viewer.is_operator())).collect()
+    let of_clients = [
+        of_clients(ProblemKind::ConsulAgentStreams, &consul.streaming, STREAMS),
+        of_clients(ProblemKind::ConsulAgentCertificate, &consul.uncertified, UNCERTIFIED),
+    ];
+    let of_clients = of_clients.into_iter().flatten().filter(|_| viewer.is_operator());
+    of_servers.into_iter().chain(of_clients).collect()
 }
 
 /// It is only a warning while Consul's servers do the work.
@@ -26,6 +39,16 @@ fn standby(consul: &ConsulFacts, viewer: Viewer<'_>) -> Finding {
         );
     }
     naming_servers(Finding::warning(ProblemKind::Standby, ""), consul, viewer, "")
+}
+
+fn other_cluster(consul: &ConsulFacts) -> Finding {
+    let mut finding = Finding::critical(ProblemKind::ConsulAgentsUnserved, "");
+    finding.nodes.clone_from(&consul.preferred_servers);
+    let names = first_names(&finding.nodes);
+    finding.because(&format!(
+        "they use another cluster in this gossip pool ({names}), so first make the servers of one \
+         of the two clusters leave it"
+    ))
 }
 
 fn rivals(consul: &ConsulFacts, viewer: Viewer<'_>) -> Finding {
@@ -66,9 +89,9 @@ fn unserved(consul: &ConsulFacts, mode: Option<Mode>) -> Option<Finding> {
     }
 }
 
-fn streaming(consul: &ConsulFacts) -> Option<Finding> {
-    let mut finding = Finding::critical(ProblemKind::ConsulAgentStreams, "");
-    finding.subject.node.clone_from(consul.streaming.first()?);
-    finding.nodes.clone_from(&consul.streaming);
-    Some(finding.because("its blocking and cached reads of a service's health fail"))
+fn of_clients(kind: ProblemKind, names: &BTreeSet<String>, cause: &str) -> Option<Finding> {
+    let mut finding = Finding::critical(kind, "");
+    finding.subject.node.clone_from(names.first()?);
+    finding.nodes.clone_from(names);
+    Some(finding.because(cause))
 }

@@ -38,11 +38,15 @@ pub struct ConsulFacts {
     pub could_elect: bool,
     pub has_failed_servers: bool,
     pub has_clients: bool,
+    /// The servers of another Tribune cluster to which this one leaves Consul's agents.
+    pub preferred_servers: BTreeSet<String>,
     /// Tribune's living servers with `serve_consul_agents`, and those without it.
     pub serving: BTreeSet<String>,
     pub not_serving: BTreeSet<String>,
     /// Some of the client agents that have lately tried to stream.
     pub streaming: BTreeSet<String>,
+    /// Some of those whose certificate a server has lately refused, or refused to sign.
+    pub uncertified: BTreeSet<String>,
 }
 
 /// What only the leader knows, or why it is unknown.

@@ -22,6 +22,7 @@ pub(crate) fn summary(problem: &Problem) -> String {
         ConsulServers => "Consul's servers are in the gossip pool.".to_owned(),
         ConsulAgentsUnserved => "Not all servers serve Consul's agents.".to_owned(),
         ConsulAgentStreams => format!("Consul's agent on {node} tries to stream."),
+        ConsulAgentCertificate => format!("Consul's agent on {node} needs a certificate."),
         ServerUnhealthy => format!("The server {node} is not healthy."),
         DiskFailing => format!("The disk of the server {node} needs attention."),
         TooFewServers => "The datacenter has too few servers.".to_owned(),
@@ -84,10 +85,11 @@ pub(crate) fn next_step(kind: ProblemKind) -> &'static str {
     match kind {
         NoServers => "Check the servers, the firewall and TLS. SIGHUP reloads without servers.",
         NoLeader => "Start the servers that have failed, or repair the links to them.",
-        Standby => "Finish the move with tribune migrate, or end the standby by hand.",
+        Standby => "Finish the move with tribune migrate, or start the old servers again.",
         ConsulServers => "Stop them, and keep them from starting again.",
         ConsulAgentsUnserved => "Set serve_consul_agents on every server, and the mode to serving.",
         ConsulAgentStreams => "Set use_streaming_backend = false on Consul's agents.",
+        ConsulAgentCertificate => "Find its name in the servers' logs, which say what to change.",
         ServerUnhealthy => "Start or repair it before you stop any other server.",
         DiskFailing => "Free some space or repair the disk. The server's log has the details.",
         TooFewServers => {

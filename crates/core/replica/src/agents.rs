@@ -38,8 +38,16 @@ pub const TRIBUNE_ROLE_CLIENT: &str = "client";
 /// Set on a server with `serve_consul_agents`.
 pub const SERVES_CONSUL: &str = "tribune_serves";
 
+/// On a server whose cluster has no mode yet: while it was new, it found other servers at work in
+/// its pool. The first leader may never have seen those.
+pub const MET_SERVERS: &str = "tribune_met";
+
 /// On a server: the name of one of Consul's agents that has lately tried to stream from it.
 pub const STREAMING_AGENT: &str = "tribune_streams";
+
+/// On a server: the name of one of Consul's agents whose certificate it has lately refused, or
+/// refused to sign.
+pub const UNCERTIFIED_AGENT: &str = "tribune_uncertified";
 
 /// The tag with the day on which a certificate of the agent expires, while that is soon.
 pub const CERTIFICATE_END: &str = "cert_end";
@@ -216,6 +224,7 @@ pub fn agents(members: &Members, datacenter: &str) -> PoolMembers {
             disk,
             certificate_end,
             program: Program::of(member),
+            has_met_servers: member.tags.get(MET_SERVERS).is_some(),
         };
         (agent.name.folded(), agent)
     });

@@ -236,6 +236,7 @@ mod tests {
                     disk,
                     certificate_end: None,
                     program: crate::consul_members::Program::Tribune,
+                    has_met_servers: false,
                 },
             )
         };

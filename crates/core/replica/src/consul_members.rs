@@ -9,10 +9,13 @@
 use std::net::SocketAddr;
 
 use tribune_gossip::{Member, Members};
+use tribune_state::catalog::{Catalog, SERVER_SERVICE};
 use tribune_state::system::Mode;
+use tribune_state::{Caller, Query, Source, View};
 
 use crate::agents::{ROLE, ROLE_SERVER, TRIBUNE_ROLE, is_of, port_address, status};
 use crate::leader::node_reconciliation::PoolStatus;
+use crate::request_types::{Consistency, Read};
 
 /// The end of the tag `build` of Tribune's agents.
 pub(crate) const TRIBUNE_BUILD: &str = ":tribune";
@@ -146,9 +149,14 @@ impl Duty {
         matches!(self.mode, None | Some(Mode::Serving)) && self.rivals != Rivals::Electable
     }
 
-    /// False if Consul's servers may give the locks of this cluster's sessions to others.
-    pub fn renews_sessions(self) -> bool {
-        self.mode != Some(Mode::Withdrawn) && self.rivals != Rivals::Electable
+    /// True if Consul's servers may have newer data, and may give this cluster's locks to others.
+    pub fn is_superseded(self) -> bool {
+        self.mode == Some(Mode::Withdrawn) || self.rivals == Rivals::Electable
+    }
+
+    /// True after a move. Any Consul servers at the old addresses must now stay out of the pool.
+    pub fn has_replaced_consul(self) -> bool {
+        matches!(self.mode, Some(Mode::Serving | Mode::Standby))
     }
 
     /// False if Consul's agents have other servers, or are about to.
@@ -160,6 +168,30 @@ impl Duty {
             Some(Mode::Withdrawn) => false,
         }
     }
+}
+
+/// True for a withdrawn cluster that has received no data. If it served, its agents would find all
+/// keys, locks and services gone.
+pub fn awaits_data(view: &View) -> bool {
+    view.mode_row().is_some_and(|row| row.mode == Mode::Withdrawn && row.restored_backup.is_none())
+        && view.kv().is_empty()
+        && view.catalog().all_instances().all(|service| service.id.as_str() == SERVER_SERVICE)
+}
+
+/// True for a read that a superseded cluster refuses: it is for a user, who expects current data.
+/// Tokens, snapshots and the state of the cluster itself are needed to finish a move.
+pub fn needs_current_data(query: &Query, read: &Read) -> bool {
+    let is_user_data = match query {
+        Query::Catalog(query) => query.what != Catalog::Census,
+        Query::Kv(_) | Query::Session(_) | Query::Txn(_) | Query::Coordinate(_) => true,
+        Query::Feed(_) | Query::History(_) | Query::Push(_) => true,
+        Query::List(_) | Query::Prepared(_) | Query::Entries(_) => true,
+        Query::System | Query::Autopilot | Query::FeatureGates | Query::BackupSchedule => false,
+        Query::Acl(_) | Query::SignOnMethods | Query::ConnectRoots | Query::Trust => false,
+        Query::Summary | Query::TxnBytes(_) | Query::ListIndex(_) | Query::Copies(_) => false,
+    };
+    let is_internal = read.source == Source::Agent || read.caller == Caller::Server;
+    is_user_data && !is_internal && read.consistency != Consistency::Stale
 }
 
 /// A server in a pool that Consul's agents can join.
@@ -181,6 +213,8 @@ impl Candidate {
         if self.mode.is_some() {
             return self.is_current && (self.serves_consul_agents || has_earlier_agents);
         }
+        // One of Consul's servers can join at any time, and learns the tags before this server
+        // learns of it. So a cluster that has never met one waits until an agent needs it.
         // Servers that have only failed may come back, until an operator says otherwise.
         let is_free = census.consul_servers.is_empty();
         let is_needed = self.serves_consul_agents && !census.consul_clients.is_empty();

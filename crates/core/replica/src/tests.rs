@@ -287,6 +287,7 @@ fn the_catalog_follows_the_gossip_pool_within_a_second() {
             disk,
             certificate_end: None,
             program: Program::Tribune,
+            has_met_servers: false,
         };
         let agents = [(agent.clone(), member)].into();
         rig.run(vec![Input::Pool { agents, is_complete: true }], true);
@@ -647,6 +648,7 @@ fn meet_another_cluster(age: Duration, commands: Vec<Command>) {
     let other = PoolMember {
         certificate_end: None,
         program: Program::Tribune,
+        has_met_servers: false,
         name: name.clone(),
         node_id: String::new(),
         address: [10, 0, 0, 1].into(),
@@ -748,6 +750,7 @@ impl Rig {
                 disk: DiskHealth::Good,
                 certificate_end: None,
                 program: Program::ConsulServer { leads_alone: false },
+                has_met_servers: false,
             };
             (member.name.clone(), member)
         };
@@ -804,6 +807,20 @@ fn a_cluster_with_data_pauses_only_while_consul_could_elect_a_leader() {
         }
         assert_eq!(rig.replica.view().mode(), mode);
     }
+}
+
+#[test]
+fn a_cluster_with_only_a_prepared_query_is_not_new() {
+    use tribune_state::prepared_query::{PreparedCommand, PreparedRow};
+    let mut rig = Rig::at_highest_level();
+    let mut query = PreparedRow::default().query();
+    query.name = "web".to_owned();
+    query.service.service = "web".to_owned();
+    let create = Command::Prepared(PreparedCommand::Create(Box::new(query.into())));
+    let outcome = rig.write(create);
+    assert!(!matches!(outcome, Outcome::Refused(_)), "{outcome:?}");
+    rig.meet_consul_servers(1);
+    assert_eq!(rig.replica.view().mode(), None);
 }
 
 #[test]

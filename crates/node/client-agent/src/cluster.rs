@@ -17,6 +17,7 @@ use tribune_cluster::{
     Pending, PendingResult, Read, Signal, SignalOutcome, Status, Upkeep, Write,
 };
 use tribune_replica::ENTRY_BYTES_MAX;
+use tribune_replica::consul_members::Rivals;
 use tribune_replica::requests::{Priority, RateLimit, check_datacenter};
 use tribune_rpc::agent_message;
 use tribune_rpc::agent_message::{AgentWork, ExportStep, Reply};
@@ -201,6 +202,7 @@ impl Cluster for ClientAgent {
                 | ServerCall::ExecuteForWatch(_, Consistency::Stale) => RequestKind::Stale,
                 ServerCall::SendEvent { .. }
                 | ServerCall::RemoveDatacenter(_)
+                | ServerCall::ForceMode(_)
                 | ServerCall::Mode(Some(_)) => RequestKind::Once,
                 ServerCall::Mesh(ref call) | ServerCall::MeshOfPrimary(ref call) => match **call {
                     MeshCall::Status => RequestKind::Stale,
@@ -247,6 +249,10 @@ impl ClusterStatus for ClientAgent {
 
     fn why_no_leader(&self) -> Pending<'_, Option<String>> {
         Box::pin(why_no_leader(&self.link))
+    }
+
+    fn is_superseded(&self) -> bool {
+        self.link.dialer.own_cluster.borrow().rivals == Rivals::Electable
     }
 
     fn status(&self) -> Status {

@@ -127,6 +127,11 @@ pub trait ClusterStatus: Send + Sync + 'static {
         Box::pin(async { None })
     }
 
+    /// True if Consul's servers may have newer data than this cluster.
+    fn is_superseded(&self) -> bool {
+        false
+    }
+
     /// The part of the status that every answer to a read has.
     ///
     /// On a client agent it is that of the server that answered last.

@@ -73,6 +73,8 @@ pub enum ServerCall {
     Mode(Option<ModeChange>),
     /// Signs for one of Consul's agents, whose token is in the request. Only a server may ask.
     SignAgent(Box<CertificateRequest>),
+    /// As `Mode`, but a cluster may begin to serve although it has received no data.
+    ForceMode(ModeChange),
 }
 
 /// Variants are appended, never reordered.

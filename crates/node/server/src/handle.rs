@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
@@ -17,6 +17,7 @@ use tribune_cluster::{
     Signal, SignalOutcome, Status, Upkeep, Write,
 };
 use tribune_replica::clusters::ClusterTag;
+use tribune_replica::consul_members::{Duty, Rivals, needs_current_data};
 use tribune_replica::disk_health::DiskHealth;
 use tribune_replica::requests::{
     Priority, RateVerdict, ReadRequest, ReadStep, RequestLimits, RequestSender, ServerAccess,
@@ -40,6 +41,10 @@ const HAND_OVER_MAX: Duration = Duration::from_secs(1);
 /// Source: Consul 2.1 documentation, "Leave a datacenter".
 const LEAVE_MAX: Duration = Duration::from_secs(5);
 
+/// Why a cluster that has a leader fails requests as if it had none.
+const SUPERSEDED: &str = "this cluster is in standby, and Consul's servers may have newer data, \
+    so it answers only stale reads. Run `tribune status` to see why";
+
 /// A running server.
 #[derive(Clone)]
 pub struct Server {
@@ -47,6 +52,8 @@ pub struct Server {
     pub(crate) jobs: JobSender,
     pub(crate) profile: Arc<Profile>,
     pub(crate) metrics: RequestMetrics,
+    /// True while Consul's servers in the pool could elect a leader.
+    pub(crate) has_rivals: Arc<AtomicBool>,
 }
 
 /// The address and other properties of a server.
@@ -162,12 +169,19 @@ impl Server {
         let shared = &*self.shared;
         let priority = Priority::of_read(&query, &read);
         self.jobs.admit(priority)?;
+        let needs_current_data = needs_current_data(&query, &read);
         let request = ReadRequest::new(query, read);
         let mut reading = ActiveRead { shared, request };
         let mut wakeup = None;
         let mut step = reading.request.begin(shared);
         loop {
             step = match step {
+                // A waiting query is registered by now, so it is woken if this changes later.
+                ReadStep::Done(Ok(_)) | ReadStep::Wait(_)
+                    if needs_current_data && self.is_superseded() =>
+                {
+                    return Err(ClusterError::NoLeader);
+                }
                 ReadStep::Done(result) => return result,
                 ReadStep::AwaitCaughtUp(until) => {
                     self.await_role(until, |role| role.caught_up).await?;
@@ -288,6 +302,15 @@ impl Server {
         self.shared.ending.cancel();
     }
 
+    /// Tells this server what Consul's servers in its pool can do.
+    pub fn set_rivals(&self, rivals: Rivals) {
+        let has_rivals = rivals == Rivals::Electable;
+        let had_rivals = self.has_rivals.swap(has_rivals, Ordering::SeqCst);
+        if has_rivals && !had_rivals {
+            self.shared.restart_waiting_queries();
+        }
+    }
+
     /// Lets another server lead, if there is one, so that clients need not wait for an election. To
     /// be called before this server stops.
     pub async fn hand_over(&self) {
@@ -377,7 +400,14 @@ impl ClusterStatus for Server {
     }
 
     fn why_no_leader(&self) -> Pending<'_, Option<String>> {
-        Box::pin(async { self.shared.no_leader() })
+        let superseded = || self.is_superseded().then(|| SUPERSEDED.to_owned());
+        Box::pin(async move { self.shared.no_leader().or_else(superseded) })
+    }
+
+    fn is_superseded(&self) -> bool {
+        let has_rivals = self.has_rivals.load(Ordering::SeqCst);
+        let rivals = if has_rivals { Rivals::Electable } else { Rivals::None };
+        Duty { mode: self.shared.view().mode(), rivals }.is_superseded()
     }
 
     fn contact(&self) -> Contact {

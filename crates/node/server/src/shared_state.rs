@@ -89,6 +89,14 @@ impl Shared {
         cause.as_ref().map(ToString::to_string)
     }
 
+    /// Makes each blocking query begin again, without its wait.
+    pub fn restart_waiting_queries(&self) {
+        for waker in self.with_waiters(Waiters::take_all) {
+            // The client may have disconnected.
+            let _ = waker.send(Wakeup::Restart);
+        }
+    }
+
     /// Sets the role and returns the previous one.
     pub fn set_role(&self, role: Role) -> Role {
         self.disk.send_if_modified(|disk| std::mem::replace(disk, role.disk) != role.disk);

@@ -230,7 +230,13 @@ pub fn start(
     })?;
     let ServerConfig { rpc_address, calls, .. } = config;
     let profile = Arc::new(Profile { datacenter, rpc_address, raft_id: id, process, calls });
-    let server = Server { shared, jobs: sender.clone(), profile, metrics: metrics.requests };
+    let server = Server {
+        shared,
+        jobs: sender.clone(),
+        profile,
+        metrics: metrics.requests,
+        has_rivals: Arc::default(),
+    };
     register_gauges(&server, &config.metrics);
     let agents = Some(ClientConnections(accepted));
     Ok((server, ServerControl { jobs: sender, ended, agents }))

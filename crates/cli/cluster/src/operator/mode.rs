@@ -25,6 +25,7 @@ change it yourself, and no data is moved.
              agents drop the servers).",
         ),
         Flag::list("stopped", "With -set: one of Consul's servers that you have stopped."),
+        Flag::bool("force", "With -set=serving: serve even if no data has been moved here."),
     ],
     run: Run::Flags(run),
     ..Command::FOR_SERVERS
@@ -37,8 +38,12 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     flags.no_words()?;
     let (as_json, change, client) = (wants_json(flags)?, change(flags)?, console.client(flags)?);
     let found = match change {
-        Some(change) => console
-            .wait(raw::send(&client, "PUT", PATH, "", &json!(change)), "Error changing the mode")?,
+        Some(change) => {
+            let params = Vec::from_iter(flags.bool("force").then_some(("force", "true")));
+            let body = json!(change);
+            let put = raw::send_with(&client, "PUT", (PATH, ""), &params, &body);
+            console.wait(put, "Error changing the mode")?
+        }
         None => console.wait(raw::get(&client, PATH, "", &[]), "Error querying the mode")?,
     };
     let report = serde_json::from_value(found)

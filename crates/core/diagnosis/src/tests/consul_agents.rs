@@ -40,3 +40,19 @@ fn consul_agents_are_a_problem_only_if_they_are_not_served() {
     ]);
     assert_eq!(problem.nodes.names, ["old1"]);
 }
+
+#[test]
+fn only_an_operator_learns_whose_certificate_is_refused() {
+    let mut world = World::formed();
+    world.consul.uncertified.insert("web1".to_owned());
+    world.expect(&["critical: Consul's agent on web1 needs a certificate."]);
+    assert!(world.diagnose_with(&[]).problems.is_empty());
+}
+
+#[test]
+fn a_cluster_that_leaves_the_agents_to_another_one_names_it() {
+    let mut world = World::formed();
+    world.consul.preferred_servers.insert("other1".to_owned());
+    let problem = world.expect(&["critical: Not all servers serve Consul's agents."]);
+    assert_eq!(problem.nodes.names, ["other1"]);
+}

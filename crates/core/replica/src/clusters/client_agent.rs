@@ -13,6 +13,7 @@ use uuid::Uuid;
 
 use super::{ClusterId, ClusterTag, SERVERS_USUAL, choose};
 use crate::agents::{PORT_VERSION, is_of, server_address, status};
+use crate::consul_members::{Program, Rivals};
 use crate::disk_health::DiskHealth;
 use crate::leader::node_reconciliation::PoolStatus;
 
@@ -34,6 +35,8 @@ pub struct OwnCluster {
     /// True until the agent knows the whole pool. Before, it chooses no cluster: the first server
     /// that it sees may be a foreign one.
     pub is_joining: bool,
+    /// What Consul's living servers in the pool can do.
+    pub rivals: Rivals,
 }
 
 impl OwnCluster {
@@ -112,6 +115,8 @@ impl OwnCluster {
 
     /// Processes a change of the pool.
     pub fn update(&mut self, members: &Members, datacenter: &str) {
+        let living = members.values().filter(|member| status(member) == PoolStatus::Alive);
+        self.rivals = Rivals::among(living.map(Program::of));
         let servers = servers(members, datacenter);
         self.id = self.earlier.take_if(|earlier| is_answering(&servers, *earlier)).or(self.id);
         let clusters = || servers.iter().filter_map(|server| server.tag.cluster());

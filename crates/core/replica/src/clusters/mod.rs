@@ -4,6 +4,7 @@
 //! agent without a cluster takes that of most others, and keeps it from then on.
 
 mod client_agent;
+mod other_servers;
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -13,6 +14,7 @@ use tribune_gossip::{Member, Members};
 use uuid::Uuid;
 
 pub use self::client_agent::{OwnCluster, Replacement};
+pub use self::other_servers::OtherServers;
 use crate::agents::{server_address, status};
 use crate::leader::node_reconciliation::PoolStatus;
 

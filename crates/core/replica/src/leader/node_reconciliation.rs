@@ -46,6 +46,8 @@ pub struct PoolMember {
     /// The day on which one of its certificates expires, if that is soon.
     pub certificate_end: Option<String>,
     pub program: Program,
+    /// True if it has the tag [`crate::agents::MET_SERVERS`].
+    pub has_met_servers: bool,
 }
 
 /// Whether an agent is in the gossip pool.
@@ -76,6 +78,8 @@ pub(crate) struct KnownAgent {
 /// The nodes that differ from the pool, or may do so.
 #[derive(Debug, Default)]
 pub(crate) struct PoolNodes {
+    /// The few members that show that other servers are or were at work in the pool.
+    witnesses: Vec<PoolMember>,
     members: PoolMembers,
     /// True once these are all members.
     pub is_complete: bool,
@@ -105,6 +109,9 @@ const NODES_PER_TICK_MAX: usize = 256;
 impl PoolNodes {
     /// Replaces the members of the pool.
     pub fn set_members(&mut self, members: PoolMembers, is_leader: bool) {
+        let is_witness =
+            |member: &&PoolMember| member.has_met_servers || member.program.is_consul_server();
+        self.witnesses = members.values().filter(is_witness).cloned().collect();
         let earlier = std::mem::replace(&mut self.members, members);
         if is_leader {
             let is_new = |(name, member): &(_, _)| earlier.get(*name) != Some(*member);
@@ -142,6 +149,11 @@ impl PoolNodes {
     /// All agents in the pool, including other clusters' agents.
     pub fn members(&self) -> &PoolMembers {
         &self.members
+    }
+
+    /// True if the pool lists one of Consul's servers, or a server of this cluster has met others.
+    pub fn has_met_servers(&self, cluster: uuid::Uuid) -> bool {
+        self.witnesses.iter().any(|member| member.may_be_of(cluster))
     }
 
     /// What Consul's living servers in the pool can do.
@@ -380,6 +392,7 @@ mod tests {
             let member = PoolMember {
                 certificate_end: None,
                 program: Program::Tribune,
+                has_met_servers: false,
                 name: name.clone(),
                 node_id,
                 address,

@@ -3,6 +3,7 @@
 
 use tribune_state::catalog::{SERF_HEALTH, SERVER_SERVICE};
 use tribune_state::level::LEVEL_STANDBY;
+use tribune_state::prepared_query::PreparedRead;
 use tribune_state::system::{GateSource, Mode, SystemCommand};
 use tribune_state::{Body, Command, NodeName, Query, Rights, View};
 
@@ -12,7 +13,6 @@ use crate::bootstrap;
 use crate::bootstrap::{Formation, NewCluster, Obstacle, WantedCluster};
 use crate::clusters::{ClusterId, ClusterTag};
 use crate::consensus::members::Members;
-use crate::consul_members::Rivals;
 use crate::fatal::Fatal;
 use crate::foreign_servers::Refusal;
 use crate::leader::node_reconciliation::PoolStatus;
@@ -77,13 +77,13 @@ fn is_young(replica: &ReplicaState) -> bool {
     roots.first().is_some_and(|root| is_young(root.not_before_s))
 }
 
-/// Puts a new cluster in standby if its leader finds Consul's servers in the pool. It stays so if
-/// they fail: they have the data, and may come back.
+/// Puts a new cluster in standby if any of its servers has found others at work in the pool. It
+/// does not matter whether those still run: they have the data, and may come back.
 pub(super) fn stand_by_if_new(replica: &mut ReplicaState) {
-    let duty = replica.leadership.tasks.state.duty;
+    let tasks = &replica.leadership.tasks;
     if replica.leads()
-        && duty.mode.is_none()
-        && duty.rivals != Rivals::None
+        && tasks.state.duty.mode.is_none()
+        && tasks.pool.has_met_servers(replica.log.view().system().cluster_id)
         && autopilot::level(replica) >= LEVEL_STANDBY
         && (is_young(replica) || !has_user_data(replica.log.view(), None))
     {
@@ -117,11 +117,14 @@ fn has_user_data(view: &View, moving: Option<u64>) -> bool {
     };
     let moving = moving.and_then(|id| view.server(id)).map(|row| &row.name);
     let settings = view.answer(&Query::Autopilot, &Rights::All).body;
+    let queries = || view.body(&Query::Prepared(PreparedRead::List), &Rights::All);
     let mut gates = view.feature_gates().into_iter().flat_map(|policy| policy.gates.values());
     !view.kv().is_empty()
         || view.kv().oldest_tombstone().is_some()
         || view.acl().all().any(|row| !view.acl().is_built_in(row))
         || view.sessions().iter().next().is_some()
+        || view.entries().count() > 0
+        || matches!(queries(), Body::Prepared(Ok(rows)) if !rows.is_empty())
         || matches!(settings, Body::Autopilot(Some(row)) if row.modify_index > row.create_index)
         || gates.any(|gate| gate.source == GateSource::Operator)
         || catalog.all_nodes().any(|row| Some(&row.node) != moving && !is_own(&row.node))

@@ -170,7 +170,7 @@ fn carry_out_signal(
     Some(Ok(match signal {
         Signal::TransferLeadership { term, to } => transfer::request(replica, *term, *to)?,
         // Servers of all versions know this error.
-        Signal::SessionRenew(_) if !state.duty.renews_sessions() => {
+        Signal::SessionRenew(_) if state.duty.is_superseded() => {
             return Some(Err(ClusterError::NoLeader));
         }
         Signal::SessionRenew(id) => {

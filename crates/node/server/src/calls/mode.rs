@@ -2,6 +2,7 @@
 //!
 //! Invariant: the cluster is not told to serve while one of Consul's servers may still run.
 
+use std::io::{self, ErrorKind};
 use std::net::SocketAddr;
 use std::time::Duration;
 
@@ -14,7 +15,7 @@ use tribune_cluster::{Cluster, ClusterError, ClusterStatus as _, Read, Write};
 use tribune_gossip::{Member, MemberStatus, Members};
 use tribune_gossip_driver::PoolHandle;
 use tribune_replica::agents::{ROLE, ROLE_SERVER, SERVES_CONSUL, TRIBUNE_ROLE, server_address};
-use tribune_replica::consul_members::{Census, ConsulServer, Duty};
+use tribune_replica::consul_members::{Census, ConsulServer, Duty, awaits_data};
 use tribune_state::acl::Resource;
 use tribune_state::level::LEVEL_STANDBY;
 use tribune_state::system::{Mode, SystemCommand};
@@ -42,24 +43,42 @@ enum ModeRefusal {
     #[error("Consul's server {name:?} still accepts connections at {address}: stop it first")]
     StillAnswers { name: String, address: SocketAddr },
     #[error(
+        "Consul's server {0:?} cannot be reached, so it may still run: make sure that it is off, \
+         and name it as stopped, with -stopped={0}"
+    )]
+    Unreachable(String),
+    #[error(
         "the pool has Consul's client agents, but the server {0:?} would not answer them: set \
          serve_consul_agents = true there, and restart it"
     )]
     NotServing(String),
     #[error("a server runs an earlier version, which has no standby: upgrade it first")]
     EarlierVersion,
+    #[error(
+        "this cluster has received no data, so agents would find all keys and services gone: run \
+         `tribune migrate run`, or restore a snapshot. To begin without data, add -force"
+    )]
+    NoData,
+}
+
+/// Whether a withdrawn cluster must have data before it serves.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum NeedsData {
+    Yes,
+    No,
 }
 
 pub(super) async fn call(
     server: &Server,
     change: Option<ModeChange>,
+    needs_data: NeedsData,
     caller: Caller,
     rights: &Rights,
 ) -> Result<CallOutcome, ClusterError> {
     match change {
         Some(change) => {
             rights.require(Resource::Operator.write(""))?;
-            if let Err(why) = carry_out(server, &change, caller).await? {
+            if let Err(why) = carry_out(server, &change, needs_data, caller).await? {
                 return Ok(CallOutcome::Failed(why.to_string()));
             }
         }
@@ -94,11 +113,18 @@ pub async fn await_current(server: &Server) {
 async fn carry_out(
     server: &Server,
     change: &ModeChange,
+    needs_data: NeedsData,
     caller: Caller,
 ) -> Result<Result<(), ModeRefusal>, ClusterError> {
     catch_up(server).await?;
     if !access::await_level(server, LEVEL_STANDBY).await {
         return Ok(Err(ModeRefusal::EarlierVersion));
+    }
+    if change.mode == api::Mode::Serving
+        && needs_data == NeedsData::Yes
+        && awaits_data(&server.view())
+    {
+        return Ok(Err(ModeRefusal::NoData));
     }
     let pool = server.profile.calls.lan.as_ref();
     if let Some(pool) = pool
@@ -134,7 +160,7 @@ async fn clear_pool(
     let members = pool.watch().borrow().clone();
     let (census, own_servers) = (Census::of(&members, datacenter), servers(&members));
     let stopped = stopped_servers(change, &census, &own_servers)?;
-    let probes = stopped.iter().map(|server| probe(server, &own_servers));
+    let probes = stopped.iter().map(|server| probe(server, change, &own_servers));
     join_all(probes).await.into_iter().collect::<Result<(), _>>()?;
     for server in stopped {
         tracing::info!(server = server.name, "telling all agents that Consul's server has stopped");
@@ -149,12 +175,11 @@ fn stopped_servers<'a>(
     census: &'a Census,
     own_servers: &[ModeServer],
 ) -> Result<Vec<&'a ConsulServer>, ModeRefusal> {
-    let is_named = |name: &str| change.stopped.iter().any(|named| named.eq_ignore_ascii_case(name));
     let all = census.consul_servers.iter();
     if change.mode != api::Mode::Serving {
-        return Ok(all.filter(|server| is_named(&server.name)).collect());
+        return Ok(all.filter(|server| is_named(change, &server.name)).collect());
     }
-    if let Some(name) = census.living_servers().find(|name| !is_named(name)) {
+    if let Some(name) = census.living_servers().find(|name| !is_named(change, name)) {
         return Err(ModeRefusal::NotNamed(name.to_owned()));
     }
     let unfit = own_servers.iter().find(|server| server.alive && !server.serves_consul_agents);
@@ -164,15 +189,41 @@ fn stopped_servers<'a>(
     }
 }
 
-/// Fails if the server accepts a connection, unless one of Tribune's has taken over its address.
-async fn probe(server: &ConsulServer, own_servers: &[ModeServer]) -> Result<(), ModeRefusal> {
-    let is_taken = |address: &SocketAddr| {
+fn is_named(change: &ModeChange, name: &str) -> bool {
+    change.stopped.iter().any(|named| named.eq_ignore_ascii_case(name))
+}
+
+/// Fails if the server may still run. It does not if one of Tribune's has taken over its address.
+async fn probe(
+    server: &ConsulServer,
+    change: &ModeChange,
+    own_servers: &[ModeServer],
+) -> Result<(), ModeRefusal> {
+    let is_taken = |address: SocketAddr| {
         own_servers.iter().any(|own| own.alive && own.address == address.to_string())
     };
-    let Some(address) = server.address.filter(|address| !is_taken(address)) else { return Ok(()) };
-    match timeout(PROBE_TIME_MAX, TcpStream::connect(address)).await {
-        Ok(Ok(_)) => Err(ModeRefusal::StillAnswers { name: server.name.clone(), address }),
-        Ok(Err(_)) | Err(_) => Ok(()),
+    let error = match server.address {
+        None => ErrorKind::AddrNotAvailable,
+        Some(address) if is_taken(address) => return Ok(()),
+        Some(address) => match connect(address).await {
+            Ok(_) => return Err(ModeRefusal::StillAnswers { name: server.name.clone(), address }),
+            Err(error) => error.kind(),
+        },
+    };
+    require_stopped(&server.name, error, change)
+}
+
+async fn connect(address: SocketAddr) -> io::Result<TcpStream> {
+    timeout(PROBE_TIME_MAX, TcpStream::connect(address)).await?
+}
+
+/// Only a refused connection shows that a server has stopped. Any other error may be a partition,
+/// with a cluster behind it that accepts writes, so the operator must vouch for the server.
+fn require_stopped(name: &str, error: ErrorKind, change: &ModeChange) -> Result<(), ModeRefusal> {
+    if error == ErrorKind::ConnectionRefused || is_named(change, name) {
+        Ok(())
+    } else {
+        Err(ModeRefusal::Unreachable(name.to_owned()))
     }
 }
 
@@ -278,8 +329,23 @@ mod tests {
         let address = listener.local_addr().unwrap();
         let server = ConsulServer { address: Some(address), ..consul_server("a", true) };
         let refusal = ModeRefusal::StillAnswers { name: "a".to_owned(), address };
-        assert_eq!(probe(&server, &[]).await, Err(refusal));
+        let change = ModeChange { mode: api::Mode::Serving, stopped: vec!["a".to_owned()] };
+        assert_eq!(probe(&server, &change, &[]).await, Err(refusal));
         let own = ModeServer { address: address.to_string(), alive: true, ..ModeServer::default() };
-        assert_eq!(probe(&server, &[own]).await, Ok(()));
+        assert_eq!(probe(&server, &change, &[own]).await, Ok(()));
+    }
+
+    #[test]
+    fn an_unreachable_server_has_stopped_only_if_the_operator_says_so() {
+        let unreachable = || Err(ModeRefusal::Unreachable("a".to_owned()));
+        for (error, named, expected) in [
+            (ErrorKind::ConnectionRefused, "b", Ok(())),
+            (ErrorKind::TimedOut, "b", unreachable()),
+            (ErrorKind::HostUnreachable, "b", unreachable()),
+            (ErrorKind::TimedOut, "a", Ok(())),
+        ] {
+            let change = ModeChange { mode: api::Mode::Serving, stopped: vec![named.to_owned()] };
+            assert_eq!(require_stopped("a", error, &change), expected, "{error} {named}");
+        }
     }
 }

@@ -19,6 +19,7 @@ use tribune_replica::{
     ConfirmedRead, Effect, HandOver, INPUTS_PER_STEP_MAX, Input, MemberNames, Notice, Proposal,
     Replica, RequestId, SignalOutcome, SnapshotOrder, StateUpdate, boot, requests,
 };
+use tribune_state::system::Mode;
 use tribune_state::{Event, Outcome, View};
 use tribune_storage::{Batch, Disk, LogEvent, LogJob};
 
@@ -237,8 +238,13 @@ impl<D: Disk + Clone + 'static> Driver<D> {
         if published.events.contains(&Event::Restored) {
             tracing::info!("restored a backup");
         }
+        let is_withdrawn = |view: &View| view.mode() == Some(Mode::Withdrawn);
+        let withdraws = is_withdrawn(&published.view) && !is_withdrawn(&previous);
         if requests::publish(&*self.shared, published) {
             let _ = self.notifier.send(());
+        }
+        if withdraws {
+            self.shared.restart_waiting_queries();
         }
         self.meter.published(self.clock.now());
         if is_replaced {

@@ -107,6 +107,9 @@ def test_two_old_servers_that_return_stop_all_writes(fleet: Fleet, old_voters: l
         wait_for_status_to_name(server, old_voters[1])
         with pytest.raises(ApiError, match="No cluster leader"):
             server.api.put("/v1/kv/two-returned", b"")
+        with pytest.raises(ApiError, match="may have newer data"):
+            server.api.get("/v1/kv/one-returned")
+        assert server.api.get("/v1/kv/one-returned?stale")
 
     for server in old_voters:
         server.process.stop()

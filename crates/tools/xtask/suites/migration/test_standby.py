@@ -1,6 +1,7 @@
 """What Consul's client agents see when Tribune's servers begin to serve, restart and withdraw."""
 
 import re
+import socket
 import time
 from collections.abc import Iterator
 from dataclasses import dataclass
@@ -16,6 +17,10 @@ from harness import ApiError, Sandbox, eventually
 MODE = "/v1/operator/mode"
 # Gossip alone would need several seconds to find that a server has failed.
 SWITCH_SECONDS_MAX = 2
+# An agent that finds no server at its start tries again only after 15 seconds or more.
+REGISTER_SECONDS_MAX = 10
+# The first byte of a connection for streaming.
+GRPC = b"\x08"
 
 
 @dataclass
@@ -48,10 +53,11 @@ def pool(sandbox: Sandbox) -> Iterator[Pool]:
 
 
 def test_a_running_server_of_consul_prevents_serving(pool: Pool) -> None:
+    api = pool.new[0].api
     with pytest.raises(ApiError, match="is alive in the gossip pool"):
-        pool.set_mode("serving")
+        api.put(f"{MODE}?force", {"Mode": "serving"})
     with pytest.raises(ApiError, match="still accepts connections"):
-        pool.set_mode("serving", pool.old)
+        api.put(f"{MODE}?force", {"Mode": "serving", "Stopped": [pool.old.name]})
 
 
 def test_a_restart_in_standby_shows_no_server(pool: Pool) -> None:
@@ -59,6 +65,48 @@ def test_a_restart_in_standby_shows_no_server(pool: Pool) -> None:
     for client in pool.fleet.clients:
         assert 'server="new' not in client.process.log()
     assert len(pool.old.api.get("/v1/operator/raft/configuration")["Servers"]) == 1
+
+
+def test_data_from_before_the_move_is_not_shown(sandbox: Sandbox) -> None:
+    with running_fleet(sandbox, Program.CONSUL, servers=1, clients=0, is_secure=False) as fleet:
+        (old,) = fleet.servers
+        joins = {"retry_join": [old.host], "retry_join_wan": [old.host]}
+        (new,) = fleet.new_servers(Program.TRIBUNE, "new", 1, joins)
+        new.start()
+        eventually(lambda: new.api.get(MODE)["Mode"] == "withdrawn", "the standby")
+        agent = fleet.new_node(Program.TRIBUNE, "agent")
+        settings = {"bind_addr": agent.host, "client_addr": agent.host, "gossip_label": ""}
+        settings["data_dir"] = str(agent.data_dir)
+        agent.configure("agent.json", {**settings, "retry_join": [new.host]})
+        agent.start()
+        eventually(lambda: agent.api.get("/v1/catalog/nodes?stale"), "a stale read")
+        for node in (new, agent):
+            with pytest.raises(ApiError, match="may have newer data"):
+                node.api.get("/v1/catalog/services")
+            answer = sandbox.run("dig", f"@{node.host}", "-p", "8600", "web.service.consul")
+            assert "status: SERVFAIL" in answer.stdout
+
+        # Consul's other datacenters would call this server.
+        eventually(lambda: "does not join retry_join_wan" in new.process.log(), "the warning")
+        assert len(old.api.get("/v1/agent/members?wan=1")) == 1
+
+
+def test_the_first_agent_registers_at_once_and_is_named_if_it_streams(sandbox: Sandbox) -> None:
+    with running_fleet(sandbox, Program.TRIBUNE, servers=1, clients=0, is_secure=False) as fleet:
+        (server,) = fleet.servers
+        began = time.monotonic()
+        (client,) = fleet.start_clients(1)
+        assert time.monotonic() - began < REGISTER_SECONDS_MAX
+
+        with socket.create_connection((server.host, 8300), source_address=(client.host, 0)) as port:
+            port.sendall(GRPC)
+            assert port.recv(1) == b""
+
+        def status() -> str:
+            return " ".join(server.run("status", check=False).stdout.split())
+
+        eventually(lambda: "use_streaming_backend" in status(), "the problem")
+        assert client.name in status()
 
 
 def test_a_client_agent_of_tribune_is_told_to_wait_for_the_servers(sandbox: Sandbox) -> None:
@@ -168,6 +216,57 @@ def test_withdrawn_servers_are_client_agents_to_consul(pool: Pool) -> None:
     eventually(lambda: nodes <= {n["Node"] for n in fresh.api.get("/v1/catalog/nodes")}, "nodes")
     assert len(fresh.api.get("/v1/operator/raft/configuration")["Servers"]) == 1
     assert [row["Node"] for row in fresh.api.get("/v1/catalog/service/consul")] == [fresh.name]
+
+
+def test_a_server_that_has_moved_leaves_the_old_addresses_alone(sandbox: Sandbox) -> None:
+    with running_fleet(sandbox, Program.TRIBUNE, servers=1, clients=1, is_secure=False) as fleet:
+        (server,) = fleet.servers
+        (fresh,) = fleet.new_servers(Program.CONSUL, "fresh", 1)
+        server.api.put(MODE, {"Mode": "serving"})
+        server.configure("join.json", {"retry_join": [fresh.host, fleet.clients[0].host]})
+        restart(server)
+        eventually(lambda: server.api.get(MODE)["Servers"][0]["Offered"], "the offer")
+        fresh.start()
+        eventually(lambda: fresh.api.get("/v1/status/leader"), "Consul's leader")
+        # This read waits for three times `retry_interval`.
+        fresh.api.get("/v1/catalog/nodes?index=999999&wait=3s")
+        assert set(fresh.live_members()) == {fresh.name}
+
+
+def test_a_new_cluster_stands_by_if_any_server_has_seen_consul(sandbox: Sandbox) -> None:
+    with running_fleet(sandbox, Program.CONSUL, servers=1, clients=1, is_secure=False) as fleet:
+        (old,), (client,) = fleet.servers, fleet.clients
+        first, *later = fleet.new_servers(Program.TRIBUNE, "new", 3, {"retry_join": [client.host]})
+        first.start()
+        eventually((first.data_dir / "met-consul-servers").exists, "the server to see Consul's")
+        first.kill()
+        old.kill()
+        eventually(lambda: old.name not in client.live_members(), "the failure")
+        for server in (first, *later):
+            server.start()
+        eventually(lambda: first.api.get(MODE)["Mode"] == "withdrawn", "the standby")
+        assert 'server="new' not in client.process.log()
+
+        serve = ("operator", "mode", "-set=serving")
+        assert "has received no data" in first.run(*serve, check=False).stderr
+        first.run(*serve, "-force")
+        eventually(lambda: client.api.put("/v1/kv/a", b""), "a write")
+
+
+def test_a_second_cluster_leaves_the_agents_to_the_first(sandbox: Sandbox) -> None:
+    with running_fleet(sandbox, Program.TRIBUNE, servers=1, clients=1, is_secure=False) as fleet:
+        (first,), (client,) = fleet.servers, fleet.clients
+        (second,) = fleet.new_servers(Program.TRIBUNE, "second", 1)
+        second.start()
+        for server in (first, second):
+            eventually(partial(server.api.put, "/v1/kv/a", b""), f"a write at {server}")
+        client.run("join", second.host)
+        eventually(
+            lambda: "another cluster" in " ".join(second.run("status", check=False).stdout.split()),
+            "the problem",
+        )
+        assert client.offered_servers() == {first.name}
+        assert 'server="second' not in client.process.log()
 
 
 def restart(server: Node) -> None:

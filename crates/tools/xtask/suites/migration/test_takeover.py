@@ -81,6 +81,22 @@ def test_the_two_programs_take_turns(pair: Fleet) -> None:
     assert server.api.get(f"/v1/session/info/{session}")
 
 
+def test_a_kill_during_the_import_loses_nothing(pair: Fleet) -> None:
+    server, (node,) = pair.servers[0], pair.start_clients(1)
+    names = {f"service-{number}" for number in range(20)}
+    for name in names:
+        node.api.register(name, 80)
+    node.kill()
+    node.program = Program.TRIBUNE
+    node.start()
+    # The import takes milliseconds, so this looks without a pause. The last file ends the import.
+    signs = ("import.incomplete", "import.committed", "taken-over.json")
+    while node.is_running() and not any((node.data_dir / "tribune" / s).exists() for s in signs):
+        pass
+    _replace(node, Program.TRIBUNE, server)
+    assert _services(node) == names
+
+
 def test_it_refuses_while_the_servers_are_consuls(consul_fleet: Fleet) -> None:
     server = consul_fleet.servers[0]
     for node in consul_fleet.clients:

@@ -1,8 +1,11 @@
 //! A cluster in standby, in a pool that Consul's agents could join.
 
-use serde_json::Value;
-use tribune_testkit::{Agent, AgentCommand};
+use std::slice::from_ref;
 
+use serde_json::Value;
+use tribune_testkit::{Agent, AgentCommand, wait_until_equal};
+
+use super::client_agents::resolve;
 use crate::{program_path, server, start, stop, temp_dir};
 
 const MODE: &str = "/v1/operator/mode";
@@ -26,7 +29,7 @@ fn a_standby_outlasts_a_restart_and_a_client_agent_ends_it() {
     assert!(refusal.contains("No cluster leader: this cluster is in standby"), "{refusal}");
     let client = AgentCommand::client(program_path(), "c1", data.path(), &[command]);
     let client = client.config(NO_LABEL).start().expect("the client agent starts");
-    assert!(client.get("/v1/kv/first?raw").expect("a read").starts_with('1'));
+    assert!(client.get("/v1/kv/first?raw&stale").expect("a read").starts_with('1'));
 
     let report = set_mode(&client, "serving");
     assert_eq!(report["Servers"][0]["Offered"], false, "no agent needs that");
@@ -34,4 +37,51 @@ fn a_standby_outlasts_a_restart_and_a_client_agent_ends_it() {
     client.put("/v1/kv/a", "1").expect("a write");
     stop(client);
     stop(second);
+}
+
+#[test]
+fn a_withdrawn_cluster_answers_only_stale_reads_of_user_data() {
+    let (dir, data) = (temp_dir(), temp_dir());
+    let metrics = "telemetry { prometheus_retention_time = \"1m\" }";
+    let command = server(dir.path()).config(metrics);
+    let server = start(&command);
+    let client = AgentCommand::client(program_path(), "c1", data.path(), from_ref(&command));
+    let client = client.start().expect("the client agent starts");
+    let expect_refusal = |agent: &Agent, path: &str| {
+        let refusal = format!("{:#}", agent.get(path).expect_err(path));
+        assert!(refusal.contains("Consul's servers may have newer data"), "{path}: {refusal}");
+    };
+    set_mode(&server, "standby");
+    client.get("/v1/kv/first?consistent").expect("its data is still the newest");
+
+    let before = blocking_queries(&server);
+    std::thread::scope(|scope| {
+        for agent in [&server, &client] {
+            scope.spawn(move || expect_refusal(agent, "/v1/kv/first?index=999999&wait=10m"));
+        }
+        let are_waiting = || Ok(blocking_queries(&server) >= before + 2);
+        wait_until_equal("both queries wait", &true, are_waiting).expect("in time");
+        set_mode(&server, "withdrawn");
+    });
+    for agent in [&server, &client] {
+        for path in ["kv/first", "kv/first?consistent", "session/list", "health/service/consul"] {
+            expect_refusal(agent, &format!("/v1/{path}"));
+        }
+        for path in ["kv/first?stale", "operator/raft/configuration", "status/problems"] {
+            agent.get(&format!("/v1/{path}")).expect(path);
+        }
+    }
+    server.get("/v1/snapshot").expect("a snapshot");
+    let failure = resolve(command.dns(), "consul.service.consul").expect_err("SERVFAIL");
+    assert_eq!(failure.to_string(), "status 2");
+
+    set_mode(&server, "serving");
+    client.get("/v1/kv/first").expect("a read");
+    resolve(command.dns(), "consul.service.consul").expect("an answer");
+}
+
+fn blocking_queries(server: &Agent) -> u32 {
+    let metrics = server.get("/v1/agent/metrics?format=prometheus").expect("the metrics");
+    let line = metrics.lines().find(|line| line.starts_with("consul_rpc_queries_blocking"));
+    line.and_then(|line| line.rsplit(' ').next()?.parse().ok()).expect("the gauge")
 }

@@ -14,8 +14,10 @@ use tribune_diagnosis::{failed_rollouts, notable_checks};
 use tribune_gossip::Member;
 use tribune_mesh_model::intention::Verdict;
 use tribune_replica::agents::{
-    CERTIFICATE_END, CUT_OFF, ENVOY, LOW_SPACE, REFUSED_TOKEN, STREAMING_AGENT, server_address,
+    CERTIFICATE_END, CUT_OFF, ENVOY, LOW_SPACE, REFUSED_TOKEN, STREAMING_AGENT, UNCERTIFIED_AGENT,
+    server_address,
 };
+use tribune_replica::clusters::OtherServers;
 use tribune_replica::consul_members::{Census, Rivals, is_consul};
 use tribune_replica::disk_health::DiskHealth;
 use tribune_replica::requests::ServerAccess as _;
@@ -157,21 +159,27 @@ fn consul(server: &Server) -> ConsulFacts {
     let members = watch.borrow();
     let (census, servers) =
         (Census::of(&members, &server.profile.datacenter), mode::servers(&members));
+    let others = OtherServers::of(&members, &server.profile.datacenter, pool.name());
     let with_setting = |is_set: bool| {
         let found = servers.iter().filter(|own| own.alive && own.serves_consul_agents == is_set);
         found.map(|own| own.name.clone()).collect()
     };
     let running =
         members.values().filter(|member| member.status == tribune_gossip::MemberStatus::Alive);
-    let streaming = running.filter_map(|member| member.tags.get(STREAMING_AGENT));
+    let named_by = |tag: &str| {
+        running.clone().filter_map(|member| member.tags.get(tag)).map(str::to_owned).collect()
+    };
     ConsulFacts {
         living_servers: census.living_servers().map(str::to_owned).collect(),
         could_elect: census.rivals == Rivals::Electable,
-        has_failed_servers: census.consul_servers.iter().any(|server| !server.is_alive),
+        has_failed_servers: others.were_met
+            || census.consul_servers.iter().any(|server| !server.is_alive),
+        preferred_servers: others.preferred,
         has_clients: !census.consul_clients.is_empty(),
         serving: with_setting(true),
         not_serving: with_setting(false),
-        streaming: streaming.map(str::to_owned).collect(),
+        streaming: named_by(STREAMING_AGENT),
+        uncertified: named_by(UNCERTIFIED_AGENT),
     }
 }
 

@@ -1,0 +1,76 @@
+//! What an agent remembers on disk of a pool that Consul's agents can join. Each fact is a file in
+//! the data directory, and only its presence counts.
+
+use std::path::Path;
+
+use tribune_base::Failure;
+use tribune_config::RuntimeConfig;
+use tribune_gossip_driver::known_agents::{self, LAN};
+
+/// This server saw Consul's servers before its cluster had any data.
+pub(crate) const MET_CONSUL: &str = "met-consul-servers";
+/// The last start had `serve_consul_agents`, and so no label.
+const SHARES_POOL: &str = "shares-pool-with-consul";
+
+/// Creates or removes a mark.
+pub(crate) fn set(dir: &Path, mark: &str, is_set: bool) -> Result<(), Failure> {
+    let file = dir.join(mark);
+    match (is_set, file.exists()) {
+        (true, false) => known_agents::write::<()>(dir, mark, &[]).map_err(|why| why.to_string()),
+        (false, true) => std::fs::remove_file(&file).map_err(|why| why.to_string()),
+        _ => Ok(()),
+    }
+    .map_err(|why| format!("cannot change {file:?}: {why}").into())
+}
+
+/// # Errors
+/// If `serve_consul_agents` has changed, and would silently take this agent out of its pool.
+pub fn keep_label(config: &RuntimeConfig) -> Result<(), Failure> {
+    let Some(dir) = config.role.data_dir.as_deref().filter(|_| !config.dev) else { return Ok(()) };
+    let serves = config.join.serves_consul_agents;
+    let knows_others = || known_agents::read(dir, LAN).is_ok_and(|known| !known.is_empty());
+    if serves != dir.join(SHARES_POOL).exists()
+        && !config.settings.is_set("gossip_label")
+        && knows_others()
+    {
+        let advice = match serves {
+            true => {
+                "serve_consul_agents empties gossip_label, which would cut this agent off from the \
+                 others in its pool. To change the label, set gossip_label = \"\" on ALL servers \
+                 and client agents, and restart them together"
+            }
+            false => {
+                "without serve_consul_agents, gossip_label would change, which would cut this \
+                 agent off from the others in its pool: set gossip_label = \"\""
+            }
+        };
+        return Err(advice.to_owned().into());
+    }
+    set(dir, SHARES_POOL, serves)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use super::*;
+
+    #[test]
+    fn the_label_of_an_agent_with_a_pool_changes_only_on_purpose() {
+        const SERVES: &str = "serve_consul_agents = true";
+        let dir = std::env::temp_dir().join(format!("tribune-label-{}", std::process::id()));
+        std::fs::create_dir_all(&dir).unwrap();
+        let starts = |hcl: &str| {
+            let mut config = Arc::unwrap_or_clone(tribune_fixtures::config(hcl));
+            (config.role.data_dir, config.dev) = (Some(dir.clone()), false);
+            keep_label(&config).is_ok()
+        };
+        assert!(starts(SERVES) && starts(""), "it is alone");
+        known_agents::write(&dir, LAN, &["127.0.7.1:8301"]).unwrap();
+        assert!(!starts(SERVES));
+        assert!(starts(&format!("{SERVES} gossip_label = \"\"")) && starts(SERVES));
+        assert!(!starts(""));
+        assert!(starts("gossip_label = \"\""));
+        std::fs::remove_dir_all(dir).unwrap();
+    }
+}
