@@ -81,6 +81,11 @@ impl Participant {
         let settings = server_config(config, identity.clone(), metrics, parts).await?;
         let consul_agents =
             config.join.serves_consul_agents.then(|| settings.rpc.access.admit_consul_agents());
+        if consul_agents.is_some() {
+            let pool = parts.membership.lan.clone();
+            let note = move |address| pool.refused.note_uncertified(address);
+            settings.rpc.access.on_uncertified.get_or_init(|| Box::new(note));
+        }
         let (server, mut control) = start_server(settings, dir).await?;
         server.set_authenticator(Logins::new(&config.node.datacenter));
         let (mut tasks, shutdown) = (JoinSet::new(), CancellationToken::new());

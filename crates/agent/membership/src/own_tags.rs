@@ -7,11 +7,20 @@ use std::collections::BTreeMap;
 use tribune_gossip::Tags;
 use tribune_replica::agents::{
     CERTIFICATE_END, CUT_OFF, ENVOY, LOW_SPACE, REFUSED_TOKEN, SILENT_PROXIES, STREAMING_AGENT,
+    UNCERTIFIED_AGENT,
 };
 
 /// In the order in which they get the room that is left.
-const OPTIONAL_TAGS: [&str; 7] =
-    [CUT_OFF, LOW_SPACE, REFUSED_TOKEN, CERTIFICATE_END, ENVOY, SILENT_PROXIES, STREAMING_AGENT];
+const OPTIONAL_TAGS: [&str; 8] = [
+    CUT_OFF,
+    LOW_SPACE,
+    REFUSED_TOKEN,
+    CERTIFICATE_END,
+    ENVOY,
+    SILENT_PROXIES,
+    STREAMING_AGENT,
+    UNCERTIFIED_AGENT,
+];
 
 #[derive(Debug)]
 pub(crate) struct OwnTags {

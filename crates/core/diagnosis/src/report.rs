@@ -219,6 +219,7 @@ problem_kinds! {
     ConsulServers "consul-servers"
     ConsulAgentsUnserved "consul-agents-unserved"
     ConsulAgentStreams "consul-agent-streams"
+    ConsulAgentCertificate "consul-agent-certificate"
     ServerUnhealthy "server-unhealthy"
     DiskFailing "disk-failing"
     TooFewServers "too-few-servers"

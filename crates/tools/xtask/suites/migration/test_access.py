@@ -1,18 +1,20 @@
 """Consul's agents with a Tribune server: tokens, certificates, and the operator's commands."""
 
 import itertools
+import json
 import socket
 import ssl
 import time
 import uuid
+from collections.abc import Iterator
 from dataclasses import replace
 from typing import Any
 
 import pytest
-from fleet import Fleet, wait_until_registered
-from node import Node
+from fleet import Fleet, running_fleet, wait_until_registered
+from node import Node, Program
 
-from harness import ApiError, eventually
+from harness import ApiError, Sandbox, eventually, tribune_binary
 
 # Consul 1.8 would read none of this as the servers do: it has a byte-order mark, for example.
 ODD_RULES = """\ufeffKEY_PREFIX "a" { Policy = "WRITE" }\r
@@ -22,6 +24,8 @@ service "web" { policy = "read" intentions = "write" }"""
 NAMES = ["", "a", "a/", 'a/"${b}é', "web", "web2", "web-sidecar-proxy", "n1", "n12"]
 KINDS = ["acl", "agent", "event", "intention", "key", "keyring", "node", "operator", "service"]
 SHORT_CACHES = {"acl": dict.fromkeys(("token_ttl", "policy_ttl", "role_ttl"), "100ms")}
+WEAK = "RSA below 2048 bits"
+CONSUL_CA = "consul-agent-ca"
 
 
 def verdicts(node: Node, secret: str) -> list[tuple[str, str, str]]:
@@ -166,3 +170,111 @@ def test_an_agent_needs_no_ca_file_for_auto_encrypt(tribune_fleet: Fleet) -> Non
     ):
         names = dict((connection.getpeercert() or {})["subjectAltName"])  # type: ignore[arg-type]
     assert names["URI"].endswith(f"/agent/client/dc/dc1/id/{agent.name}")
+
+
+def certificate(
+    sandbox: Sandbox,
+    *,
+    bits: int = 2048,
+    digest: str = "sha256",
+    name: str = "server.dc1.consul",
+    ca_bits: int | None = None,
+) -> dict[str, str]:
+    """Makes one and returns its settings. With `ca_bits`, a new CA signs instead of the fleet's."""
+    ca = "own-ca" if ca_bits else CONSUL_CA
+    commands = [
+        f"req -new -newkey rsa:{bits} -nodes -keyout own-key.pem -subj /CN=own -out own.csr",
+        f"x509 -req -in own.csr -{digest} -CA {ca}.pem -CAkey {ca}-key.pem -set_serial 7 "
+        "-extfile own.ext -out own.pem",
+    ]
+    if ca_bits:
+        new_ca = f"req -x509 -newkey rsa:{ca_bits} -nodes -keyout {ca}-key.pem -subj /CN=ca"
+        commands.insert(0, f"{new_ca} -out {ca}.pem")
+    sandbox.write("own.ext", f"extendedKeyUsage=serverAuth,clientAuth\nsubjectAltName=DNS:{name}\n")
+    for command in commands:
+        sandbox.run("openssl", *command.split())
+    files = {"ca_file": f"{ca}.pem", "cert_file": "own.pem", "key_file": "own-key.pem"}
+    return {key: str(sandbox.directory / file) for key, file in files.items()}
+
+
+def plan(fleet: Fleet, settings: dict[str, str], section: str) -> str:
+    """Returns one section of the plan for servers with these settings, as one line."""
+    server = fleet.servers[0]
+    added = fleet.sandbox.write("added.json", json.dumps(settings))
+    flags = [f"-consul-config={path}" for path in (server.config_dir, added)]
+    flags += [f"-server=t{number}=127.0.250.{number}" for number in (1, 2, 3)]
+    command = (tribune_binary(), "migrate", "plan", "-force", *flags)
+    output = fleet.sandbox.run(*command, env=server.env, check=False).stdout
+    assert f"{section}:" in output, output
+    return " ".join(output.partition(f"{section}:")[2].partition("\n\n")[0].split())
+
+
+@pytest.mark.parametrize(
+    ("kind", "cause"),
+    [
+        ({"name": "consul1.example.com"}, "lacks the name server.dc1.consul"),
+        ({"bits": 1024}, "RSA key of 2048"),
+        ({"digest": "sha1"}, "SHA-1"),
+        ({"ca_bits": 1024}, WEAK),
+    ],
+)
+def test_plan_refuses_what_validate_refuses(
+    consul_fleet: Fleet, kind: dict[str, Any], cause: str
+) -> None:
+    assert cause in plan(consul_fleet, certificate(consul_fleet.sandbox, **kind), "Change first")
+
+
+def test_plan_names_the_certificates_that_it_cannot_see(consul_fleet: Fleet) -> None:
+    assert "certificate" not in plan(consul_fleet, {}, "Change first")
+    unchecked = plan(consul_fleet, {"cert_file": "/elsewhere/server.pem"}, "Not checked")
+    for subject in ("/elsewhere/server.pem", "SHA-1", "dns_san"):
+        assert subject in unchecked
+
+
+@pytest.fixture
+def fleet(sandbox: Sandbox) -> Iterator[Fleet]:
+    """A server names only one agent at a time, so each test has its own."""
+    with running_fleet(sandbox, Program.TRIBUNE, servers=1, clients=1) as fleet:
+        yield fleet
+
+
+def restart_refused(agent: Node, settings: dict[str, Any]) -> None:
+    """Does not wait for the agent, which may never reach its server."""
+    agent.kill()
+    agent.configure("later.json", settings)
+    agent.start()
+
+
+def wait_until_reported(server: Node, agent: Node, cause: str) -> None:
+    problem = f"Consul's agent on {agent.name} needs a certificate"
+    eventually(lambda: problem in server.run("status", check=False).stdout, problem)
+    lines = server.process.log().splitlines()
+    assert any(cause in line and f"node={agent.name}" in line for line in lines), lines
+
+
+@pytest.mark.parametrize("kind", [{"bits": 1024}, {"digest": "sha1"}])
+def test_status_names_an_agent_with_a_weak_certificate(fleet: Fleet, kind: dict[str, Any]) -> None:
+    (server,), (agent,) = fleet.servers, fleet.clients
+    restart_refused(agent, certificate(fleet.sandbox, name="client.dc1.consul", **kind))
+    wait_until_reported(server, agent, WEAK)
+    assert "unknown CA" not in server.process.log()
+
+
+def test_status_names_an_agent_that_gets_no_new_certificate(fleet: Fleet) -> None:
+    (agent,) = fleet.start_clients(1)
+    restart_refused(agent, {"acl": {"tokens": {"agent": fleet.dns_token}}})
+    wait_until_reported(fleet.servers[0], agent, "refused to sign")
+
+
+def test_names_that_could_pass_for_a_server_are_left_out(fleet: Fleet) -> None:
+    left_out = ["*.dc1.consul", "server.dc1.consul", "db1.SERVER.example.com", "10.0.0.1", ""]
+    auto_encrypt = {"tls": True, "dns_san": ["web.example", *left_out]}
+    (agent,) = fleet.start_clients(1, {"auto_encrypt": auto_encrypt, "ports": {"https": 8501}})
+    file = fleet.sandbox.write("shown.pem", ssl.get_server_certificate((agent.host, 8501)))
+    shown = fleet.sandbox.run("openssl", "x509", "-in", str(file), "-noout", "-text").stdout
+    names = [word.rstrip(",") for word in shown.split() if word.startswith("DNS:")]
+    assert names == ["DNS:localhost", "DNS:web.example"]
+    log = fleet.servers[0].process.log()
+    (warning,) = [line for line in log.splitlines() if "dns_san" in line]
+    assert agent.name in warning
+    assert all(name in warning for name in left_out)
