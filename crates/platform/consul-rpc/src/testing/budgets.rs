@@ -106,7 +106,10 @@ async fn woken(
 #[tokio::test]
 async fn waiters_share_an_encoding_only_if_their_arguments_are_the_same() {
     let server = TestServer::start("").await;
-    let gateway = |name, service| json!({"Kind": "terminating-gateway", "Name": name, "Services": [{"Name": service}]});
+    let gateway = |name: &str, service: &str| {
+        let services = json!([{"Name": service}]);
+        json!({"Kind": "terminating-gateway", "Name": name, "Services": services})
+    };
     server.http("PUT /v1/config", &gateway("all", "*").to_string()).await;
     let defaults =
         |protocol| json!({"Kind": "service-defaults", "Name": "db", "Protocol": protocol});
