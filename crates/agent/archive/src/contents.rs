@@ -6,6 +6,14 @@ use tribune_api::operator::backup::{LeftOut, RestoreReport};
 
 use crate::{Meta, Row};
 
+/// In a report's `left_out`: records that only Consul needs.
+pub const INTERNAL_RECORDS: &str = "internal records";
+/// In a report's `left_out`: the roots of a CA that cannot move.
+pub const CA_ROOTS: &str = "CA roots";
+/// In a report's `taken`.
+pub const UNUSABLE_AUTH_METHODS: &str =
+    "ACL auth methods among these cannot be used to log in: see the agent's log";
+
 /// What was found in an archive.
 #[derive(Debug, Default)]
 pub struct Contents {

@@ -76,7 +76,14 @@ fn rows_are_the_same_from_consul_to_tribune_and_back() {
     assert_eq!(rows_of(&ours).unwrap().0, rows);
     let meta = verify(&*ours).unwrap();
     convert_for_consul(&mut Cursor::new(&ours), meta, ConsulVersion::NEWEST, &mut back).unwrap();
+    assert_eq!(
+        convert_for_consul_in_memory(&ours, ConsulVersion::NEWEST)
+            .map(|converted| rows_of(&converted.archive).unwrap().1.meta)
+            .unwrap(),
+        verify(&*back).unwrap()
+    );
     let (rows, contents) = rows_of(&back).unwrap();
+    assert_eq!(contents.records["Tombstone"].records, 1);
     assert_eq!(rows.iter().map(to_json).collect::<Vec<_>>(), shown);
     assert!(contents.report.is_from_consul && contents.meta.index == 7);
 }

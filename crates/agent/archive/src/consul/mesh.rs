@@ -135,7 +135,7 @@ impl MeshRecords {
     pub fn finish(self, contents: &mut Contents) -> Vec<Row> {
         let mut rows = self.authority().unwrap_or_default();
         if rows.is_empty() {
-            self.roots.iter().for_each(|_| contents.count_left_out("CA roots", OTHER_CA));
+            self.roots.iter().for_each(|_| contents.count_left_out(crate::CA_ROOTS, OTHER_CA));
         }
         for all in self.intentions.into_values() {
             let ApiIntention { destination_name, create_index, modify_index, .. } =

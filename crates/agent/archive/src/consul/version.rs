@@ -14,12 +14,22 @@ pub struct ConsulVersion(u16, u16);
 impl ConsulVersion {
     /// Stands for a version that has everything.
     pub const NEWEST: ConsulVersion = ConsulVersion(u16::MAX, 0);
-    const OLDEST: ConsulVersion = ConsulVersion(1, 8);
+    pub const OLDEST: ConsulVersion = ConsulVersion(1, 8);
     pub(super) const INTENTION_ENTRIES: ConsulVersion = ConsulVersion(1, 9);
     pub(super) const PEERS: ConsulVersion = ConsulVersion(1, 13);
     pub(super) const JWT: ConsulVersion = ConsulVersion(1, 16);
     pub(super) const TEMPLATED_POLICIES: ConsulVersion = ConsulVersion(1, 17);
     pub(super) const LOOSE_HEADER_MATCHES: ConsulVersion = ConsulVersion(1, 21);
+
+    pub const fn new(major: u16, minor: u16) -> ConsulVersion {
+        ConsulVersion(major, minor)
+    }
+
+    /// Unlike `parse`, it also accepts a version that is too old.
+    pub fn of(text: &str) -> Option<ConsulVersion> {
+        let mut numbers = text.trim().trim_start_matches('v').split('.').map(str::parse);
+        Some(ConsulVersion(numbers.next()?.ok()?, numbers.next()?.ok()?))
+    }
 
     /// False for a kind of entry whose record would make this version crash.
     pub(super) fn has_kind(self, kind: &str) -> bool {
@@ -64,11 +74,9 @@ impl FromStr for ConsulVersion {
     type Err = String;
 
     fn from_str(text: &str) -> Result<ConsulVersion, String> {
-        let mut numbers = text.trim().trim_start_matches('v').split('.').map(str::parse);
-        let (Some(Ok(major)), Some(Ok(minor))) = (numbers.next(), numbers.next()) else {
+        let Some(version) = ConsulVersion::of(text) else {
             return Err(format!("{text:?} is not a version of Consul, such as 1.21.4"));
         };
-        let version = ConsulVersion(major, minor);
         if version < Self::OLDEST {
             return Err(format!("Consul {version} is too old: use {} or later", Self::OLDEST));
         }

@@ -13,7 +13,9 @@ use tribune_state::kv::KvRow;
 
 use super::msgpack::{put, put_bytes};
 use super::version::ConsulVersion;
-use super::{AUTOPILOT, COORDINATES, INDEX, KEY, PREPARED_QUERY, REGISTER, SESSION, VERSION, acl};
+use super::{
+    AUTOPILOT, COORDINATES, INDEX, KEY, PREPARED_QUERY, REGISTER, SESSION, TOMBSTONE, VERSION, acl,
+};
 use crate::error::invalid;
 use crate::{ArchiveWriter, Meta, Row, to_json};
 
@@ -38,6 +40,16 @@ const INDEX_ROWS: [&str; 15] = [
     "connect-ca-builtin-serial",
 ];
 
+/// Each of so many keys gets a tombstone, and after them the first key of each directory. Consul
+/// takes about as long to restore a tombstone as a key.
+const KEYS_WITH_TOMBSTONE_MAX: usize = 10_000;
+
+/// An archive in Consul's format, and its [`losses`].
+pub struct Converted {
+    pub archive: Vec<u8>,
+    pub losses: Vec<String>,
+}
+
 /// Writes an archive that this version of Consul restores, and returns its [`losses`]. It reads
 /// the input twice, since the size comes first.
 ///
@@ -53,12 +65,33 @@ pub fn convert(
     if meta.version <= VERSION {
         return io::copy(input, out).map(|_| Vec::new());
     }
-    let Written { size, losses } = records(input, meta.index, version, &mut io::sink())?;
+    let Written { size, losses, .. } = records(input, version, &mut io::sink())?;
     input.rewind()?;
-    let meta = Meta { version: VERSION, size, ..meta };
-    let mut writer = BufWriter::new(ArchiveWriter::new(out, &meta)?);
-    records(input, meta.index, version, &mut writer)?;
+    let mut writer = BufWriter::new(begin(out, meta, size)?);
+    records(input, version, &mut writer)?;
     writer.into_inner()?.finish().map(|_| losses)
+}
+
+/// As [`convert`], but it verifies and converts in one pass, and holds all records in memory.
+///
+/// # Errors
+/// What is wrong with the archive.
+pub fn convert_in_memory(mut archive: &[u8], version: ConsulVersion) -> io::Result<Converted> {
+    let mut state = Vec::new();
+    let Written { meta, size, losses } = records(&mut archive, version, &mut state)?;
+    let mut writer = begin(Vec::new(), meta, size)?;
+    writer.write_all(&state)?;
+    Ok(Converted { archive: writer.finish()?, losses })
+}
+
+/// Writes all that comes before the records.
+fn begin<W: Write>(out: W, meta: Meta, records_bytes: u64) -> io::Result<ArchiveWriter<W>> {
+    let mut header = Vec::new();
+    put(&mut header, &json!({ "LastIndex": meta.index }))?;
+    let meta = Meta { version: VERSION, size: header.len() as u64 + records_bytes, ..meta };
+    let mut writer = ArchiveWriter::new(out, &meta)?;
+    writer.write_all(&header)?;
+    Ok(writer)
 }
 
 /// One sentence for each thing in an archive that this version of Consul cannot hold.
@@ -66,10 +99,12 @@ pub fn convert(
 /// # Errors
 /// What is wrong with the archive.
 pub fn losses(input: &mut dyn Read, version: ConsulVersion) -> io::Result<Vec<String>> {
-    Ok(records(input, 0, version, &mut io::sink())?.losses)
+    Ok(records(input, version, &mut io::sink())?.losses)
 }
 
 struct Written {
+    /// Of the input.
+    meta: Meta,
     /// In bytes.
     size: u64,
     losses: Vec<String>,
@@ -77,16 +112,16 @@ struct Written {
 
 fn records(
     input: &mut dyn Read,
-    index: u64,
     version: ConsulVersion,
     out: &mut dyn Write,
 ) -> io::Result<Written> {
     let (mut size, mut bytes, mut nodes) = (0, Vec::new(), BTreeMap::new());
-    put(&mut bytes, &json!({ "LastIndex": index }))?;
+    let mut tombstones = Tombstones::default();
     let (mut entries, mut authority, mut losses) = (Vec::new(), Vec::new(), Vec::new());
-    crate::read(input, &mut |row| {
+    let contents = crate::read(input, &mut |row| {
         put_row(&mut bytes, &row, &mut nodes)?;
         match row {
+            Row::Key(row) => tombstones.cover(row.key()),
             Row::Entry(entry) => entries.push(entry),
             Row::CaRoot(_) | Row::MeshCa(_) => authority.push(row),
             Row::Acl(row) => losses.extend(lost_templates(&row, version)),
@@ -97,12 +132,45 @@ fn records(
     })?;
     losses.append(&mut super::mesh_export::write(&mut bytes, &entries, version)?);
     super::mesh::write_authority(&mut bytes, &authority)?;
+    let index = contents.meta.index;
+    tombstones.write(&mut bytes, index)?;
     for table in INDEX_ROWS {
         bytes.push(INDEX);
         put(&mut bytes, &json!({ "Key": table, "Value": index }))?;
     }
     out.write_all(&bytes)?;
-    Ok(Written { size: size + bytes.len() as u64, losses })
+    Ok(Written { meta: contents.meta, size: size + bytes.len() as u64, losses })
+}
+
+/// Consul gives a list of keys the highest index among those keys and the tombstones under its
+/// prefix. Without a tombstone that index would go back, and a watch would overlook a deletion.
+///
+/// Source: blocking queries of Consul 1.8.7 after a restore.
+#[derive(Default)]
+struct Tombstones(Vec<Vec<u8>>);
+
+impl Tombstones {
+    /// Keys come in their order.
+    fn cover(&mut self, key: &[u8]) {
+        let directory_bytes = key.iter().rposition(|byte| *byte == b'/').map_or(0, |at| at + 1);
+        let directory = key.get(..directory_bytes).unwrap_or_default();
+        let is_covered = self.0.last().is_some_and(|last| last.starts_with(directory));
+        if self.0.len() < KEYS_WITH_TOMBSTONE_MAX || !is_covered {
+            self.0.push(key.to_vec());
+        }
+    }
+
+    fn write(&self, out: &mut Vec<u8>, index: u64) -> io::Result<()> {
+        for key in &self.0 {
+            out.push(TOMBSTONE);
+            rmp::encode::write_map_len(out, 2)?;
+            for text in [b"Key", key.as_slice(), b"ModifyIndex"] {
+                put_bytes(out, text)?;
+            }
+            put(out, &index.into())?;
+        }
+        Ok(())
+    }
 }
 
 fn lost_templates(row: &AclRow, version: ConsulVersion) -> Option<String> {
@@ -183,4 +251,19 @@ fn put_key(out: &mut Vec<u8>, row: &KvRow) -> io::Result<()> {
         put(out, &number.into())?;
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn every_directory_has_a_tombstone_also_beyond_the_limit() {
+        let mut tombstones = Tombstones::default();
+        let bulk = (0..KEYS_WITH_TOMBSTONE_MAX + 5).map(|number| format!("a/{number:06}"));
+        for key in bulk.chain(["b/1", "b/2", "b/c/1", "b/d", "e"].map(String::from)) {
+            tombstones.cover(key.as_bytes());
+        }
+        assert_eq!(tombstones.0[KEYS_WITH_TOMBSTONE_MAX..], [b"b/1".to_vec(), b"b/c/1".to_vec()]);
+    }
 }
