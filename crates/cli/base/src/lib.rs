@@ -6,6 +6,7 @@
 pub mod command;
 pub mod console;
 pub mod flags;
+pub mod gossip_key;
 pub mod help;
 pub mod http;
 pub mod input;

@@ -3,17 +3,16 @@
 //! Source: answers of Consul 1.8.7.
 
 use std::collections::BTreeMap;
-use std::net::{IpAddr, SocketAddr};
+use std::net::SocketAddr;
+use std::ops::Deref;
 use std::time::Duration;
 
-use base64::Engine as _;
-use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use serde::Deserialize;
 use serde::de::{DeserializeOwned, IgnoredAny};
 use serde_json::Value;
 use tokio::time::timeout;
-use tribune_api::operator::keys::PoolKeyring;
+use tribune_api::operator::keys::{KeyringChange, PoolKeyring};
 use tribune_cli_base::Failure;
 use tribune_client::{Client, Config, Error, raw};
 
@@ -26,8 +25,7 @@ const SILENCE_MAX: Duration = Duration::from_secs(300);
 const KEYRING_ATTEMPTS_MAX: u32 = 5;
 const ALIVE: i64 = 1;
 const LEFT: i64 = 3;
-/// For AES-256.
-const KEY_BYTES: usize = 32;
+const OWN_TAG_PREFIX: &str = "tribune_";
 
 /// The answer of `agent/self`.
 #[derive(Clone, Debug, Default, Deserialize)]
@@ -36,7 +34,6 @@ pub(crate) struct AgentInfo {
     pub config: Identity,
     pub debug_config: Settings,
     pub stats: Stats,
-    pub member: Member,
 }
 
 #[derive(Clone, Debug, Default, Deserialize)]
@@ -76,13 +73,14 @@ impl Stats {
 
 /// An agent in the gossip pool.
 #[derive(Clone, Debug, Default, Deserialize)]
-#[serde(default, rename_all = "PascalCase")]
-pub(crate) struct Member {
-    pub name: String,
-    pub addr: Option<IpAddr>,
-    pub port: u16,
-    pub tags: BTreeMap<String, String>,
-    pub status: i64,
+pub(crate) struct Member(tribune_api::agent::Member);
+
+impl Deref for Member {
+    type Target = tribune_api::agent::Member;
+
+    fn deref(&self) -> &Self::Target {
+        &self.0
+    }
 }
 
 impl Member {
@@ -96,7 +94,7 @@ impl Member {
 
     /// In Consul's own list of members, only Tribune's agents have such a tag.
     pub fn has_tribune_tag(&self) -> bool {
-        self.tags.keys().any(|tag| tag.starts_with("tribune_"))
+        self.tags.keys().any(|tag| tag.starts_with(OWN_TAG_PREFIX))
     }
 
     /// True if agents take it for a server.
@@ -111,19 +109,15 @@ impl Member {
     }
 
     pub fn gossip_address(&self) -> Option<SocketAddr> {
-        Some(SocketAddr::new(self.addr?, self.port))
+        Some(SocketAddr::new(self.addr.parse().ok()?, self.port))
     }
 }
 
-/// The first two numbers of a version.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct Release(pub u32, pub u32);
-
-impl Release {
-    pub fn of(version: &str) -> Option<Release> {
-        let mut numbers = version.trim_start_matches('v').split('.').map(str::parse);
-        Some(Release(numbers.next()?.ok()?, numbers.next()?.ok()?))
-    }
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum KeyChange {
+    Install,
+    Use,
+    Remove,
 }
 
 pub(crate) async fn get<T: DeserializeOwned>(client: &Client, path: &str) -> Result<T, Error> {
@@ -147,9 +141,22 @@ pub(crate) async fn members(client: &Client) -> Result<Vec<Member>, Failure> {
     Ok(members)
 }
 
+/// Only a leader with a quorum answers this, and only once it knows all that is committed.
+pub(crate) async fn confirm_leader(client: &Client) -> Result<(), Error> {
+    client.get("/v1/catalog/node/-").consistent().await.map(drop)
+}
+
+/// Consul refuses a snapshot while the last entry of its log is a change of its servers. This adds
+/// an entry that changes nothing: no key has the index 1. If it fails, the snapshot tells why.
+pub(crate) async fn allow_snapshot(client: &Client) {
+    let _ = client.delete("/v1/kv/tribune-migrate").option("cas", 1).timeout(ANSWER_TIME_MAX).await;
+}
+
 /// The length of a list.
-pub(crate) async fn count(client: &Client, path: &str) -> Result<usize, Failure> {
-    let list: Option<Vec<IgnoredAny>> = read(client, path).await?;
+pub(crate) async fn count(client: &Client, path: &str, is_stale: bool) -> Result<usize, Error> {
+    let request = client.get(path).timeout(ANSWER_TIME_MAX);
+    let body = if is_stale { request.option("stale", "").await } else { request.await };
+    let list: Option<Vec<IgnoredAny>> = decode(path, &body?)?;
     Ok(list.map_or(0, |list| list.len()))
 }
 
@@ -165,13 +172,24 @@ pub(crate) async fn gossip_keys(client: &Client) -> Result<Vec<String>, Failure>
     Ok(keys)
 }
 
+pub(crate) async fn change_key(
+    client: &Client,
+    change: KeyChange,
+    key: &str,
+) -> Result<(), Failure> {
+    let cannot = "Cannot change the gossip keys of Consul's servers";
+    let method = match change {
+        KeyChange::Install => "POST",
+        KeyChange::Use => "PUT",
+        KeyChange::Remove => "DELETE",
+    };
+    let body = serde_json::to_value(KeyringChange { key: key.into() }).map_err(failed(cannot))?;
+    keyring(client, method, &body).await.map(drop).map_err(failed(cannot))
+}
+
 /// The agent asks all members by gossip, and fails if it misses one by chance. Every operation on
 /// the keys can be repeated.
-pub(crate) async fn keyring(
-    client: &Client,
-    method: &'static str,
-    body: &Value,
-) -> Result<Value, Error> {
+async fn keyring(client: &Client, method: &'static str, body: &Value) -> Result<Value, Error> {
     let mut attempts = 1;
     loop {
         match raw::send(client, method, "/v1/operator/keyring", "", body).await {
@@ -181,12 +199,6 @@ pub(crate) async fn keyring(
             answer => return answer,
         }
     }
-}
-
-pub(crate) fn new_gossip_key() -> String {
-    let mut key = [0; KEY_BYTES];
-    tribune_os::entropy::fill(&mut key);
-    STANDARD.encode(key)
 }
 
 /// With `is_stale`, the server answers from its own state, also without a leader.

@@ -51,7 +51,8 @@ impl Directory {
     }
 
     pub fn write(&self, name: &str, content: &[u8]) -> Result<(), Failure> {
-        private_file::write(&self.path(name), content).map_err(failed("Error"))
+        let cannot = format!("Cannot save {name}");
+        private_file::write(&self.path(name), content).map_err(failed(cannot))
     }
 
     pub fn remove(&self, name: &str) -> Result<(), Failure> {

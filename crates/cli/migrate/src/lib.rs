@@ -18,6 +18,7 @@ mod target;
 use std::fmt::Display;
 use std::time::Duration;
 
+use tribune_cli_base::signals::Signals;
 use tribune_cli_base::{Command, Failure, Flag, Parsed};
 
 pub const COMMAND: Command = Command {
@@ -47,6 +48,15 @@ const NAMES_MAX: usize = 10;
 fn timeout(flags: &Parsed, is_by_hand: bool) -> Result<Duration, Failure> {
     let default = if is_by_hand { TIMEOUT_BY_HAND } else { TIMEOUT_DEFAULT };
     Ok(flags.duration("timeout")?.unwrap_or(default))
+}
+
+/// Turns Ctrl-C into a failure, so that the operator learns what to do next.
+async fn interruptible<T>(work: impl Future<Output = Result<T, Failure>>) -> Result<T, Failure> {
+    let mut signals = Signals::listen()?;
+    tokio::select! {
+        result = work => result,
+        _ = signals.next() => Err(Failure::text("Interrupted. Writes may be failing")),
+    }
 }
 
 /// Puts what failed before an error.

@@ -4,20 +4,23 @@
 //! Invariant: only a refused connection counts as stopped, never a timeout or an exit status.
 
 use std::collections::BTreeMap;
-use std::io::{self, ErrorKind};
+use std::io::{self, ErrorKind, IsTerminal};
 use std::net::SocketAddr;
-use std::process::{Child, Command, Stdio};
+use std::process::Stdio;
 use std::time::{Duration, Instant};
 
 use futures_util::future::join_all;
 use tokio::net::TcpStream;
+use tokio::process::{Child, Command};
 use tokio::time::{sleep, timeout};
 use tribune_api::operator::mode::ModeReport;
 use tribune_cli_base::{Console, Failure, Flag, Parsed};
 use tribune_client::{Client, raw};
+use tribune_os::posix::Signal;
+use tribune_os::process::Processes;
 
 use crate::consul::{self, AgentInfo};
-use crate::failed;
+use crate::{failed, listed};
 
 pub(crate) const STOP_FLAG: Flag = Flag::text(
     "stop-command",
@@ -81,7 +84,7 @@ pub(crate) struct Requests {
     script: Option<String>,
     verb: &'static str,
     /// Each server is asked for once. None if no command is running for it.
-    asked: BTreeMap<String, Option<Child>>,
+    asked: BTreeMap<String, Option<(Child, Processes)>>,
 }
 
 impl Requests {
@@ -111,10 +114,30 @@ impl Requests {
         };
         let mut command = Command::new("/bin/sh");
         command.args(["-c", script]).env("NAME", name).env("ADDRESS", ip);
-        let child = command.stdin(Stdio::null()).stdout(io::stderr()).spawn();
+        command.stdin(Stdio::null()).stdout(io::stderr());
+        // ssh may ask for a password at the terminal.
+        let child = Processes::spawn(&mut command, io::stdin().is_terminal());
         let child = child.map_err(failed(format!("Cannot run the {verb} command")))?;
         self.asked.insert(name.to_owned(), Some(child));
         Ok(())
+    }
+
+    /// Asks for each server that `is_done` does not accept yet, and returns their names for a
+    /// message. None if there are none.
+    pub async fn ask_for_rest(
+        &mut self,
+        console: &mut Console,
+        servers: &Servers,
+        switched_off: &[String],
+        is_done: impl Fn(&String, Liveness) -> bool,
+    ) -> Result<Option<String>, Failure> {
+        let mut rest = probe(servers, switched_off).await;
+        rest.retain(|name, liveness| !is_done(name, *liveness));
+        for (name, address) in servers.iter().filter(|(name, _)| rest.contains_key(*name)) {
+            self.ask(console, name, *address)?;
+        }
+        self.poll(console);
+        Ok((!rest.is_empty()).then(|| listed(rest.keys())))
     }
 
     /// Lets a server that has come back be asked for again.
@@ -125,7 +148,9 @@ impl Requests {
     /// Reports the commands that have failed since the last call.
     pub fn poll(&mut self, console: &mut Console) {
         for (name, running) in &mut self.asked {
-            let Some(Ok(Some(status))) = running.as_mut().map(Child::try_wait) else { continue };
+            let Some(Ok(Some(status))) = running.as_mut().map(|(child, _)| child.try_wait()) else {
+                continue;
+            };
             *running = None;
             if !status.success() {
                 let verb = self.verb;
@@ -134,6 +159,13 @@ impl Requests {
                      server yourself if needed"
                 ));
             }
+        }
+    }
+
+    /// Ends the commands that are still running, so that none stops a server after an undo.
+    pub fn cancel(&mut self) {
+        for (_, processes) in std::mem::take(&mut self.asked).into_values().flatten() {
+            processes.send(Signal::KILL);
         }
     }
 

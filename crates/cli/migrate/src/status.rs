@@ -51,7 +51,7 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     let as_json = output::wants_json(flags)?;
     let tribune = match flags.given("tribune-addr") {
         Some(_) => Tribune::open(console, flags)?,
-        None => Tribune { client: console.client(flags)? },
+        None => Tribune::new(console.client(flags)?),
     };
     let status = runtime()?.block_on(async {
         let report = tribune.report().await?;
@@ -72,7 +72,7 @@ fn status(report: &ModeReport, members: &[Member]) -> Status {
             .filter(|member| ours.contains(&member.name) == tribune && is_server(member) == server);
         Vec::from_iter(chosen.map(|member| Agent {
             name: member.name.clone(),
-            address: member.addr.map(|ip| ip.to_string()).unwrap_or_default(),
+            address: member.addr.clone(),
             // Tribune announces the version of Consul that it is compatible with.
             version: if tribune { String::new() } else { member.version().to_owned() },
             alive: member.is_alive(),

@@ -1,12 +1,14 @@
 //! Tribune's cluster, as the commands use it: its mode, and restores into it.
 
 use std::io::Cursor;
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use tokio::time::sleep;
 use tribune_api::operator::backup::RestoreReport;
 use tribune_api::operator::mode::{Mode, ModeChange, ModeReport, PATH};
 use tribune_cli_base::{Console, Failure, Flag, Parsed};
-use tribune_client::{Client, raw};
+use tribune_client::{Client, Error, raw};
 
 use crate::{consul, failed, listed};
 
@@ -15,21 +17,36 @@ pub(crate) const FLAG: Flag = Flag::text(
     "Address of one of Tribune's servers, in the form of -http-addr. It gets the same token.",
 );
 
+/// An election takes a few of these.
+const RETRY_INTERVAL: Duration = Duration::from_millis(50);
+
 pub(crate) struct Tribune {
     pub client: Client,
+    /// How long a call is repeated during an election or a restart. Every call can be repeated.
+    retry_time_max: Duration,
 }
 
 impl Tribune {
+    pub fn new(client: Client) -> Tribune {
+        Tribune { client, retry_time_max: Duration::ZERO }
+    }
+
+    /// For the steps of a move: giving up would leave the datacenter without servers.
+    pub fn with_retries(self, retry_time_max: Duration) -> Tribune {
+        Tribune { retry_time_max, ..self }
+    }
+
     pub fn open(console: &mut Console, flags: &Parsed) -> Result<Tribune, Failure> {
         let address = flags.given("tribune-addr").ok_or_else(|| {
             Failure::with_usage("-tribune-addr is missing: name one of Tribune's servers")
         })?;
-        Ok(Tribune { client: console.client(&flags.with("http-addr", address))? })
+        Ok(Tribune::new(console.client(&flags.with("http-addr", address))?))
     }
 
     pub async fn report(&self) -> Result<ModeReport, Failure> {
         let address = consul::address(&self.client);
-        consul::get(&self.client, PATH).await.map_err(|error| match error.status() {
+        let report = self.retry(may_pass, async || consul::get(&self.client, PATH).await);
+        report.await.map_err(|error| match error.status() {
             Some(404) => Failure::text(format!(
                 "{address} is not a Tribune agent that can migrate: check -tribune-addr"
             )),
@@ -41,7 +58,7 @@ impl Tribune {
     pub async fn set(&self, mode: Mode, stopped: Vec<String>) -> Result<ModeReport, Failure> {
         let cannot = "Cannot change the mode of Tribune";
         let body = serde_json::to_vec(&ModeChange { mode, stopped }).map_err(failed(cannot))?;
-        let answer = self.client.put(PATH, body).await;
+        let answer = self.retry(may_pass, async || self.client.put(PATH, body.clone()).await).await;
         answer.and_then(|body| consul::decode(PATH, &body)).map_err(failed(cannot))
     }
 
@@ -55,16 +72,46 @@ impl Tribune {
     pub async fn restore(&self, archive: Bytes, last_index: u64) -> Result<(), Failure> {
         let index = last_index.to_string();
         let params = [("standby", "true"), ("above", index.as_str()), ("save", "false")];
-        let report = raw::restore(&self.client, "/v1/snapshot", &params, Cursor::new(archive));
+        let report = self.retry(may_pass, async || {
+            raw::restore(&self.client, "/v1/snapshot", &params, Cursor::new(archive.clone())).await
+        });
         report.await.map(drop).map_err(failed("Cannot restore into Tribune"))
+    }
+
+    /// The leader's, with every acknowledged write.
+    pub async fn snapshot(&self) -> Result<Bytes, Failure> {
+        self.retry(|_| true, async || consul::snapshot(&self.client, false).await).await
+    }
+
+    /// The length of a list. A withdrawn cluster answers only stale reads.
+    pub async fn count(&self, path: &str) -> Result<usize, Failure> {
+        let count = self.retry(may_pass, async || consul::count(&self.client, path, true).await);
+        count.await.map_err(failed(format!("Cannot read {path} from Tribune")))
+    }
+
+    async fn retry<T, E>(
+        &self,
+        may_pass: impl Fn(&E) -> bool,
+        call: impl AsyncFn() -> Result<T, E>,
+    ) -> Result<T, E> {
+        let began = Instant::now();
+        loop {
+            match call().await {
+                Err(error) if may_pass(&error) && began.elapsed() < self.retry_time_max => {
+                    sleep(RETRY_INTERVAL).await;
+                }
+                answer => return answer,
+            }
+        }
     }
 }
 
-/// Fails unless Tribune's servers could take over from Consul's now.
+fn may_pass(error: &Error) -> bool {
+    error.status().is_none_or(|status| status == 429 || status >= 500)
+}
+
+/// Fails unless Tribune's servers would accept Consul's agents.
 pub(crate) fn check_ready(report: &ModeReport) -> Result<(), Failure> {
-    if !report.has_leader {
-        return Err(Failure::text("Tribune has no leader. Start all of its servers"));
-    }
     let alive = report.servers.iter().filter(|server| server.alive);
     let closed = Vec::from_iter(alive.filter(|server| !server.serves_consul_agents));
     if closed.is_empty() {
@@ -74,4 +121,37 @@ pub(crate) fn check_ready(report: &ModeReport) -> Result<(), Failure> {
         "Set serve_consul_agents = true on these servers of Tribune, and restart them: {}",
         listed(closed.iter().map(|server| &server.name))
     )))
+}
+
+#[cfg(test)]
+mod tests {
+    use std::io::{BufRead, BufReader, Write};
+    use std::net::TcpListener;
+
+    use tribune_cli_base::console::runtime;
+    use tribune_client::Config;
+
+    use super::*;
+
+    /// Whether the mode can be read from a server that answers with these statuses in turn.
+    fn can_report(statuses: &'static [u16]) -> bool {
+        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+        let config = Config::new(listener.local_addr().unwrap().to_string());
+        std::thread::spawn(move || {
+            for status in statuses {
+                let (mut stream, _) = listener.accept().unwrap();
+                BufReader::new(&stream).lines().find(|line| line.as_ref().unwrap().is_empty());
+                let head = "Connection: close\r\nContent-Length: 2";
+                write!(stream, "HTTP/1.1 {status} -\r\n{head}\r\n\r\n{{}}").unwrap();
+            }
+        });
+        let tribune = Tribune::new(Client::new(config).unwrap());
+        runtime().unwrap().block_on(tribune.with_retries(Duration::from_secs(30)).report()).is_ok()
+    }
+
+    #[test]
+    fn a_call_outlasts_an_election_but_not_a_refusal() {
+        assert!(can_report(&[500, 500, 200]));
+        assert!(!can_report(&[409, 200]));
+    }
 }

@@ -1,7 +1,6 @@
 //! `keygen`: a new key for gossip.
 
-use base64::Engine as _;
-use base64::engine::general_purpose::STANDARD;
+use tribune_cli_base::gossip_key::new_key;
 use tribune_cli_base::{Command, Console, Failure, Parsed, Run};
 
 pub const COMMAND: Command = Command {
@@ -22,13 +21,3 @@ fn run(console: &mut Console, _: &Parsed) -> Result<(), Failure> {
     console.line(&new_key());
     Ok(())
 }
-
-/// In base64.
-pub(super) fn new_key() -> String {
-    let mut key = [0; KEY_BYTES];
-    tribune_os::entropy::fill(&mut key);
-    STANDARD.encode(key)
-}
-
-/// For AES-256.
-const KEY_BYTES: usize = 32;

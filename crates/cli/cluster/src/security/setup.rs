@@ -14,6 +14,7 @@ use std::time::Duration;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use serde::de::DeserializeOwned;
+use tribune_cli_base::gossip_key::new_key;
 use tribune_cli_base::output::table;
 use tribune_cli_base::{Command, Console, Failure, Flag, Parsed, Run};
 use tribune_client::tls::{TlsFiles, identity};
@@ -22,7 +23,6 @@ use tribune_disk::private_file;
 use tribune_pki::{Authority, CertificateInfo, PemPair, RootSpec, server_name};
 use uuid::Uuid;
 
-use super::keygen::new_key;
 use super::setup_files::{
     CA, CERTIFICATE, CONFIG, ClusterPlan, FIRST_TOKENS, KEY, server_folder, with_lower_expectation,
 };

@@ -16,8 +16,6 @@ pub(super) struct Facts {
     /// This process has copied the final data, and Consul still has all of it. While its servers
     /// are apart, Consul sooner or later removes the nodes that it misses, and their sessions.
     pub is_copy_intact: bool,
-    /// This process has given Consul's servers the gossip key of the pool.
-    pub has_pool_key: bool,
 }
 
 /// The part that neither cluster remembers.
@@ -29,16 +27,18 @@ pub(super) enum Progress {
     Pausing,
     /// Consul has had Tribune's final data.
     Copied,
+    /// After `Copied`, an undo has found Consul's servers apart, and is stopping them.
+    Undoing,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Step {
+    /// Also gives Consul's servers the gossip key of the pool.
     Rehearse,
     /// Records `Pausing`, and then begins the gap.
     Pause,
     /// Records `Copied` afterwards.
     Copy,
-    /// Also changes the gossip key of Consul's servers.
     Withdraw,
     Join,
     Halt(Halt),
@@ -69,12 +69,29 @@ pub(super) fn next(facts: Facts, progress: Progress) -> Step {
     if facts.is_apart && !(facts.is_copy_intact && progress == Progress::Copied) {
         return Step::Copy;
     }
-    if facts.mode == Mode::Withdrawn && facts.has_pool_key { Step::Join } else { Step::Withdraw }
+    if facts.mode == Mode::Withdrawn { Step::Join } else { Step::Withdraw }
 }
 
-/// Whether Tribune may serve again. `is_apart` is false if Consul does not answer.
-pub(super) fn can_undo(is_apart: bool, progress: Progress) -> bool {
-    is_apart || progress != Progress::Copied
+/// What is known of Consul's new servers.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Contact {
+    Apart,
+    /// Either cluster has seen the other in its pool, even if they have failed since.
+    Joined,
+    /// They do not answer, and Tribune's pool does not list them.
+    Silent,
+}
+
+/// Whether Tribune may serve again without losing a write that Consul has accepted.
+pub(super) fn can_undo(mode: Mode, contact: Contact, progress: Progress) -> bool {
+    match (progress, contact) {
+        (Progress::Prepared | Progress::Pausing, _) | (_, Contact::Apart) => true,
+        _ if mode == Mode::Serving => true,
+        (_, Contact::Joined) => false,
+        // They are told to join only after the withdrawal.
+        (Progress::Copied, Contact::Silent) => mode == Mode::Standby,
+        (Progress::Undoing, Contact::Silent) => true,
+    }
 }
 
 #[cfg(test)]
@@ -87,7 +104,7 @@ mod tests {
     fn each_situation_has_its_step() {
         use Mode::{Serving, Standby, Withdrawn};
         use Progress::{Copied, Pausing, Prepared};
-        // The letters stand for apart, rehearsed, intact and key.
+        // The letters stand for apart, rehearsed and intact.
         for (mode, letters, progress, step) in [
             (Serving, "a", Prepared, Step::Rehearse),
             (Serving, "ar", Prepared, Step::Pause),
@@ -99,15 +116,30 @@ mod tests {
             (Standby, "ai", Pausing, Step::Copy),
             (Standby, "", Pausing, Step::Halt(Halt::JoinedEarly)),
             (Standby, "ai", Copied, Step::Withdraw),
-            (Withdrawn, "ak", Copied, Step::Copy),
-            (Withdrawn, "aik", Copied, Step::Join),
-            (Withdrawn, "", Copied, Step::Withdraw),
-            (Withdrawn, "k", Copied, Step::Join),
+            (Withdrawn, "a", Copied, Step::Copy),
+            (Withdrawn, "ai", Copied, Step::Join),
+            (Standby, "", Copied, Step::Withdraw),
+            (Withdrawn, "", Copied, Step::Join),
         ] {
-            let [is_apart, is_rehearsed, is_copy_intact, has_pool_key] =
-                ['a', 'r', 'i', 'k'].map(|letter| letters.contains(letter));
-            let facts = Facts { mode, is_apart, is_rehearsed, is_copy_intact, has_pool_key };
+            let [is_apart, is_rehearsed, is_copy_intact] =
+                ['a', 'r', 'i'].map(|letter| letters.contains(letter));
+            let facts = Facts { mode, is_apart, is_rehearsed, is_copy_intact };
             assert_eq!(next(facts, progress), step, "{facts:?} {progress:?}");
+        }
+    }
+
+    #[test]
+    fn an_undo_is_refused_if_consul_may_have_accepted_writes() {
+        for (mode, contact, progress, expected) in [
+            (Mode::Standby, Contact::Joined, Progress::Pausing, true),
+            (Mode::Standby, Contact::Silent, Progress::Copied, true),
+            (Mode::Standby, Contact::Joined, Progress::Copied, false),
+            (Mode::Withdrawn, Contact::Apart, Progress::Copied, true),
+            (Mode::Withdrawn, Contact::Silent, Progress::Copied, false),
+            (Mode::Withdrawn, Contact::Silent, Progress::Undoing, true),
+            (Mode::Withdrawn, Contact::Joined, Progress::Undoing, false),
+        ] {
+            assert_eq!(can_undo(mode, contact, progress), expected, "{contact:?} {progress:?}");
         }
     }
 
@@ -134,7 +166,7 @@ mod tests {
                     (self.consul, facts.is_copy_intact) = (self.tribune, true);
                     self.progress = Progress::Copied;
                 }
-                Step::Withdraw => (facts.mode, facts.has_pool_key) = (Mode::Withdrawn, true),
+                Step::Withdraw => facts.mode = Mode::Withdrawn,
                 Step::Join => facts.is_apart = false,
                 Step::Halt(halt) => unreachable!("{halt}: {self:?}"),
             }
@@ -161,8 +193,9 @@ mod tests {
             let start = Facts { is_apart: true, ..Facts::default() };
             let mut world = World { facts: start, ..World::default() };
             for event in events.into_iter().chain([7; 5]) {
+                let contact = if world.facts.is_apart { Contact::Apart } else { Contact::Joined };
                 match event {
-                    0 if can_undo(world.facts.is_apart, world.progress) => {
+                    0 if can_undo(world.facts.mode, contact, world.progress) => {
                         (world.facts, world.progress) = (start, Progress::Prepared);
                         world.consul = 0;
                     }

@@ -2,27 +2,28 @@
 //! observes again.
 
 use std::io::{self, Cursor};
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use futures_util::future::join_all;
-use serde_json::json;
+use serde::Serialize;
 use tokio::time::sleep;
-use tribune_api::operator::mode::Mode;
-use tribune_archive::ConsulVersion;
+use tribune_api::operator::RaftConfiguration;
+use tribune_api::operator::mode::{Mode, ModeReport};
+use tribune_archive::{ConsulVersion, Converted};
 use tribune_base::clock::wall_ms;
 use tribune_cli_base::{Console, Failure, Parsed};
 use tribune_client::Client;
 use tribune_state::catalog::SERVER_SERVICE;
 
 use super::decision::{self, Facts, Progress, Step};
-use super::{EXTRA_FILE, JOURNAL, Journal, fresh};
-use crate::consul::{self, AgentInfo};
+use super::{JOURNAL, Journal, fresh};
+use crate::consul::{self, AgentInfo, KeyChange};
 use crate::directory::Directory;
-use crate::servers::POLL_INTERVAL;
+use crate::servers::{self, POLL_INTERVAL};
 use crate::target::Tribune;
-use crate::{failed, seconds, since};
+use crate::{failed, interruptible, seconds, since};
 
 /// A joined agent knows the servers at once, and gossip tells the others.
 const JOINS_MAX: usize = 32;
@@ -31,6 +32,10 @@ const JOIN_TIME_MAX: Duration = Duration::from_secs(1);
 const COPIES_MAX: u32 = 3;
 /// How long Consul may take to list all of its servers as alive after the join.
 const HEALTH_TIME_MAX: Duration = Duration::from_secs(15);
+/// Consul 1.8.7 refuses another port for a member during 30 s after it has failed.
+const NEW_PORT_DELAY: Duration = Duration::from_secs(33);
+const NODES_PATH: &str = "/v1/catalog/nodes";
+const SESSIONS_PATH: &str = "/v1/session/list";
 
 struct Driver {
     directory: Directory,
@@ -39,12 +44,9 @@ struct Driver {
     consul: Client,
     version: ConsulVersion,
     time_max: Duration,
-    /// The keys of the pool, with the one in use first.
-    pool_keys: Vec<String>,
     /// The gossip addresses of the agents to join.
     agents: Vec<SocketAddr>,
     is_rehearsed: bool,
-    has_pool_key: bool,
     /// What Tribune had at the last copy.
     copied: Option<Counts>,
     copies: u32,
@@ -59,7 +61,8 @@ struct Counts {
 pub(super) async fn run(
     console: &mut Console,
     flags: &Parsed,
-    (directory, mut journal): (Directory, Journal),
+    directory: Directory,
+    mut journal: Journal,
     tribune: Tribune,
     consul: Client,
 ) -> Result<(), Failure> {
@@ -69,23 +72,16 @@ pub(super) async fn run(
         super::refuse_tribune_clients(&report)?;
     }
     let time_max = crate::timeout(flags, false)?;
-    let info: AgentInfo = consul::read(&tribune.client, "/v1/agent/self").await?;
-    fresh::await_ready(&consul, time_max).await?;
-    if journal.progress != Progress::Copied && !fresh::is_apart(&consul, &report).await? {
-        return Err(Failure::text(format!(
-            "{} is not apart from the gossip pool. -http-addr must name one of Consul's new \
-             servers. If it does, agents may use them without Tribune's data: stop them at once, \
-             with -undo",
-            consul::address(&consul)
-        )));
+    let tribune = tribune.with_retries(time_max);
+    if journal.progress == Progress::Undoing {
+        journal.progress = Progress::Copied;
+        directory.store(JOURNAL, &journal)?;
     }
-    let version = fresh::adopt(&consul, &info, &mut journal).await?;
-    directory.store(JOURNAL, &journal)?;
-    let mut pool_keys = match journal.temporary_key {
-        Some(_) => consul::gossip_keys(&tribune.client).await?,
-        None => Vec::new(),
-    };
-    pool_keys.retain(|key| Some(key) != journal.temporary_key.as_ref());
+    let version = check(&directory, &mut journal, &tribune, &consul, &report, time_max).await;
+    let version = version.map_err(|failure| match report.mode {
+        Mode::Serving => failure,
+        Mode::Standby | Mode::Withdrawn => incomplete(failure),
+    })?;
     let members = consul::members(&tribune.client).await?;
     let alive = members.iter().filter(|member| member.is_alive());
     let mut driver = Driver {
@@ -95,73 +91,122 @@ pub(super) async fn run(
         consul,
         version,
         time_max,
-        pool_keys,
         agents: alive.filter_map(|member| member.gossip_address()).take(JOINS_MAX).collect(),
         is_rehearsed: false,
-        has_pool_key: false,
         copied: None,
         copies: 0,
     };
-    driver.step_until_done(console).await.map_err(|failure| {
+    interruptible(driver.step_until_done(console)).await.map_err(incomplete)
+}
+
+/// Makes sure of Consul's new servers, and returns their oldest version.
+async fn check(
+    directory: &Directory,
+    journal: &mut Journal,
+    tribune: &Tribune,
+    consul: &Client,
+    report: &ModeReport,
+    time_max: Duration,
+) -> Result<ConsulVersion, Failure> {
+    let must_be_apart = journal.progress != Progress::Copied;
+    let not_apart = || {
         Failure::text(format!(
-            "{}.\nThe way back is not complete. Run this command again to continue it, or add \
-             -undo to stay with Tribune",
-            failure.text.unwrap_or_default()
+            "{} is not apart from the gossip pool. -http-addr must name one of Consul's new \
+             servers. If it does, agents may use them without Tribune's data: stop them at once, \
+             with -undo",
+            consul::address(consul)
         ))
-    })
+    };
+    // Servers in the pool may never become healthy, so this comes before the wait.
+    if must_be_apart && !servers::alive_in_pool(report).is_empty() {
+        return Err(not_apart());
+    }
+    let info: AgentInfo = consul::read(&tribune.client, "/v1/agent/self").await?;
+    fresh::await_ready(consul, directory, journal, time_max).await?;
+    if must_be_apart && !fresh::is_apart(consul, report).await? {
+        return Err(not_apart());
+    }
+    let version = fresh::adopt(consul, &info, journal).await?;
+    directory.store(JOURNAL, journal)?;
+    Ok(version)
+}
+
+fn incomplete(failure: Failure) -> Failure {
+    Failure::text(format!(
+        "{}.\nThe way back is not complete. Run this command again to continue it, or add -undo \
+         to stay with Tribune",
+        failure.text.unwrap_or_default()
+    ))
 }
 
 impl Driver {
     async fn step_until_done(&mut self, console: &mut Console) -> Result<(), Failure> {
+        let mut first_join = None;
         loop {
             match decision::next(self.observe().await?, self.journal.progress) {
                 Step::Rehearse => self.rehearse(console).await?,
                 Step::Pause => {
                     console.line("Pausing Tribune, which begins the gap");
-                    (self.journal.progress, self.journal.paused_ms) =
-                        (Progress::Pausing, wall_ms());
+                    self.journal.progress = Progress::Pausing;
+                    self.journal.paused_ms = wall_ms();
                     self.directory.store(JOURNAL, &self.journal)?;
                     self.tribune.set(Mode::Standby, Vec::new()).await?;
                 }
                 Step::Copy => self.copy(console).await?,
                 Step::Withdraw => {
                     console.line("Withdrawing Tribune's servers");
-                    let withdraw = self.tribune.set(Mode::Withdrawn, Vec::new());
-                    let in_use = self.pool_keys.get(..1).unwrap_or_default();
-                    tokio::try_join!(withdraw, self.change_keys("PUT", in_use))?;
-                    self.has_pool_key = true;
+                    self.tribune.set(Mode::Withdrawn, Vec::new()).await?;
                 }
-                Step::Join => return self.finish(console).await,
+                Step::Join => {
+                    let began = *first_join.get_or_insert_with(|| {
+                        console.line("Joining Consul's servers to the pool");
+                        Instant::now()
+                    });
+                    if let Some(joined_ms) = self.join().await {
+                        return self.finish(console, joined_ms).await;
+                    }
+                    if began.elapsed() > self.time_max {
+                        let why = "Consul's servers cannot join any agent. See their log";
+                        return Err(Failure::text(why));
+                    }
+                    sleep(POLL_INTERVAL).await;
+                }
                 Step::Halt(halt) => return Err(Failure::text(halt.to_string())),
             }
         }
     }
 
     async fn observe(&self) -> Result<Facts, Failure> {
-        let report = self.tribune.report().await?;
-        let is_copy_intact = match self.copied {
-            Some(wanted) => {
-                let found = counts(&self.consul).await?;
-                found.nodes >= wanted.nodes && found.sessions >= wanted.sessions
-            }
-            None => false,
-        };
+        let (report, is_copy_intact) =
+            tokio::try_join!(self.tribune.report(), self.is_copy_intact())?;
         Ok(Facts {
             mode: report.mode,
             is_apart: fresh::is_apart(&self.consul, &report).await?,
             is_rehearsed: self.is_rehearsed,
             is_copy_intact,
-            has_pool_key: self.has_pool_key,
         })
+    }
+
+    async fn is_copy_intact(&self) -> Result<bool, Failure> {
+        let Some(wanted) = self.copied else { return Ok(false) };
+        let count = |path| consul::count(&self.consul, path, false);
+        let found = tokio::try_join!(count(NODES_PATH), count(SESSIONS_PATH));
+        let (nodes, sessions) = found.map_err(failed("Cannot read Consul's nodes and sessions"))?;
+        Ok(nodes >= wanted.nodes && sessions >= wanted.sessions)
     }
 
     /// Data that Consul cannot restore then fails before the gap.
     async fn rehearse(&mut self, console: &mut Console) -> Result<(), Failure> {
-        let archive = consul::snapshot(&self.tribune.client, false).await?;
-        super::show_losses(console, self.version, &archive)?;
+        let converted = self.convert(self.tribune.snapshot().await?).await?;
+        super::show_losses(console, &converted.losses);
         console.line("Rehearsing the restore into Consul");
-        self.restore(archive).await?;
-        fresh::await_ready(&self.consul, self.time_max).await?;
+        self.restore(converted).await?;
+        fresh::await_ready(&self.consul, &self.directory, &mut self.journal, self.time_max).await?;
+        self.adopt_pool_keys().await?;
+        if let Some(rest) = NEW_PORT_DELAY.checked_sub(since(self.journal.stopped_ms)) {
+            console.line(&format!("Waiting {} until agents accept the new port", seconds(rest)));
+            sleep(rest).await;
+        }
         self.is_rehearsed = true;
         Ok(())
     }
@@ -173,69 +218,66 @@ impl Driver {
         }
         let restore = async {
             console.line("Saving a snapshot of Tribune");
-            let archive = consul::snapshot(&self.tribune.client, false).await?;
+            let converted = self.convert(self.tribune.snapshot().await?).await?;
             console.line("Restoring it into Consul");
-            self.restore(archive).await
+            self.restore(converted).await
         };
-        // Consul's servers go on sending with their temporary key, so they stay apart.
-        let install = self.change_keys("POST", &self.pool_keys);
-        let ((), (), copied) = tokio::try_join!(restore, install, counts(&self.tribune.client))?;
-        (self.copied, self.journal.progress) = (Some(copied), Progress::Copied);
+        let count = |path| self.tribune.count(path);
+        let ((), nodes, sessions) =
+            tokio::try_join!(restore, count(NODES_PATH), count(SESSIONS_PATH))?;
+        self.copied = Some(Counts { nodes, sessions });
+        self.journal.progress = Progress::Copied;
         self.directory.store(JOURNAL, &self.journal)
     }
 
-    async fn restore(&self, archive: Bytes) -> Result<(), Failure> {
+    async fn convert(&self, archive: Bytes) -> Result<Converted, Failure> {
         let version = self.version;
         let converted = tokio::task::spawn_blocking(move || {
-            let (meta, mut out) = (tribune_archive::verify(&archive[..])?, Vec::new());
-            tribune_archive::convert_for_consul(
-                &mut Cursor::new(archive),
-                meta,
-                version,
-                &mut out,
-            )?;
-            io::Result::Ok(out)
+            tribune_archive::convert_for_consul_in_memory(&archive, version)
         });
         let converted = converted.await.map_err(io::Error::from).flatten();
-        let converted = converted.map_err(failed("Cannot convert Tribune's snapshot"))?;
-        let restored = self.consul.snapshot().restore(Cursor::new(converted)).await;
+        converted.map_err(failed("Cannot convert Tribune's snapshot"))
+    }
+
+    async fn restore(&self, converted: Converted) -> Result<(), Failure> {
+        let restored = self.consul.snapshot().restore(Cursor::new(converted.archive)).await;
         restored.map(drop).map_err(failed("Cannot restore into Consul"))
     }
 
-    async fn change_keys(&self, method: &'static str, keys: &[String]) -> Result<(), Failure> {
+    /// Every agent must answer for this, so it comes before the gap. From here on, only their port
+    /// keeps Consul's servers apart.
+    async fn adopt_pool_keys(&self) -> Result<(), Failure> {
+        let Some(temporary) = &self.journal.temporary_key else { return Ok(()) };
+        let mut keys = consul::gossip_keys(&self.tribune.client).await?;
+        keys.retain(|key| key != temporary);
+        self.change_keys(KeyChange::Install, &keys).await?;
+        self.change_keys(KeyChange::Use, keys.get(..1).unwrap_or_default()).await?;
+        self.change_keys(KeyChange::Remove, std::slice::from_ref(temporary)).await
+    }
+
+    async fn change_keys(&self, change: KeyChange, keys: &[String]) -> Result<(), Failure> {
         for key in keys {
-            let changed = consul::keyring(&self.consul, method, &json!({ "Key": key })).await;
-            changed.map_err(failed("Cannot change the gossip keys of Consul's servers"))?;
+            consul::change_key(&self.consul, change, key).await?;
         }
         Ok(())
     }
 
-    async fn finish(&mut self, console: &mut Console) -> Result<(), Failure> {
-        console.line("Joining Consul's servers to the pool");
-        let began = Instant::now();
-        let mut joined_ms = None;
-        while joined_ms.is_none() {
-            let joins = self.agents.iter().map(async |address| {
-                let join = self.consul.put(&format!("/v1/agent/join/{address}"), "");
-                join.timeout(JOIN_TIME_MAX).await.ok().map(|_| wall_ms())
-            });
-            joined_ms = join_all(joins).await.into_iter().flatten().max();
-            if joined_ms.is_none() && began.elapsed() > self.time_max {
-                return Err(Failure::text("Consul's servers cannot join any agent. See their log"));
-            }
-            sleep(POLL_INTERVAL).await;
-        }
-        let gap =
-            since(self.journal.paused_ms).saturating_sub(since(joined_ms.unwrap_or_default()));
+    /// Tries once, since Consul may lose a part of the copy while it is apart. Returns the time of
+    /// the last join that succeeded.
+    async fn join(&self) -> Option<u64> {
+        let joins = self.agents.iter().map(async |address| {
+            let join = self.consul.put(&format!("/v1/agent/join/{address}"), "");
+            join.timeout(JOIN_TIME_MAX).await.ok().map(|_| wall_ms())
+        });
+        join_all(joins).await.into_iter().flatten().max()
+    }
+
+    async fn finish(&mut self, console: &mut Console, joined_ms: u64) -> Result<(), Failure> {
+        let gap = since(self.journal.paused_ms).saturating_sub(since(joined_ms));
         console.line(&format!("The gap was {}.", seconds(gap)));
         console.line("Cleaning up");
+        self.remove_tribune_peers().await?;
         self.list_servers().await?;
-        if self.change_keys("DELETE", self.journal.temporary_key.as_slice()).await.is_err() {
-            console.error(&format!(
-                "Not all agents have confirmed the removal of the temporary gossip key. If \
-                 `consul keyring -list` shows the key in {EXTRA_FILE}, remove it"
-            ));
-        }
         self.directory.remove(JOURNAL)?;
         if !self.await_servers_alive().await? {
             console.error(&format!(
@@ -245,6 +287,9 @@ impl Driver {
             ));
         }
         console.line("Consul's servers serve the datacenter. You can stop Tribune's servers.");
+        let port = self.journal.gossip_port;
+        console
+            .line(&format!("Add Consul's servers to each agent's retry_join, as ADDRESS:{port}."));
         Ok(())
     }
 
@@ -263,30 +308,64 @@ impl Driver {
         Ok(false)
     }
 
+    /// Consul's leader adds Tribune's servers to Raft if it learns of them before they withdraw.
+    async fn remove_tribune_peers(&self) -> Result<(), Failure> {
+        let ours = self.tribune.report().await?.servers;
+        let raft: RaftConfiguration =
+            consul::read(&self.consul, "/v1/operator/raft/configuration").await?;
+        for peer in &raft.servers {
+            if !peer.voter && ours.iter().any(|server| server.address == peer.address) {
+                let removed = self.consul.operator().remove_peer(&peer.id).await;
+                removed.map_err(failed("Cannot remove Tribune's servers from Consul's Raft"))?;
+            }
+        }
+        Ok(())
+    }
+
     /// The restored catalog has Tribune's servers as the service `consul`. Consul's leader would
     /// add its own only after a minute, and never remove those.
     async fn list_servers(&self) -> Result<(), Failure> {
         let cannot = "Cannot update Consul's catalog";
         for (name, address) in &self.journal.servers {
-            let service = json!({ "Service": SERVER_SERVICE, "Port": address.port() });
-            let body = json!({
-                "Node": name, "Address": address.ip(), "SkipNodeUpdate": true, "Service": service,
-            });
-            let added = self.consul.put("/v1/catalog/register", body.to_string()).await;
-            added.map_err(failed(cannot))?;
+            let registration = ServerRegistration {
+                node: name,
+                address: address.ip(),
+                skip_node_update: true,
+                service: ServerService { service: SERVER_SERVICE, port: address.port() },
+            };
+            let body = serde_json::to_vec(&registration).map_err(failed(cannot))?;
+            self.consul.put("/v1/catalog/register", body).await.map_err(failed(cannot))?;
         }
         for server in self.tribune.report().await?.servers {
-            let body = json!({ "Node": server.name, "ServiceID": SERVER_SERVICE }).to_string();
+            let service = ServerDeregistration { node: server.name, service_id: SERVER_SERVICE };
+            let body = serde_json::to_vec(&service).map_err(failed(cannot))?;
             self.consul.put("/v1/catalog/deregister", body).await.map_err(failed(cannot))?;
         }
         Ok(())
     }
 }
 
-async fn counts(client: &Client) -> Result<Counts, Failure> {
-    let (nodes, sessions) = tokio::try_join!(
-        consul::count(client, "/v1/catalog/nodes"),
-        consul::count(client, "/v1/session/list")
-    )?;
-    Ok(Counts { nodes, sessions })
+/// Consul 1.8 refuses some fields of the API's own types.
+#[derive(Serialize)]
+#[serde(rename_all = "PascalCase")]
+struct ServerRegistration<'a> {
+    node: &'a str,
+    address: IpAddr,
+    skip_node_update: bool,
+    service: ServerService,
+}
+
+#[derive(Serialize)]
+#[serde(rename_all = "PascalCase")]
+struct ServerService {
+    service: &'static str,
+    port: u16,
+}
+
+#[derive(Serialize)]
+#[serde(rename_all = "PascalCase")]
+struct ServerDeregistration {
+    node: String,
+    #[serde(rename = "ServiceID")]
+    service_id: &'static str,
 }

@@ -13,9 +13,10 @@ use tribune_archive::ConsulVersion;
 use tribune_cli_base::Failure;
 use tribune_client::{Client, Token, raw};
 
-use super::Journal;
+use super::{JOURNAL, Journal};
 use crate::consul::{self, AgentInfo, Member};
-use crate::plan::survey::OwnToken;
+use crate::directory::Directory;
+use crate::plan::survey::NewToken;
 use crate::servers::{self, POLL_INTERVAL};
 use crate::{failed, listed};
 
@@ -29,13 +30,20 @@ pub(super) async fn is_apart(consul: &Client, report: &ModeReport) -> Result<boo
 }
 
 /// Waits until the cluster is healthy, and accepts the operator's token.
-pub(super) async fn await_ready(consul: &Client, time_max: Duration) -> Result<(), Failure> {
+pub(super) async fn await_ready(
+    consul: &Client,
+    directory: &Directory,
+    journal: &mut Journal,
+    time_max: Duration,
+) -> Result<(), Failure> {
     let began = Instant::now();
     loop {
         let error = match consul.get("/v1/operator/autopilot/health").await {
             Ok(_) if !needs_token(consul).await => return Ok(()),
-            Ok(_) => add_token(consul).await?,
-            Err(error) if error.status() == Some(403) => add_token(consul).await?,
+            Ok(_) => add_token(consul, directory, journal).await?,
+            Err(error) if error.status() == Some(403) => {
+                add_token(consul, directory, journal).await?
+            }
             Err(error) if error.status() == Some(429) => "a server is unhealthy".to_owned(),
             Err(error) => error.to_string(),
         };
@@ -52,7 +60,11 @@ async fn needs_token(consul: &Client) -> bool {
 }
 
 /// Returns why the cluster may not be ready yet.
-async fn add_token(consul: &Client) -> Result<String, Failure> {
+async fn add_token(
+    consul: &Client,
+    directory: &Directory,
+    journal: &mut Journal,
+) -> Result<String, Failure> {
     #[derive(Deserialize)]
     struct First {
         #[serde(rename = "SecretID")]
@@ -62,28 +74,37 @@ async fn add_token(consul: &Client) -> Result<String, Failure> {
     let Some(own) = raw::config(consul).token.clone() else {
         return Err(Failure::text("Consul has access control: give a management token"));
     };
-    let anonymous =
-        consul::changed(consul, |config| config.token = None).map_err(failed("Error"))?;
+    let anonymous = consul::changed(consul, |config| config.token = None)
+        .map_err(failed("Cannot connect to Consul"))?;
     let first = anonymous.put(PATH, "").await.and_then(|body| consul::decode::<First>(PATH, &body));
-    let first = match first {
-        Ok(first) => first,
+    match first {
+        Ok(first) => {
+            journal.bootstrap_token = Some(first.secret);
+            directory.store(JOURNAL, journal)?;
+        }
         // A new leader may have created the token of its configuration a moment ago.
         Err(error) if error.status() == Some(403) && !needs_token(consul).await => {
             return Ok(error.to_string());
         }
+        Err(error) if error.status() == Some(403) && journal.bootstrap_token.is_some() => {}
         Err(error) if error.status() == Some(403) => {
-            return Err(Failure::text(
-                "Consul's servers already have a management token, and it is not yours. Give the \
-                 one in their configuration. If they have none, start them with an empty data \
-                 directory",
-            ));
+            return Err(Failure::text(format!(
+                "Consul's servers already have a management token, and it is not yours: {error}. \
+                 Give the one in their configuration. If they have none, write that reset index \
+                 to the file acl-bootstrap-reset in their data directories, and run this again"
+            )));
         }
         Err(error) => return Ok(error.to_string()),
-    };
-    let token = OwnToken::definition(&uuid::Uuid::new_v4().to_string(), own.secret());
-    let added =
-        consul.put("/v1/acl/token", token.to_string()).token(Token::new(first.secret)).await;
-    added.map_err(failed("Cannot add your token to Consul. Start its servers empty again"))?;
+    }
+    let cannot = "Cannot add your token to Consul";
+    let accessor = uuid::Uuid::new_v4().to_string();
+    let token = serde_json::to_vec(&NewToken::management(&accessor, own.secret()));
+    let first = Token::new(journal.bootstrap_token.clone().unwrap_or_default());
+    let added = consul.put("/v1/acl/token", token.map_err(failed(cannot))?).token(first).await;
+    added.map_err(failed(cannot))?;
+    // The restore removes it, so it must not be tried afterwards.
+    journal.bootstrap_token = None;
+    directory.store(JOURNAL, journal)?;
     Ok("it does not accept your token yet".to_owned())
 }
 
@@ -103,6 +124,13 @@ pub(super) async fn adopt(
         }
         if tribune.debug_config.acls_enabled && !info.debug_config.acls_enabled {
             return Err(Failure::text("Tribune has access control, but Consul's servers do not"));
+        }
+        let port = journal.gossip_port;
+        if consul::members(consul).await?.iter().any(|member| member.port != port) {
+            return Err(Failure::text(format!(
+                "Consul's servers do not gossip on port {port}, so agents may find them. Stop \
+                 them at once, and start them with the file from -prepare last"
+            )));
         }
         let keys = match info.stats.is_gossip_encrypted() {
             true => consul::gossip_keys(consul).await?,

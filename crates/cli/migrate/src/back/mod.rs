@@ -1,25 +1,29 @@
 //! `migrate back`: the command, its journal, the preparation of Consul's servers, and the undo.
 //!
 //! Agents use any Consul server in their pool, so the returning servers start empty and apart from
-//! it, and join only once they have Tribune's data.
+//! it, and join only once they have Tribune's data. They gossip on a port that no agent knows. A
+//! temporary key also stops the joins that they make themselves as they start.
 
 mod decision;
 mod driver;
 mod fresh;
 
+use std::collections::BTreeSet;
+use std::net::SocketAddr;
 use std::time::Instant;
 
 use serde::{Deserialize, Serialize};
-use serde_json::json;
 use tokio::time::sleep;
 use tribune_api::operator::mode::{Mode, ModeReport};
 use tribune_archive::ConsulVersion;
+use tribune_base::clock::wall_ms;
 use tribune_cli_base::console::runtime;
+use tribune_cli_base::gossip_key::new_key;
 use tribune_cli_base::output::indented;
 use tribune_cli_base::{Command, Console, Failure, Flag, Parsed, Run};
 use tribune_client::Client;
 
-use self::decision::{Halt, Progress};
+use self::decision::{Contact, Halt, Progress};
 use crate::consul::{self, AgentInfo};
 use crate::directory::{self, Directory};
 use crate::servers::{self, Liveness, POLL_INTERVAL, Requests, Servers};
@@ -49,6 +53,15 @@ If it is interrupted, run it again to continue, or add -undo.
              their old one.",
         ),
         directory::FLAG,
+        Flag::bool(
+            "force",
+            "With -undo: go on although Consul may have accepted writes, which are lost.",
+        ),
+        Flag::text(
+            "gossip-port",
+            "With -prepare: a new gossip port for Consul's servers, which no \
+             retry_join names; 8311 by default.",
+        ),
         Flag::bool("prepare", "Only write the file for Consul's servers."),
         servers::STOP_FLAG,
         servers::STOPPED_FLAG,
@@ -60,6 +73,8 @@ If it is interrupted, run it again to continue, or add -undo.
     ..Command::FOR_AGENT
 };
 
+/// Next to the ports of Consul, and unused by it.
+const GOSSIP_PORT_MIN: u16 = 8311;
 const JOURNAL: &str = "back.journal";
 /// Consul reads the files of a directory in the order of their names, and the last one wins.
 const EXTRA_FILE: &str = "zz-back.json";
@@ -71,6 +86,11 @@ struct Journal {
     id: String,
     /// None if the pool has no encryption.
     temporary_key: Option<String>,
+    gossip_port: u16,
+    /// All agents have known since then that the old servers have stopped.
+    stopped_ms: u64,
+    /// The first token of Consul's empty cluster, if this command has bootstrapped it.
+    bootstrap_token: Option<String>,
     /// Consul's servers, once they were found empty.
     servers: Servers,
     /// Their Raft ids.
@@ -93,14 +113,13 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
             report.mode == Mode::Withdrawn && !servers::alive_in_pool(&report).is_empty();
         match journal {
             _ if flags.bool("prepare") => {
-                prepare(console, flags, (&directory, journal), &tribune, &report).await
+                prepare(console, flags, &directory, journal, &tribune, &report).await
             }
             Some(journal) if flags.bool("undo") => {
-                undo(console, flags, (&directory, journal), &tribune, &consul).await
+                let tribune = tribune.with_retries(crate::timeout(flags, false)?);
+                undo(console, flags, &directory, journal, &tribune, &consul).await
             }
-            Some(journal) => {
-                driver::run(console, flags, (directory, journal), tribune, consul).await
-            }
+            Some(journal) => driver::run(console, flags, directory, journal, tribune, consul).await,
             None if has_returned && !flags.bool("undo") => {
                 console.line("Consul's servers serve the datacenter. There is nothing to do.");
                 Ok(())
@@ -130,24 +149,18 @@ fn refuse_tribune_clients(report: &ModeReport) -> Result<(), Failure> {
     )))
 }
 
-fn show_losses(
-    console: &mut Console,
-    version: ConsulVersion,
-    archive: &[u8],
-) -> Result<(), Failure> {
-    let losses = tribune_archive::losses_for_consul(&mut &archive[..], version);
-    let losses = losses.map_err(failed("Cannot read Tribune's snapshot"))?;
+fn show_losses(console: &mut Console, losses: &[String]) {
     if !losses.is_empty() {
         console.line("Consul cannot store all of Tribune's data:");
     }
     losses.iter().for_each(|loss| console.line(&format!("  - {loss}")));
-    Ok(())
 }
 
 async fn prepare(
     console: &mut Console,
     flags: &Parsed,
-    (directory, earlier): (&Directory, Option<Journal>),
+    directory: &Directory,
+    earlier: Option<Journal>,
     tribune: &Tribune,
     report: &ModeReport,
 ) -> Result<(), Failure> {
@@ -158,7 +171,9 @@ async fn prepare(
         }));
     }
     refuse_tribune_clients(report)?;
-    let alive = servers::alive_in_pool(report);
+    // Gossip needs some seconds to notice a stop.
+    let mut alive = servers::probe(&servers::alive_in_pool(report), flags.list("stopped")).await;
+    alive.retain(|_, liveness| *liveness != Liveness::Stopped);
     if !alive.is_empty() {
         let names = listed(alive.keys());
         return Err(Failure::text(format!("Stop these Consul servers in the pool first: {names}")));
@@ -172,41 +187,111 @@ async fn prepare(
     let members = consul::members(&tribune.client).await?;
     let of_consul = members.iter().filter(|member| !report.tribune_agents.contains(&member.name));
     let oldest = of_consul.filter_map(|member| member.version().parse().ok()).min();
-    let archive = consul::snapshot(&tribune.client, false).await?;
-    show_losses(console, oldest.unwrap_or(ConsulVersion::NEWEST), &archive)?;
+    let archive = tribune.snapshot().await?;
+    let version = oldest.unwrap_or(ConsulVersion::NEWEST);
+    let losses = tribune_archive::losses_for_consul(&mut &archive[..], version);
+    show_losses(console, &losses.map_err(failed("Cannot read Tribune's snapshot"))?);
 
     let info: AgentInfo = consul::read(&tribune.client, "/v1/agent/self").await?;
-    let temporary_key = info.stats.is_gossip_encrypted().then(consul::new_gossip_key);
-    let settings = match &temporary_key {
-        Some(key) => json!({ "data_dir": data_dir, "encrypt": key, "disable_keyring_file": false }),
-        None => json!({ "data_dir": data_dir }),
+    let temporary_key = info.stats.is_gossip_encrypted().then(new_key);
+    let old_addresses = crate::run::old_gossip_addresses(directory)?;
+    let old_ports = old_addresses.iter().map(SocketAddr::port);
+    let used = old_ports.chain(members.iter().map(|member| member.port)).collect();
+    let gossip_port = choose_port(flags.given("gossip-port"), &used)?;
+    let settings = Settings {
+        data_dir,
+        ports: Ports { serf_lan: gossip_port },
+        retry_join: old_addresses
+            .iter()
+            .map(|old| SocketAddr::new(old.ip(), gossip_port))
+            .collect(),
+        disable_keyring_file: temporary_key.as_ref().map(|_| false),
+        encrypt: temporary_key.clone(),
     };
-    if temporary_key.is_none() {
-        // Agents keep trying to reach a failed member, and would draw its successor into the pool.
-        let failed_servers = report.consul_servers.iter().map(|server| server.name.clone());
-        tribune.set(Mode::Serving, failed_servers.collect()).await?;
-        console.print(
-            "Gossip is not encrypted, so only you can keep Consul's servers apart: their \
-             retry_join must\nname only each other, and no agent may restart until they have \
-             joined.\n",
-        );
-    }
-    directory.store(JOURNAL, &Journal { id, temporary_key, ..Journal::default() })?;
+    // Otherwise agents keep trying to reach them.
+    let failed_servers = report.consul_servers.iter().map(|server| server.name.clone());
+    tribune.set(Mode::Serving, failed_servers.collect()).await?;
+    let last_stop =
+        crate::run::last_stop_ms(directory)?.filter(|_| report.consul_servers.is_empty());
+    let stopped_ms = last_stop.unwrap_or_else(wall_ms);
+    let journal = Journal { id, temporary_key, gossip_port, stopped_ms, ..Journal::default() };
+    directory.store(JOURNAL, &journal)?;
     directory.write(EXTRA_FILE, indented(&settings, "  ")?.as_bytes())?;
+    show_next_steps(console, directory, &settings, &info);
+    Ok(())
+}
+
+/// The content of the file for Consul's servers.
+#[derive(Serialize)]
+struct Settings {
+    data_dir: String,
+    ports: Ports,
+    retry_join: Vec<SocketAddr>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    encrypt: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    disable_keyring_file: Option<bool>,
+}
+
+#[derive(Serialize)]
+struct Ports {
+    serf_lan: u16,
+}
+
+/// Agents may try to join any port that a member has or had.
+fn choose_port(given: Option<&str>, used: &BTreeSet<u16>) -> Result<u16, Failure> {
+    let is_new = |port: &u16| *port > 0 && !used.contains(port);
+    let port = match given {
+        Some(text) => text.parse().ok().filter(is_new),
+        None => (GOSSIP_PORT_MIN..=u16::MAX).find(is_new),
+    };
+    port.ok_or_else(|| {
+        Failure::text(format!("-gossip-port must be a port other than {}", listed(used)))
+    })
+}
+
+fn show_next_steps(
+    console: &mut Console,
+    directory: &Directory,
+    settings: &Settings,
+    tribune: &AgentInfo,
+) {
     console.print(&format!(
         "Wrote {}.\n\
          1. Copy it to the configuration directory of each Consul server, and keep it there.\n\
-         2. Remove -data-dir and -encrypt from their command lines, and start them.\n\
-         3. Run this command without -prepare, and with one of them as -http-addr.\n",
-        directory.path(EXTRA_FILE).display()
+         2. Let all agents reach port {} of those servers, by TCP and UDP.\n\
+         3. Remove -data-dir, -encrypt and -serf-lan-port from their command lines, and start \
+         them.\n\
+         4. Run this command without -prepare, and with one of them as -http-addr.\n",
+        directory.path(EXTRA_FILE).display(),
+        settings.ports.serf_lan
     ));
-    Ok(())
+    if settings.encrypt.is_none() {
+        console.line("Before step 3, remove all but Consul's servers from their retry_join.");
+    }
+    if tribune.debug_config.acls_enabled {
+        console.line("Afterwards, repeat any `consul acl set-agent-token` on those servers.");
+    }
+}
+
+const MAY_HAVE_WRITES: &str = "Consul's servers have joined the pool or do not answer, so they may \
+    have accepted writes. Start them, and finish the way back without -undo. If they are lost, add \
+    -force: Tribune then serves without those writes";
+
+/// What Tribune's pool alone knows of Consul's new servers.
+fn contact_in_pool(report: &ModeReport, new_servers: &Servers) -> Contact {
+    let mut listed = report.consul_servers.iter();
+    match listed.any(|server| server.alive || new_servers.contains_key(&server.name)) {
+        true => Contact::Joined,
+        false => Contact::Silent,
+    }
 }
 
 async fn undo(
     console: &mut Console,
     flags: &Parsed,
-    (directory, mut journal): (&Directory, Journal),
+    directory: &Directory,
+    mut journal: Journal,
     tribune: &Tribune,
     consul: &Client,
 ) -> Result<(), Failure> {
@@ -214,35 +299,46 @@ async fn undo(
     if report.mode != Mode::Serving && journal.progress == Progress::Prepared {
         return Err(Failure::text(Halt::NotServing.to_string()));
     }
-    let is_apart = fresh::is_apart(consul, &report).await.unwrap_or(false);
-    if report.mode != Mode::Serving && !decision::can_undo(is_apart, journal.progress) {
-        return Err(Failure::text(
-            "Consul's servers have joined the pool or do not answer, so they may have accepted \
-             writes. Finish the way back without -undo. After that you can move again",
-        ));
+    let check = |report: &ModeReport, contact, progress| match flags.bool("force")
+        || decision::can_undo(report.mode, contact, progress)
+    {
+        true => Ok(()),
+        false => Err(Failure::text(MAY_HAVE_WRITES)),
+    };
+    let contact = match fresh::is_apart(consul, &report).await {
+        Ok(true) => Contact::Apart,
+        Ok(false) => Contact::Joined,
+        Err(_) => contact_in_pool(&report, &journal.servers),
+    };
+    check(&report, contact, journal.progress)?;
+    if contact != Contact::Apart || flags.bool("force") {
+        crate::run::forget_last_stop(directory)?;
     }
     if journal.progress == Progress::Copied {
-        journal.progress = Progress::Pausing;
+        journal.progress = Progress::Undoing;
     }
+    // A server that had failed before they were found apart says nothing about them.
+    let mut watched = journal.servers.clone();
+    watched.retain(|name, _| report.consul_servers.iter().all(|known| known.name != *name));
     journal.servers.extend(servers::alive_in_pool(&report));
     directory.store(JOURNAL, &journal)?;
     console.line("Stopping Consul's servers");
     let mut stops = Requests::new(flags.given("stop-command"), "stop");
     let (began, time_max) = (Instant::now(), crate::timeout(flags, stops.is_by_hand())?);
+    let is_stopped = |_: &String, liveness| liveness == Liveness::Stopped;
     loop {
-        let mut left = servers::probe(&journal.servers, flags.list("stopped")).await;
-        left.retain(|_, liveness| *liveness != Liveness::Stopped);
-        if left.is_empty() {
-            break;
-        }
+        let running = stops
+            .ask_for_rest(console, &journal.servers, flags.list("stopped"), is_stopped)
+            .await?;
+        // With the pool's key, any agent can draw them in until they have stopped.
+        let report = tribune.report().await?;
+        check(&report, contact_in_pool(&report, &watched), journal.progress)
+            .inspect_err(|_| stops.cancel())?;
+        let Some(names) = running else { break };
         if began.elapsed() > time_max {
-            let names = listed(left.keys());
+            stops.cancel();
             return Err(Failure::text(format!("The undo is not complete: {names} may still run")));
         }
-        for (name, address) in journal.servers.iter().filter(|(name, _)| left.contains_key(*name)) {
-            stops.ask(console, name, *address)?;
-        }
-        stops.poll(console);
         sleep(POLL_INTERVAL).await;
     }
     tribune.set(Mode::Serving, journal.servers.keys().cloned().collect()).await?;
@@ -251,4 +347,17 @@ async fn undo(
     stops.finish(console).await;
     console.line("Tribune's servers serve the datacenter. Keep all of Consul's servers stopped.");
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_new_gossip_port_is_one_that_no_member_had() {
+        let used = BTreeSet::from([8301, 8311]);
+        let chosen = [None, Some("9000"), Some("8301"), Some("x")]
+            .map(|given| choose_port(given, &used).ok());
+        assert_eq!(chosen, [Some(8312), Some(9000), None, None]);
+    }
 }

@@ -6,19 +6,20 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use tribune_api::operator::backup::RestoreReport;
+use tribune_archive::{CA_ROOTS, ConsulVersion, INTERNAL_RECORDS, UNUSABLE_AUTH_METHODS};
 
 use super::old_config::OldConfig;
-use super::rehearsal::Usage;
 use super::survey::Survey;
-use crate::consul::{AgentInfo, Release};
+use super::usage::Usage;
+use crate::consul::AgentInfo;
 use crate::{listed, seconds};
 
 /// The release whose programs the migration is tested with.
-const RUN: Release = Release(1, 8);
+const RUN: ConsulVersion = ConsulVersion::new(1, 8);
 /// The release whose calls were recorded.
-const RECORDED: Release = Release(1, 21);
+const RECORDED: ConsulVersion = ConsulVersion::new(1, 21);
 /// From this release on, client agents stream the health of services by default.
-const STREAMING: Release = Release(1, 10);
+const STREAMING: ConsulVersion = ConsulVersion::new(1, 10);
 /// Vault and Patroni give up their locks after about this time.
 const GAP_MAX: Duration = Duration::from_secs(10);
 const LINE_CHARS_MAX: usize = 96;
@@ -43,7 +44,7 @@ impl Finding {
         Finding { severity: Severity::Change, text: text.into() }
     }
 
-    fn unchecked(text: impl Into<String>) -> Finding {
+    pub fn unchecked(text: impl Into<String>) -> Finding {
         Finding { severity: Severity::Unchecked, text: text.into() }
     }
 
@@ -64,7 +65,13 @@ pub(crate) fn of_cluster(survey: &Survey) -> Vec<Finding> {
             listed(others)
         )));
     }
-    if survey.raft.servers.iter().filter(|server| server.voter).count() < 2 {
+    let voters = survey.raft.servers.iter().filter(|server| server.voter).count();
+    if voters < 2 && survey.raft.servers.len() > voters {
+        found.push(Finding::change(
+            "Only a single server of Consul votes so far. Wait until `consul operator raft \
+             list-peers` shows the others as voters.",
+        ));
+    } else if voters < 2 {
         found.push(Finding::change(
             "Consul has a single server, which accepts writes until it stops, so no snapshot of \
              it is final. Add a second server first.",
@@ -82,13 +89,20 @@ pub(crate) fn of_cluster(survey: &Survey) -> Vec<Finding> {
     if survey.token.as_ref().is_some_and(|token| token.expiration_time.is_some()) {
         found.push(Finding::change("Your token expires. Use one that does not."));
     }
-    if survey.gossip_keys.len() > 1 {
-        found.push(Finding::change(
+    found
+}
+
+pub(super) fn of_keyring(survey: &Survey) -> Option<Finding> {
+    (survey.gossip_keys.len() > 1).then(|| {
+        Finding::change(
             "The gossip keyring has several keys. Finish the rotation with `consul keyring \
              -remove`, and plan again.",
-        ));
-    }
-    found
+        )
+    })
+}
+
+fn is_enterprise(version: &str) -> bool {
+    version.contains("+ent")
 }
 
 fn of_versions(survey: &Survey) -> Vec<Finding> {
@@ -98,8 +112,8 @@ fn of_versions(survey: &Survey) -> Vec<Finding> {
     }
     let finding = |(version, names): (&str, Vec<&str>)| {
         let who = format!("Consul {version} runs on {}.", listed(names));
-        match Release::of(version) {
-            _ if version.contains("+ent") => {
+        match ConsulVersion::of(version) {
+            _ if is_enterprise(version) => {
                 Finding::change(format!("{who} Consul Enterprise cannot move."))
             }
             None => Finding::unchecked(format!("{who} This version is unknown.")),
@@ -118,8 +132,8 @@ fn of_versions(survey: &Survey) -> Vec<Finding> {
         }
     };
     let mut found = Vec::from_iter(by_version.into_iter().map(finding));
-    let is_named = found.iter().any(|finding| finding.text.contains("Enterprise"));
-    if survey.entry.config.version.contains("+ent") && !is_named {
+    let is_named = survey.agents().any(|agent| is_enterprise(agent.version()));
+    if is_enterprise(&survey.entry.config.version) && !is_named {
         found.push(Finding::change("Consul Enterprise cannot move."));
     }
     found
@@ -137,7 +151,7 @@ fn of_streaming(survey: &Survey) -> Vec<Finding> {
     }
     let streaming = survey.clients().filter(|agent| {
         let is_known = agent.name == entry.node_name && setting.is_some();
-        !is_known && Release::of(agent.version()).is_none_or(|release| release >= STREAMING)
+        !is_known && ConsulVersion::of(agent.version()).is_none_or(|release| release >= STREAMING)
     });
     let names = Vec::from_iter(streaming.map(|agent| &agent.name));
     if !names.is_empty() {
@@ -181,6 +195,18 @@ pub(super) fn of_files(old: Option<&OldConfig>) -> Vec<Finding> {
              their tokens, certificates and gossip key into their files first.",
         ));
     }
+    if old.is_on("acl.enable_token_persistence") {
+        found.push(Finding::unchecked(
+            "Tokens that Consul's servers got from `consul acl set-agent-token` do not move. Set \
+             them on Tribune's servers after the move.",
+        ));
+    }
+    if old.get("ports.https").and_then(|port| port.as_i64()).is_some_and(|port| port > 0) {
+        found.push(Finding::note(
+            "The servers' certificate may lack the new addresses. For HTTPS, set \
+             CONSUL_TLS_SERVER_NAME to a name that it has.",
+        ));
+    }
     let verifies = old.get("tls.internal_rpc.verify_incoming");
     if verifies.or(old.get("tls.defaults.verify_incoming")).is_none_or(|value| *value != true) {
         found.push(Finding::note(
@@ -192,17 +218,17 @@ pub(super) fn of_files(old: Option<&OldConfig>) -> Vec<Finding> {
 }
 
 pub(crate) fn of_restore(report: &RestoreReport) -> Vec<Finding> {
-    let lost = report.left_out.iter().filter(|(what, _)| *what != "internal records");
+    let lost = report.left_out.iter().filter(|(what, _)| *what != INTERNAL_RECORDS);
     let mut found = Vec::from_iter(lost.map(|(what, left)| {
         let effect = match what.as_str() {
-            "CA roots" => "Sidecars and auto_encrypt would lose their certificates. Change the CA",
+            CA_ROOTS => "Sidecars and auto_encrypt would lose their certificates. Change the CA",
             _ => "Remove or replace them",
         };
         let (count, reason) = (left.count, &left.reason);
         Finding::change(format!("A restore leaves out {count} {what}: {reason}. {effect} first."))
     }));
-    let unusable = report.taken.iter().filter(|(what, _)| what.contains("cannot be used"));
-    found.extend(unusable.map(|(_, count)| {
+    let unusable = report.taken.get(UNUSABLE_AUTH_METHODS);
+    found.extend(unusable.map(|count| {
         Finding::change(format!(
             "Tribune cannot log in with {count} of the ACL auth methods, for example of the type \
              aws-iam. Replace them first."
@@ -218,7 +244,7 @@ pub(crate) fn of_restore(report: &RestoreReport) -> Vec<Finding> {
     found
 }
 
-pub(super) fn of_data(usage: &Usage, survey: &Survey, gap: Duration) -> Vec<Finding> {
+pub(super) fn of_gap(usage: &Usage, gap: Duration) -> Vec<Finding> {
     let mut found = Vec::new();
     if gap > GAP_MAX {
         found.push(Finding::change(format!(
@@ -235,6 +261,18 @@ pub(super) fn of_data(usage: &Usage, survey: &Survey, gap: Duration) -> Vec<Find
              {}.",
             listed(short),
             seconds(2 * gap)
+        )));
+    }
+    found
+}
+
+pub(crate) fn of_data(usage: &Usage, survey: &Survey) -> Vec<Finding> {
+    let mut found = Vec::new();
+    if !usage.invalid_keys.is_empty() {
+        found.push(Finding::note(format!(
+            "These keys have a space at either end or a `..` segment: {}. The new servers get \
+             disable_kv_key_validation = true, which Tribune's client agents need too.",
+            listed(&usage.invalid_keys)
         )));
     }
     for (feature, names) in &usage.unsupported {
@@ -327,7 +365,7 @@ mod tests {
             ("1.10.0", streams, "Set it on c", Some(Change)),
             ("1.10.0", blocks, "use_streaming_backend", None),
             ("1.8.7", |survey| survey.datacenters.push("west".into()), "west", Some(Change)),
-            ("1.8.7", |survey| survey.raft.servers[1].voter = false, "single", Some(Change)),
+            ("1.8.7", |survey| survey.raft.servers[1].voter = false, "Wait until", Some(Change)),
             ("1.8.7", |survey| survey.is_healthy = false, "Autopilot", Some(Change)),
             (
                 "1.8.7",
@@ -339,7 +377,9 @@ mod tests {
         for (version, edit, words, expected) in table {
             let mut survey = survey(version);
             edit(&mut survey);
-            assert_eq!(severity(&of_cluster(&survey), words), expected, "{version}: {words}");
+            let mut found = of_cluster(&survey);
+            found.extend(of_keyring(&survey));
+            assert_eq!(severity(&found, words), expected, "{version}: {words}");
         }
     }
 
@@ -352,7 +392,8 @@ mod tests {
             by_node: BTreeMap::from([on("a", "service vault"), on("c", "service web")]),
             ..Usage::default()
         };
-        let text = text(&of_data(&usage, &survey("1.8.7"), Duration::from_secs(6)));
+        let found = [of_gap(&usage, Duration::from_secs(6)), of_data(&usage, &survey("1.8.7"))];
+        let text = text(&found.concat());
         assert!(text.contains("short") && text.contains("vault"), "{text}");
         assert!(!text.contains("long") && !text.contains("web"), "{text}");
     }

@@ -3,11 +3,13 @@
 //!
 //! Invariant: it changes nothing in Consul.
 
+mod certificates;
 pub(crate) mod findings;
 mod new_config;
 mod old_config;
 mod rehearsal;
 pub(crate) mod survey;
+pub(crate) mod usage;
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -71,8 +73,11 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     console.line(&format!("Datacenter {datacenter}: {servers} servers, {clients} client agents"));
 
     let mut found = findings::of_cluster(&survey);
+    found.extend(findings::of_keyring(&survey));
     found.extend(findings::of_files(old.as_ref()));
+    found.extend(old.iter().flat_map(certificates::of_clients));
     let source = survey.leader.as_ref().map_or(&routes.entry, |leader| &leader.client);
+    let mut has_invalid_keys = false;
     match runtime.block_on(rehearsal::rehearse(source, &directory, datacenter)) {
         Ok(rehearsal) => {
             let taken =
@@ -85,7 +90,9 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
                 seconds(rehearsal.restore_time)
             ));
             found.extend(findings::of_restore(&rehearsal.report));
-            found.extend(findings::of_data(&rehearsal.usage, &survey, rehearsal.gap()));
+            found.extend(findings::of_gap(&rehearsal.usage, rehearsal.gap()));
+            found.extend(findings::of_data(&rehearsal.usage, &survey));
+            has_invalid_keys = !rehearsal.usage.invalid_keys.is_empty();
         }
         Err(failure) => found.push(Finding::change(failure.text.unwrap_or_default())),
     }
@@ -94,10 +101,14 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
             servers: &new_servers,
             data_dir: flags.given("data-dir").unwrap_or("/var/lib/tribune"),
             token: raw::config(&routes.entry).token.as_ref().map(|token| token.secret()),
+            has_invalid_keys,
         };
         let files = new_config::files(&old, &survey, &layout)?;
         found.extend(new_config::findings(&old));
         let written = new_config::write(&directory, &files, flags.bool("force"))?;
+        // All new servers have the same certificates.
+        let first = written.iter().find(|path| path.ends_with(".json"));
+        found.extend(first.and_then(|path| certificates::of_server(path)));
         console.line(&format!("Wrote these files, which contain secrets: {}", listed(written)));
     }
     conclude(console, &found)

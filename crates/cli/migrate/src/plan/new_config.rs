@@ -5,7 +5,7 @@
 //! replaces it with Consul's row of the same token.
 //! Invariant: the move adds no token, and no secret to a configuration file.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
 use serde_json::{Value as Json, json};
@@ -16,7 +16,7 @@ use tribune_config::{AgentArgs, Machine};
 
 use super::findings::Finding;
 use super::old_config::OldConfig;
-use super::survey::{OwnToken, Survey};
+use super::survey::{NewToken, Survey};
 use crate::directory::Directory;
 use crate::{failed, listed};
 
@@ -54,6 +54,8 @@ pub(super) struct Layout<'a> {
     pub servers: &'a BTreeMap<String, IpAddr>,
     pub data_dir: &'a str,
     pub token: Option<&'a str>,
+    /// Consul has keys that Tribune's validation would refuse.
+    pub has_invalid_keys: bool,
 }
 
 /// The content of each file, by name.
@@ -75,14 +77,22 @@ pub(super) fn files(
                 "A Consul agent has the name {name}: choose another"
             )));
         }
-        let mut settings = settings(old, survey, layout, (name, *ip));
+        let mut old_servers = survey.agents().filter(|member| member.is_server());
+        if let Some(server) = old_servers.find(|member| member.addr.parse() == Ok(*ip)) {
+            return Err(Failure::text(format!(
+                "Consul's server {} has the address {ip}. Tribune's servers must run at the same \
+                 time as Consul's, so give {name} another address",
+                server.name
+            )));
+        }
+        let mut settings = settings(old, survey, layout, name, *ip);
         let token = survey.token.as_ref().zip(layout.token);
         match token.filter(|(_, secret)| old.get(MANAGEMENT_KEY).is_none_or(|own| own != secret)) {
             Some((token, secret)) if uuid::Uuid::try_parse(secret).is_ok() => {
                 let file = format!("{name}.token");
                 settings.insert("acl.initial_file", json!(file));
                 settings.insert("paths_relative_to_file", json!(true));
-                let tokens = [OwnToken::definition(&token.accessor, secret)];
+                let tokens = [NewToken::management(&token.accessor, secret)];
                 files.insert(file, indented(&json!({ "Policies": [], "Tokens": tokens }), "  ")?);
             }
             // Only a setting can have given Consul a token whose secret is not a UUID.
@@ -98,7 +108,8 @@ fn settings(
     old: &OldConfig,
     survey: &Survey,
     layout: &Layout,
-    (name, ip): (&str, IpAddr),
+    name: &str,
+    ip: IpAddr,
 ) -> BTreeMap<&'static str, Json> {
     let kept = old.rows().filter(|(row, _)| !is_replaced(row) && !is_left_out(row));
     let mut settings = BTreeMap::from_iter(kept.map(|(row, value)| (row.key, value.clone())));
@@ -107,8 +118,7 @@ fn settings(
         if let Json::String(text) = value
             && (*key == "client_addr" || key.starts_with("addresses."))
         {
-            let is_old =
-                |word: &str| consul_servers.iter().any(|old| old.addr == word.parse().ok());
+            let is_old = |word: &str| consul_servers.iter().any(|old| old.addr == word);
             let moved = |word: &str| if is_old(word) { ip.to_string() } else { word.to_owned() };
             *text = Vec::from_iter(text.split(' ').map(moved)).join(" ");
         }
@@ -127,6 +137,9 @@ fn settings(
         ("bootstrap_expect", json!(layout.servers.len())),
         ("retry_join", json!(joins)),
     ]);
+    if layout.has_invalid_keys {
+        settings.insert("disable_kv_key_validation", json!(true));
+    }
     // The key in the files is only the first that the datacenter had.
     settings.remove("encrypt");
     settings.extend(survey.gossip_keys.first().map(|key| ("encrypt", json!(key))));
@@ -159,7 +172,7 @@ pub(super) fn findings(old: &OldConfig) -> Vec<Finding> {
     let of_tls = old.rows().filter(|(row, _)| {
         row.key.starts_with("tls.") && (row.key.ends_with("_file") || row.key.ends_with("_path"))
     });
-    let paths = std::collections::BTreeSet::from_iter(of_tls.filter_map(|(_, path)| path.as_str()));
+    let paths = BTreeSet::from_iter(of_tls.filter_map(|(_, path)| path.as_str()));
     let mut found = Vec::new();
     if !left_out.is_empty() {
         let keys = left_out.join(", ");
@@ -171,7 +184,7 @@ pub(super) fn findings(old: &OldConfig) -> Vec<Finding> {
     found
 }
 
-/// Writes all files or none, checks them as `validate` does, and returns their paths.
+/// Writes all files or none, checks their settings, and returns their paths.
 pub(super) fn write(
     directory: &Directory,
     files: &BTreeMap<String, String>,
@@ -201,6 +214,7 @@ mod tests {
     use serde_json::from_value;
 
     use super::*;
+    use crate::plan::survey::OwnToken;
 
     const SECRET: &str = "11111111-2222-3333-4444-555555555555";
 
@@ -223,8 +237,13 @@ mod tests {
             gossip_keys: vec!["current".to_owned()],
         };
         let servers = BTreeMap::from([("t1".to_owned(), "10.0.0.9".parse().unwrap())]);
-        files(&old, &survey, &Layout { servers: &servers, data_dir: "/d", token: Some(SECRET) })
-            .unwrap()
+        let layout = Layout {
+            servers: &servers,
+            data_dir: "/d",
+            token: Some(SECRET),
+            has_invalid_keys: true,
+        };
+        files(&old, &survey, &layout).unwrap()
     }
 
     #[test]
@@ -235,7 +254,7 @@ mod tests {
             "bind_addr": "10.0.0.9", "bootstrap_expect": 1, "client_addr": "127.0.0.1 10.0.0.9",
             "data_dir": "/d", "datacenter": "east", "encrypt": "current", "node_name": "t1",
             "retry_join": ["10.0.0.1:8301"], "serve_consul_agents": true, "server": true,
-            "tls": { "defaults": { "verify_incoming": true } },
+            "tls": { "defaults": { "verify_incoming": true } }, "disable_kv_key_validation": true,
         });
         assert_eq!(serde_json::from_str::<Json>(&files["t1.json"]).unwrap(), expected);
         assert_eq!(files.len(), 1);

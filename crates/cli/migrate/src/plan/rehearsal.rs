@@ -1,12 +1,13 @@
 //! Restores Consul's snapshot into a temporary server, and measures how long that takes.
 //!
 //! Invariant: that server listens only on the loopback interface, joins nobody, and has a gossip
-//! key and a token of its own. It ends, and its data is deleted, when the rehearsal does.
+//! key and a token of its own. It ends, and its data is deleted, when the rehearsal does,
+//! even if this process is killed.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
 use std::io::{self, Cursor};
 use std::net::{Ipv4Addr, TcpListener};
+use std::os::unix::process::CommandExt;
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
@@ -14,15 +15,14 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use serde_json::json;
 use tokio::time::sleep;
-use tribune_api::catalog::NodeService;
 use tribune_api::operator::backup::RestoreReport;
-use tribune_archive::Row;
 use tribune_cli_base::Failure;
+use tribune_cli_base::gossip_key::new_key;
 use tribune_cli_base::signals::Signals;
 use tribune_client::{Client, Config, Token, raw};
 use tribune_disk::private_file;
-use tribune_state::catalog::SERVER_SERVICE;
 
+use super::usage::Usage;
 use crate::directory::Directory;
 use crate::servers::POLL_INTERVAL;
 use crate::{consul, failed};
@@ -38,17 +38,6 @@ pub(super) struct Rehearsal {
     pub restore_time: Duration,
 }
 
-/// What a restore takes, but a move may harm.
-#[derive(Debug, Default)]
-pub(super) struct Usage {
-    /// With the name of each session.
-    pub session_ttls: Vec<(Duration, String)>,
-    /// The services that need a feature which Tribune lacks.
-    pub unsupported: BTreeMap<&'static str, BTreeSet<String>>,
-    /// The services and sessions of each node.
-    pub by_node: BTreeMap<String, BTreeSet<String>>,
-}
-
 impl Rehearsal {
     pub fn gap(&self) -> Duration {
         self.save_time + self.restore_time + SWITCH_TIME
@@ -60,15 +49,11 @@ pub(super) async fn rehearse(
     directory: &Directory,
     datacenter: &str,
 ) -> Result<Rehearsal, Failure> {
+    consul::allow_snapshot(source).await;
     let began = Instant::now();
     let archive = consul::snapshot(source, true).await?;
     let save_time = began.elapsed();
-    let mut usage = Usage::default();
-    let read = tribune_archive::read(&mut &archive[..], &mut |row| {
-        usage.add(&row);
-        Ok(())
-    });
-    read.map_err(failed("Tribune cannot read Consul's snapshot"))?;
+    let usage = Usage::read(&archive)?;
     let mut signals = Signals::listen()?;
     let (report, restore_time) = tokio::select! {
         restored = restore(archive, directory, datacenter) => restored?,
@@ -88,7 +73,7 @@ async fn restore(
     let (mut server, client) = start(folder.path(), datacenter).map_err(failed(cannot))?;
     let began = Instant::now();
     while client.get("/v1/acl/token/self").consistent().await.is_err() {
-        if !matches!(server.0.try_wait(), Ok(None)) || began.elapsed() > START_TIME_MAX {
+        if !matches!(server.process.try_wait(), Ok(None)) || began.elapsed() > START_TIME_MAX {
             let log = std::fs::read_to_string(folder.path().join("log")).unwrap_or_default();
             return Err(Failure::text(format!("{cannot}: {}", log.lines().last().unwrap_or(""))));
         }
@@ -102,14 +87,32 @@ async fn restore(
     Ok((report, began.elapsed()))
 }
 
-/// Ends when it is dropped.
-struct TemporaryServer(Child);
+/// Ends when it is dropped, or when this process dies.
+struct TemporaryServer {
+    process: Child,
+    /// None on a machine without a shell.
+    watchdog: Option<Child>,
+}
+
+impl TemporaryServer {
+    /// The watchdog's input ends when this process does. Its own process group keeps it alive if
+    /// ours is killed.
+    fn watch(process: Child, folder: &Path) -> TemporaryServer {
+        const SCRIPT: &str = r#"read -r _; kill -9 "$1"; sleep 1; rm -rf -- "$2""#;
+        let mut command = Command::new("/bin/sh");
+        command.args(["-c", SCRIPT, "sh", &process.id().to_string()]).arg(folder).process_group(0);
+        command.stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::null());
+        TemporaryServer { process, watchdog: command.spawn().ok() }
+    }
+}
 
 impl Drop for TemporaryServer {
     fn drop(&mut self) {
-        // It may have ended already.
-        let _ = self.0.kill();
-        let _ = self.0.wait();
+        for child in self.watchdog.iter_mut().chain([&mut self.process]) {
+            // It may have ended already.
+            let _ = child.kill();
+            let _ = child.wait();
+        }
     }
 }
 
@@ -126,7 +129,7 @@ fn start(folder: &Path, datacenter: &str) -> io::Result<(TemporaryServer, Client
         "node_name": "tribune-rehearsal",
         "data_dir": folder.join("data"),
         "bind_addr": "127.0.0.1",
-        "encrypt": consul::new_gossip_key(),
+        "encrypt": new_key(),
         "disable_update_check": true,
         "acl": {
             "enabled": true, "default_policy": "deny", "tokens": { "initial_management": token },
@@ -144,46 +147,21 @@ fn start(folder: &Path, datacenter: &str) -> io::Result<(TemporaryServer, Client
     let mut command = Command::new(tribune_os::process::program::path()?);
     command.args(["agent", "-config-file"]).arg(file).env_remove("NOTIFY_SOCKET");
     let child = command.stdin(Stdio::null()).stdout(log.try_clone()?).stderr(log).spawn()?;
-    Ok((TemporaryServer(child), client))
+    Ok((TemporaryServer::watch(child, folder), client))
 }
 
-impl Usage {
-    fn add(&mut self, row: &Row) {
-        match row {
-            Row::Session(session) => {
-                let name = format!("{:?} of {}", session.name, session.node);
-                if session.ttl_ms > 0 {
-                    self.session_ttls.push((Duration::from_millis(session.ttl_ms), name.clone()));
-                }
-                let of_node = self.by_node.entry(session.node.to_string()).or_default();
-                of_node.insert(format!("session {name}"));
-            }
-            Row::Service(row) if row.service.as_str() != SERVER_SERVICE => {
-                let of_node = self.by_node.entry(row.node.to_string()).or_default();
-                of_node.insert(format!("service {}", row.service));
-                let feature = match row.kind.as_str() {
-                    "mesh-gateway" => "mesh gateways",
-                    "api-gateway" => "API gateways",
-                    "connect-proxy" if NodeService::from(&**row).proxy.mode == "transparent" => {
-                        "transparent proxies"
-                    }
-                    _ => return,
-                };
-                self.unsupported.entry(feature).or_default().insert(row.service.to_string());
-            }
-            Row::Entry(row) if row.kind == "proxy-defaults" || row.kind == "service-defaults" => {
-                #[derive(serde::Deserialize)]
-                #[serde(rename_all = "PascalCase")]
-                struct Defaults {
-                    mode: Option<String>,
-                }
-                let defaults = serde_json::from_str::<Defaults>(row.json.expose());
-                if defaults.is_ok_and(|entry| entry.mode.as_deref() == Some("transparent")) {
-                    let names = self.unsupported.entry("transparent proxies").or_default();
-                    names.insert(format!("{} {}", row.kind, row.name));
-                }
-            }
-            _ => {}
-        }
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_server_and_its_data_go_when_the_command_dies() {
+        let folder = tempfile::tempdir().unwrap();
+        let process = Command::new("sleep").arg("60").spawn().unwrap();
+        let mut server = TemporaryServer::watch(process, folder.path());
+        // `wait` closes the watchdog's input, as the end of this process would.
+        server.watchdog.as_mut().unwrap().wait().unwrap();
+        assert!(!server.process.wait().unwrap().success());
+        assert!(!folder.path().exists());
     }
 }

@@ -2,16 +2,15 @@
 
 use std::net::SocketAddr;
 
-use serde::Deserialize;
+use serde::{Deserialize, Serialize};
 use tribune_api::operator::RaftConfiguration;
 use tribune_cli_base::Failure;
 use tribune_client::Client;
+use tribune_state::acl::templates::MANAGEMENT_ID;
 
 use crate::consul::{self, AgentInfo, Member};
 use crate::failed;
 use crate::servers::Routes;
-
-const MANAGEMENT_POLICY: &str = "00000000-0000-0000-0000-000000000001";
 
 #[derive(Debug)]
 pub(crate) struct Survey {
@@ -45,7 +44,7 @@ pub(crate) struct OwnToken {
     pub expiration_time: Option<String>,
 }
 
-#[derive(Debug, Deserialize)]
+#[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct PolicyLink {
     #[serde(rename = "ID")]
     pub id: String,
@@ -53,17 +52,30 @@ pub(crate) struct PolicyLink {
 
 impl OwnToken {
     pub fn is_management(&self) -> bool {
-        self.policies.iter().flatten().any(|policy| policy.id == MANAGEMENT_POLICY)
+        self.policies.iter().flatten().any(|policy| policy.id == MANAGEMENT_ID)
     }
+}
 
-    /// The same token in the form in which it is created.
-    pub fn definition(accessor: &str, secret: &str) -> serde_json::Value {
-        serde_json::json!({
-            "AccessorID": accessor,
-            "SecretID": secret,
-            "Description": "The operator's token, until the migration restores all tokens",
-            "Policies": [{ "ID": MANAGEMENT_POLICY }],
-        })
+/// The operator's token in the form in which it is created.
+#[derive(Serialize)]
+#[serde(rename_all = "PascalCase")]
+pub(crate) struct NewToken<'a> {
+    #[serde(rename = "AccessorID")]
+    accessor: &'a str,
+    #[serde(rename = "SecretID")]
+    secret: &'a str,
+    description: &'static str,
+    policies: [PolicyLink; 1],
+}
+
+impl<'a> NewToken<'a> {
+    pub fn management(accessor: &'a str, secret: &'a str) -> NewToken<'a> {
+        NewToken {
+            accessor,
+            secret,
+            description: "The operator's token, until the migration restores all tokens",
+            policies: [PolicyLink { id: MANAGEMENT_ID.to_owned() }],
+        }
     }
 }
 

@@ -7,6 +7,7 @@
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
+use tribune_api::operator::mode::{Mode, ModeReport};
 
 use crate::listed;
 use crate::servers::Liveness;
@@ -15,6 +16,7 @@ use crate::servers::Liveness;
 #[derive(Clone, Debug, Default)]
 pub(super) struct Facts {
     pub is_serving: bool,
+    pub has_tribune_leader: bool,
     /// The index of the last snapshot that Tribune has restored.
     pub restored_index: Option<u64>,
     pub servers: BTreeMap<String, Liveness>,
@@ -22,8 +24,9 @@ pub(super) struct Facts {
     pub lingering: Vec<String>,
     /// Of the leader, or else of the last one. None if it does not answer.
     pub raft: Option<RaftState>,
-    /// False if Consul may have run unobserved since the snapshot was last verified.
-    pub is_verification_recent: bool,
+    /// This process has verified the snapshot and watched Consul since, or the operator vouches
+    /// that Consul has not run.
+    pub is_snapshot_trusted: bool,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -64,8 +67,8 @@ pub(super) struct Saved {
     pub commit_index: u64,
     pub last_log_index: u64,
     pub is_restored: bool,
-    /// When it was last seen to be complete after the restore.
-    pub verified_ms: Option<u64>,
+    /// It was seen to be complete after the restore.
+    pub is_verified: bool,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -101,6 +104,8 @@ pub(super) enum Wait {
     NoAnswer,
     #[display("Consul has no leader")]
     NoLeader,
+    #[display("Tribune has no leader")]
+    NoTribuneLeader,
     #[display("Consul's leader has not yet applied all that is committed")]
     Applying,
 }
@@ -130,13 +135,68 @@ pub(super) enum Halt {
     #[error("All of Consul's servers are stopped, and there is no verified snapshot. Start them")]
     NoSnapshot,
     #[error(
-        "All of Consul's servers are stopped, and the snapshot was verified a while ago. If none \
-         of them has run since, add -trust-snapshot. Otherwise start them again"
+        "All of Consul's servers are stopped, and this command cannot tell whether they have run \
+         since the snapshot. If none has, add -trust-snapshot. Otherwise start them again"
     )]
-    OldSnapshot,
+    UnwatchedSnapshot,
+    #[error(
+        "Tribune has served since the move began, so Consul's old data may lack writes. Use \
+         `tribune migrate back`"
+    )]
+    HasServed,
+    #[error(
+        "Tribune was asked to serve, and may have accepted writes. Only a server that knows its \
+         leader can tell: start Tribune's servers, or name another one in -tribune-addr"
+    )]
+    MayHaveServed,
+}
+
+/// How far a move has come.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) enum Stage {
+    /// Before the checks have passed, and after an undo.
+    #[default]
+    Idle,
+    UnderWay,
+    /// Recorded before Tribune is asked to serve.
+    Switching,
+    Complete,
+}
+
+/// Whether Consul's servers may start again. `report` is None if Tribune does not answer, and
+/// `mode_index` is that of the start of the move.
+pub(super) fn check_undo(
+    stage: Stage,
+    mode_index: u64,
+    report: Option<&ModeReport>,
+) -> Result<(), Halt> {
+    let has_served = |report: &ModeReport| {
+        let is_current = report.has_leader || report.index >= mode_index;
+        let is_later = stage != Stage::Idle && report.index > mode_index;
+        is_later || is_current && report.mode == Mode::Serving
+    };
+    let is_confirmed = |report: &ModeReport| report.has_leader && report.index == mode_index;
+    if stage == Stage::Complete || report.is_some_and(has_served) {
+        return Err(Halt::HasServed);
+    }
+    if stage == Stage::Switching && !report.is_some_and(is_confirmed) {
+        return Err(Halt::MayHaveServed);
+    }
+    Ok(())
 }
 
 pub(super) fn next(facts: &Facts, progress: &Progress) -> Step {
+    match next_with_leader(facts, progress) {
+        Step::StopSpare(_) | Step::StopFollowers(_) | Step::StopLeader(_)
+            if !facts.has_tribune_leader =>
+        {
+            Step::Wait(Wait::NoTribuneLeader)
+        }
+        step => step,
+    }
+}
+
+fn next_with_leader(facts: &Facts, progress: &Progress) -> Step {
     let running = facts.with(Liveness::Running);
     if facts.is_serving {
         return if running.is_empty() { Step::Done } else { Step::Halt(Halt::BothRun(running)) };
@@ -212,7 +272,7 @@ fn while_frozen(facts: &Facts, raft: &RaftState, progress: &Progress) -> Step {
             commit_index: raft.commit_index,
             last_log_index: raft.last_log_index,
             is_restored: false,
-            verified_ms: None,
+            is_verified: false,
         }),
         Some(saved) if !facts.has_restored(saved) => Step::Restore,
         Some(_) => Step::StopLeader(raft.server.clone()),
@@ -220,9 +280,9 @@ fn while_frozen(facts: &Facts, raft: &RaftState, progress: &Progress) -> Step {
 }
 
 fn after_consul(facts: &Facts, progress: &Progress) -> Step {
-    match progress.saved.as_ref().filter(|saved| saved.verified_ms.is_some()) {
+    match progress.saved.as_ref().filter(|saved| saved.is_verified) {
         None => Step::Halt(Halt::NoSnapshot),
-        Some(_) if !facts.is_verification_recent => Step::Halt(Halt::OldSnapshot),
+        Some(_) if !facts.is_snapshot_trusted => Step::Halt(Halt::UnwatchedSnapshot),
         Some(saved) if !facts.has_restored(saved) => Step::Restore,
         Some(_) => Step::Serve,
     }

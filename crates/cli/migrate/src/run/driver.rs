@@ -9,18 +9,14 @@ use tribune_api::operator::mode::Mode;
 use tribune_base::clock::wall_ms;
 use tribune_cli_base::{Console, Failure, Parsed};
 
-use super::decision::{self, Facts, Lead, Saved, Step};
+use super::decision::{self, Facts, Lead, Saved, Stage, Step};
 use super::leader::Leader;
 use super::{JOURNAL, Journal, SNAPSHOT};
 use crate::directory::Directory;
 use crate::servers::{self, Liveness, POLL_INTERVAL, Requests, Routes};
 use crate::target::Tribune;
-use crate::{consul, listed, seconds, since};
+use crate::{consul, interruptible, listed, seconds, since};
 
-/// After this long, somebody could have started Consul, written to it, and stopped it again.
-const VERIFICATION_AGE_MAX: Duration = Duration::from_secs(60);
-/// How often the journal gets the time of a new verification.
-const VERIFICATION_INTERVAL: Duration = Duration::from_secs(5);
 /// Gossip reaches all agents of a large pool in this time.
 const GOSSIP_TIME: Duration = Duration::from_secs(2);
 /// A wait that is shorter than this is not worth a line.
@@ -33,6 +29,7 @@ pub(super) struct Driver {
     leader: Leader,
     stops: Requests,
     switched_off: Vec<String>,
+    /// By the flag, or because this process has verified it.
     trusts_snapshot: bool,
     time_max: Duration,
     /// The stopped servers that agents have been told about.
@@ -44,7 +41,8 @@ pub(super) struct Driver {
 impl Driver {
     pub fn new(
         flags: &Parsed,
-        (directory, journal): (Directory, Journal),
+        directory: Directory,
+        journal: Journal,
         tribune: Tribune,
         routes: Routes,
     ) -> Result<Driver, Failure> {
@@ -53,7 +51,7 @@ impl Driver {
         Ok(Driver {
             directory,
             journal,
-            tribune,
+            tribune: tribune.with_retries(crate::timeout(flags, false)?),
             leader: Leader::new(routes, last_leader),
             time_max: crate::timeout(flags, stops.is_by_hand())?,
             stops,
@@ -65,7 +63,8 @@ impl Driver {
     }
 
     pub async fn run(mut self, console: &mut Console) -> Result<(), Failure> {
-        if let Err(failure) = self.step_until_done(console).await {
+        if let Err(failure) = interruptible(self.step_until_done(console)).await {
+            self.stops.cancel();
             return Err(Failure::text(format!(
                 "{}.\nThe move is not complete. Run this command again to continue it, or add \
                  -undo to return to Consul",
@@ -73,6 +72,8 @@ impl Driver {
             )));
         }
         console.line(&format!("The gap was {}.", seconds(since(self.journal.quorum_ms))));
+        self.journal.stopped_ms = Some(wall_ms());
+        self.set_stage(Stage::Complete)?;
         self.stops.finish(console).await;
         console.line("Tribune's servers serve the datacenter. Keep Consul's servers stopped.");
         let snapshot = self.directory.path(SNAPSHOT);
@@ -81,7 +82,9 @@ impl Driver {
     }
 
     async fn step_until_done(&mut self, console: &mut Console) -> Result<(), Failure> {
-        let (mut current, mut began, mut is_shown) = (None, Instant::now(), false);
+        let mut current = None;
+        let mut began = Instant::now();
+        let mut is_shown = false;
         loop {
             let facts = self.observe().await?;
             let step = decision::next(&facts, &self.journal.progress);
@@ -91,7 +94,9 @@ impl Driver {
                     return Err(Failure::text(self.overdue(&step)));
                 }
             } else {
-                (current, began, is_shown) = (Some(step.clone()), Instant::now(), false);
+                current = Some(step.clone());
+                began = Instant::now();
+                is_shown = false;
             }
             if !is_shown && (!matches!(step, Step::Wait(_)) || began.elapsed() > QUIET_TIME) {
                 self.describe(&step, &facts).iter().for_each(|line| console.line(line));
@@ -110,13 +115,12 @@ impl Driver {
     async fn observe(&mut self) -> Result<Facts, Failure> {
         let report = self.tribune.report().await?;
         self.journal.servers.extend(servers::alive_in_pool(&report));
-        let verified_ms = self.journal.progress.saved.as_ref().and_then(|saved| saved.verified_ms);
         let mut facts = Facts {
             is_serving: report.mode == Mode::Serving,
             restored_index: report.restored_backup_index,
             servers: servers::probe(&self.journal.servers, &self.switched_off).await,
-            is_verification_recent: self.trusts_snapshot
-                || verified_ms.is_some_and(|time| since(time) < VERIFICATION_AGE_MAX),
+            is_snapshot_trusted: self.trusts_snapshot,
+            has_tribune_leader: report.has_leader,
             ..Facts::default()
         };
         let (running, stopped) = (facts.with(Liveness::Running), facts.with(Liveness::Stopped));
@@ -160,14 +164,14 @@ impl Driver {
             Step::Restore => self.restore().await,
             Step::StopLeader(name) => {
                 let saved = self.journal.progress.saved.clone();
-                let verified_ms = saved.as_ref().and_then(|saved| saved.verified_ms);
-                if verified_ms.is_none_or(|time| since(time) > VERIFICATION_INTERVAL) {
-                    let verified_ms = Some(wall_ms());
-                    self.set_saved(saved.map(|saved| Saved { verified_ms, ..saved }))?;
+                if let Some(saved) = saved.filter(|saved| !saved.is_verified) {
+                    self.set_saved(Some(Saved { is_verified: true, ..saved }))?;
                 }
+                self.trusts_snapshot = true;
                 self.stop(console, &[name])
             }
             Step::Serve => {
+                self.set_stage(Stage::Switching)?;
                 self.tribune.set(Mode::Serving, facts.with(Liveness::Stopped)).await.map(drop)
             }
             Step::Done | Step::Wait(_) => Ok(()),
@@ -183,11 +187,13 @@ impl Driver {
     /// A new leader knows what is committed only after its first own commit. A consistent read
     /// waits for that.
     async fn record(&mut self, lead: Lead) -> Result<(), Failure> {
-        if let Err(error) = self.leader.client()?.get("/v1/catalog/node/-").consistent().await {
+        if let Err(error) = consul::confirm_leader(self.leader.client()?).await {
             self.trouble = Some(error.to_string());
             return Ok(());
         }
-        (self.journal.progress.lead, self.journal.quorum_ms) = (Some(lead), wall_ms());
+        consul::allow_snapshot(self.leader.client()?).await;
+        self.journal.progress.lead = Some(lead);
+        self.journal.quorum_ms = wall_ms();
         self.directory.store(JOURNAL, &self.journal)
     }
 
@@ -199,6 +205,11 @@ impl Driver {
         };
         self.tribune.restore(archive.into(), saved.last_log_index).await?;
         self.set_saved(Some(Saved { is_restored: true, ..saved }))
+    }
+
+    fn set_stage(&mut self, stage: Stage) -> Result<(), Failure> {
+        self.journal.stage = stage;
+        self.directory.store(JOURNAL, &self.journal)
     }
 
     fn set_saved(&mut self, saved: Option<Saved>) -> Result<(), Failure> {

@@ -13,7 +13,7 @@ use crate::consul::{self, AgentInfo};
 use crate::servers::{Routes, Servers};
 
 pub(super) struct Leader {
-    pub routes: Routes,
+    routes: Routes,
     /// The server to ask next.
     name: Option<String>,
     client: Option<Client>,

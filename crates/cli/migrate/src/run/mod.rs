@@ -6,6 +6,7 @@ mod leader;
 #[cfg(test)]
 mod tests;
 
+use std::net::SocketAddr;
 use std::time::Instant;
 
 use serde::{Deserialize, Serialize};
@@ -14,12 +15,13 @@ use tribune_api::operator::mode::{Mode, ModeReport};
 use tribune_cli_base::console::runtime;
 use tribune_cli_base::{Command, Console, Failure, Flag, Parsed, Run};
 
-use self::decision::{Halt, Progress};
+use self::decision::{Halt, Progress, Stage};
 use self::driver::Driver;
-use crate::consul::{self, AgentInfo};
+use crate::consul::{self, AgentInfo, Member};
 use crate::directory::{self, Directory};
-use crate::plan::findings::{self, Severity};
+use crate::plan::findings::{self, Finding, Severity};
 use crate::plan::survey::Survey;
+use crate::plan::usage::Usage;
 use crate::servers::{self, Liveness, POLL_INTERVAL, Requests, Routes, Servers};
 use crate::target::{self, Tribune};
 use crate::{TIMEOUT_FLAG, listed};
@@ -68,13 +70,16 @@ const SNAPSHOT: &str = "consul.snap";
 struct Journal {
     /// Tribune's last change of mode. After another one, this journal is of an earlier move.
     mode_index: u64,
-    /// False until the checks have passed, and again after an undo.
-    is_under_way: bool,
+    stage: Stage,
     servers: Servers,
     /// The leader's, for the way back.
     data_dir: String,
+    /// The gossip addresses of Consul's servers, for the way back.
+    gossip_addresses: Vec<SocketAddr>,
     /// When Consul was last seen to have a quorum.
     quorum_ms: u64,
+    /// When agents were last told that Consul's servers have stopped.
+    stopped_ms: Option<u64>,
     progress: Progress,
 }
 
@@ -84,6 +89,21 @@ pub(crate) fn old_data_dir(directory: &Directory) -> Result<Option<String>, Fail
     Ok(journal.map(|journal| journal.data_dir).filter(|path| !path.is_empty()))
 }
 
+/// The gossip addresses that Consul's servers had before the last move.
+pub(crate) fn old_gossip_addresses(directory: &Directory) -> Result<Vec<SocketAddr>, Failure> {
+    Ok(directory.load::<Journal>(JOURNAL)?.unwrap_or_default().gossip_addresses)
+}
+
+pub(crate) fn last_stop_ms(directory: &Directory) -> Result<Option<u64>, Failure> {
+    Ok(directory.load::<Journal>(JOURNAL)?.and_then(|journal| journal.stopped_ms))
+}
+
+/// For when Consul's servers may have been in the pool again.
+pub(crate) fn forget_last_stop(directory: &Directory) -> Result<(), Failure> {
+    let Some(journal) = directory.load::<Journal>(JOURNAL)? else { return Ok(()) };
+    directory.store(JOURNAL, &Journal { stopped_ms: None, ..journal })
+}
+
 fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     flags.no_words()?;
     let tribune = Tribune::open(console, flags)?;
@@ -91,22 +111,26 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     let directory = Directory::open(flags)?;
     let mut journal = directory.load::<Journal>(JOURNAL)?.unwrap_or_default();
     runtime()?.block_on(async {
-        let report = tribune.report().await?;
         if flags.bool("undo") {
-            return undo(console, flags, (&directory, journal), &report, &routes).await;
+            return undo(console, flags, &directory, journal, &tribune, &routes).await;
+        }
+        let report = tribune.report().await?;
+        if !report.has_leader {
+            return Err(Failure::text("Tribune has no leader. Start all of its servers"));
         }
         if report.mode == Mode::Serving {
             return confirm_done(console, &report).await;
         }
         target::check_ready(&report)?;
-        if journal.is_under_way && journal.mode_index == report.index {
+        let is_under_way = matches!(journal.stage, Stage::UnderWay | Stage::Switching);
+        if is_under_way && journal.mode_index == report.index {
             console.line("Continuing the move");
         } else {
             console.line("Checking both clusters");
             journal = check(console, flags, &tribune, &routes).await?;
             directory.store(JOURNAL, &journal)?;
         }
-        Driver::new(flags, (directory, journal), tribune, routes)?.run(console).await
+        Driver::new(flags, directory, journal, tribune, routes)?.run(console).await
     })
 }
 
@@ -127,6 +151,9 @@ async fn confirm_done(console: &mut Console, report: &ModeReport) -> Result<(), 
 const NOT_IN_POOL: &str = "Tribune sees no running Consul server in its gossip pool. Start its \
     servers with the files from `migrate plan`, while Consul's servers run";
 
+const NO_JOURNAL: &str = "This directory has no unfinished move. If one was interrupted, name its \
+    directory with -dir, or start all of Consul's servers again";
+
 /// Tries all that can be tried while Consul is whole, and returns the journal of a new move.
 async fn check(
     console: &mut Console,
@@ -134,7 +161,11 @@ async fn check(
     tribune: &Tribune,
     routes: &Routes,
 ) -> Result<Journal, Failure> {
-    let servers = servers::alive_in_pool(&tribune.report().await?);
+    if consul::confirm_leader(&routes.entry).await.is_err_and(|error| error.status() == Some(500)) {
+        return Err(Failure::text(format!("Consul has no leader. {NO_JOURNAL}")));
+    }
+    let report = tribune.report().await?;
+    let servers = servers::alive_in_pool(&report);
     if servers.is_empty() {
         return Err(Failure::text(NOT_IN_POOL));
     }
@@ -149,13 +180,20 @@ async fn check(
     probed.retain(|_, liveness| *liveness != Liveness::Running);
     if !probed.is_empty() {
         return Err(Failure::text(format!(
-            "Cannot connect to the Raft port of {}. This command needs it to see a server stop",
+            "Cannot connect to the Raft port of {}. This command needs it to see a server stop. \
+             {NO_JOURNAL}",
             listed(probed.keys())
         )));
     }
-    let report = tribune.try_restore(consul::snapshot(&leader.client, true).await?).await?;
+    consul::allow_snapshot(&leader.client).await;
+    let archive = consul::snapshot(&leader.client, true).await?;
     let mut found = findings::of_cluster(&survey);
-    found.extend(findings::of_restore(&report));
+    found.extend(findings::of_data(&Usage::read(&archive)?, &survey));
+    found.extend(findings::of_restore(&tribune.try_restore(archive).await?));
+    let failed_servers = report.servers.iter().filter(|server| !server.alive);
+    found.extend(failed_servers.map(|server| {
+        Finding::change(format!("Tribune's server {} has failed. Start it.", server.name))
+    }));
     found.retain(|finding| finding.severity == Severity::Change);
     console.eprint(&findings::text(&found));
     if !found.is_empty() && !flags.bool("force") {
@@ -164,9 +202,14 @@ async fn check(
     let AgentInfo { debug_config, .. } = &leader.info;
     Ok(Journal {
         mode_index: tribune.set(Mode::Withdrawn, Vec::new()).await?.index,
-        is_under_way: true,
+        stage: Stage::UnderWay,
         servers,
         data_dir: debug_config.data_dir.clone(),
+        gossip_addresses: survey
+            .agents()
+            .filter(|agent| agent.is_server())
+            .filter_map(Member::gossip_address)
+            .collect(),
         ..Journal::default()
     })
 }
@@ -174,17 +217,25 @@ async fn check(
 async fn undo(
     console: &mut Console,
     flags: &Parsed,
-    (directory, mut journal): (&Directory, Journal),
-    report: &ModeReport,
+    directory: &Directory,
+    mut journal: Journal,
+    tribune: &Tribune,
     routes: &Routes,
 ) -> Result<(), Failure> {
-    if report.mode == Mode::Serving || journal.is_under_way && journal.mode_index != report.index {
-        return Err(Failure::text(
-            "Tribune has served since the move began, so Consul's old data may lack writes. Use \
-             `tribune migrate back`",
-        ));
+    let report = tribune.report().await;
+    if let Err(Failure { text: Some(why), .. }) = &report {
+        console.error(why);
     }
-    if !journal.is_under_way {
+    decision::check_undo(journal.stage, journal.mode_index, report.ok().as_ref())
+        .map_err(|halt| Failure::text(halt.to_string()))?;
+    // A server that has just found its leader may lag behind it. A withdrawn leader fails this.
+    if journal.stage == Stage::Switching && consul::confirm_leader(&tribune.client).await.is_ok() {
+        return Err(Failure::text(Halt::HasServed.to_string()));
+    }
+    if journal.stage == Stage::Idle {
+        consul::confirm_leader(&routes.entry).await.map_err(|error| {
+            Failure::text(format!("Consul does not confirm a leader: {error}. {NO_JOURNAL}"))
+        })?;
         console.line("There is nothing to undo: no move is under way in this directory.");
         return Ok(());
     }
@@ -194,32 +245,23 @@ async fn undo(
     console.line("Starting Consul's servers");
     let mut starts = Requests::new(flags.given("start-command"), "start");
     let (began, time_max) = (Instant::now(), crate::timeout(flags, starts.is_by_hand())?);
+    let switched_off = flags.list("stopped");
+    let is_started =
+        |name: &String, liveness| liveness == Liveness::Running || switched_off.contains(name);
     loop {
-        let mut missing = servers::probe(&journal.servers, &[]).await;
-        missing.retain(|name, liveness| {
-            *liveness != Liveness::Running && !flags.list("stopped").contains(name)
-        });
-        for (name, address) in
-            journal.servers.iter().filter(|(name, _)| missing.contains_key(*name))
-        {
-            starts.ask(console, name, *address)?;
-        }
-        starts.poll(console);
-        // Only a leader with a quorum answers this.
-        let confirm = || routes.entry.get("/v1/catalog/node/-").consistent().into_future();
-        let why = match missing.is_empty() {
-            true => match confirm().await {
-                Ok(_) => break,
+        let why = match starts.ask_for_rest(console, &journal.servers, &[], is_started).await? {
+            Some(names) => format!("these servers do not run: {names}"),
+            None => match consul::confirm_leader(&routes.entry).await {
+                Ok(()) => break,
                 Err(error) => format!("Consul has no leader yet: {error}"),
             },
-            false => format!("these servers do not run: {}", listed(missing.keys())),
         };
         if began.elapsed() > time_max {
             return Err(Failure::text(format!("The undo is not complete: {why}")));
         }
         sleep(10 * POLL_INTERVAL).await;
     }
-    journal.is_under_way = false;
+    journal.stage = Stage::Idle;
     directory.store(JOURNAL, &journal)?;
     console.line("Consul's servers serve the datacenter again. Tribune stays in standby.");
     Ok(())

@@ -1,8 +1,11 @@
 //! The decisions of a move: a table, and a model of both clusters in which the command is killed.
 
 use proptest::prelude::*;
+use tribune_api::operator::mode::{Mode, ModeReport};
 
-use super::decision::{Facts, Halt, Lead, Progress, RaftState, Saved, Step, Wait, next};
+use super::decision::{
+    Facts, Halt, Lead, Progress, RaftState, Saved, Stage, Step, Wait, check_undo, next,
+};
 use crate::servers::Liveness;
 
 fn names(letters: &str) -> Vec<String> {
@@ -30,7 +33,8 @@ fn facts(servers: &str, voters: &str) -> Facts {
         servers: names("abcde").into_iter().zip(servers.chars().map(liveness)).collect(),
         raft: servers.starts_with('+').then_some(raft),
         restored_index: Some(21),
-        is_verification_recent: true,
+        is_snapshot_trusted: true,
+        has_tribune_leader: true,
         ..Facts::default()
     }
 }
@@ -46,13 +50,16 @@ fn each_situation_has_its_step() {
     let a = || "a".to_owned();
     let lead = Lead { server: a(), term: 2, commit_index: 20 };
     let snapshot =
-        Saved { commit_index: 20, last_log_index: 21, is_restored: false, verified_ms: None };
+        Saved { commit_index: 20, last_log_index: 21, is_restored: false, is_verified: false };
     let with = |saved| Progress { lead: Some(lead.clone()), saved };
     let (new, led, saved) = (Progress::default(), with(None), with(Some(snapshot.clone())));
     let restored = with(Some(Saved { is_restored: true, ..snapshot }));
-    let verified = with(Some(Saved { is_restored: true, verified_ms: Some(1), ..snapshot }));
+    let verified = with(Some(Saved { is_restored: true, is_verified: true, ..snapshot }));
     let (two, gone) = (facts("+-+", "abc"), facts("---", ""));
+    let leaderless = |facts| Facts { has_tribune_leader: false, ..facts };
     let table = [
+        (leaderless(two.clone()), &led, Step::Wait(Wait::NoTribuneLeader)),
+        (leaderless(frozen(|_| {})), &restored, Step::Wait(Wait::NoTribuneLeader)),
         (facts("+++", "abc"), &new, Step::StopSpare("b".into())),
         (facts("+++", "ab"), &new, Step::StopSpare("c".into())),
         (facts("++", "abc"), &new, Step::Halt(Halt::UnknownVoter("c".into()))),
@@ -85,9 +92,9 @@ fn each_situation_has_its_step() {
         (facts("?--", ""), &verified, Step::Wait(Wait::Silent(a()))),
         (gone.clone(), &restored, Step::Halt(Halt::NoSnapshot)),
         (
-            Facts { is_verification_recent: false, ..gone.clone() },
+            Facts { is_snapshot_trusted: false, ..gone.clone() },
             &verified,
-            Step::Halt(Halt::OldSnapshot),
+            Step::Halt(Halt::UnwatchedSnapshot),
         ),
         (gone.clone(), &verified, Step::Serve),
         (Facts { is_serving: true, ..gone }, &verified, Step::Done),
@@ -95,6 +102,25 @@ fn each_situation_has_its_step() {
     ];
     for (row, (facts, progress, step)) in table.into_iter().enumerate() {
         assert_eq!(next(&facts, progress), step, "row {row}");
+    }
+}
+
+#[test]
+fn an_undo_needs_tribunes_leader_once_it_was_asked_to_serve() {
+    let report = |mode, index, has_leader| {
+        Some(ModeReport { mode, index, has_leader, ..Default::default() })
+    };
+    for (stage, report, expected) in [
+        (Stage::UnderWay, None, Ok(())),
+        (Stage::UnderWay, report(Mode::Serving, 0, false), Ok(())),
+        (Stage::UnderWay, report(Mode::Serving, 9, false), Err(Halt::HasServed)),
+        (Stage::UnderWay, report(Mode::Withdrawn, 9, true), Err(Halt::HasServed)),
+        (Stage::Switching, None, Err(Halt::MayHaveServed)),
+        (Stage::Switching, report(Mode::Withdrawn, 5, false), Err(Halt::MayHaveServed)),
+        (Stage::Switching, report(Mode::Withdrawn, 5, true), Ok(())),
+        (Stage::Complete, report(Mode::Withdrawn, 5, true), Err(Halt::HasServed)),
+    ] {
+        assert_eq!(check_undo(stage, 5, report.as_ref()), expected, "{stage:?} {report:?}");
     }
 }
 
@@ -115,6 +141,8 @@ enum Event {
     Start(usize),
     /// Autopilot removes dead servers.
     CleanUp,
+    /// The command is killed, and Consul is started, written to, and stopped again.
+    RunUnwatched,
 }
 
 /// Data is the number of writes that it contains.
@@ -131,8 +159,8 @@ struct World {
     has_vote_in_flight: bool,
     /// The leader has restarted, and no longer knows what is committed.
     has_restarted: bool,
-    /// Servers were started since the last observation, which takes long.
-    has_run_unobserved: bool,
+    /// The command has not been killed since it verified the snapshot.
+    is_watching: bool,
     file: u64,
     tribune: Option<u64>,
     is_serving: bool,
@@ -172,7 +200,8 @@ impl World {
             servers: self.all.iter().map(|name| (name.clone(), liveness(name))).collect(),
             lingering: Vec::new(),
             raft,
-            is_verification_recent: !self.has_run_unobserved,
+            is_snapshot_trusted: self.is_watching,
+            has_tribune_leader: true,
         }
     }
 
@@ -190,8 +219,9 @@ impl World {
             }
             // Here the journal comes first.
             Step::StopLeader(name) if !is_killed => {
-                progress.saved.as_mut().unwrap().verified_ms = Some(1);
-                (self.asked, self.has_run_unobserved) = (vec![name], false);
+                progress.saved.as_mut().unwrap().is_verified = true;
+                self.asked = vec![name];
+                self.is_watching = true;
                 self.has_vote_in_flight = false;
             }
             Step::Serve => {
@@ -201,7 +231,9 @@ impl World {
             }
             _ => {}
         }
-        if !is_killed {
+        if is_killed {
+            self.is_watching = false;
+        } else {
             self.progress = progress;
         }
     }
@@ -234,9 +266,12 @@ impl World {
                 let name = self.all[number % self.all.len()].clone();
                 if !self.running.contains(&name) {
                     self.has_restarted |= name == self.leader;
-                    self.has_run_unobserved = true;
                     self.running.push(name);
                 }
+            }
+            Event::RunUnwatched if self.running.is_empty() && !self.is_serving => {
+                self.is_watching = false;
+                self.committed += 1;
             }
             Event::CleanUp if self.accepts_writes() => {
                 self.voters.retain(|name| self.running.contains(name));
@@ -259,6 +294,7 @@ fn event() -> impl Strategy<Value = Event> {
         1 => (0..5_usize).prop_map(Event::Elect),
         1 => (0..5_usize).prop_map(Event::Start),
         1 => Just(Event::CleanUp),
+        2 => Just(Event::RunUnwatched),
     ]
 }
 

@@ -5,6 +5,7 @@ import json
 import os
 import re
 import shutil
+import signal
 import socketserver
 import threading
 import time
@@ -43,8 +44,8 @@ class Migration:
         eventually(lambda: len(api.get("/v1/status/peers")) == 3, "Tribune's servers to vote")
         _wait_until_healthy(self.tribune_servers, index_min=0)
 
-    def move(self) -> str:
-        output = self.finish(PAGE.block("run"))
+    def move(self, flags: str = "") -> str:
+        output = self.finish(f"{PAGE.block('run').rstrip()} {flags}")
         self.fleet.servers = self.tribune_servers
         return output
 
@@ -83,15 +84,21 @@ class Migration:
         assert status == 0, f"{script} failed:\n{output}"
         return output
 
-    def kill_at(self, script: str, step: str) -> str:
+    def refusal(self, script: str) -> str:
+        """Runs a command that must fail, and returns its output."""
+        status, output = self._run(script)
+        assert status == 1, f"{script} ended with {status}:\n{output}"
+        return output
+
+    def kill_at(self, script: str, step: str, signal_number: int = signal.SIGKILL) -> str:
         """Kills a command of the guide as soon as it announces `step`, and returns its output."""
         process = self._start(script)
-        deadline = time.monotonic() + DEADLINE_SECONDS
+        deadline = time.monotonic() + 3 * DEADLINE_SECONDS
         # Some steps take only milliseconds, so `eventually` would come too late.
         while process.is_running() and process.last_value(step) is None:
             assert time.monotonic() < deadline, f"{step!r} is not in:\n{process.log()}"
             time.sleep(0.002)
-        process.kill()
+        process.stop(signal_number)
         assert process.last_value(step) is not None, f"{step!r} is not in:\n{process.log()}"
         return process.log()
 

@@ -104,8 +104,8 @@ def test_a_killed_move_can_be_undone(migration: Migration, witness: Witness, ste
 
 
 def test_a_move_continues_after_a_kill_at_each_step(migration: Migration, witness: Witness) -> None:
-    kill_at_each(migration, witness, PAGE.block("run"), RUN_STEPS)
-    migration.move()
+    kill_at_each(migration, witness, PAGE.block("run").rstrip() + " -trust-snapshot", RUN_STEPS)
+    migration.move("-trust-snapshot")
     witness.verify_nothing_is_lost()
 
 

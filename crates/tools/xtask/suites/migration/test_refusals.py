@@ -1,0 +1,129 @@
+"""What `migrate` refuses, and the ways out. Each test continues where the last one ended."""
+
+import json
+import re
+import signal
+import urllib.request
+from collections.abc import Iterator
+from dataclasses import replace
+
+import pytest
+from fleet import running_fleet
+from node import Node, Program
+
+from harness import Load, Sandbox, eventually
+from migration import PAGE, Migration
+
+NO_TRIBUNE = "-tribune-addr=127.0.0.1:1"
+
+
+@pytest.fixture(scope="module")
+def migration(sandbox: Sandbox) -> Iterator[Migration]:
+    with running_fleet(sandbox, Program.CONSUL, servers=3, clients=1) as fleet:
+        fleet.clients[0].api.put("/v1/kv/old/spaced%20", b"1")
+        migration = Migration(fleet)
+        migration.start_tribune_servers()
+        yield migration
+
+
+def command(block: str, flags: str) -> str:
+    return f"{PAGE.block(block).rstrip()} {flags}"
+
+
+def test_a_session_on_an_old_server_stops_the_move(migration: Migration) -> None:
+    api = migration.consul_servers[0].api
+    session = api.put("/v1/session/create", {"Name": "on-server"})["ID"]
+    assert "on-server" in migration.refusal(PAGE.block("run"))
+    api.put(f"/v1/session/destroy/{session}")
+
+
+def test_a_new_server_cannot_have_the_address_of_an_old_one(migration: Migration) -> None:
+    flag = f"-server=t4={migration.consul_servers[0].host}"
+    assert "another address" in migration.refusal(command("plan", flag))
+
+
+def test_a_stop_command_ends_with_the_move(migration: Migration) -> None:
+    fifo = migration.fleet.sandbox.directory / "fifo"
+    # `cat` ends only when no process of the stop command has the pipe open.
+    move = command("run", f"-timeout=1s -stop-command='sleep 600 | sleep 600' >{fifo} 2>&1")
+    assert "is still running" in migration.finish(f"mkfifo {fifo}; {move} & cat {fifo}")
+
+
+def test_a_move_that_was_interrupted_in_the_gap_says_what_to_do(migration: Migration) -> None:
+    stop = 'ssh "$ADDRESS" systemctl disable --now consul'
+    twice = f"echo >>stops; [ $(wc -l <stops) -gt 2 ] || {stop}"
+    directory = migration.fleet.sandbox.directory
+    twice = twice.replace("stops", f"{directory}/stops")
+    move = "exec " + command("run", f"-stop-command='{twice}'")
+    assert "add -undo" in migration.kill_at(move, "Stopping the leader", signal.SIGINT)
+    elsewhere = command("undo", f"-dir={directory}/elsewhere")
+    assert "start all of Consul's servers" in migration.refusal(elsewhere)
+    migration.undo_move()
+
+
+def test_an_undo_needs_no_tribune_until_it_is_asked_to_serve(migration: Migration) -> None:
+    migration.kill_at(PAGE.block("run"), "Waiting until")
+    migration.finish(command("undo", NO_TRIBUNE))
+    # This one only waits until Consul is healthy.
+    migration.undo_move()
+    migration.move(
+        " ".join(f"-server-addr={node.name}={node.host}:8500" for node in migration.consul_servers)
+    )
+    assert "migrate back" in migration.refusal(command("undo", NO_TRIBUNE))
+
+
+def test_keys_that_consul_accepted_can_still_be_written(migration: Migration) -> None:
+    api = migration.fleet.clients[0].api
+    eventually(lambda: api.put("/v1/kv/old/spaced%20", b"2"), "a write")
+
+
+def test_the_way_back_can_be_given_up_when_consul_is_lost(migration: Migration) -> None:
+    migration.start_empty_consul_servers()
+    migration.kill_at(PAGE.block("back"), "Joining")
+    for server in migration.consul_servers:
+        server.kill()
+    assert "-force" in migration.refusal(command("back", "-undo"))
+    migration.finish(command("back", "-undo -force"))
+    eventually(lambda: migration.fleet.clients[0].api.put("/v1/kv/new", b""), "a write")
+
+
+def test_a_lost_first_token_needs_no_new_servers(migration: Migration) -> None:
+    for server in migration.consul_servers:
+        config = json.loads((server.config_dir / "agent.json").read_text())
+        del config["acl"]["tokens"]["master"]
+        server.configure("agent.json", config)
+    migration.start_empty_consul_servers()
+    anonymous = replace(migration.consul_servers[0].api, token="")
+    eventually(lambda: anonymous.put("/v1/acl/bootstrap"), "the first token")
+    (index,) = re.findall(r"reset index: (\d+)", migration.refusal(PAGE.block("back")))
+    for server in migration.consul_servers:
+        (server.data_dir / "acl-bootstrap-reset").write_text(index)
+    migration.go_back()
+
+
+def test_the_index_of_a_list_does_not_go_back(migration: Migration) -> None:
+    client = migration.fleet.clients[0]
+    last_write = eventually(lambda: client.api.get("/v1/kv/new"), "a read")[0]["ModifyIndex"]
+    for path in ("kv/old/?recurse", "kv/old/spa?keys", "catalog/services", "session/list"):
+        assert index_of(client, path) >= last_write, path
+
+
+def test_without_encryption_no_join_finds_the_empty_servers(sandbox: Sandbox) -> None:
+    with running_fleet(sandbox, Program.CONSUL, servers=3, clients=1, is_secure=False) as fleet:
+        migration = Migration(fleet)
+        migration.start_tribune_servers()
+        migration.move()
+        api = fleet.clients[0].api
+        eventually(lambda: api.put("/v1/kv/kept", b""), "a write")
+        path = f"/v1/agent/join/{migration.consul_servers[0].host}"
+        with Load(lambda: api.put(path), workers=1, pause_seconds=0.1):
+            migration.start_empty_consul_servers()
+            migration.go_back()
+        eventually(lambda: api.get("/v1/kv/kept"), "a read")
+
+
+def index_of(node: Node, path: str) -> int:
+    headers = {"X-Consul-Token": node.api.token}
+    request = urllib.request.Request(f"http://{node.host}:8500/v1/{path}", headers=headers)
+    with urllib.request.urlopen(request) as response:
+        return int(response.headers["X-Consul-Index"])
