@@ -122,13 +122,8 @@ pub(super) async fn call(
         ServerCall::Diagnose(audience) => {
             diagnosis::answer(server, audience, rights.await?).await.map(CallOutcome::Diagnosis)
         }
-        ServerCall::Mode(change) => {
-            Box::pin(mode::call(server, change, mode::NeedsData::Yes, caller, &rights.await?)).await
-        }
-        ServerCall::ForceMode(change) => {
-            Box::pin(mode::call(server, Some(change), mode::NeedsData::No, caller, &rights.await?))
-                .await
-        }
+        ServerCall::Mode(change) => Box::pin(mode::call(server, change, caller)).await,
+        ServerCall::ForceMode(change) => Box::pin(mode::force(server, change, caller)).await,
         ServerCall::SignAgent(request) => Box::pin(sign_agent(server, &request, caller)).await,
         ServerCall::Keyring(request) => change_keys(settings, &request, &rights.await?).await,
         ServerCall::SaveBackup(id) => {

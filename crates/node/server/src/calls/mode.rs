@@ -11,7 +11,7 @@ use tokio::net::TcpStream;
 use tokio::time::timeout;
 use tribune_api::operator::mode::{self as api, ModeChange, ModeReport, ModeServer};
 use tribune_cluster::server_call::CallOutcome;
-use tribune_cluster::{Cluster, ClusterError, ClusterStatus as _, Read, Write};
+use tribune_cluster::{Cluster, ClusterError, ClusterStatus as _, Consistency, Read, Write};
 use tribune_gossip::{Member, MemberStatus, Members};
 use tribune_gossip_driver::PoolHandle;
 use tribune_replica::agents::{ROLE, ROLE_SERVER, SERVES_CONSUL, TRIBUNE_ROLE, server_address};
@@ -19,7 +19,7 @@ use tribune_replica::consul_members::{Census, ConsulServer, Duty, awaits_data};
 use tribune_state::acl::Resource;
 use tribune_state::level::LEVEL_STANDBY;
 use tribune_state::system::{Mode, SystemCommand};
-use tribune_state::{Caller, Command, Outcome, Rights, query};
+use tribune_state::{Caller, Command, Outcome, query};
 
 use crate::{Server, access};
 
@@ -63,7 +63,7 @@ enum ModeRefusal {
 
 /// Whether a withdrawn cluster must have data before it serves.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum NeedsData {
+enum NeedsData {
     Yes,
     No,
 }
@@ -71,10 +71,26 @@ pub(super) enum NeedsData {
 pub(super) async fn call(
     server: &Server,
     change: Option<ModeChange>,
+    caller: Caller,
+) -> Result<CallOutcome, ClusterError> {
+    answer(server, change, NeedsData::Yes, caller).await
+}
+
+pub(super) async fn force(
+    server: &Server,
+    change: ModeChange,
+    caller: Caller,
+) -> Result<CallOutcome, ClusterError> {
+    answer(server, Some(change), NeedsData::No, caller).await
+}
+
+async fn answer(
+    server: &Server,
+    change: Option<ModeChange>,
     needs_data: NeedsData,
     caller: Caller,
-    rights: &Rights,
 ) -> Result<CallOutcome, ClusterError> {
+    let rights = access::rights(server, caller.clone(), Consistency::Stale).await?;
     match change {
         Some(change) => {
             rights.require(Resource::Operator.write(""))?;
