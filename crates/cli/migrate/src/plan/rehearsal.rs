@@ -49,9 +49,16 @@ pub(super) async fn rehearse(
     directory: &Directory,
     datacenter: &str,
 ) -> Result<Rehearsal, Failure> {
-    consul::allow_snapshot(source).await;
-    let began = Instant::now();
-    let archive = consul::snapshot(source, true).await?;
+    let mut began = Instant::now();
+    let archive = match consul::snapshot(source, true).await {
+        Ok(archive) => archive,
+        // Only then does a plan add anything to Consul's log.
+        Err(_) => {
+            consul::allow_snapshot(source).await;
+            began = Instant::now();
+            consul::snapshot(source, true).await?
+        }
+    };
     let save_time = began.elapsed();
     let usage = Usage::read(&archive)?;
     let mut signals = Signals::listen()?;
