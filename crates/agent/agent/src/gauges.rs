@@ -97,7 +97,7 @@ fn of_pool(put: &mut Put<'_>, cluster: &dyn Cluster, pool: &LanPool) {
 /// Servers ask the leader. Client agents are too many for that, so they go by gossip.
 fn estimate_autopilot(put: &mut Put<'_>, cluster: &dyn Cluster, pool: &LanPool) {
     let (status, mut servers) = (cluster.status(), pool.members());
-    servers.retain(|it| it.status == MemberStatus::Alive && is_server(it));
+    servers.retain(|member| member.status == MemberStatus::Alive && is_server(member));
     let voters = status.peers.len();
     let alive = if status.leader.is_some() { servers.len().min(voters) } else { 0 };
     put.plain("autopilot.healthy", (alive > 0 && alive == voters).into());

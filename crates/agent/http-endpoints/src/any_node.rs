@@ -60,7 +60,7 @@ async fn run(api: &Api, call: &Call, work: NodeWork) -> Result<Reply, HttpError>
     let node = &request.node;
     let members = api.membership.lan.watch();
     let is_it = |name: &str| name.eq_ignore_ascii_case(node.as_str());
-    let member = members.borrow().values().find(|it| is_it(&it.name)).cloned();
+    let member = members.borrow().values().find(|member| is_it(&member.name)).cloned();
     let answer = match member.as_ref().map(|member| member.status) {
         _ if is_it(&api.config.node.name) => relay::carry_out(api, &request).await,
         Some(MemberStatus::Alive) if member.as_ref().is_some_and(is_consul) => {

@@ -42,7 +42,8 @@ impl RefusedAgents {
     /// Anybody can connect, so only one of Consul's members is noted.
     fn note(&self, last: &watch::Sender<String>, address: IpAddr) {
         let members = self.members.borrow();
-        let mut found = members.values().filter(|it| it.address.ip().to_canonical() == address);
+        let mut found =
+            members.values().filter(|member| member.address.ip().to_canonical() == address);
         if let Some(agent) = found.find(|member| is_consul(member)) {
             last.send_replace(agent.name.to_string());
         }

@@ -97,7 +97,7 @@ pub struct Census {
     pub rivals: Rivals,
     /// The gossip addresses of Consul's living client agents.
     pub consul_clients: Vec<SocketAddr>,
-    /// Those of Tribune's living agents that know a server only by `role=consul`.
+    /// Tribune's living agents that know a server only by `role=consul`.
     pub earlier_agents: Vec<SocketAddr>,
     /// The names of Tribune's agents that have not left.
     pub tribune_agents: Vec<String>,

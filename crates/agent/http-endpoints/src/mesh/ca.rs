@@ -93,7 +93,7 @@ pub async fn agent_roots(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> 
 
 /// The roots that proxies trust. They need no token.
 pub struct StoredRoots {
-    /// Those of this datacenter.
+    /// Of this datacenter.
     pub own: Rows<Vec<Arc<PublicCaRoot>>>,
     pub trust: Trust,
     pub cluster_id: Uuid,

@@ -185,7 +185,7 @@ async fn clear_pool(
     Ok(())
 }
 
-/// Those of Consul's servers that agents must drop: the named ones and, in order to serve, all.
+/// The Consul servers that agents must drop: the named ones and, in order to serve, all.
 fn stopped_servers<'a>(
     change: &ModeChange,
     census: &'a Census,

@@ -24,7 +24,7 @@ use crate::msgpack::scan::Scanner;
 pub(super) const SILENCE_MAX: Duration = Duration::from_secs(30);
 /// The most bytes of one read.
 const CHUNK_BYTES: usize = 8 << 10;
-/// Those of the first read, which most calls fit into. The adapter for yamux zeroes them each time.
+/// The size of the first read, which fits most calls. The adapter for yamux zeroes it each time.
 const FIRST_CHUNK_BYTES: usize = 1 << 10;
 
 pub struct MessageReader<R> {
