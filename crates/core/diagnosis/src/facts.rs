@@ -24,7 +24,7 @@ pub struct Facts {
     pub leader: LeaderFacts,
     /// What the intentions say now about each pair of the leader's troubled calls.
     pub decisions: BTreeMap<ServicePair, Decision>,
-    /// Tribune's servers that answer gossip.
+    /// Tribune's agents that answer gossip.
     pub agents: Vec<RunningAgent>,
     pub federation: FederationFacts,
     pub consul: ConsulFacts,
