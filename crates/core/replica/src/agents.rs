@@ -42,6 +42,9 @@ pub const SERVES_CONSUL: &str = "tribune_serves";
 /// its pool. The first leader may never have seen those.
 pub const MET_SERVERS: &str = "tribune_met";
 
+/// On a server with `start_in_standby`, until it knows that its cluster has a mode or is in use.
+pub const ASKS_FOR_STANDBY: &str = "tribune_standby";
+
 /// On a server: the name of one of Consul's agents that has lately tried to stream from it.
 pub const STREAMING_AGENT: &str = "tribune_streams";
 
@@ -225,6 +228,7 @@ pub fn agents(members: &Members, datacenter: &str) -> PoolMembers {
             certificate_end,
             program: Program::of(member),
             has_met_servers: member.tags.get(MET_SERVERS).is_some(),
+            asks_for_standby: member.tags.get(ASKS_FOR_STANDBY).is_some(),
         };
         (agent.name.folded(), agent)
     });

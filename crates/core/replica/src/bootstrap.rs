@@ -237,6 +237,7 @@ mod tests {
                     certificate_end: None,
                     program: crate::consul_members::Program::Tribune,
                     has_met_servers: false,
+                    asks_for_standby: false,
                 },
             )
         };

@@ -288,6 +288,7 @@ fn the_catalog_follows_the_gossip_pool_within_a_second() {
             certificate_end: None,
             program: Program::Tribune,
             has_met_servers: false,
+            asks_for_standby: false,
         };
         let agents = [(agent.clone(), member)].into();
         rig.run(vec![Input::Pool { agents, is_complete: true }], true);
@@ -649,6 +650,7 @@ fn meet_another_cluster(age: Duration, commands: Vec<Command>) {
         certificate_end: None,
         program: Program::Tribune,
         has_met_servers: false,
+        asks_for_standby: false,
         name: name.clone(),
         node_id: String::new(),
         address: [10, 0, 0, 1].into(),
@@ -739,23 +741,24 @@ impl Rig {
 
     /// The pool has this many living servers of Consul, and nothing else.
     fn meet_consul_servers(&mut self, count: u8) {
-        let server = |number: u8| {
-            let member = PoolMember {
-                name: format!("old{number}").into(),
-                node_id: String::new(),
-                address: [10, 0, 0, number].into(),
-                status: PoolStatus::Alive,
-                is_server: false,
-                cluster: ClusterTag::Unknown,
-                disk: DiskHealth::Good,
-                certificate_end: None,
-                program: Program::ConsulServer { leads_alone: false },
-                has_met_servers: false,
-            };
-            (member.name.clone(), member)
-        };
-        let agents = (0..count).map(server).collect();
-        self.run(vec![Input::Pool { agents, is_complete: true }], true);
+        let agents = (0..count).map(consul_server).map(|member| (member.name.clone(), member));
+        self.run(vec![Input::Pool { agents: agents.collect(), is_complete: true }], true);
+    }
+}
+
+fn consul_server(number: u8) -> PoolMember {
+    PoolMember {
+        name: format!("old{number}").into(),
+        node_id: String::new(),
+        address: [10, 0, 0, number].into(),
+        status: PoolStatus::Alive,
+        is_server: false,
+        cluster: ClusterTag::Unknown,
+        disk: DiskHealth::Good,
+        certificate_end: None,
+        program: Program::ConsulServer { leads_alone: false },
+        has_met_servers: false,
+        asks_for_standby: false,
     }
 }
 
@@ -806,6 +809,23 @@ fn a_cluster_with_data_pauses_only_while_consul_could_elect_a_leader() {
             assert_eq!(rig.refuses(put("a", "2")), is_refused, "{mode:?} {servers}");
         }
         assert_eq!(rig.replica.view().mode(), mode);
+    }
+}
+
+#[test]
+fn a_server_that_asks_for_standby_gets_it_only_without_data_and_without_a_mode() {
+    for (earlier, expected) in [
+        (None, Some(Mode::Withdrawn)),
+        (Some(put("a", "1")), None),
+        (Some(change_mode(Mode::Serving)), Some(Mode::Serving)),
+    ] {
+        let mut rig = Rig::at_highest_level();
+        earlier.into_iter().for_each(|command| drop(rig.write(command)));
+        let member =
+            PoolMember { program: Program::Tribune, asks_for_standby: true, ..consul_server(1) };
+        let agents = [(member.name.clone(), member)].into();
+        rig.run(vec![Input::Pool { agents, is_complete: true }], true);
+        assert_eq!(rig.replica.view().mode(), expected);
     }
 }
 

@@ -48,6 +48,8 @@ pub struct PoolMember {
     pub program: Program,
     /// True if it has the tag [`crate::agents::MET_SERVERS`].
     pub has_met_servers: bool,
+    /// True if it has the tag [`crate::agents::ASKS_FOR_STANDBY`].
+    pub asks_for_standby: bool,
 }
 
 /// Whether an agent is in the gossip pool.
@@ -62,6 +64,10 @@ pub enum PoolStatus {
 }
 
 impl PoolMember {
+    fn knows_other_servers(&self) -> bool {
+        self.has_met_servers || self.program.is_consul_server()
+    }
+
     /// False if it says that it belongs to a cluster other than this one.
     pub(crate) fn may_be_of(&self, cluster: uuid::Uuid) -> bool {
         cluster.is_nil() || self.cluster.cluster().is_none_or(|known| known.id == cluster)
@@ -78,7 +84,7 @@ pub(crate) struct KnownAgent {
 /// The nodes that differ from the pool, or may do so.
 #[derive(Debug, Default)]
 pub(crate) struct PoolNodes {
-    /// The few members that show that other servers are or were at work in the pool.
+    /// The few members that show that a new cluster must start in standby.
     witnesses: Vec<PoolMember>,
     members: PoolMembers,
     /// True once these are all members.
@@ -110,7 +116,7 @@ impl PoolNodes {
     /// Replaces the members of the pool.
     pub fn set_members(&mut self, members: PoolMembers, is_leader: bool) {
         let is_witness =
-            |member: &&PoolMember| member.has_met_servers || member.program.is_consul_server();
+            |member: &&PoolMember| member.knows_other_servers() || member.asks_for_standby;
         self.witnesses = members.values().filter(is_witness).cloned().collect();
         let earlier = std::mem::replace(&mut self.members, members);
         if is_leader {
@@ -153,7 +159,14 @@ impl PoolNodes {
 
     /// True if the pool lists one of Consul's servers, or a server of this cluster has met others.
     pub fn has_met_servers(&self, cluster: uuid::Uuid) -> bool {
-        self.witnesses.iter().any(|member| member.may_be_of(cluster))
+        self.witnesses
+            .iter()
+            .any(|member| member.knows_other_servers() && member.may_be_of(cluster))
+    }
+
+    /// True if a server of this cluster has just started with `start_in_standby`.
+    pub fn asks_for_standby(&self, cluster: uuid::Uuid) -> bool {
+        self.witnesses.iter().any(|member| member.asks_for_standby && member.may_be_of(cluster))
     }
 
     /// What Consul's living servers in the pool can do.
@@ -393,6 +406,7 @@ mod tests {
                 certificate_end: None,
                 program: Program::Tribune,
                 has_met_servers: false,
+                asks_for_standby: false,
                 name: name.clone(),
                 node_id,
                 address,

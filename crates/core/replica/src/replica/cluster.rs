@@ -77,19 +77,31 @@ fn is_young(replica: &ReplicaState) -> bool {
     roots.first().is_some_and(|root| is_young(root.not_before_s))
 }
 
-/// Puts a new cluster in standby if any of its servers has found others at work in the pool. It
-/// does not matter whether those still run: they have the data, and may come back.
+/// Puts a new cluster in standby if any of its servers has found others at work in the pool, or
+/// asks for that. It does not matter whether the others still run: they have the data, and may come
+/// back.
 pub(super) fn stand_by_if_new(replica: &mut ReplicaState) {
-    let tasks = &replica.leadership.tasks;
-    if replica.leads()
-        && tasks.state.duty.mode.is_none()
-        && tasks.pool.has_met_servers(replica.log.view().system().cluster_id)
-        && autopilot::level(replica) >= LEVEL_STANDBY
-        && (is_young(replica) || !has_user_data(replica.log.view(), None))
-    {
+    let (tasks, view) = (&replica.leadership.tasks, replica.log.view());
+    if !replica.leads() || tasks.state.duty.mode.is_some() {
+        return;
+    }
+    let cluster = view.system().cluster_id;
+    // In a young cluster, the entries may be those of `config_entries.bootstrap`.
+    let is_unused =
+        || !has_user_data(view, None) && (is_young(replica) || !has_entries_or_queries(view));
+    let is_due = match tasks.pool.has_met_servers(cluster) {
+        true => is_young(replica) || is_unused(),
+        false => tasks.pool.asks_for_standby(cluster) && is_unused(),
+    };
+    if is_due && autopilot::level(replica) >= LEVEL_STANDBY {
         let (leader, context) = replica.leader_context();
         leader.propose_own(context, vec![Command::System(SystemCommand::Mode(Mode::Withdrawn))]);
     }
+}
+
+fn has_entries_or_queries(view: &View) -> bool {
+    let queries = || view.body(&Query::Prepared(PreparedRead::List), &Rights::All);
+    view.entries().count() > 0 || matches!(queries(), Body::Prepared(Ok(rows)) if !rows.is_empty())
 }
 
 /// True if this server is alone in its cluster, and the pool has a lasting one of several servers.
@@ -117,14 +129,11 @@ fn has_user_data(view: &View, moving: Option<u64>) -> bool {
     };
     let moving = moving.and_then(|id| view.server(id)).map(|row| &row.name);
     let settings = view.answer(&Query::Autopilot, &Rights::All).body;
-    let queries = || view.body(&Query::Prepared(PreparedRead::List), &Rights::All);
     let mut gates = view.feature_gates().into_iter().flat_map(|policy| policy.gates.values());
     !view.kv().is_empty()
         || view.kv().oldest_tombstone().is_some()
         || view.acl().all().any(|row| !view.acl().is_built_in(row))
         || view.sessions().iter().next().is_some()
-        || view.entries().count() > 0
-        || matches!(queries(), Body::Prepared(Ok(rows)) if !rows.is_empty())
         || matches!(settings, Body::Autopilot(Some(row)) if row.modify_index > row.create_index)
         || gates.any(|gate| gate.source == GateSource::Operator)
         || catalog.all_nodes().any(|row| Some(&row.node) != moving && !is_own(&row.node))
