@@ -34,12 +34,12 @@ use super::{reply, sent};
 const TYPE_PEM: HeaderValue = HeaderValue::from_static("application/pem-certificate-chain");
 
 /// A client may send it back as it has read it.
-#[derive(Default, Deserialize)]
+#[derive(Default, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
-struct CaConfiguration {
+pub struct CaConfiguration {
     provider: String,
     /// Its keys depend on the provider.
-    config: Option<RawConfig>,
+    pub config: Option<RawConfig>,
     state: Opaque,
     force_without_cross_signing: bool,
     create_index: u64,

@@ -11,9 +11,7 @@ use serde::{Deserialize, Serialize};
 use tribune_api::connect::CaRoots;
 use tribune_api::schema::is_same_field;
 use tribune_http_api::HttpError;
-use tribune_http_endpoints::mesh::ca::StoredRoots;
-use tribune_mesh_model::codec::Opaque;
-use tribune_mesh_model::settings::RawConfig;
+use tribune_http_endpoints::mesh::ca::{CaConfiguration, StoredRoots};
 
 use crate::route::RouteRequest;
 use crate::table::{Method, method};
@@ -68,39 +66,33 @@ fn cluster_id(roots: &CaRoots) -> String {
     roots.trust_domain.trim_end_matches(".consul").to_owned()
 }
 
-#[derive(Default, Serialize, Deserialize)]
-#[serde(default, rename_all = "PascalCase")]
-struct Configuration {
+#[derive(Serialize)]
+struct ConfigurationReply {
     /// The HTTP API does not have it.
-    #[serde(rename = "ClusterID", skip_serializing_if = "String::is_empty")]
+    #[serde(rename = "ClusterID")]
     cluster_id: String,
-    provider: String,
-    config: Option<RawConfig>,
-    state: Opaque,
-    force_without_cross_signing: bool,
-    create_index: u64,
-    modify_index: u64,
+    #[serde(flatten)]
+    configuration: CaConfiguration,
 }
 
 async fn configuration(context: Context, (): ()) -> Result<Reply, RpcError> {
     let response = RouteRequest::new(&context, HttpMethod::GET, CONFIGURATION_ROUTE).send().await;
-    let mut configuration: Configuration = response.json()?;
+    let mut configuration: CaConfiguration = response.json()?;
     if let Some(config) = &mut configuration.config {
         config.retain(|key, _| !is_same_field(key, "PrivateKey"));
     }
-    configuration.cluster_id = cluster_id(&current_roots(&context).await?.1);
-    Reply::of(&configuration)
+    let cluster_id = cluster_id(&current_roots(&context).await?.1);
+    Reply::of(&ConfigurationReply { cluster_id, configuration })
 }
 
 #[derive(Default, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 struct ConfigureArguments {
-    config: Configuration,
+    config: CaConfiguration,
 }
 
 async fn configure(context: Context, arguments: ConfigureArguments) -> Result<Reply, RpcError> {
-    let sent = Configuration { cluster_id: String::new(), ..arguments.config };
-    let request = RouteRequest::new(&context, HttpMethod::PUT, CONFIGURATION_ROUTE).json(&sent)?;
-    request.send().await.check()?;
+    let request = RouteRequest::new(&context, HttpMethod::PUT, CONFIGURATION_ROUTE);
+    request.json(&arguments.config)?.send().await.check()?;
     Reply::of(&())
 }
