@@ -11,7 +11,7 @@ use tribune_base::Failure;
 use tribune_config::RuntimeConfig;
 use tribune_config::runtime::{ListenAddress, PortClaim};
 use tribune_gossip::{Tags, check_names};
-use tribune_membership::{self_registration, wan_pool};
+use tribune_membership::{pool_marks, self_registration, wan_pool};
 use tribune_server::{IDENTITY_FILE, Identity};
 use tribune_takeover::{Takeover, TakeoverError};
 
@@ -25,10 +25,14 @@ use crate::{bootstrap_entries, load_balancers};
 pub fn preflight(config: &RuntimeConfig) -> Result<Vec<String>, Failure> {
     tribune_auth::initial_file::try_initial_file(config)?;
     let mut warnings = Vec::from_iter(tribune_certificates::try_certificates(config)?);
+    warnings.extend(tribune_certificates::auto_encrypt::refused_names(config));
     warnings.extend(other_certificates(config)?);
     warnings.extend(bootstrap_entries::warnings(config));
     tribune_log::check_syslog_facility(&config.log)?;
     gossip_names(config)?;
+    if !tribune_takeover::has_taken_over(config) {
+        pool_marks::check_label(config)?;
+    }
     balancer_ports(config)?;
     written_paths(config)?;
     warnings.extend(consul_files(config)?);

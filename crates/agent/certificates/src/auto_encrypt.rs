@@ -47,9 +47,24 @@ pub struct AutoEncrypt {
     pub own: Arc<OwnCertificate>,
 }
 
+/// A warning if the servers will refuse this agent's request. Consul's servers sign such names.
+pub fn refused_names(config: &RuntimeConfig) -> Option<String> {
+    let names = config.security.certificate_names.iter();
+    let refused = Vec::from_iter(names.filter(|name| !built_in::may_be_of_client(name)));
+    (tribune_auth::agent_tokens::has_auto_encrypt(config) && !refused.is_empty()).then(|| {
+        format!(
+            "this agent will get no certificate, since the servers sign only plain DNS names \
+             without a wildcard or the label `server`: remove {refused:?} from auto_encrypt.dns_san"
+        )
+    })
+}
+
 impl AutoEncrypt {
     /// Never returns.
     pub async fn run(self) {
+        if let Some(why) = refused_names(&self.config) {
+            tracing::error!("{why}");
+        }
         let saved = self.file().and_then(|file| private_file::read(&file).ok()?);
         let saved = saved.and_then(|pem| parse(&pem)).filter(|(_, info)| {
             info.not_after_s > now_s() && built_in::is_of_node(info, &self.config.node.name)

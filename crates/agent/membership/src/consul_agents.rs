@@ -14,9 +14,11 @@ use tokio::time::{Instant, sleep, timeout};
 use tribune_base::task::spawn_blocking;
 use tribune_cluster::{Cluster, Read, Wait};
 use tribune_config::RuntimeConfig;
-use tribune_gossip::{MemberStatus, Members};
+use tribune_gossip::Members;
 use tribune_gossip_driver::{Gossip, Stopped};
-use tribune_replica::agents::{self, MET_SERVERS, ROLE, ROLE_CLIENT, SERVES_CONSUL, TRIBUNE_ROLE};
+use tribune_replica::agents::{
+    self, ASKS_FOR_STANDBY, MET_SERVERS, ROLE, ROLE_CLIENT, SERVES_CONSUL, TRIBUNE_ROLE,
+};
 use tribune_replica::clusters::{ClusterTag, OtherServers};
 use tribune_replica::consul_members::{Candidate, Census, Duty, Rivals, is_consul};
 use tribune_server::{NEW_LEADER_EVENT, Server};
@@ -41,6 +43,8 @@ const SPREAD_TIME: Duration = Duration::from_secs(1);
 const CONFIRMATIONS: usize = 3;
 /// The agents in `retry_join` answer within this time, if they run.
 const FIRST_JOIN_TIME: Duration = Duration::from_secs(1);
+/// A leader has put its cluster in standby within this time, if it ever does.
+const DECISION_TIME: Duration = Duration::from_secs(2);
 
 /// Changes the tags with which an agent starts in such a pool.
 pub(crate) fn hide(tags: &mut BTreeMap<String, String>, config: &RuntimeConfig) {
@@ -52,6 +56,9 @@ pub(crate) fn hide(tags: &mut BTreeMap<String, String>, config: &RuntimeConfig) 
     tags.insert(ROLE.to_owned(), ROLE_CLIENT.to_owned());
     if config.role.server && config.join.serves_consul_agents {
         tags.insert(SERVES_CONSUL.to_owned(), "1".to_owned());
+    }
+    if config.role.server && config.join.starts_in_standby {
+        tags.insert(ASKS_FOR_STANDBY.to_owned(), "1".to_owned());
     }
     if config.role.data_dir.as_ref().is_some_and(|dir| dir.join(MET_CONSUL).exists()) {
         tags.insert(MET_SERVERS.to_owned(), "1".to_owned());
@@ -72,6 +79,7 @@ pub async fn run_on_server(pool: Arc<LanPool>, server: Server, config: RuntimeCo
         tribune_server::await_current(&server).await;
         candidate
             .send_modify(|known| (known.mode, known.is_current) = (server.view().mode(), true));
+        stop_asking_for_standby(&pool, &server).await
     };
     let others = async {
         let returns = confirm_returns(gossip, &server, &config.node.datacenter);
@@ -115,18 +123,20 @@ async fn follow_pool(
         let began = Instant::now();
         // The members are complete before this is true.
         let is_complete = *knows_pool.borrow_and_update();
-        let candidate = *candidates.borrow_and_update();
+        let mut candidate = *candidates.borrow_and_update();
         let (census, others) = {
             let members = members.borrow_and_update();
             (Census::of(&members, datacenter), OtherServers::of(&members, datacenter, &pool.name))
         };
+        candidate.serves_consul_agents &=
+            candidate.mode.is_some() || !has_tag(pool, ASKS_FOR_STANDBY);
         let rest = began.elapsed() * REST_FACTOR;
         let duty = Duty { mode: candidate.mode, rivals: census.rivals };
         if pool.duty.send_if_modified(|known| std::mem::replace(known, duty) != duty) {
             log_duty(duty, &census);
         }
         server.set_rivals(duty.rivals);
-        let is_settled = duty.has_replaced_consul() && has_company(&members.borrow());
+        let is_settled = is_settled(duty, &members.borrow(), datacenter, &pool.name);
         pool.is_settled
             .send_if_modified(|known| std::mem::replace(known, is_settled) != is_settled);
         let is_undecided = candidate.mode.is_none() && others.were_met;
@@ -175,25 +185,40 @@ async fn note_other_servers(
         None if is_new && (others.lists_consul_server || !others.preferred.is_empty()) => true,
         None => return Ok(()),
     };
-    let is_tagged = pool
-        .members
-        .borrow()
-        .get(&*pool.name)
-        .is_some_and(|own| own.tags.get(MET_SERVERS).is_some());
-    if is_tagged == has_met {
+    if has_tag(pool, MET_SERVERS) == has_met {
         return Ok(());
     }
     // A server that meets another Tribune cluster may join it, and must not put that in standby.
-    let is_marked = has_met && others.lists_consul_server;
+    set_mark(pool, has_met && others.lists_consul_server).await;
+    pool.set_tags([(MET_SERVERS, has_met.then_some("1"))]).await
+}
+
+/// A cluster that is in use gets no mode, and the tags would keep its servers from offering
+/// themselves forever. The state of this server must be current.
+async fn stop_asking_for_standby(pool: &LanPool, server: &Server) -> Result<(), Stopped> {
+    let mut cluster = server.watch_cluster();
+    cluster.wait_for(|tag| matches!(tag, ClusterTag::Of(_))).await.map_err(|_| Stopped)?;
+    sleep(DECISION_TIME).await;
+    if !has_tag(pool, MET_SERVERS) && !has_tag(pool, ASKS_FOR_STANDBY) {
+        return Ok(());
+    }
+    set_mark(pool, false).await;
+    pool.set_tags([(MET_SERVERS, None), (ASKS_FOR_STANDBY, None)]).await
+}
+
+async fn set_mark(pool: &LanPool, has_met_consul: bool) {
     if let Some(dir) = pool.data_dir.clone()
         && let Ok(Err(error)) = spawn_blocking(move || {
-            pool_marks::set(&dir, MET_CONSUL, is_marked).map_err(|why| why.to_string())
+            pool_marks::set(&dir, MET_CONSUL, has_met_consul).map_err(|why| why.to_string())
         })
         .await
     {
         tracing::warn!(error, "cannot note whether this server has met Consul's: check the disk");
     }
-    pool.set_tags([(MET_SERVERS, has_met.then_some("1"))]).await
+}
+
+fn has_tag(pool: &LanPool, name: &str) -> bool {
+    pool.members.borrow().get(&*pool.name).is_some_and(|own| own.tags.get(name).is_some())
 }
 
 fn names_cluster(pool: &LanPool) -> bool {
@@ -203,9 +228,9 @@ fn names_cluster(pool: &LanPool) -> bool {
         .is_some_and(|own| ClusterTag::of(own).cluster().is_some())
 }
 
-/// True if a member other than this one is alive.
-fn has_company(members: &Members) -> bool {
-    members.values().filter(|member| member.status == MemberStatus::Alive).nth(1).is_some()
+/// True if this server has replaced Consul's, and another server of its cluster answers.
+fn is_settled(duty: Duty, members: &Members, datacenter: &str, own_name: &str) -> bool {
+    duty.has_replaced_consul() && agents::has_server(members, datacenter, own_name)
 }
 
 /// Runs `joins` only while this server needs them. After a move, `retry_join` may still name the

@@ -80,7 +80,7 @@ pub struct LanPool {
     /// The names of those that have.
     found: broadcast::Sender<NodeName>,
     duty: watch::Sender<Duty>,
-    /// True while this server has replaced Consul's, and knows another living member.
+    /// True while this server has replaced Consul's, and knows another living server.
     is_settled: watch::Sender<bool>,
     pub refused: refused_agents::RefusedAgents,
 }
@@ -577,7 +577,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_server_that_has_replaced_consul_joins_only_while_it_is_alone() {
+    async fn a_server_that_has_replaced_consul_joins_only_while_it_is_unsettled() {
         let (pool, ..) = start(12, "127.0.0.1").await;
         let attempts = watch::Sender::new(());
         let join = || {

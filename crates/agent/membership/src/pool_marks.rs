@@ -23,30 +23,43 @@ pub(crate) fn set(dir: &Path, mark: &str, is_set: bool) -> Result<(), Failure> {
     .map_err(|why| format!("cannot change {file:?}: {why}").into())
 }
 
+/// Notes at the start whether this agent has `serve_consul_agents`.
+///
 /// # Errors
-/// If `serve_consul_agents` has changed, and would silently take this agent out of its pool.
+/// As for [`check_label`], or if the disk fails.
 pub fn keep_label(config: &RuntimeConfig) -> Result<(), Failure> {
+    check_label(config)?;
+    let dir = config.role.data_dir.as_deref().filter(|_| !config.dev);
+    dir.map_or(Ok(()), |dir| set(dir, SHARES_POOL, config.join.serves_consul_agents))
+}
+
+/// # Errors
+/// If `serve_consul_agents` has changed, and would silently take this agent out of a pool.
+pub fn check_label(config: &RuntimeConfig) -> Result<(), Failure> {
     let Some(dir) = config.role.data_dir.as_deref().filter(|_| !config.dev) else { return Ok(()) };
     let serves = config.join.serves_consul_agents;
-    let knows_others = || known_agents::read(dir, LAN).is_ok_and(|known| !known.is_empty());
-    if serves != dir.join(SHARES_POOL).exists()
-        && !config.settings.is_set("gossip_label")
-        && knows_others()
+    let knows_others = || {
+        known_agents::read(dir, LAN).is_ok_and(|known| !known.is_empty())
+            || known_agents::read_servers(dir).is_ok_and(|known| !known.is_empty())
+    };
+    if serves == dir.join(SHARES_POOL).exists()
+        || config.settings.is_set("gossip_label")
+        || !knows_others()
     {
-        let advice = match serves {
-            true => {
-                "serve_consul_agents empties gossip_label, which would cut this agent off from the \
-                 others in its pool. To change the label, set gossip_label = \"\" on ALL servers \
-                 and client agents, and restart them together"
-            }
-            false => {
-                "without serve_consul_agents, gossip_label would change, which would cut this \
-                 agent off from the others in its pool: set gossip_label = \"\""
-            }
-        };
-        return Err(advice.to_owned().into());
+        return Ok(());
     }
-    set(dir, SHARES_POOL, serves)
+    let advice = match serves {
+        true => {
+            "serve_consul_agents empties gossip_label, which would cut this agent off from the \
+             others. To change the label, set gossip_label = \"\" on ALL servers and client \
+             agents, including those of other datacenters, and restart them together"
+        }
+        false => {
+            "without serve_consul_agents, gossip_label would change, which would cut this agent \
+             off from the others: set gossip_label = \"\""
+        }
+    };
+    Err(advice.to_owned().into())
 }
 
 #[cfg(test)]

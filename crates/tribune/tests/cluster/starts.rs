@@ -1,6 +1,7 @@
 //! How agents start: after a kill, without a server, and with the name of another agent. Also one
 //! whose data directory is removed.
 
+use std::path::Path;
 use std::time::{Duration, Instant};
 
 use tribune_testkit::{Agent, AgentCommand, Signal, wait_until_equal};
@@ -96,7 +97,11 @@ fn a_first_server_that_lost_its_disk_returns_as_a_member_with_its_service() {
     let mut others: Vec<_> = commands.iter().map(|one| one.spawn().expect("a server")).collect();
     others[0].first_write().expect("a write");
     let lost = server(&dir.path().join("lost")).arg("-node=lost");
-    let agent = lost.clone().config(r#"service { name = "metrics" }"#).start().expect("a server");
+    let own_data = r#"service { name = "metrics" }
+        config_entries { bootstrap = [{ kind = "service-defaults" name = "web" }] }"#;
+    let agent = lost.clone().config(own_data).start().expect("a server");
+    let has_entry = || Ok(agent.get("/v1/config/service-defaults/web").is_ok());
+    wait_until_equal("the entry", &true, has_entry).expect("in its own cluster");
     let has_service = |at: &Agent| Ok(get(at, "/v1/catalog/services").contains("metrics"));
     wait_until_equal("the service", &true, || has_service(&agent)).expect("in its own cluster");
     // The answer may come before the server has given way.
@@ -106,6 +111,56 @@ fn a_first_server_that_lost_its_disk_returns_as_a_member_with_its_service() {
     wait_until_equal("the key", &true, has_key).expect("the data of the cluster");
 }
 
+/// Whether the configuration is valid with the data directory `data`, and the complaints.
+fn validate(dir: &Path, hcl: &str) -> (bool, String) {
+    std::fs::write(dir.join("agent.hcl"), format!("data_dir = \"data\"\n{hcl}")).expect("a file");
+    let mut command = program(&["validate", "agent.hcl"]);
+    command.current_dir(dir).stderr(std::process::Stdio::piped());
+    let output = command.output().expect("it runs");
+    (output.status.success(), String::from_utf8(output.stderr).expect("text"))
+}
+
+#[test]
+fn validate_refuses_a_label_that_would_cut_off_other_datacenters() {
+    const SERVES: &str = "server = true bootstrap = true serve_consul_agents = true";
+    let dir = temp_dir();
+    let data = dir.path().join("data");
+    std::fs::create_dir(&data).unwrap();
+    assert!(validate(dir.path(), SERVES).0);
+    let known = r#"[{"name": "s1.dc2", "address": "127.0.7.1:8302", "tags": {}}]"#;
+    std::fs::write(data.join("known-wan-servers.json"), known).unwrap();
+    let (is_valid, said) = validate(dir.path(), SERVES);
+    assert!(!is_valid && said.contains("other datacenters"), "{said}");
+    assert!(validate(dir.path(), &format!("{SERVES} gossip_label = \"\"")).0);
+}
+
+#[test]
+fn validate_and_the_start_name_what_the_servers_will_not_sign() {
+    const ADVICE: &str = r#"remove ["*.example", "server.example"] from auto_encrypt.dns_san"#;
+    let dir = temp_dir();
+    let made = program(&["tls", "ca", "create"]).current_dir(dir.path()).output().unwrap();
+    assert!(made.status.success());
+    let hcl = r#"ca_file = "consul-agent-ca.pem"
+        auto_encrypt { tls = true dns_san = ["*.example", "web.example", "server.example"] }"#;
+    let (is_valid, said) = validate(dir.path(), hcl);
+    assert!(is_valid && said.contains(ADVICE), "{said}");
+    let client = AgentCommand::client(program_path(), "c1", &dir.path().join("data"), &[]);
+    let mut client = client.folder(dir.path()).config(hcl).spawn().unwrap();
+    client.process.wait_for_log("this agent will get no certificate").unwrap();
+}
+
+#[test]
+fn validate_warns_where_start_in_standby_has_no_effect() {
+    for (hcl, warns) in [
+        ("server = true", true),
+        ("serve_consul_agents = true", true),
+        ("server = true serve_consul_agents = true", false),
+    ] {
+        let (_, said) = validate(temp_dir().path(), &format!("start_in_standby = true {hcl}"));
+        assert_eq!(said.contains("start_in_standby has no effect"), warns, "{hcl}: {said}");
+    }
+}
+
 #[test]
 fn validate_refuses_what_would_stop_the_start() {
     let dir = temp_dir();
@@ -113,13 +168,8 @@ fn validate_refuses_what_would_stop_the_start() {
     write("file", "text");
     std::fs::create_dir(dir.path().join("directory")).unwrap();
     let audit = |path| format!(r#"audit {{ enabled = true sink "a" {{ path = "{path}" }} }}"#);
-    let validate = |hcl: &str| {
-        write("agent.hcl", &format!("server = true\nbootstrap = true\ndata_dir = \"data\"\n{hcl}"));
-        let mut command = program(&["validate", "agent.hcl"]);
-        let output =
-            command.current_dir(dir.path()).stderr(std::process::Stdio::piped()).output().unwrap();
-        (output.status.success(), String::from_utf8(output.stderr).unwrap())
-    };
+    let validate =
+        |hcl: &str| validate(dir.path(), &format!("server = true\nbootstrap = true\n{hcl}"));
     let balancer = r#"load_balancer { service = "web" listen = "127.0.0.1:1" allow_on_server = true
         cert_file = "file" key_file = "file" }"#;
     let checks = r#"enable_agent_tls_for_checks = true cert_file = "file" key_file = "file""#;

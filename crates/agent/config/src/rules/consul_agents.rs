@@ -5,6 +5,13 @@ use crate::runtime::RuntimeConfig;
 use crate::settings::Settings;
 
 pub(super) fn complete(config: &mut RuntimeConfig, settings: &Settings, findings: &mut Findings) {
+    let has_label = !config.join.serves_consul_agents && !config.join.label.is_empty();
+    if config.join.starts_in_standby && (has_label || !config.role.server) {
+        findings.warn(
+            "start_in_standby has no effect: it is for servers with serve_consul_agents or an \
+             empty gossip_label",
+        );
+    }
     if !config.join.serves_consul_agents {
         return;
     }

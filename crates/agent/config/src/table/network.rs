@@ -101,6 +101,8 @@ settings! { JoinConfig "The agents to join, and gossip."
         : "label of gossip messages; agents with another label are in another pool";
     serves_consul_agents "serve_consul_agents" Bool "false"
         : "serve Consul's client agents, and join their pool; a client agent only joins it";
+    starts_in_standby "start_in_standby" Bool "false"
+        : "server: a cluster that has no data and has never had a mode waits in standby";
     "encrypt" Secret "" flag("encrypt") used guards
         : "gossip encryption key: 16 or 32 bytes in base64";
     verifies_incoming "encrypt_verify_incoming" Bool "true" reload guards

@@ -320,6 +320,7 @@ mod tests {
         "performance.raft_multiplier",
         "gossip_label",
         "serve_consul_agents",
+        "start_in_standby",
         "limits.request_limits.mode",
     ];
 }

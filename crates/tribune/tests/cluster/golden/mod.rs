@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use anyhow::ensure;
 use serde_json::{Value, json};
 use tribune_testkit::http::{Answer, request};
-use tribune_testkit::{Agent, Signal, wait_until};
+use tribune_testkit::{Agent, Signal, wait_until, wait_until_equal};
 
 use crate::commands::output;
 use crate::{server, start, stop, temp_dir};
@@ -78,6 +78,17 @@ fn an_old_directory_keeps_its_tokens_and_history() {
         let agent = start(&server(copy.path()).config("acl { enabled = true }"));
         check_tokens_and_history(&agent);
     }
+}
+
+#[test]
+fn an_old_cluster_never_starts_in_standby_and_forgets_that_it_has_met_consul() {
+    let copy = temp_dir();
+    copy_tree(&sample(WITH_TOKENS), copy.path());
+    let mark = copy.path().join("met-consul-servers");
+    std::fs::write(&mark, "[]").expect("a file");
+    let agent = start(&server(copy.path()).config("gossip_label = \"\" start_in_standby = true"));
+    wait_until_equal("the mark", &false, || Ok(mark.exists())).expect("it goes");
+    agent.put("/v1/kv/later", "1").expect("a write");
 }
 
 #[test]

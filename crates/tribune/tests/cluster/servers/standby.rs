@@ -40,6 +40,37 @@ fn a_standby_outlasts_a_restart_and_a_client_agent_ends_it() {
 }
 
 #[test]
+fn start_in_standby_holds_a_new_cluster_back_only_until_it_is_told_to_serve() {
+    let dir = temp_dir();
+    let own_data = r#"service { name = "metrics" }
+        config_entries { bootstrap = [{ kind = "service-defaults" name = "web" }] }"#;
+    let command =
+        server(dir.path()).config(NO_LABEL).config("start_in_standby = true").config(own_data);
+    let first = command.start().expect("the server starts");
+    let refusal = format!("{:#}", first.put("/v1/kv/a", "1").expect_err("no write"));
+    assert!(refusal.contains("this cluster is in standby"), "{refusal}");
+    first.put(&format!("{MODE}?force"), r#"{"Mode":"serving"}"#).expect("a change");
+    stop(first);
+    stop(start(&command));
+}
+
+#[test]
+fn after_a_move_a_server_that_knows_only_client_agents_keeps_joining() {
+    let dir = temp_dir();
+    let client = |name: &str| {
+        AgentCommand::client(program_path(), name, &dir.path().join(name), &[]).config(NO_LABEL)
+    };
+    let (early, late) = (client("early"), client("late"));
+    let command = server(&dir.path().join("server")).config(NO_LABEL).join(&late);
+    let server = start(&command.clone().arg("-retry-interval=200ms"));
+    set_mode(&server, "standby");
+    let _early = early.join(&command).start().expect("the client agent starts");
+    let _late = late.spawn().expect("the client agent starts");
+    let has_late = || Ok(server.get("/v1/agent/members")?.contains(r#""late""#));
+    wait_until_equal("the late agent", &true, has_late).expect("in time");
+}
+
+#[test]
 fn a_withdrawn_cluster_answers_only_stale_reads_of_user_data() {
     let (dir, data) = (temp_dir(), temp_dir());
     let metrics = "telemetry { prometheus_retention_time = \"1m\" }";
