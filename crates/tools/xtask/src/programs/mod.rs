@@ -15,7 +15,7 @@ use clap::Args;
 pub use self::golang::{
     ENVIRONMENT as GO_ENVIRONMENT, command as go, fetch as fetch_go, run as run_go,
 };
-use self::suite::Suite;
+use self::suite::{Job, Suite};
 use crate::{isolate, parallel, workspace};
 
 #[derive(Args)]
@@ -51,17 +51,19 @@ pub fn run(options: &Options) -> Result<()> {
         ensure!(isolate::is_possible(), "the suites need namespaces: run them as root");
         Some(workspace::program_or(options.program.as_deref())?)
     };
-    let results = parallel::map(&suites, JOBS, |suite| {
-        let result = prepare_and_test(suite, tribune.as_deref());
+    let jobs = suites.iter().map(Suite::jobs).collect::<Result<Vec<_>>>()?;
+    let jobs: Vec<Job> = jobs.into_iter().flatten().collect();
+    let results = parallel::map(&jobs, JOBS, |job| {
+        let result = prepare_and_test(job, tribune.as_deref());
         match &result {
-            Ok(summary) => println!("{}: {summary}", suite.name),
-            Err(error) => println!("{}: FAILED: {error:#}", suite.name),
+            Ok(summary) => println!("{}: {summary}", job.name()),
+            Err(error) => println!("{}: FAILED: {error:#}", job.name()),
         }
         result
     });
-    let failed = suites.iter().zip(results).filter(|(_, result)| result.is_err());
-    let failed: Vec<&str> = failed.map(|(suite, _)| suite.name.as_str()).collect();
-    println!("{} passed, {} failed", suites.len() - failed.len(), failed.len());
+    let failed = jobs.iter().zip(results).filter(|(_, result)| result.is_err());
+    let failed: Vec<String> = failed.map(|(job, _)| job.name()).collect();
+    println!("{} passed, {} failed", jobs.len() - failed.len(), failed.len());
     ensure!(failed.is_empty(), "these suites failed: {}", failed.join(", "));
     Ok(())
 }
@@ -83,21 +85,21 @@ fn select(suites: &[Suite], patterns: &[String]) -> Result<Vec<Suite>> {
 }
 
 /// Returns a summary in one line. Without a program to test, it only prepares the suite.
-fn prepare_and_test(suite: &Suite, tribune: Option<&Path>) -> Result<String> {
+fn prepare_and_test(job: &Job, tribune: Option<&Path>) -> Result<String> {
     // Suites share installations, and installations share the caches of their packages.
     static PREPARING: Mutex<()> = Mutex::new(());
     let turn = PREPARING.lock();
     let started = Instant::now();
-    let path = suite.prepare()?;
+    let path = job.suite.prepare()?;
     let prepared = format!("prepared in {:.1} s", started.elapsed().as_secs_f64());
     drop(turn);
     match tribune {
-        Some(tribune) => Ok(format!("{}, {prepared}", suite.test(tribune, path)?)),
+        Some(tribune) => Ok(format!("{}, {prepared}", job.test(tribune, path)?)),
         None => Ok(prepared),
     }
 }
 
-/// The tests mostly wait, so this many suites run at a time.
+/// The tests mostly wait, so this many jobs run at a time.
 const JOBS: usize = 3;
 
 #[cfg(test)]
@@ -117,6 +119,15 @@ mod tests {
         assert_eq!(selected(&["cons"]).unwrap(), ["consul", "py-consul"]);
         assert_eq!(selected(&["py", "kit", "go-kit"]).unwrap(), ["go-kit", "py-consul"]);
         assert!(selected(&["consul", "typo"]).is_err());
+    }
+
+    #[test]
+    fn a_split_suite_has_a_job_for_each_module() {
+        let [whole, split] = ["vault", "migration"].map(|name| Suite { name: name.to_owned() });
+        let names = |suite: &Suite| Vec::from_iter(suite.jobs().unwrap().iter().map(Job::name));
+        assert_eq!(names(&whole), ["vault"]);
+        assert_eq!(names(&split).len(), split.summaries().unwrap().len());
+        assert!(names(&split).contains(&"migration/test_move.py".to_owned()));
     }
 
     #[test]

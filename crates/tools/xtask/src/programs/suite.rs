@@ -7,6 +7,7 @@
 //! - `go/`: a Go module, which becomes the program `go-client`
 //! - `pom.xml`: libraries for the `.java` files next to it
 //! - `prepare.sh`: anything else; it runs in an empty directory
+//! - `split.txt`: its test modules are slow, so each runs as a job of its own
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -22,6 +23,45 @@ pub struct Suite {
     pub name: String,
 }
 
+/// One run of pytest, with its own namespaces and time limit.
+pub struct Job {
+    pub suite: Suite,
+    /// None for all test modules.
+    module: Option<String>,
+}
+
+impl Job {
+    pub fn name(&self) -> String {
+        match &self.module {
+            Some(module) => format!("{}/{module}", self.suite.name),
+            None => self.suite.name.clone(),
+        }
+    }
+
+    /// Runs pytest in new namespaces, with the directories from `prepare` at the start of `PATH`.
+    /// Returns its summary.
+    pub fn test(&self, tribune: &Path, mut path: Vec<PathBuf>) -> Result<String> {
+        path.extend(env::split_paths(&env::var_os("PATH").unwrap_or_default()));
+        let (tests, log) = match &self.module {
+            Some(module) => (self.suite.source().join(module), format!("{module}.log")),
+            None => (self.suite.source(), "pytest.log".to_owned()),
+        };
+        let mut pytest = isolate::command("pytest", TIME_MAX);
+        pytest.args(["--quiet", "--maxfail=3", "--durations=10"]).arg(tests);
+        pytest.env("PATH", env::join_paths(path)?).env("TRIBUNE", tribune);
+        pytest.env("SUITE_PREPARED", self.suite.prepared());
+        // Without a cache, each Python process would compile even the standard library again.
+        pytest.env("PYTHONPYCACHEPREFIX", install::root().join("pycache"));
+        pytest.env_remove("PYTHONDONTWRITEBYTECODE");
+        let done = pytest.output().context("start pytest")?;
+        let printed = String::from_utf8_lossy(&done.stdout);
+        fs::write(self.suite.output().join(log), &*printed)?;
+        let errors = String::from_utf8_lossy(&done.stderr);
+        ensure!(done.status.success(), "pytest: {}\n{printed}{errors}", done.status);
+        Ok(printed.lines().last().unwrap_or_default().to_owned())
+    }
+}
+
 impl Suite {
     /// All suites, in the order of their names.
     pub fn all() -> Result<Vec<Self>> {
@@ -34,15 +74,21 @@ impl Suite {
 
     /// The first line of the docstring of each test module.
     pub fn summaries(&self) -> Result<Vec<String>> {
-        let names = file_names(&self.source())?;
-        let modules = names.iter().filter(|name| name.starts_with("test_"));
         let summary = |name: &String| {
             let text = fs::read_to_string(self.source().join(name))?;
             let line = text.lines().next().and_then(|line| line.strip_prefix("\"\"\""));
             let line = line.with_context(|| format!("{}/{name} has no docstring", self.name))?;
             Ok(line.trim_end_matches('"').to_owned())
         };
-        modules.map(summary).collect()
+        self.modules()?.iter().map(summary).collect()
+    }
+
+    pub fn jobs(&self) -> Result<Vec<Job>> {
+        let job = |module| Job { suite: self.clone(), module };
+        if !self.source().join("split.txt").exists() {
+            return Ok(vec![job(None)]);
+        }
+        Ok(self.modules()?.into_iter().map(Some).map(job).collect())
     }
 
     /// Installs what is missing, and returns the directories with the suite's programs.
@@ -76,23 +122,9 @@ impl Suite {
         Ok(path)
     }
 
-    /// Runs pytest in new namespaces, with the directories from `prepare` at the start of `PATH`.
-    /// Returns its summary.
-    pub fn test(&self, tribune: &Path, mut path: Vec<PathBuf>) -> Result<String> {
-        path.extend(env::split_paths(&env::var_os("PATH").unwrap_or_default()));
-        let mut pytest = isolate::command("pytest", TIME_MAX);
-        pytest.args(["--quiet", "--maxfail=3", "--durations=10"]).arg(self.source());
-        pytest.env("PATH", env::join_paths(path)?).env("TRIBUNE", tribune);
-        pytest.env("SUITE_PREPARED", self.prepared());
-        // Without a cache, each Python process would compile even the standard library again.
-        pytest.env("PYTHONPYCACHEPREFIX", install::root().join("pycache"));
-        pytest.env_remove("PYTHONDONTWRITEBYTECODE");
-        let done = pytest.output().context("start pytest")?;
-        let printed = String::from_utf8_lossy(&done.stdout);
-        fs::write(self.output().join("pytest.log"), &*printed)?;
-        let errors = String::from_utf8_lossy(&done.stderr);
-        ensure!(done.status.success(), "pytest: {}\n{printed}{errors}", done.status);
-        Ok(printed.lines().last().unwrap_or_default().to_owned())
+    fn modules(&self) -> Result<Vec<String>> {
+        let names = file_names(&self.source())?.into_iter();
+        Ok(names.filter(|name| name.starts_with("test_")).collect())
     }
 
     fn source(&self) -> PathBuf {
@@ -122,5 +154,5 @@ fn file_names(directory: &Path) -> Result<Vec<String>> {
     Ok(names)
 }
 
-/// The longest suite takes three minutes on an idle machine.
+/// The longest job takes about three minutes on an idle machine.
 const TIME_MAX: Duration = Duration::from_secs(1200);
