@@ -24,7 +24,7 @@ use tribune_state::backup::RowDecoder;
 pub use self::comparison::{Change, Comparison, Difference, Side};
 pub use self::consul::entries::{EntryRequest, put_entry};
 pub use self::consul::head::{Head, HeadInput};
-pub use self::consul::version::ConsulVersion;
+pub use self::consul::version::{ConsulVersion, VersionError};
 pub use self::consul::write::{
     Converted, convert as convert_for_consul, convert_in_memory as convert_for_consul_in_memory,
     losses as losses_for_consul,

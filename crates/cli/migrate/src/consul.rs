@@ -15,6 +15,7 @@ use tokio::time::timeout;
 use tribune_api::operator::keys::{KeyringChange, PoolKeyring};
 use tribune_cli_base::Failure;
 use tribune_client::{Client, Config, Error, raw};
+use tribune_replica::agents::is_own_tag;
 
 use crate::failed;
 
@@ -25,7 +26,6 @@ const SILENCE_MAX: Duration = Duration::from_secs(300);
 const KEYRING_ATTEMPTS_MAX: u32 = 5;
 const ALIVE: i64 = 1;
 const LEFT: i64 = 3;
-const OWN_TAG_PREFIX: &str = "tribune_";
 
 /// The answer of `agent/self`.
 #[derive(Clone, Debug, Default, Deserialize)]
@@ -52,6 +52,8 @@ pub(crate) struct Settings {
     pub acls_enabled: bool,
     pub data_dir: String,
     pub leave_on_term: bool,
+    #[serde(rename = "RetryJoinLAN")]
+    pub retry_join: Option<Vec<String>>,
     pub skip_leave_on_int: bool,
     pub use_streaming_backend: Option<bool>,
 }
@@ -94,7 +96,7 @@ impl Member {
 
     /// In Consul's own list of members, only Tribune's agents have such a tag.
     pub fn has_tribune_tag(&self) -> bool {
-        self.tags.keys().any(|tag| tag.starts_with(OWN_TAG_PREFIX))
+        self.tags.keys().any(|tag| is_own_tag(tag))
     }
 
     /// True if agents take it for a server.
@@ -110,6 +112,10 @@ impl Member {
 
     pub fn gossip_address(&self) -> Option<SocketAddr> {
         Some(SocketAddr::new(self.addr.parse().ok()?, self.port))
+    }
+
+    pub fn raft_address(&self) -> Option<SocketAddr> {
+        Some(SocketAddr::new(self.addr.parse().ok()?, self.tags.get("port")?.parse().ok()?))
     }
 }
 

@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 use std::io::{self, ErrorKind, IsTerminal};
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::process::Stdio;
 use std::time::{Duration, Instant};
 
@@ -58,6 +58,18 @@ pub(crate) enum Liveness {
 pub(crate) fn alive_in_pool(report: &ModeReport) -> Servers {
     let alive = report.consul_servers.iter().filter(|server| server.alive);
     alive.filter_map(|server| Some((server.name.clone(), server.address.parse().ok()?))).collect()
+}
+
+/// Those that have failed there, unless one of Tribune's has taken over the address.
+pub(crate) fn failed_in_pool(report: &ModeReport) -> Servers {
+    let failed = report.consul_servers.iter().filter(|server| !server.alive);
+    let failed =
+        failed.filter_map(|server| Some((server.name.clone(), server.address.parse().ok()?)));
+    failed.filter(|(_, address)| !is_tribune(report, *address)).collect()
+}
+
+pub(crate) fn is_tribune(report: &ModeReport, address: SocketAddr) -> bool {
+    report.servers.iter().any(|own| own.alive && own.address == address.to_string())
 }
 
 /// The operator vouches for those in `switched_off`, unless they answer.
@@ -179,6 +191,19 @@ impl Requests {
     }
 }
 
+#[derive(Debug, thiserror::Error)]
+#[error(
+    "Cannot reach the HTTP API of Consul's leader {name} ({reason}). Run this command on {name}, \
+     or open a tunnel with `ssh -N -L 18500:127.0.0.1:8500 {host}` and add \
+     -server-addr={name}=127.0.0.1:18500"
+)]
+pub(crate) struct Unreachable {
+    name: String,
+    host: IpAddr,
+    /// What the last address answered.
+    reason: String,
+}
+
 /// Finds the HTTP API of one of Consul's servers.
 pub(crate) struct Routes {
     /// The agent of `-http-addr`.
@@ -193,7 +218,7 @@ impl Routes {
     }
 
     /// A client whose agent has confirmed that it is that server.
-    pub async fn reach(&self, name: &str, raft: SocketAddr) -> Result<Client, Failure> {
+    pub async fn reach(&self, name: &str, raft: SocketAddr) -> Result<Client, Unreachable> {
         let entry = consul::address(&self.entry);
         let addresses = match self.given.get(name) {
             Some(address) => vec![address.clone()],
@@ -207,12 +232,7 @@ impl Routes {
                 Err(error) => reason = format!("{address}: {error}"),
             }
         }
-        Err(Failure::text(format!(
-            "Cannot reach the HTTP API of Consul's leader {name} ({reason}). Run this command on \
-             {name}, or open a tunnel with `ssh -N -L 18500:127.0.0.1:8500 {}` and add \
-             -server-addr={name}=127.0.0.1:18500",
-            raft.ip()
-        )))
+        Err(Unreachable { name: name.to_owned(), host: raft.ip(), reason })
     }
 
     async fn identify(&self, address: &str) -> Result<(Client, String), tribune_client::Error> {

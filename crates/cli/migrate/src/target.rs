@@ -54,6 +54,29 @@ impl Tribune {
         })
     }
 
+    /// Waits for a report that `can_believe` accepts, as it must if the server has a leader.
+    pub async fn believable_report(
+        &self,
+        can_believe: impl Fn(&ModeReport) -> bool,
+    ) -> Result<ModeReport, Failure> {
+        let began = Instant::now();
+        loop {
+            let report = self.report().await?;
+            if can_believe(&report) {
+                return Ok(report);
+            }
+            if began.elapsed() >= self.retry_time_max {
+                return Err(Failure::text(format!(
+                    "Tribune's server at {} knows no leader, so its mode may be out of date. Keep \
+                     Consul's servers running. Start all of Tribune's, or name another one with \
+                     -tribune-addr",
+                    consul::address(&self.client)
+                )));
+            }
+            sleep(RETRY_INTERVAL).await;
+        }
+    }
+
     /// `stopped` has the names of Consul's servers that are known to be stopped.
     pub async fn set(&self, mode: Mode, stopped: Vec<String>) -> Result<ModeReport, Failure> {
         let cannot = "Cannot change the mode of Tribune";

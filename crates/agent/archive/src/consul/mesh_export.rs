@@ -207,8 +207,17 @@ mod tests {
 
     #[test]
     fn a_version_needs_two_numbers_and_cannot_be_too_old() {
-        for text in ["", "1", "latest", "1.x", "1.7.14"] {
-            assert!(text.parse::<ConsulVersion>().is_err(), "{text}");
+        use crate::VersionError::{Malformed, TooOld};
+        for text in ["", "1", "latest", "1.x"] {
+            assert_eq!(text.parse::<ConsulVersion>(), Err(Malformed(text.to_owned())));
         }
+        assert_eq!("1.7.14".parse::<ConsulVersion>(), Err(TooOld(ConsulVersion::new(1, 7))));
+    }
+
+    #[test]
+    fn exports_are_left_out_for_the_beta_of_peering() {
+        let has_exports =
+            |minor| ConsulVersion::new(1, minor).has_kind(tribune_mesh_model::kind::EXPORTS);
+        assert_eq!([13, 14].map(has_exports), [false, true]);
     }
 }

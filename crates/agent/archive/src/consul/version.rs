@@ -1,13 +1,14 @@
 //! The version of Consul that an archive is written for, and what that version can hold.
 //!
-//! Source: Consul's release notes and configuration references; the entries that 1.8.7 sends.
+//! Source: the entries that 1.8.7 sends. No later version has been run: their numbers come from
+//! Consul's documentation, changelogs and security notices, unless a comment says otherwise.
 
 use std::fmt;
 use std::str::FromStr;
 
 use tribune_mesh_model::kind;
 
-/// A major and a minor version. Patch releases have the same records.
+/// A major and a minor version. It has a feature only if all of its patch releases do.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct ConsulVersion(u16, u16);
 
@@ -19,6 +20,7 @@ impl ConsulVersion {
     pub(super) const PEERS: ConsulVersion = ConsulVersion(1, 13);
     pub(super) const JWT: ConsulVersion = ConsulVersion(1, 16);
     pub(super) const TEMPLATED_POLICIES: ConsulVersion = ConsulVersion(1, 17);
+    /// They came with 1.20.1.
     pub(super) const LOOSE_HEADER_MATCHES: ConsulVersion = ConsulVersion(1, 21);
 
     pub const fn new(major: u16, minor: u16) -> ConsulVersion {
@@ -37,11 +39,13 @@ impl ConsulVersion {
             _ if FIELDS_OF_OLDEST.iter().any(|(known, _)| *known == kind) => Self::OLDEST,
             kind::INTENTIONS => Self::INTENTION_ENTRIES,
             kind::MESH => ConsulVersion(1, 10),
-            kind::EXPORTS => Self::PEERS,
+            // Peering was a beta in 1.13, and its exports named a peer by another field.
+            kind::EXPORTS => ConsulVersion(1, 14),
             "api-gateway" | "bound-api-gateway" | "http-route" | "tcp-route"
             | "inline-certificate" => ConsulVersion(1, 15),
             "jwt-provider" | "sameness-group" => Self::JWT,
             "file-system-certificate" => ConsulVersion(1, 19),
+            // Not from a source: any other kind is taken to be as new as the latest release.
             _ => ConsulVersion(2, 1),
         };
         self >= first
@@ -70,15 +74,24 @@ fn without_positions(path: &str) -> String {
     path.split('[').map(|part| part.split_once(']').map_or(part, |(_, rest)| rest)).collect()
 }
 
-impl FromStr for ConsulVersion {
-    type Err = String;
+/// Why no archive can be written for a version.
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+pub enum VersionError {
+    #[error("{0:?} is not a version of Consul, such as 1.21.4")]
+    Malformed(String),
+    #[error("Consul {0} is too old: use {oldest} or later", oldest = ConsulVersion::OLDEST)]
+    TooOld(ConsulVersion),
+}
 
-    fn from_str(text: &str) -> Result<ConsulVersion, String> {
+impl FromStr for ConsulVersion {
+    type Err = VersionError;
+
+    fn from_str(text: &str) -> Result<ConsulVersion, VersionError> {
         let Some(version) = ConsulVersion::of(text) else {
-            return Err(format!("{text:?} is not a version of Consul, such as 1.21.4"));
+            return Err(VersionError::Malformed(text.to_owned()));
         };
         if version < Self::OLDEST {
-            return Err(format!("Consul {version} is too old: use {} or later", Self::OLDEST));
+            return Err(VersionError::TooOld(version));
         }
         Ok(version)
     }

@@ -53,7 +53,9 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
         Some(_) if !is_for_consul => {
             return Err(Failure::with_usage("-consul-version needs -format=consul".to_owned()));
         }
-        Some(text) => text.parse::<ConsulVersion>().map_err(Failure::text)?,
+        Some(text) => {
+            text.parse::<ConsulVersion>().map_err(|why| Failure::text(why.to_string()))?
+        }
         None => ConsulVersion::NEWEST,
     };
     let path = file_name(console, flags)?;

@@ -4,7 +4,7 @@
 //! copy may be repeated while they are apart, and never afterwards.
 
 use serde::{Deserialize, Serialize};
-use tribune_api::operator::mode::Mode;
+use tribune_api::operator::mode::{Mode, ModeReport};
 
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Facts {
@@ -70,6 +70,12 @@ pub(super) fn next(facts: Facts, progress: Progress) -> Step {
         return Step::Copy;
     }
     if facts.mode == Mode::Withdrawn { Step::Join } else { Step::Withdraw }
+}
+
+/// A server without a leader may have missed the withdrawal, and Consul may have newer data.
+pub(super) fn can_believe(report: &ModeReport, progress: Progress) -> bool {
+    let is_before_copy = matches!(progress, Progress::Prepared | Progress::Pausing);
+    is_before_copy || report.has_leader || report.mode == Mode::Withdrawn
 }
 
 /// What is known of Consul's new servers.
@@ -140,6 +146,21 @@ mod tests {
             (Mode::Withdrawn, Contact::Joined, Progress::Undoing, false),
         ] {
             assert_eq!(can_undo(mode, contact, progress), expected, "{contact:?} {progress:?}");
+        }
+    }
+
+    #[test]
+    fn after_the_copy_only_a_withdrawal_is_believed_without_a_leader() {
+        for (mode, has_leader, progress, expected) in [
+            (Mode::Serving, false, Progress::Pausing, true),
+            (Mode::Serving, false, Progress::Copied, false),
+            (Mode::Standby, false, Progress::Copied, false),
+            (Mode::Serving, false, Progress::Undoing, false),
+            (Mode::Withdrawn, false, Progress::Copied, true),
+            (Mode::Serving, true, Progress::Copied, true),
+        ] {
+            let report = ModeReport { mode, has_leader, ..ModeReport::default() };
+            assert_eq!(can_believe(&report, progress), expected, "{report:?} {progress:?}");
         }
     }
 

@@ -67,7 +67,7 @@ pub(super) async fn run(
     consul: Client,
 ) -> Result<(), Failure> {
     console.line("Checking both clusters");
-    let report = tribune.report().await?;
+    let report = super::report(&tribune, journal.progress).await?;
     if report.mode == Mode::Serving {
         super::refuse_tribune_clients(&report)?;
     }
@@ -177,8 +177,8 @@ impl Driver {
     }
 
     async fn observe(&self) -> Result<Facts, Failure> {
-        let (report, is_copy_intact) =
-            tokio::try_join!(self.tribune.report(), self.is_copy_intact())?;
+        let report = super::report(&self.tribune, self.journal.progress);
+        let (report, is_copy_intact) = tokio::try_join!(report, self.is_copy_intact())?;
         Ok(Facts {
             mode: report.mode,
             is_apart: fresh::is_apart(&self.consul, &report).await?,

@@ -3,6 +3,7 @@
 //! Invariant: no token is written to their files. The first token of their empty cluster is used
 //! once, to add the operator's, and the restore removes it.
 
+use std::net::IpAddr;
 use std::time::{Duration, Instant};
 
 use serde::Deserialize;
@@ -17,7 +18,7 @@ use super::{JOURNAL, Journal};
 use crate::consul::{self, AgentInfo, Member};
 use crate::directory::Directory;
 use crate::plan::survey::NewToken;
-use crate::servers::{self, POLL_INTERVAL};
+use crate::servers::{self, Liveness, POLL_INTERVAL, Servers};
 use crate::{failed, listed};
 
 /// Whoever creates this key may restore. The restore removes it.
@@ -27,6 +28,29 @@ pub(super) async fn is_apart(consul: &Client, report: &ModeReport) -> Result<boo
     let members = consul::members(consul).await?;
     let is_foreign = |member: &Member| !member.is_server() || member.has_tribune_tag();
     Ok(!members.iter().any(is_foreign) && servers::alive_in_pool(report).is_empty())
+}
+
+/// The running servers that no `back` has adopted yet. They may refuse the operator's token, so it
+/// also looks where the old ones were.
+pub(super) async fn find(
+    consul: &Client,
+    directory: &Directory,
+    report: &ModeReport,
+    gossip_port: u16,
+) -> Result<Servers, Failure> {
+    let mut found = crate::run::old_servers(directory)?;
+    let members = consul::members(consul).await.unwrap_or_default();
+    let new = members.iter().filter(|member| member.is_server() && member.port == gossip_port);
+    let new = Servers::from_iter(
+        new.filter_map(|member| Some((member.name.clone(), member.raft_address()?))),
+    );
+    found.retain(|_, address| {
+        !servers::is_tribune(report, *address) && !new.values().any(|other| other == address)
+    });
+    found.extend(new);
+    let probed = servers::probe(&found, &[]).await;
+    found.retain(|name, _| probed.get(name) == Some(&Liveness::Running));
+    Ok(found)
 }
 
 /// Waits until the cluster is healthy, and accepts the operator's token.
@@ -126,12 +150,14 @@ pub(super) async fn adopt(
             return Err(Failure::text("Tribune has access control, but Consul's servers do not"));
         }
         let port = journal.gossip_port;
-        if consul::members(consul).await?.iter().any(|member| member.port != port) {
+        let members = consul::members(consul).await?;
+        if members.iter().any(|member| member.port != port) {
             return Err(Failure::text(format!(
                 "Consul's servers do not gossip on port {port}, so agents may find them. Stop \
                  them at once, and start them with the file from -prepare last"
             )));
         }
+        check_retry_join(&info, &members, port)?;
         let keys = match info.stats.is_gossip_encrypted() {
             true => consul::gossip_keys(consul).await?,
             false => Vec::new(),
@@ -153,6 +179,30 @@ pub(super) async fn adopt(
     let versions = members.iter().filter(|member| member.is_server());
     let oldest = versions.filter_map(|member| member.version().parse().ok()).min();
     oldest.ok_or_else(|| Failure::text("Consul's servers must run version 1.8 or later"))
+}
+
+/// Only the server of `-http-addr` is checked: the HTTP API of the others need not be reachable.
+fn check_retry_join(server: &AgentInfo, members: &[Member], port: u16) -> Result<(), Failure> {
+    let hosts = Vec::from_iter(members.iter().map(|member| member.addr.as_str()));
+    let entries = server.debug_config.retry_join.iter().flatten();
+    let outside = Vec::from_iter(entries.filter(|entry| may_reach_pool(entry, &hosts, port)));
+    if outside.is_empty() {
+        return Ok(());
+    }
+    Err(Failure::text(format!(
+        "The retry_join of {} names {}, so it may join the pool too early. Remove that from the \
+         configuration of all of Consul's servers, and restart them",
+        server.config.node_name,
+        listed(outside)
+    )))
+}
+
+/// For an entry without a port, Consul 1.8.7 uses its own, which no agent of the pool has.
+fn may_reach_pool(entry: &str, own_hosts: &[&str], own_port: u16) -> bool {
+    let Some((host, port)) = entry.rsplit_once(':') else { return false };
+    let has_other_port = port.parse::<u16>().is_ok_and(|port| port != own_port);
+    let is_bare_address = entry.parse::<IpAddr>().is_ok();
+    has_other_port && !is_bare_address && !own_hosts.contains(&host.trim_matches(['[', ']']))
 }
 
 async fn claim(consul: &Client, raft: &RaftConfiguration, id: &str) -> Result<(), Failure> {
@@ -188,4 +238,20 @@ async fn claim(consul: &Client, raft: &RaftConfiguration, id: &str) -> Result<()
         return Err(Failure::text("Another `migrate back` is using these servers of Consul"));
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_another_host_with_another_port_may_be_in_the_pool() {
+        let may_reach = |entry| may_reach_pool(entry, &["10.0.0.1", "fd00::1"], 8311);
+        for entry in ["10.0.0.9:8301", "[fd00::9]:8301", "consul.example:8301"] {
+            assert!(may_reach(entry), "{entry}");
+        }
+        for entry in ["10.0.0.9", "fd00::9", "10.0.0.9:8311", "10.0.0.1:8301", "[fd00::1]:8301"] {
+            assert!(!may_reach(entry), "{entry}");
+        }
+    }
 }

@@ -91,7 +91,7 @@ struct Journal {
     stopped_ms: u64,
     /// The first token of Consul's empty cluster, if this command has bootstrapped it.
     bootstrap_token: Option<String>,
-    /// Consul's servers, once they were found empty.
+    /// Consul's servers, once they were found empty, or by an undo.
     servers: Servers,
     /// Their Raft ids.
     server_ids: Vec<String>,
@@ -108,7 +108,8 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     let directory = Directory::open(flags)?;
     let journal = directory.load::<Journal>(JOURNAL)?;
     runtime()?.block_on(async {
-        let report = tribune.report().await?;
+        let progress = journal.as_ref().map(|journal| journal.progress).unwrap_or_default();
+        let report = report(&tribune, progress).await?;
         let has_returned =
             report.mode == Mode::Withdrawn && !servers::alive_in_pool(&report).is_empty();
         match journal {
@@ -133,6 +134,10 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
             )),
         }
     })
+}
+
+async fn report(tribune: &Tribune, progress: Progress) -> Result<ModeReport, Failure> {
+    tribune.believable_report(|report| decision::can_believe(report, progress)).await
 }
 
 /// Tribune's client agents cannot use Consul's servers.
@@ -266,9 +271,7 @@ fn show_next_steps(
         directory.path(EXTRA_FILE).display(),
         settings.ports.serf_lan
     ));
-    if settings.encrypt.is_none() {
-        console.line("Before step 3, remove all but Consul's servers from their retry_join.");
-    }
+    console.line("Before step 3, remove all but Consul's servers from their retry_join.");
     if tribune.debug_config.acls_enabled {
         console.line("Afterwards, repeat any `consul acl set-agent-token` on those servers.");
     }
@@ -295,7 +298,7 @@ async fn undo(
     tribune: &Tribune,
     consul: &Client,
 ) -> Result<(), Failure> {
-    let report = tribune.report().await?;
+    let report = report(tribune, journal.progress).await?;
     if report.mode != Mode::Serving && journal.progress == Progress::Prepared {
         return Err(Failure::text(Halt::NotServing.to_string()));
     }
@@ -317,12 +320,18 @@ async fn undo(
     if journal.progress == Progress::Copied {
         journal.progress = Progress::Undoing;
     }
+    if journal.server_ids.is_empty() {
+        journal.servers.extend(fresh::find(consul, directory, &report, journal.gossip_port).await?);
+    }
     // A server that had failed before they were found apart says nothing about them.
     let mut watched = journal.servers.clone();
     watched.retain(|name, _| report.consul_servers.iter().all(|known| known.name != *name));
     journal.servers.extend(servers::alive_in_pool(&report));
     directory.store(JOURNAL, &journal)?;
-    console.line("Stopping Consul's servers");
+    console.line(match journal.servers.is_empty() {
+        true => "Found no running Consul server. If you have started any, stop them yourself.",
+        false => "Stopping Consul's servers",
+    });
     let mut stops = Requests::new(flags.given("stop-command"), "stop");
     let (began, time_max) = (Instant::now(), crate::timeout(flags, stops.is_by_hand())?);
     let is_stopped = |_: &String, liveness| liveness == Liveness::Stopped;
@@ -331,7 +340,8 @@ async fn undo(
             .ask_for_rest(console, &journal.servers, flags.list("stopped"), is_stopped)
             .await?;
         // With the pool's key, any agent can draw them in until they have stopped.
-        let report = tribune.report().await?;
+        let report = self::report(tribune, journal.progress).await;
+        let report = report.inspect_err(|_| stops.cancel())?;
         check(&report, contact_in_pool(&report, &watched), journal.progress)
             .inspect_err(|_| stops.cancel())?;
         let Some(names) = running else { break };
@@ -341,7 +351,8 @@ async fn undo(
         }
         sleep(POLL_INTERVAL).await;
     }
-    tribune.set(Mode::Serving, journal.servers.keys().cloned().collect()).await?;
+    let stopped = journal.servers.keys().chain(flags.list("stopped"));
+    tribune.set(Mode::Serving, stopped.cloned().collect()).await?;
     directory.remove(JOURNAL)?;
     directory.remove(EXTRA_FILE)?;
     stops.finish(console).await;

@@ -335,7 +335,7 @@ mod tests {
         Survey {
             entry: from_value(json!({ "Config": { "Datacenter": "dc1", "NodeName": "c" } }))
                 .unwrap(),
-            leader: Err("no leader".to_owned()),
+            leader: Err(crate::plan::survey::LeaderError::NoLeader),
             raft: from_value(json!({ "Servers": [voter("a"), voter("b")] })).unwrap(),
             members: from_value(json!([member("a", "consul"), member("c", "node")])).unwrap(),
             datacenters: vec!["dc1".to_owned()],

@@ -130,6 +130,7 @@ fn settings(
     settings.extend([
         ("server", json!(true)),
         ("serve_consul_agents", json!(true)),
+        ("start_in_standby", json!(true)),
         ("datacenter", json!(survey.entry.config.datacenter)),
         ("node_name", json!(name)),
         ("bind_addr", json!(ip)),
@@ -228,7 +229,7 @@ mod tests {
         let server = json!({ "Addr": "10.0.0.1", "Port": 8301, "Tags": { "role": "consul" } });
         let survey = Survey {
             entry: from_value(json!({ "Config": { "Datacenter": "east" } })).unwrap(),
-            leader: Err(String::new()),
+            leader: Err(crate::plan::survey::LeaderError::NoLeader),
             raft: Default::default(),
             members: vec![from_value(server).unwrap()],
             datacenters: Vec::new(),
@@ -254,6 +255,7 @@ mod tests {
             "bind_addr": "10.0.0.9", "bootstrap_expect": 1, "client_addr": "127.0.0.1 10.0.0.9",
             "data_dir": "/d", "datacenter": "east", "encrypt": "current", "node_name": "t1",
             "retry_join": ["10.0.0.1:8301"], "serve_consul_agents": true, "server": true,
+            "start_in_standby": true,
             "tls": { "defaults": { "verify_incoming": true } }, "disable_kv_key_validation": true,
         });
         assert_eq!(serde_json::from_str::<Json>(&files["t1.json"]).unwrap(), expected);

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use serde_json::Value as Json;
 use tribune_cli_base::Failure;
 use tribune_config::table::{self, KeyType, Row};
-use tribune_config::value::{Data, Value};
+use tribune_config::value::{Data, Position, Value};
 use tribune_config::{Environment as _, Machine, hcl, json};
 
 use crate::failed;
@@ -17,6 +17,15 @@ pub(crate) struct OldConfig {
     values: BTreeMap<&'static str, Json>,
     /// The keys that Tribune does not know.
     pub unknown: BTreeSet<String>,
+}
+
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+pub(crate) enum ParseError {
+    /// The value is not shown, since it may be a secret.
+    #[error("invalid value at {0}")]
+    Value(Position),
+    #[error("{message}, at {position}")]
+    Syntax { message: String, position: Position },
 }
 
 impl OldConfig {
@@ -38,12 +47,12 @@ impl OldConfig {
         Ok(config)
     }
 
-    pub fn add(&mut self, text: &str) -> Result<(), String> {
+    pub fn add(&mut self, text: &str) -> Result<(), ParseError> {
         let is_json = text.trim_start().starts_with('{');
         let root = if is_json { json::parse(text) } else { hcl::parse(text) };
         let root = root.map_err(|error| match error.shows_value {
-            true => format!("invalid value at {}", error.position),
-            false => format!("{}, at {}", error.message, error.position),
+            true => ParseError::Value(error.position),
+            false => ParseError::Syntax { message: error.message, position: error.position },
         })?;
         self.add_block("", &root);
         Ok(())
@@ -102,4 +111,15 @@ fn files(path: &Path) -> std::io::Result<Vec<PathBuf>> {
     files.retain(|file| file.extension().is_some_and(|end| end == "hcl" || end == "json"));
     files.sort();
     Ok(files)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_syntax_error_has_its_line() {
+        let error = OldConfig::default().add("server = true\n}").unwrap_err();
+        assert!(matches!(error, ParseError::Syntax { position, .. } if position.line == 2));
+    }
 }

@@ -10,14 +10,13 @@ use tribune_state::acl::templates::MANAGEMENT_ID;
 
 use crate::consul::{self, AgentInfo, Member};
 use crate::failed;
-use crate::servers::Routes;
+use crate::servers::{Routes, Unreachable};
 
 #[derive(Debug)]
 pub(crate) struct Survey {
     /// The agent of `-http-addr`.
     pub entry: AgentInfo,
-    /// Or why it cannot be reached.
-    pub leader: Result<ReachedLeader, String>,
+    pub leader: Result<ReachedLeader, LeaderError>,
     pub raft: RaftConfiguration,
     pub members: Vec<Member>,
     pub datacenters: Vec<String>,
@@ -32,6 +31,18 @@ pub(crate) struct Survey {
 pub(crate) struct ReachedLeader {
     pub client: Client,
     pub info: AgentInfo,
+}
+
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum LeaderError {
+    #[error("Consul has no leader")]
+    NoLeader,
+    #[error("Consul's leader has the invalid address {0:?}")]
+    InvalidAddress(String),
+    #[error(transparent)]
+    Unreachable(#[from] Unreachable),
+    #[error("Cannot read /v1/agent/self from Consul's leader: {0}")]
+    Unreadable(#[from] tribune_client::Error),
 }
 
 /// The operator's token, without its secret.
@@ -99,7 +110,7 @@ impl Survey {
         }
         let raft = consul::read(client, "/v1/operator/raft/configuration").await?;
         let health = client.get("/v1/operator/autopilot/health").await;
-        let leader = reach_leader(routes, &raft).await.map_err(|why| why.text.unwrap_or_default());
+        let leader = reach_leader(routes, &raft).await;
         Ok(Survey {
             leader,
             raft,
@@ -119,7 +130,7 @@ impl Survey {
             _ if !self.entry.stats.is_gossip_encrypted() => Vec::new(),
             Ok(leader) => consul::gossip_keys(&leader.client).await?,
             Err(_) if self.entry.config.server => consul::gossip_keys(entry).await?,
-            Err(why) => return Err(Failure::text(why.clone())),
+            Err(why) => return Err(Failure::text(why.to_string())),
         };
         Ok(())
     }
@@ -134,10 +145,14 @@ impl Survey {
     }
 }
 
-async fn reach_leader(routes: &Routes, raft: &RaftConfiguration) -> Result<ReachedLeader, Failure> {
+async fn reach_leader(
+    routes: &Routes,
+    raft: &RaftConfiguration,
+) -> Result<ReachedLeader, LeaderError> {
     let leader = raft.servers.iter().find(|server| server.leader);
-    let leader = leader.ok_or_else(|| Failure::text("Consul has no leader"))?;
-    let address: SocketAddr = leader.address.parse().map_err(failed("The leader's address"))?;
+    let leader = leader.ok_or(LeaderError::NoLeader)?;
+    let address: SocketAddr =
+        leader.address.parse().map_err(|_| LeaderError::InvalidAddress(leader.address.clone()))?;
     let client = routes.reach(&leader.node, address).await?;
-    Ok(ReachedLeader { info: consul::read(&client, "/v1/agent/self").await?, client })
+    Ok(ReachedLeader { info: consul::get(&client, "/v1/agent/self").await?, client })
 }

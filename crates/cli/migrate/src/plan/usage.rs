@@ -8,6 +8,7 @@ use serde::de::IgnoredAny;
 use tribune_api::catalog::NodeService;
 use tribune_archive::Row;
 use tribune_cli_base::Failure;
+use tribune_http_endpoints::kv::key_complaint;
 use tribune_state::catalog::SERVER_SERVICE;
 
 use crate::failed;
@@ -20,7 +21,7 @@ pub(crate) struct Usage {
     pub unsupported: BTreeMap<&'static str, BTreeSet<String>>,
     /// The services and sessions of each node.
     pub by_node: BTreeMap<String, BTreeSet<String>>,
-    /// The keys that Tribune's validation would refuse to write.
+    /// The keys that Consul 1.8.7 accepts, but Tribune's validation would refuse to write.
     pub invalid_keys: Vec<String>,
 }
 
@@ -60,7 +61,7 @@ impl Usage {
             Row::Entry(row) if row.kind == "proxy-defaults" || row.kind == "service-defaults" => {
                 self.add_defaults(&format!("{} {}", row.kind, row.name), row.json.expose());
             }
-            Row::Key(row) if is_invalid(row.key()) => {
+            Row::Key(row) if key_complaint(row.key()).is_some() => {
                 self.invalid_keys.push(format!("{:?}", String::from_utf8_lossy(row.key())));
             }
             _ => {}
@@ -86,12 +87,6 @@ impl Usage {
     }
 }
 
-/// Consul 1.8.7 accepts these keys.
-fn is_invalid(key: &[u8]) -> bool {
-    let has_parent = key.split(|byte| *byte == b'/').any(|segment| segment == b"..");
-    has_parent || key.starts_with(b" ") || key.ends_with(b" ")
-}
-
 #[cfg(test)]
 mod tests {
     use std::sync::Arc;
@@ -112,11 +107,5 @@ mod tests {
         };
         usage.add(&Row::Service(Arc::new(ServiceRow::from(gateway))));
         assert_eq!(Vec::from_iter(usage.unsupported.values().flatten()), ["edge", "web", "web"]);
-    }
-
-    #[test]
-    fn keys_with_outer_spaces_or_parents_are_invalid() {
-        assert!([" a", "a ", "a/../b"].iter().all(|key| is_invalid(key.as_bytes())));
-        assert!(!is_invalid(b"a b/c..d"));
     }
 }

@@ -172,7 +172,9 @@ impl Driver {
             }
             Step::Serve => {
                 self.set_stage(Stage::Switching)?;
-                self.tribune.set(Mode::Serving, facts.with(Liveness::Stopped)).await.map(drop)
+                // The flag may name a server that had failed before the move.
+                let stopped = [facts.with(Liveness::Stopped), self.switched_off.clone()].concat();
+                self.tribune.set(Mode::Serving, stopped).await.map(drop)
             }
             Step::Done | Step::Wait(_) => Ok(()),
             Step::Halt(halt) => Err(Failure::text(halt.to_string())),

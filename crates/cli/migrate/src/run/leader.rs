@@ -55,7 +55,8 @@ impl Leader {
 
     async fn ask(&mut self, name: &str, servers: &Servers) -> Result<AgentInfo, Failure> {
         if let Some(address) = servers.get(name).filter(|_| self.client.is_none()) {
-            self.client = Some(self.routes.reach(name, *address).await?);
+            let client = self.routes.reach(name, *address).await;
+            self.client = Some(client.map_err(|why| Failure::text(why.to_string()))?);
             self.name = Some(name.to_owned());
         }
         consul::read(self.client()?, "/v1/agent/self").await

@@ -89,6 +89,11 @@ pub(crate) fn old_data_dir(directory: &Directory) -> Result<Option<String>, Fail
     Ok(journal.map(|journal| journal.data_dir).filter(|path| !path.is_empty()))
 }
 
+/// Consul's servers before the last move.
+pub(crate) fn old_servers(directory: &Directory) -> Result<Servers, Failure> {
+    Ok(directory.load::<Journal>(JOURNAL)?.unwrap_or_default().servers)
+}
+
 /// The gossip addresses that Consul's servers had before the last move.
 pub(crate) fn old_gossip_addresses(directory: &Directory) -> Result<Vec<SocketAddr>, Failure> {
     Ok(directory.load::<Journal>(JOURNAL)?.unwrap_or_default().gossip_addresses)
@@ -170,7 +175,7 @@ async fn check(
         return Err(Failure::text(NOT_IN_POOL));
     }
     let survey = Survey::read(routes).await?;
-    let leader = survey.leader.as_ref().map_err(|why| Failure::text(why.clone()))?;
+    let leader = survey.leader.as_ref().map_err(|why| Failure::text(why.to_string()))?;
     let in_raft = survey.raft.servers.iter().map(|server| &server.node);
     if let Some(name) = in_raft.into_iter().find(|name| !servers.contains_key(*name)) {
         return Err(Failure::text(Halt::UnknownVoter(name.clone()).to_string()));
@@ -185,6 +190,7 @@ async fn check(
             listed(probed.keys())
         )));
     }
+    check_failed_servers(&report, flags.list("stopped")).await?;
     consul::allow_snapshot(&leader.client).await;
     let archive = consul::snapshot(&leader.client, true).await?;
     let mut found = findings::of_cluster(&survey);
@@ -212,6 +218,18 @@ async fn check(
             .collect(),
         ..Journal::default()
     })
+}
+
+/// Tribune refuses to serve while one of them may run, and that must not show only in the gap.
+async fn check_failed_servers(report: &ModeReport, switched_off: &[String]) -> Result<(), Failure> {
+    let mut probed = servers::probe(&servers::failed_in_pool(report), switched_off).await;
+    probed.retain(|_, liveness| *liveness != Liveness::Stopped);
+    let Some(first) = probed.keys().next() else { return Ok(()) };
+    Err(Failure::text(format!(
+        "Nothing was changed. These servers of Consul have failed in the gossip pool, but may \
+         still run: {}. Stop them. If a machine is off, name it, as in -stopped={first}",
+        listed(probed.keys())
+    )))
 }
 
 async fn undo(

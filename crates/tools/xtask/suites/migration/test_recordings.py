@@ -8,10 +8,10 @@ from contextlib import contextmanager
 from pathlib import Path
 
 import pytest
-from differences import CONSEQUENCE, EQUAL, explain
 from fleet import Fleet, wait_until_registered
 from node import Program
-from replay import TRANSCRIPTS, Exchange, Outcome, Player, read_exchanges
+from recordings.differences import CONSEQUENCE, EQUAL, explain
+from recordings.replay import TRANSCRIPTS, Exchange, Outcome, Player, read_exchanges
 
 from harness import Api, Sandbox, eventually
 from harness.agent import MANAGEMENT_TOKEN

@@ -8,7 +8,7 @@ import re
 from collections.abc import Iterable, Iterator
 from typing import Any
 
-from replay import Exchange, Outcome
+from recordings.replay import Exchange, Outcome
 
 EQUAL = "equal"
 WORDING = "both refuse, and Tribune uses the words of the recording"

@@ -1,0 +1,75 @@
+"""Lost machines and wrong settings. Each test continues where the last one ended."""
+
+from collections.abc import Iterator
+
+import pytest
+from fleet import leader, running_fleet
+from node import Program
+
+from harness import DEADLINE_SECONDS, Sandbox, eventually
+from migration import PAGE, Migration
+
+
+@pytest.fixture(scope="module")
+def migration(sandbox: Sandbox) -> Iterator[Migration]:
+    with running_fleet(sandbox, Program.CONSUL, servers=3, clients=1, is_secure=False) as fleet:
+        migration = Migration(fleet)
+        migration.start_tribune_servers()
+        yield migration
+
+
+def test_an_unreachable_old_server_is_named_before_the_gap(migration: Migration) -> None:
+    first, *others = migration.consul_servers
+    leading = leader(migration.consul_servers)
+    lost = next(server for server in others if server is not leading)
+    autopilot = "/v1/operator/autopilot/configuration"
+    first.api.put(autopilot, {**first.api.get(autopilot), "CleanupDeadServers": False})
+    lost.kill()
+    route = ("table", "local", "unreachable", f"{lost.host}/32")
+    migration.fleet.sandbox.run("ip", "route", "add", *route)
+    for witness in (leading, migration.tribune_servers[0]):
+        eventually(
+            lambda node=witness: lost.name not in node.live_members(),
+            "gossip to notice",
+            timeout=2 * DEADLINE_SECONDS,
+        )
+    first.run("operator", "raft", "remove-peer", f"-address={lost.host}:8300")
+    health = "/v1/operator/autopilot/health"
+    eventually(lambda: len(first.api.get(health)["Servers"]) == 2, "two healthy servers")
+
+    assert f"-stopped={lost.name}" in migration.refusal(PAGE.block("run"))
+    assert first.api.put("/v1/kv/kept", b"")
+    migration.move(f"-stopped={lost.name}")
+    eventually(lambda: migration.fleet.clients[0].api.get("/v1/kv/kept"), "a read")
+    migration.fleet.sandbox.run("ip", "route", "del", *route)
+
+
+def test_a_retry_join_that_leads_outside_is_refused(migration: Migration) -> None:
+    # No agent runs there at the moment.
+    outside = f"{migration.fleet.new_node(Program.CONSUL, 'absent').host}:8301"
+    migration.consul_servers[0].configure("join.json", {"retry_join": [outside]})
+    migration.start_empty_consul_servers()
+    assert f"names {outside}" in migration.refusal(PAGE.block("back"))
+    migration.consul_servers[0].configure("join.json", {})
+
+
+def test_an_undo_stops_servers_that_were_never_adopted(migration: Migration) -> None:
+    migration.undo_way_back()
+    for server in migration.consul_servers:
+        eventually(lambda node=server: not node.is_running(), f"{server} to stop")
+
+
+def test_a_server_that_missed_the_way_back_is_not_believed(migration: Migration) -> None:
+    missing, *others = migration.tribune_servers
+    migration.start_empty_consul_servers()
+    missing.kill()
+    eventually(lambda: others[0].api.put("/v1/kv/new", b""), "a write")
+    back = PAGE.block("back").rstrip()
+    migration.kill_at(f"{back} -tribune-addr={others[0].host}:8500", "Joining")
+    for server in others:
+        server.kill()
+    missing.start()
+    assert eventually(lambda: missing.api.get("/v1/operator/mode"), "the mode")["Mode"] == "serving"
+
+    for flags in ("", "-undo", "-undo -force"):
+        assert "knows no leader" in migration.refusal(f"{back} {flags}")
