@@ -97,8 +97,8 @@ function ofMove({ Kind, Severity, Node = '', Nodes }) {
     case 'standby':
       return {
         what: t('This cluster is in standby, and accepts no writes.'),
-        why: Severity === 'critical' ? t('None of Consul’s servers is alive.') : living,
-        next: t('Finish the move with tribune migrate, or start the old servers again.'),
+        why: Severity === 'critical' ? t('The gossip pool has no living Consul server.') : living,
+        next: t('If a move is under way, finish or undo it with tribune migrate run or back.'),
         href,
       };
     case 'consul-servers':

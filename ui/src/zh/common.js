@@ -134,9 +134,9 @@ export default {
   'These servers of Consul are alive: {names}.': '这些 Consul 服务器仍在运行：{names}。',
   'Consul’s servers are in the gossip pool.': 'gossip 池中有 Consul 服务器。',
   'This cluster is in standby, and accepts no writes.': '此集群处于待命状态，不接受写入。',
-  'None of Consul’s servers is alive.': '没有仍在运行的 Consul 服务器。',
-  'Finish the move with tribune migrate, or start the old servers again.':
-    '请用 tribune migrate 完成迁移，或重新启动旧服务器。',
+  'The gossip pool has no living Consul server.': 'gossip 池中没有仍在运行的 Consul 服务器。',
+  'If a move is under way, finish or undo it with tribune migrate run or back.':
+    '如果迁移正在进行，请用 tribune migrate run 或 back 完成或撤销。',
   'Agents may choose them. Writes fail while they could elect a leader.':
     'agent 可能会选用它们。只要它们能选出 leader，写入就会失败。',
   'Stop them, and keep them from starting again.': '请停止它们，并防止其再次启动。',

@@ -35,7 +35,7 @@ pub(crate) fn find(facts: &Facts, viewer: Viewer<'_>) -> Vec<Finding> {
 fn standby(consul: &ConsulFacts, viewer: Viewer<'_>) -> Finding {
     if consul.living_servers.is_empty() {
         return Finding::critical(ProblemKind::Standby, "").because(
-            "a move from Consul or back has begun, and none of Consul's servers is alive",
+            "a move from Consul or back has begun, and the gossip pool has no living Consul server",
         );
     }
     naming_servers(Finding::warning(ProblemKind::Standby, ""), consul, viewer, "")
@@ -47,7 +47,7 @@ fn other_cluster(consul: &ConsulFacts) -> Finding {
     let names = first_names(&finding.nodes);
     finding.because(&format!(
         "they use another cluster in this gossip pool ({names}), so first make the servers of one \
-         of the two clusters leave it"
+         of the two clusters leave it: stop them, and run `tribune force-leave` for each"
     ))
 }
 

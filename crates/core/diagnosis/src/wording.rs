@@ -85,7 +85,7 @@ pub(crate) fn next_step(kind: ProblemKind) -> &'static str {
     match kind {
         NoServers => "Check the servers, the firewall and TLS. SIGHUP reloads without servers.",
         NoLeader => "Start the servers that have failed, or repair the links to them.",
-        Standby => "Finish the move with tribune migrate, or start the old servers again.",
+        Standby => "If a move is under way, finish or undo it with tribune migrate run or back.",
         ConsulServers => "Stop them, and keep them from starting again.",
         ConsulAgentsUnserved => "Set serve_consul_agents on every server, and the mode to serving.",
         ConsulAgentStreams => "Set use_streaming_backend = false on Consul's agents.",
