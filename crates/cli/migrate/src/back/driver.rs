@@ -82,6 +82,9 @@ pub(super) async fn run(
         Mode::Serving => failure,
         Mode::Standby | Mode::Withdrawn => incomplete(failure),
     })?;
+    if report.mode == Mode::Serving && !flags.bool("force") {
+        fresh::check_gossip_port(&journal).await?;
+    }
     let members = consul::members(&tribune.client).await?;
     let alive = members.iter().filter(|member| member.is_alive());
     let mut driver = Driver {
@@ -278,16 +281,17 @@ impl Driver {
         console.line("Cleaning up");
         self.remove_tribune_peers().await?;
         self.list_servers().await?;
-        self.directory.remove(JOURNAL)?;
-        if !self.await_servers_alive().await? {
-            console.error(&format!(
-                "Consul does not list all of its servers as alive. Run `consul join {}` on each \
-                 of them, and check `consul members`",
-                self.agents.first().map(SocketAddr::to_string).unwrap_or_default()
-            ));
-        }
-        console.line("Consul's servers serve the datacenter. You can stop Tribune's servers.");
         let port = self.journal.gossip_port;
+        if !self.await_servers_alive().await? {
+            return Err(Failure::text(format!(
+                "Consul does not list all of its servers as alive, so agents may not find them. \
+                 Let all agents reach their port {port}, by TCP and UDP. If it is open, run \
+                 `consul join {}` on each of those servers",
+                self.agents.first().map(SocketAddr::to_string).unwrap_or_default()
+            )));
+        }
+        self.directory.remove(JOURNAL)?;
+        console.line("Consul's servers serve the datacenter. You can stop Tribune's servers.");
         console
             .line(&format!("Add Consul's servers to each agent's retry_join, as ADDRESS:{port}."));
         Ok(())

@@ -55,12 +55,13 @@ If it is interrupted, run it again to continue, or add -undo.
         directory::FLAG,
         Flag::bool(
             "force",
-            "With -undo: go on although Consul may have accepted writes, which are lost.",
+            "Go on although this machine cannot reach the new gossip port. With -undo: although \
+             Consul may have accepted writes, which are lost.",
         ),
         Flag::text(
             "gossip-port",
-            "With -prepare: a new gossip port for Consul's servers, which no \
-             retry_join names; 8311 by default.",
+            "With -prepare: a new gossip port for Consul's servers, which no retry_join names, and \
+             which they keep for good; by default the first from 8311 that no agent has or had.",
         ),
         Flag::bool("prepare", "Only write the file for Consul's servers."),
         servers::STOP_FLAG,

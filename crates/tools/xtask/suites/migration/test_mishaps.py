@@ -73,3 +73,22 @@ def test_a_server_that_missed_the_way_back_is_not_believed(migration: Migration)
 
     for flags in ("", "-undo", "-undo -force"):
         assert "knows no leader" in migration.refusal(f"{back} {flags}")
+
+
+def test_a_closed_gossip_port_is_named_before_the_gap(sandbox: Sandbox) -> None:
+    with running_fleet(sandbox, Program.CONSUL, servers=3, clients=1, is_secure=False) as fleet:
+        migration = Migration(fleet)
+        migration.start_tribune_servers()
+        migration.move()
+        migration.start_empty_consul_servers()
+        # Rules must come before the one that delivers to local addresses.
+        sandbox.run("ip", "rule", "add", "priority", "9", "table", "local")
+        sandbox.run("ip", "rule", "del", "priority", "0")
+        rule = ("priority", "1", "ipproto", "tcp", "dport", "8311", "prohibit")
+        sandbox.run("ip", "rule", "add", *rule)
+        assert "Cannot connect to port 8311" in migration.refusal(PAGE.block("back"))
+        assert fleet.servers[0].api.put("/v1/kv/kept", b"")
+
+        sandbox.run("ip", "rule", "del", *rule)
+        migration.go_back()
+        eventually(lambda: fleet.clients[0].api.get("/v1/kv/kept"), "a read")
