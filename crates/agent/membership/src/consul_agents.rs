@@ -11,7 +11,6 @@ use std::time::Duration;
 
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
-use tribune_base::task::spawn_blocking;
 use tribune_cluster::{Cluster, Read, Wait};
 use tribune_config::RuntimeConfig;
 use tribune_gossip::Members;
@@ -27,6 +26,7 @@ use tribune_state::{Caller, Index, Source, query};
 
 use crate::joining::join_one;
 use crate::pool_marks::{self, MET_CONSUL};
+use crate::stepping_back::SteppingBack;
 use crate::{LanPool, refused_agents};
 
 /// After this time, another member is asked for its state.
@@ -119,6 +119,7 @@ async fn follow_pool(
 ) -> Result<(), Stopped> {
     let (mut members, mut knows_pool) = (gossip.watch(), gossip.knows_pool());
     let (mut is_offered, mut has_exchanged, mut attempts) = (false, false, 0);
+    let mut stepping_back = SteppingBack::recall(pool);
     loop {
         let began = Instant::now();
         // The members are complete before this is true.
@@ -142,7 +143,8 @@ async fn follow_pool(
         let is_undecided = candidate.mode.is_none() && others.were_met;
         // Until its tags name its cluster, it cannot tell its own servers from others.
         let awaits_tag = candidate.is_current && !is_offered && !names_cluster(pool);
-        let is_free = others.preferred.is_empty() && !is_undecided && !awaits_tag;
+        let is_back = stepping_back.update(pool, !others.preferred.is_empty(), is_complete).await;
+        let is_free = !is_back && !is_undecided && !awaits_tag;
         let offers = is_free && candidate.offers_itself(&census);
         // A cluster with a mode has met Consul's servers. Any other may be joining them just now.
         let is_sure = has_exchanged || (candidate.mode.is_some() && is_complete);
@@ -189,7 +191,7 @@ async fn note_other_servers(
         return Ok(());
     }
     // A server that meets another Tribune cluster may join it, and must not put that in standby.
-    set_mark(pool, has_met && others.lists_consul_server).await;
+    pool_marks::note(pool, MET_CONSUL, has_met && others.lists_consul_server).await;
     pool.set_tags([(MET_SERVERS, has_met.then_some("1"))]).await
 }
 
@@ -202,19 +204,8 @@ async fn stop_asking_for_standby(pool: &LanPool, server: &Server) -> Result<(), 
     if !has_tag(pool, MET_SERVERS) && !has_tag(pool, ASKS_FOR_STANDBY) {
         return Ok(());
     }
-    set_mark(pool, false).await;
+    pool_marks::note(pool, MET_CONSUL, false).await;
     pool.set_tags([(MET_SERVERS, None), (ASKS_FOR_STANDBY, None)]).await
-}
-
-async fn set_mark(pool: &LanPool, has_met_consul: bool) {
-    if let Some(dir) = pool.data_dir.clone()
-        && let Ok(Err(error)) = spawn_blocking(move || {
-            pool_marks::set(&dir, MET_CONSUL, has_met_consul).map_err(|why| why.to_string())
-        })
-        .await
-    {
-        tracing::warn!(error, "cannot note whether this server has met Consul's: check the disk");
-    }
 }
 
 fn has_tag(pool: &LanPool, name: &str) -> bool {

@@ -14,6 +14,7 @@ pub mod pool_marks;
 pub mod refused_agents;
 mod removed_datacenters;
 pub mod self_registration;
+mod stepping_back;
 mod wan_clusters;
 pub mod wan_pool;
 

@@ -4,16 +4,31 @@
 use std::path::Path;
 
 use tribune_base::Failure;
+use tribune_base::task::spawn_blocking;
 use tribune_config::RuntimeConfig;
 use tribune_gossip_driver::known_agents::{self, LAN};
 
+use crate::LanPool;
+
 /// This server saw Consul's servers before its cluster had any data.
 pub(crate) const MET_CONSUL: &str = "met-consul-servers";
+/// This server has left Consul's agents to another Tribune cluster.
+pub(crate) const STEPPED_BACK: &str = "stepped-back";
 /// The last start had `serve_consul_agents`, and so no label.
 const SHARES_POOL: &str = "shares-pool-with-consul";
 
+/// Changes a mark while the agent runs. A failure only costs the memory after a restart.
+pub(crate) async fn note(pool: &LanPool, mark: &'static str, is_set: bool) {
+    if let Some(dir) = pool.data_dir.clone()
+        && let Ok(Err(error)) =
+            spawn_blocking(move || set(&dir, mark, is_set).map_err(|why| why.to_string())).await
+    {
+        tracing::warn!(error, "cannot note what this server has seen in its pool: check the disk");
+    }
+}
+
 /// Creates or removes a mark.
-pub(crate) fn set(dir: &Path, mark: &str, is_set: bool) -> Result<(), Failure> {
+fn set(dir: &Path, mark: &str, is_set: bool) -> Result<(), Failure> {
     let file = dir.join(mark);
     match (is_set, file.exists()) {
         (true, false) => known_agents::write::<()>(dir, mark, &[]).map_err(|why| why.to_string()),

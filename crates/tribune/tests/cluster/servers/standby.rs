@@ -71,6 +71,42 @@ fn after_a_move_a_server_that_knows_only_client_agents_keeps_joining() {
 }
 
 #[test]
+fn a_cluster_that_has_stepped_back_stays_back_until_the_other_has_left() {
+    let dir = temp_dir();
+    let named = |name: &str| {
+        let command = server(&dir.path().join(name)).arg(format!("-node={name}"));
+        command.config("serve_consul_agents = true")
+    };
+    let offers = |agent: &Agent, name: &str| -> anyhow::Result<bool> {
+        let report: Value = serde_json::from_str(&agent.get(MODE)?)?;
+        let mut servers = report["Servers"].as_array().into_iter().flatten();
+        Ok(servers.any(|server| server["Name"] == name && server["Offered"] == true))
+    };
+    let command = named("real");
+    let real = start(&command);
+    let mut stray = start(&named("stray"));
+    set_mode(&real, "standby");
+    let join = stray.put(&format!("/v1/agent/join/{}", command.gossip()), "");
+    join.expect_err("they share a pool now, but not a cluster");
+    stray.process.wait_for_log("leaves Consul's agents to another cluster").expect("in time");
+    set_mode(&stray, "standby");
+    assert!(dir.path().join("stray/stepped-back").exists());
+
+    // The real cluster no longer offers itself, as during a restart.
+    set_mode(&real, "withdrawn");
+    wait_until_equal("its offer", &false, || offers(&real, "real")).expect("in time");
+    std::thread::sleep(std::time::Duration::from_secs(2));
+    assert!(!offers(&stray, "stray").expect("a report"));
+
+    drop(real);
+    let is_removed = || {
+        stray.put("/v1/agent/force-leave/real", "")?;
+        offers(&stray, "stray")
+    };
+    wait_until_equal("its offer", &true, is_removed).expect("in time");
+}
+
+#[test]
 fn a_withdrawn_cluster_answers_only_stale_reads_of_user_data() {
     let (dir, data) = (temp_dir(), temp_dir());
     let metrics = "telemetry { prometheus_retention_time = \"1m\" }";
