@@ -119,7 +119,7 @@ async fn follow_pool(
 ) -> Result<(), Stopped> {
     let (mut members, mut knows_pool) = (gossip.watch(), gossip.knows_pool());
     let (mut is_offered, mut has_exchanged, mut attempts) = (false, false, 0);
-    let mut stepping_back = SteppingBack::recall(pool);
+    let mut stepping_back = SteppingBack::recall(pool.data_dir.as_deref(), &pool.name);
     loop {
         let began = Instant::now();
         // The members are complete before this is true.
@@ -143,7 +143,7 @@ async fn follow_pool(
         let is_undecided = candidate.mode.is_none() && others.were_met;
         // Until its tags name its cluster, it cannot tell its own servers from others.
         let awaits_tag = candidate.is_current && !is_offered && !names_cluster(pool);
-        let is_back = stepping_back.update(pool, !others.preferred.is_empty(), is_complete).await;
+        let is_back = stepping_back.update(&members, &others, is_complete).await;
         let is_free = !is_back && !is_undecided && !awaits_tag;
         let offers = is_free && candidate.offers_itself(&census);
         // A cluster with a mode has met Consul's servers. Any other may be joining them just now.
@@ -191,7 +191,8 @@ async fn note_other_servers(
         return Ok(());
     }
     // A server that meets another Tribune cluster may join it, and must not put that in standby.
-    pool_marks::note(pool, MET_CONSUL, has_met && others.lists_consul_server).await;
+    pool_marks::note(pool.data_dir.as_deref(), MET_CONSUL, has_met && others.lists_consul_server)
+        .await;
     pool.set_tags([(MET_SERVERS, has_met.then_some("1"))]).await
 }
 
@@ -204,7 +205,7 @@ async fn stop_asking_for_standby(pool: &LanPool, server: &Server) -> Result<(), 
     if !has_tag(pool, MET_SERVERS) && !has_tag(pool, ASKS_FOR_STANDBY) {
         return Ok(());
     }
-    pool_marks::note(pool, MET_CONSUL, false).await;
+    pool_marks::note(pool.data_dir.as_deref(), MET_CONSUL, false).await;
     pool.set_tags([(MET_SERVERS, None), (ASKS_FOR_STANDBY, None)]).await
 }
 

@@ -8,8 +8,6 @@ use tribune_base::task::spawn_blocking;
 use tribune_config::RuntimeConfig;
 use tribune_gossip_driver::known_agents::{self, LAN};
 
-use crate::LanPool;
-
 /// This server saw Consul's servers before its cluster had any data.
 pub(crate) const MET_CONSUL: &str = "met-consul-servers";
 /// This server has left Consul's agents to another Tribune cluster.
@@ -18,8 +16,8 @@ pub(crate) const STEPPED_BACK: &str = "stepped-back";
 const SHARES_POOL: &str = "shares-pool-with-consul";
 
 /// Changes a mark while the agent runs. A failure only costs the memory after a restart.
-pub(crate) async fn note(pool: &LanPool, mark: &'static str, is_set: bool) {
-    if let Some(dir) = pool.data_dir.clone()
+pub(crate) async fn note(data_dir: Option<&Path>, mark: &'static str, is_set: bool) {
+    if let Some(dir) = data_dir.map(Path::to_owned)
         && let Ok(Err(error)) =
             spawn_blocking(move || set(&dir, mark, is_set).map_err(|why| why.to_string())).await
     {

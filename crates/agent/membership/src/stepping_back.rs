@@ -1,28 +1,37 @@
 //! A server that has left Consul's agents to another Tribune cluster stays back until that cluster
 //! has left the pool. Its servers stop offering themselves at each restart, but keep the data.
 
+use std::path::Path;
+
+use tokio::sync::watch;
 use tribune_gossip::{Member, MemberStatus, Members};
 use tribune_replica::agents::SERVES_CONSUL;
-use tribune_replica::clusters::ClusterTag;
+use tribune_replica::clusters::{ClusterTag, OtherServers};
 
-use crate::LanPool;
 use crate::pool_marks::{self, STEPPED_BACK};
 
-pub(crate) struct SteppingBack {
+pub(crate) struct SteppingBack<'a> {
+    data_dir: Option<&'a Path>,
+    own_name: &'a str,
     is_back: bool,
 }
 
-impl SteppingBack {
-    pub fn recall(pool: &LanPool) -> SteppingBack {
-        let is_back = pool.data_dir.as_ref().is_some_and(|dir| dir.join(STEPPED_BACK).exists());
-        SteppingBack { is_back }
+impl<'a> SteppingBack<'a> {
+    pub fn recall(data_dir: Option<&'a Path>, own_name: &'a str) -> Self {
+        let is_back = data_dir.is_some_and(|dir| dir.join(STEPPED_BACK).exists());
+        SteppingBack { data_dir, own_name, is_back }
     }
 
-    /// True while this server must not offer itself. `yields` is true if another cluster has the
-    /// agents just now, and `knows_pool` if the members are complete.
-    pub async fn update(&mut self, pool: &LanPool, yields: bool, knows_pool: bool) -> bool {
-        let stays = || !knows_pool || has_other_cluster(&pool.members.borrow(), &pool.name);
-        let is_back = yields || (self.is_back && stays());
+    /// True while this server must not offer itself. `knows_pool` says that the members are
+    /// complete.
+    pub async fn update(
+        &mut self,
+        members: &watch::Receiver<Members>,
+        others: &OtherServers,
+        knows_pool: bool,
+    ) -> bool {
+        let stays = || !knows_pool || has_other_cluster(&members.borrow(), self.own_name);
+        let is_back = !others.preferred.is_empty() || (self.is_back && stays());
         if is_back != std::mem::replace(&mut self.is_back, is_back) {
             if is_back {
                 tracing::warn!(
@@ -31,7 +40,7 @@ impl SteppingBack {
                      a stopped one"
                 );
             }
-            pool_marks::note(pool, STEPPED_BACK, is_back).await;
+            pool_marks::note(self.data_dir, STEPPED_BACK, is_back).await;
         }
         is_back
     }

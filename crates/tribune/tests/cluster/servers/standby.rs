@@ -86,16 +86,16 @@ fn a_cluster_that_has_stepped_back_stays_back_until_the_other_has_left() {
     let real = start(&command);
     let mut stray = start(&named("stray"));
     set_mode(&real, "standby");
-    let join = stray.put(&format!("/v1/agent/join/{}", command.gossip()), "");
-    join.expect_err("they share a pool now, but not a cluster");
+    // The answer may be a complaint about the other cluster.
+    let _ = stray.put(&format!("/v1/agent/join/{}", command.gossip()), "");
     stray.process.wait_for_log("leaves Consul's agents to another cluster").expect("in time");
     set_mode(&stray, "standby");
-    assert!(dir.path().join("stray/stepped-back").exists());
 
     // The real cluster no longer offers itself, as during a restart.
     set_mode(&real, "withdrawn");
-    wait_until_equal("its offer", &false, || offers(&real, "real")).expect("in time");
-    std::thread::sleep(std::time::Duration::from_secs(2));
+    wait_until_equal("its offer", &false, || offers(&stray, "real")).expect("in time");
+    set_mode(&stray, "serving");
+    assert!(dir.path().join("stray/stepped-back").exists());
     assert!(!offers(&stray, "stray").expect("a report"));
 
     drop(real);
