@@ -27,12 +27,12 @@ def test_an_unreachable_old_server_is_named_before_the_gap(migration: Migration)
     lost.kill()
     route = ("table", "local", "unreachable", f"{lost.host}/32")
     migration.fleet.sandbox.run("ip", "route", "add", *route)
-    for witness in (leading, migration.tribune_servers[0]):
-        eventually(
-            lambda node=witness: lost.name not in node.live_members(),
-            "gossip to notice",
-            timeout=2 * DEADLINE_SECONDS,
-        )
+    observers = (leading, migration.tribune_servers[0])
+    eventually(
+        lambda: all(lost.name not in node.live_members() for node in observers),
+        "gossip to notice",
+        timeout=2 * DEADLINE_SECONDS,
+    )
     first.run("operator", "raft", "remove-peer", f"-address={lost.host}:8300")
     health = "/v1/operator/autopilot/health"
     eventually(lambda: len(first.api.get(health)["Servers"]) == 2, "two healthy servers")
@@ -55,8 +55,8 @@ def test_a_retry_join_that_leads_outside_is_refused(migration: Migration) -> Non
 
 def test_an_undo_stops_servers_that_were_never_adopted(migration: Migration) -> None:
     migration.undo_way_back()
-    for server in migration.consul_servers:
-        eventually(lambda node=server: not node.is_running(), f"{server} to stop")
+    servers = migration.consul_servers
+    eventually(lambda: not any(server.is_running() for server in servers), "the servers to stop")
 
 
 def test_a_server_that_missed_the_way_back_is_not_believed(migration: Migration) -> None:
