@@ -150,11 +150,11 @@ class Fleet:
     def _server_config(self, node: Node, servers: Sequence[Node]) -> dict[str, Any]:
         config = self._common_config(node, servers)
         config |= {"server": True, "bootstrap_expect": len(servers)}
+        config["autopilot"] = {"server_stabilization_time": "1s"}
         if node.program is Program.TRIBUNE:
             config["serve_consul_agents"] = True
         else:
             config["performance"] = {"raft_multiplier": 1 if len(servers) == 1 else 2}
-            config["autopilot"] = {"server_stabilization_time": "1s"}
         if self.is_secure:
             config |= self._certificate("server")
             config |= {"verify_incoming": True, "auto_encrypt": {"allow_tls": True}}

@@ -219,8 +219,9 @@ def test_withdrawn_servers_are_client_agents_to_consul(pool: Pool) -> None:
 
 
 def test_a_server_that_has_moved_leaves_the_old_addresses_alone(sandbox: Sandbox) -> None:
-    with running_fleet(sandbox, Program.TRIBUNE, servers=1, clients=1, is_secure=False) as fleet:
-        (server,) = fleet.servers
+    # A server without peers keeps trying every address, in order to find them.
+    with running_fleet(sandbox, Program.TRIBUNE, servers=3, clients=1, is_secure=False) as fleet:
+        server = fleet.servers[0]
         (fresh,) = fleet.new_servers(Program.CONSUL, "fresh", 1)
         server.api.put(MODE, {"Mode": "serving"})
         server.configure("join.json", {"retry_join": [fresh.host, fleet.clients[0].host]})
