@@ -2,16 +2,14 @@
 
 import http.client
 import uuid
-from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
 
 import pytest
-from fleet import running_fleet
-from node import Node, Program
+from node import Node
 from probes import Writer
 
-from harness import Sandbox, eventually
+from harness import eventually
 from migration import PAGE, Migration
 
 RUN_STEPS = [
@@ -77,14 +75,6 @@ class Witness:
         if node.data_dir.name == "data" or not node.is_running():
             return False
         return self._client.name not in eventually(node.live_members, f"the members of {node}")
-
-
-@pytest.fixture(scope="module")
-def migration(sandbox: Sandbox) -> Iterator[Migration]:
-    with running_fleet(sandbox, Program.CONSUL, servers=3, clients=1) as fleet:
-        migration = Migration(fleet)
-        migration.start_tribune_servers()
-        yield migration
 
 
 @pytest.fixture(scope="module")

@@ -3,7 +3,6 @@
 import json
 import re
 import uuid
-from collections.abc import Iterator
 
 import pytest
 from fleet import Fleet, leader, new_gossip_key, running_fleet
@@ -45,11 +44,8 @@ def test_servers_that_join_consul_do_no_harm(sandbox: Sandbox, serves_consul_age
 
 
 @pytest.fixture(scope="module")
-def migration(sandbox: Sandbox) -> Iterator[Migration]:
-    with running_fleet(sandbox, Program.CONSUL, servers=3, clients=2) as fleet:
-        migration = Migration(fleet)
-        migration.start_tribune_servers()
-        yield migration
+def client_count() -> int:
+    return 2
 
 
 @pytest.fixture(scope="module")

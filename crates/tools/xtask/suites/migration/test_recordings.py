@@ -28,7 +28,7 @@ NOT_SENT = re.compile(
 
 
 def transcripts(policy: str) -> list[Path]:
-    """Returns those that were recorded with this default policy, or with access control off."""
+    """Returns the transcripts recorded with this default policy, or with access control off."""
 
     def policy_of(path: Path) -> str:
         found = re.search(r'^@config acl .*default_policy = "(\w+)"', path.read_text(), re.M)
