@@ -15,7 +15,7 @@ pub mod scan;
 #[cfg(test)]
 mod tests;
 
-use std::any::type_name;
+use std::any::TypeId;
 use std::fmt::Display;
 
 use bytes::Bytes;
@@ -106,7 +106,7 @@ impl Serialize for RawBytes<'_> {
     }
 }
 
-/// serde does not tell a format which type it handles, and `TypeId` excludes borrowed types.
-fn is_same_type<A: ?Sized, B>() -> bool {
-    type_name::<A>() == type_name::<B>()
+/// serde does not tell a format which type it handles, and `A` may borrow, which `TypeId` forbids.
+fn is_same_type<A: ?Sized, B: 'static>() -> bool {
+    typeid::of::<A>() == TypeId::of::<B>()
 }
