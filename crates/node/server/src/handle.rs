@@ -52,7 +52,8 @@ pub struct Server {
     pub(crate) jobs: JobSender,
     pub(crate) profile: Arc<Profile>,
     pub(crate) metrics: RequestMetrics,
-    /// True while Consul's servers in the pool could elect a leader.
+    /// True while Consul's servers in the pool could elect a leader. It mirrors the pool's duty,
+    /// which is behind a lock, because reads and DNS queries check it.
     pub(crate) has_rivals: Arc<AtomicBool>,
 }
 
@@ -302,7 +303,7 @@ impl Server {
         self.shared.ending.cancel();
     }
 
-    /// Tells this server what Consul's servers in its pool can do.
+    /// Mirrors the rivals of the pool's duty. Only the task that sets that duty may call it.
     pub fn set_rivals(&self, rivals: Rivals) {
         let has_rivals = rivals == Rivals::Electable;
         let had_rivals = self.has_rivals.swap(has_rivals, Ordering::SeqCst);

@@ -20,6 +20,7 @@ use tribune_state::{Command, Key, Outcome, Source, Stamp, View, command, level};
 
 use crate::apply::Apply;
 use crate::consensus::members::Members;
+use crate::consul_members::Duty;
 use crate::leader::writes::PendingWrite;
 use crate::leader::{LeaderState, leave, standby};
 use crate::request_types::{ClusterError, Write};
@@ -37,6 +38,7 @@ pub(crate) struct Admission {
 pub(crate) struct AdmissionContext<'a> {
     pub now: Duration,
     pub leader_state: &'a LeaderState,
+    pub duty: Duty,
     pub apply: &'a Apply,
     pub members: &'a Members,
 }
@@ -74,7 +76,7 @@ impl Admission {
     pub fn admit(&mut self, leader: &AdmissionContext<'_>, write: PendingWrite) -> AdmissionResult {
         // This comes first: before its restore, a cluster knows none of the clients' tokens.
         if write.requester.is_some()
-            && !leader.leader_state.duty.accepts_writes()
+            && !leader.duty.accepts_writes()
             && !standby::admits(leader.apply.view(), &write.command, write.options.source)
         {
             // Servers of earlier versions cannot read the more exact error.

@@ -30,7 +30,7 @@ use tribune_state::catalog::Register;
 use tribune_state::connect::ConnectCommand;
 use tribune_state::level::Level;
 use tribune_state::session::SessionCommand;
-use tribune_state::system::SystemCommand;
+use tribune_state::system::{Mode, SystemCommand};
 use tribune_state::{Command, Event, SessionId, View};
 
 use crate::apply::Apply;
@@ -85,7 +85,6 @@ impl Leader {
     pub fn begin(&mut self, context: LeaderContext<'_>, config: &ReplicaConfig) {
         let view = context.apply.view().clone();
         self.state.reset(context.now, &view);
-        self.state.duty.rivals = self.pool.rivals();
         self.tombstones = Tombstones::default();
         self.registration = OwnRegistration::new(context.now, config.own.clone());
         self.pool.begin(context.now);
@@ -97,6 +96,11 @@ impl Leader {
             commands.push(Command::Connect(ConnectCommand::InitialRoot(Box::new(root))));
         }
         self.propose_own(context, commands);
+    }
+
+    /// Whether the cluster serves, given its mode and the members of the pool.
+    pub fn duty(&self) -> Duty {
+        Duty { mode: self.state.mode, rivals: self.pool.rivals() }
     }
 
     /// Updates the registration of this server in the catalog.
@@ -115,7 +119,7 @@ impl Leader {
             return;
         }
         let (now, view) = (context.now, context.apply.view());
-        let serves = self.state.duty.accepts_writes();
+        let serves = self.duty().accepts_writes();
         if serves && self.was_in_standby {
             self.resume(now, view);
         }
@@ -197,8 +201,8 @@ impl Leader {
         context: LeaderContext<'a>,
     ) -> (&'a mut Writes, WriteContext<'a>) {
         let LeaderContext { now, consensus, apply } = context;
-        let leader_state = &mut self.state;
-        (&mut self.writes, WriteContext { now, consensus, apply, leader_state })
+        let (leader_state, rivals) = (&mut self.state, self.pool.rivals());
+        (&mut self.writes, WriteContext { now, consensus, apply, leader_state, rivals })
     }
 }
 
@@ -211,8 +215,8 @@ pub(crate) struct LeaderState {
     pub coordinates: Coordinates,
     /// The level that this leader has raised the cluster to. The state may not have it yet.
     pub level: Level,
-    /// With the mode after the last entry in the log. The state may not have it yet.
-    pub duty: Duty,
+    /// The mode after the last entry in the log. The state may not have it yet.
+    pub mode: Option<Mode>,
     /// The members that run, with this server; empty until the first tick.
     pub running: BTreeSet<u64>,
     /// The last entry with which this leader registered itself.
@@ -237,7 +241,7 @@ impl LeaderState {
     /// Resets everything for a new leader: every session gets its full time to live.
     pub fn reset(&mut self, now: Duration, view: &View) {
         *self = LeaderState { traffic: traffic::Traffic::new(now), ..LeaderState::default() };
-        self.duty.mode = view.mode();
+        self.mode = view.mode();
         for row in view.sessions().iter() {
             self.sessions.arm(now, row.id, row.ttl_ms);
         }

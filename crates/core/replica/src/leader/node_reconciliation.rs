@@ -84,8 +84,9 @@ pub(crate) struct KnownAgent {
 /// The nodes that differ from the pool, or may do so.
 #[derive(Debug, Default)]
 pub(crate) struct PoolNodes {
-    /// The few members that show that a new cluster must start in standby.
-    witnesses: Vec<PoolMember>,
+    /// Consul's servers, and Tribune's servers whose tags ask for standby. There are few of them,
+    /// so the leader can look at them for each write.
+    standby_causes: Vec<PoolMember>,
     members: PoolMembers,
     /// True once these are all members.
     pub is_complete: bool,
@@ -115,9 +116,9 @@ const NODES_PER_TICK_MAX: usize = 256;
 impl PoolNodes {
     /// Replaces the members of the pool.
     pub fn set_members(&mut self, members: PoolMembers, is_leader: bool) {
-        let is_witness =
+        let causes_standby =
             |member: &&PoolMember| member.knows_other_servers() || member.asks_for_standby;
-        self.witnesses = members.values().filter(is_witness).cloned().collect();
+        self.standby_causes = members.values().filter(causes_standby).cloned().collect();
         let earlier = std::mem::replace(&mut self.members, members);
         if is_leader {
             let is_new = |(name, member): &(_, _)| earlier.get(*name) != Some(*member);
@@ -159,23 +160,25 @@ impl PoolNodes {
 
     /// True if the pool lists one of Consul's servers, or a server of this cluster has met others.
     pub fn has_met_servers(&self, cluster: uuid::Uuid) -> bool {
-        self.witnesses
+        self.standby_causes
             .iter()
             .any(|member| member.knows_other_servers() && member.may_be_of(cluster))
     }
 
     /// True if a server of this cluster has just started with `start_in_standby`.
     pub fn asks_for_standby(&self, cluster: uuid::Uuid) -> bool {
-        self.witnesses.iter().any(|member| member.asks_for_standby && member.may_be_of(cluster))
+        self.standby_causes
+            .iter()
+            .any(|member| member.asks_for_standby && member.may_be_of(cluster))
     }
 
     /// What Consul's living servers in the pool can do.
     pub fn rivals(&self) -> Rivals {
-        let living = self.members.values().filter(|member| member.status == PoolStatus::Alive);
+        let living = self.standby_causes.iter().filter(|member| member.status == PoolStatus::Alive);
         Rivals::among(living.map(|member| member.program))
     }
 
-    /// Tribune's agents in the pool, and those that only the catalog has: a server that has just
+    /// Tribune's agents in the pool, plus any that are only in the catalog: a server that has just
     /// started does not know the whole pool.
     pub fn agents(&self, view: &View) -> Vec<KnownAgent> {
         let in_pool = self.members.keys().filter_map(|name| self.member(view, name));

@@ -17,6 +17,7 @@ use tribune_storage::LogEntry;
 
 use crate::apply::Apply;
 use crate::consensus::Consensus;
+use crate::consul_members::{Duty, Rivals};
 use crate::leader::LeaderState;
 use crate::leader::admission::{Admission, AdmissionContext, AdmissionResult};
 use crate::leader::disk_space::DiskSpace;
@@ -59,6 +60,7 @@ pub(crate) struct WriteContext<'a> {
     pub consensus: &'a mut Consensus,
     pub apply: &'a Apply,
     pub leader_state: &'a mut LeaderState,
+    pub rivals: Rivals,
 }
 
 /// The writes of a leader.
@@ -172,9 +174,10 @@ impl Writes {
     }
 
     fn admit(&mut self, context: &WriteContext<'_>, write: PendingWrite) -> AdmissionResult {
-        let WriteContext { now, apply, leader_state, consensus } = context;
+        let WriteContext { now, apply, leader_state, consensus, rivals } = context;
         let members = consensus.members();
-        let context = AdmissionContext { now: *now, leader_state, apply, members };
+        let duty = Duty { mode: leader_state.mode, rivals: *rivals };
+        let context = AdmissionContext { now: *now, leader_state, duty, apply, members };
         self.admission.admit(&context, write)
     }
 
@@ -349,8 +352,7 @@ fn note_effects(context: &mut WriteContext<'_>, command: &Command) {
     }
     match command {
         Command::System(SystemCommand::Mode(wanted)) => {
-            let duty = &mut context.leader_state.duty;
-            duty.mode = Some(wanted.after(duty.mode));
+            context.leader_state.mode = Some(wanted.after(context.leader_state.mode));
         }
         Command::Session(SessionCommand::Destroy(id)) if sessions.get(*id).is_some() => {
             context.leader_state.sessions.note_ending(*id);
@@ -396,6 +398,7 @@ mod tests {
             consensus: &mut consensus.expect("starts"),
             apply: &Apply::new(store),
             leader_state: &mut LeaderState::default(),
+            rivals: Rivals::None,
         };
         let mut writes =
             Writes::new(Admission::new(ChaCha12Rng::seed_from_u64(1), 0, Default::default()));

@@ -77,16 +77,16 @@ fn is_young(replica: &ReplicaState) -> bool {
     roots.first().is_some_and(|root| is_young(root.not_before_s))
 }
 
-/// Puts a new cluster in standby if any of its servers has found others at work in the pool, or
-/// asks for that. It does not matter whether the others still run: they have the data, and may come
-/// back.
+/// Puts a new cluster in standby if any of its servers has met another cluster's servers in the
+/// pool, or asks for standby. It does not matter whether the other servers still run: they have the
+/// data, and may come back.
 pub(super) fn stand_by_if_new(replica: &mut ReplicaState) {
     let (tasks, view) = (&replica.leadership.tasks, replica.log.view());
-    if !replica.leads() || tasks.state.duty.mode.is_some() {
+    if !replica.leads() || tasks.state.mode.is_some() {
         return;
     }
     let cluster = view.system().cluster_id;
-    // In a young cluster, the entries may be those of `config_entries.bootstrap`.
+    // In a young cluster, the entries may come from `config_entries.bootstrap`.
     let is_unused =
         || !has_user_data(view, None) && (is_young(replica) || !has_entries_or_queries(view));
     let is_due = match tasks.pool.has_met_servers(cluster) {

@@ -165,12 +165,13 @@ fn carry_out_signal(
     if autopilot::level(replica) < signal.level() {
         return Some(Err(ClusterError::UnknownRequest));
     }
+    let duty = replica.leadership.tasks.duty();
     let state = &mut replica.leadership.tasks.state;
     let moment = Moment { now: replica.clock.now(), wall_ms: replica.clock.wall_ms };
     Some(Ok(match signal {
         Signal::TransferLeadership { term, to } => transfer::request(replica, *term, *to)?,
         // Servers of all versions know this error.
-        Signal::SessionRenew(_) if state.duty.is_superseded() => {
+        Signal::SessionRenew(_) if duty.is_superseded() => {
             return Some(Err(ClusterError::NoLeader));
         }
         Signal::SessionRenew(id) => {

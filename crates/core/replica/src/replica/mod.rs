@@ -175,10 +175,9 @@ fn process(
         }
         Input::HandOver => replica.membership.is_leaving = true,
         Input::Pool { agents, is_complete } => {
-            let Leader { pool, state, .. } = &mut replica.leadership.tasks;
+            let pool = &mut replica.leadership.tasks.pool;
             pool.is_complete = is_complete;
             pool.set_members(agents, replica.role.is_leader);
-            state.duty.rivals = pool.rivals();
             cluster::stand_by_if_new(replica);
         }
         Input::Log(event) => log_event(replica, event, effects),
