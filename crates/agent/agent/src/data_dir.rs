@@ -64,7 +64,7 @@ impl Data {
     }
 }
 
-/// Repeats an attempt while another process uses the directory: it may be one that is ending.
+/// Repeats an attempt while another process uses the directory: it may be about to exit.
 #[expect(clippy::print_stdout, reason = "the log is not there yet")]
 fn await_exit<T, E: Display>(
     mut attempt: impl FnMut() -> Result<T, E>,

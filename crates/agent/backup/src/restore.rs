@@ -132,7 +132,7 @@ impl CheckedArchive {
         Ok(Self { report, scope, has_acl, has_lineage, level, acl, rows, needs_standby: false })
     }
 
-    /// Takes a whole backup to be complete up to this index, so that later indexes are above it.
+    /// Treats a whole backup as complete up to this index, so that later indexes are above it.
     ///
     /// # Errors
     /// If other datacenters may have copied writes after the backup's own index. They would then

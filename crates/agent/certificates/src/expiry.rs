@@ -27,7 +27,7 @@ const LISTED_CAS_MAX: usize = 16;
 const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 /// Of a certificate that the agent renews itself.
 const AUTOMATIC: &str = "auto_encrypt";
-/// The use of those for connections between agents.
+/// The use of the certificates for connections between agents.
 pub(super) const INTERNAL_RPC: &str = "internal_rpc";
 
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -65,7 +65,7 @@ pub struct Reply {
     pub cause: Option<ErrorCause>,
 }
 
-/// Why a request has failed, where the status does not tell.
+/// Why a request has failed, if the status is ambiguous.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ErrorCause {
     NoLeader,

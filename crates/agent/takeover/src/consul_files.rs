@@ -180,7 +180,7 @@ impl Reader<'_> {
         Ok(tokens)
     }
 
-    /// Decodes the files of a folder, the oldest first.
+    /// Decodes the files of a directory, the oldest first.
     fn folder<T>(
         &mut self,
         folder: &str,

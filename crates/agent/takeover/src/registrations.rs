@@ -25,7 +25,7 @@ pub struct Decoded<T> {
     pub unknown_field: Option<DecodeError>,
 }
 
-/// Why a file is of no use. The text quotes no token.
+/// Why a file cannot be used. The message never quotes a token.
 #[derive(Debug, thiserror::Error)]
 pub enum FormatError {
     #[error(transparent)]

@@ -71,7 +71,7 @@ impl SerfSnapshot {
         self.agents.get(node).map(|(_, address)| *address)
     }
 
-    /// The other agents, the latest to join first: after a move, those include the new servers.
+    /// The other agents, the latest to join first: after a move, they include the new servers.
     pub fn others(&self, own_name: &str) -> Vec<SocketAddr> {
         let others = self.agents.iter().filter(|(name, _)| *name != own_name);
         let mut others: Vec<_> = others.map(|(_, agent)| *agent).collect();

@@ -1,5 +1,5 @@
 //! The problems of a move from Consul: a standby, Consul's servers in the pool, and Consul's client
-//! agents that are not served. A client agent of Consul is no problem by itself.
+//! agents that are not served. A client agent of Consul is not a problem in itself.
 
 use std::collections::BTreeSet;
 

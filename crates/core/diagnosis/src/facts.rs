@@ -34,18 +34,18 @@ pub struct Facts {
 #[derive(Clone, Debug, Default)]
 pub struct ConsulFacts {
     pub living_servers: BTreeSet<String>,
-    /// True if those have a leader, or could elect one.
+    /// True if these servers have a leader, or could elect one.
     pub could_elect: bool,
     pub has_failed_servers: bool,
     pub has_clients: bool,
     /// The servers of another Tribune cluster to which this one leaves Consul's agents.
     pub preferred_servers: BTreeSet<String>,
-    /// Tribune's living servers with `serve_consul_agents`, and those without it.
+    /// Tribune's living servers with `serve_consul_agents`, and without it.
     pub serving: BTreeSet<String>,
     pub not_serving: BTreeSet<String>,
-    /// Some of the client agents that have lately tried to stream.
+    /// Some of the client agents that recently tried to stream.
     pub streaming: BTreeSet<String>,
-    /// Some of those whose certificate a server has lately refused, or refused to sign.
+    /// Some of the agents whose certificate a server recently refused, or refused to sign.
     pub uncertified: BTreeSet<String>,
 }
 

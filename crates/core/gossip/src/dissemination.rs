@@ -24,7 +24,7 @@ pub(crate) fn send(state: &mut State, to: SocketAddr, messages: &[Message<'_>]) 
     send_packet(state, to, parts);
 }
 
-/// Sends encoded messages to every node that has not ended, in one packet each.
+/// Sends encoded messages to every node that has not failed or left, in one packet each.
 pub(crate) fn send_to_all(state: &mut State, parts: Vec<Vec<u8>>) {
     let present = state.nodes.iter().filter(|(_, node)| !node.is_gone());
     let addresses = Vec::from_iter(present.map(|(_, node)| node.description.address));
@@ -97,7 +97,7 @@ pub(crate) fn on_due(state: &mut State) {
     let is_wanted = |node: &Node| node.state != NodeState::Left;
     for (name, address) in state.nodes.next_for_gossip(state.timing.gossip_nodes, is_wanted) {
         // A node that another has removed gets only what it must contradict if it still runs. An
-        // event has few repeats, and those that go to stopped nodes are lost for the living ones.
+        // event has few repeats, and each one sent to a stopped node is wasted.
         let last = if state.members.has_left(&name) { Topic::Intent } else { Topic::LAST };
         send_news(state, address, last);
     }

@@ -38,17 +38,17 @@ pub const TRIBUNE_ROLE_CLIENT: &str = "client";
 /// Set on a server with `serve_consul_agents`.
 pub const SERVES_CONSUL: &str = "tribune_serves";
 
-/// On a server whose cluster has no mode yet: while it was new, it found other servers at work in
-/// its pool. The first leader may never have seen those.
+/// On a server whose cluster has no mode yet: while it was new, it met another cluster's servers in
+/// its pool. The first leader may never have seen them.
 pub const MET_SERVERS: &str = "tribune_met";
 
 /// On a server with `start_in_standby`, until it knows that its cluster has a mode or is in use.
 pub const ASKS_FOR_STANDBY: &str = "tribune_standby";
 
-/// On a server: the name of one of Consul's agents that has lately tried to stream from it.
+/// On a server: the name of one of Consul's agents that recently tried to stream from it.
 pub const STREAMING_AGENT: &str = "tribune_streams";
 
-/// On a server: the name of one of Consul's agents whose certificate it has lately refused, or
+/// On a server: the name of one of Consul's agents whose certificate it recently refused, or
 /// refused to sign.
 pub const UNCERTIFIED_AGENT: &str = "tribune_uncertified";
 

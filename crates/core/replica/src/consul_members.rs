@@ -20,7 +20,7 @@ use crate::request_types::{Consistency, Read};
 /// The end of the tag `build` of Tribune's agents.
 pub(crate) const TRIBUNE_BUILD: &str = ":tribune";
 
-/// Whose agent a member of the pool is.
+/// The program that a member of the pool runs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Program {
     Tribune,
@@ -75,7 +75,7 @@ pub enum Rivals {
 }
 
 impl Rivals {
-    /// The programs are those of the living members.
+    /// `programs` has one item for each living member.
     pub(crate) fn among(programs: impl Iterator<Item = Program>) -> Rivals {
         programs.fold(Rivals::None, Rivals::with)
     }
@@ -136,7 +136,7 @@ impl Census {
     }
 }
 
-/// What a cluster does for its clients.
+/// Decides whether a cluster accepts writes, answers reads, and serves Consul's agents.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Duty {
     /// None in a cluster that has always served.

@@ -62,7 +62,7 @@ pub const LEVEL_LOCKS: Level = Level(14);
 /// those that fail in the proxy of their caller.
 pub const LEVEL_CALLS: Level = Level(15);
 
-/// At this level, a cluster can stand by.
+/// At this level, a cluster can be in standby.
 pub const LEVEL_STANDBY: Level = Level(16);
 
 /// The highest level that this program can apply.

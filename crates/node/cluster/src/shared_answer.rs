@@ -100,7 +100,7 @@ impl SharedAnswer {
     /// The same for an encoding that can fail. After a failure the next request tries again.
     ///
     /// # Errors
-    /// That of `render`.
+    /// If `render` fails.
     pub fn try_encoded<E>(
         &self,
         form: usize,

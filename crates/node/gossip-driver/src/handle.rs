@@ -117,7 +117,7 @@ impl PoolHandle {
     }
 
     /// Repeats a user event in the form of Consul's agents, if the pool has any. `json` is the
-    /// payload with which Tribune's agents have got it.
+    /// payload that Tribune's agents received.
     pub async fn copy_event_for_consul(&self, name: &str, json: &[u8]) {
         if !self.members.borrow().values().any(is_consul) {
             return;

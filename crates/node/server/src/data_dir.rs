@@ -23,7 +23,7 @@ pub(super) const LOG_DIR: &str = "log";
 /// Source: Consul 2.1 documentation of `data_dir`, and directories that its agents have made.
 pub const CONSUL_SERVER_FILES: [&str; 4] =
     ["raft/raft.db", "raft/wal", "raft/peers.info", "server_metadata.json"];
-/// Those that its client agents have too.
+/// Files that Consul's client agents have too.
 pub const CONSUL_CLIENT_FILES: [&str; 2] = ["serf", "node-id"];
 
 /// With this file, an operator tells Consul the servers that remain.

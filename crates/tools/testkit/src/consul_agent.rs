@@ -18,7 +18,7 @@ const ACK: u16 = 2;
 const FIN: u16 = 4;
 const RST: u16 = 8;
 const FIRST_WINDOW_BYTES: u32 = 256 << 10;
-/// Go opens no further stream while so many are not acknowledged.
+/// Go opens no new stream while this many are unacknowledged.
 const UNACKNOWLEDGED_MAX: usize = 256;
 
 /// The reply of a call, or the text of its error.

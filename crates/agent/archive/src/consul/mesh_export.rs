@@ -56,7 +56,7 @@ fn ignored_fields(row: &EntryRow, version: ConsulVersion) -> Vec<String> {
     ignored
 }
 
-/// An entry of intentions without the conditions that the version would overlook. None if no
+/// An entry of intentions without the conditions that the version would ignore. None if no
 /// intention remains.
 fn restricted(
     row: &EntryRow,

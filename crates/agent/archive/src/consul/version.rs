@@ -45,7 +45,7 @@ impl ConsulVersion {
             | "inline-certificate" => ConsulVersion(1, 15),
             "jwt-provider" | "sameness-group" => Self::JWT,
             "file-system-certificate" => ConsulVersion(1, 19),
-            // Not from a source: any other kind is taken to be as new as the latest release.
+            // Not from a source: any other kind is assumed to be as new as the latest release.
             _ => ConsulVersion(2, 1),
         };
         self >= first

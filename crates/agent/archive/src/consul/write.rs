@@ -40,7 +40,7 @@ const INDEX_ROWS: [&str; 15] = [
     "connect-ca-builtin-serial",
 ];
 
-/// Each of so many keys gets a tombstone, and after them the first key of each directory. Consul
+/// Up to this many keys get a tombstone each, and then only the first key of a directory. Consul
 /// takes about as long to restore a tombstone as a key.
 const KEYS_WITH_TOMBSTONE_MAX: usize = 10_000;
 
@@ -143,14 +143,14 @@ fn records(
 }
 
 /// Consul gives a list of keys the highest index among those keys and the tombstones under its
-/// prefix. Without a tombstone that index would go back, and a watch would overlook a deletion.
+/// prefix. Without a tombstone that index would go back, and a watch would miss a deletion.
 ///
 /// Source: blocking queries of Consul 1.8.7 after a restore.
 #[derive(Default)]
 struct Tombstones(Vec<Vec<u8>>);
 
 impl Tombstones {
-    /// Keys come in their order.
+    /// Keys arrive in sorted order.
     fn cover(&mut self, key: &[u8]) {
         let directory_bytes = key.iter().rposition(|byte| *byte == b'/').map_or(0, |at| at + 1);
         let directory = key.get(..directory_bytes).unwrap_or_default();

@@ -34,7 +34,7 @@ pub fn debug_config(api: &Api) -> Map<String, Value> {
         }
     }
     let Value::Object(mut shown) = shown else { return Map::new() };
-    // Consul has no such name, so it appears only for those who use it.
+    // Consul has no such name, so it appears only when it is set.
     if api.config.join.serves_consul_agents {
         shown.insert("ServeConsulAgents".to_owned(), true.into());
     }

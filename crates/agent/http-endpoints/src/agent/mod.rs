@@ -103,7 +103,7 @@ fn member(known: &Member) -> wire::Member {
         known.versions;
     // Programs see the tags that Consul's agents have.
     let tags = known.tags.iter().filter(|(name, _)| !agents::is_own_tag(name));
-    // A server stays one for them while it does not offer itself to Consul's agents.
+    // For them, a server is a server even if it does not offer itself to Consul's agents.
     let is_server_role = |name| name == agents::ROLE && agents::is_server(known);
     let tags = tags.map(|(name, value)| {
         let value = if is_server_role(name) { agents::ROLE_SERVER } else { value };

@@ -46,7 +46,7 @@ pub async fn register(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
 /// The command for the registration of another program.
 ///
 /// # Errors
-/// With its first mistake.
+/// If the registration is invalid. The error names the first mistake.
 pub async fn checked_registration(
     api: &Api,
     caller: &Caller,

@@ -1,4 +1,4 @@
-//! `/v1/operator/mode`: whether the cluster serves or stands by. Consul has no such route.
+//! `/v1/operator/mode`: whether the cluster serves or is in standby. Consul has no such route.
 
 use std::sync::Arc;
 

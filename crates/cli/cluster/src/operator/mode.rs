@@ -1,4 +1,4 @@
-//! `operator mode`: whether the cluster serves or stands by.
+//! `operator mode`: whether the cluster serves or is in standby.
 
 use serde_json::json;
 use tribune_api::operator::mode::{Mode, ModeChange, ModeReport, PATH};

@@ -1,6 +1,6 @@
 //! An agent that replaces Consul's on a node does not find the status of most checks on disk. They
 //! would begin as critical, and take healthy services out of discovery. So each one begins with its
-//! status in the catalog. Those that the catalog does not show run first: the agent's token may not
+//! status in the catalog. Checks that the catalog lacks run first: the agent's token may not
 //! read every service.
 //!
 //! Invariant: nothing is written to the catalog until each check has a status, or the wait ends.
@@ -20,7 +20,7 @@ use crate::state::State;
 
 /// How long first results may delay all writes: the default timeout of a probe.
 const RESULTS_WAIT_MAX: Duration = Duration::from_secs(10);
-/// No probe runs earlier after the start, because its target may be a port of this agent.
+/// The first probes wait this long, because their target may be a port of this agent.
 const FIRST_RUN_AT: Duration = INTERVAL_MIN;
 
 /// Notes the checks whose status is unknown. A TTL check knows its own if it is among `saved`.

@@ -115,7 +115,7 @@ impl Import {
 
 fn persisted_check(check: ImportedCheck, saved: &SavedRegistrations) -> PersistedCheck {
     let ImportedCheck { definition, service, token, is_maintenance, is_new: _ } = check;
-    // Consul does not record whether a check came with its service, but names such checks so.
+    // Consul does not record whether a check came with its service, but the id shows it.
     let within_service = definition.check_id.starts_with(&format!("service:{service}"));
     // Then it follows its service to another token.
     let shares_token =

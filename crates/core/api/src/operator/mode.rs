@@ -52,7 +52,7 @@ pub struct ModeServer {
     pub address: String,
     /// True if it answers gossip.
     pub alive: bool,
-    /// True if Consul's agents take it for a server.
+    /// True if Consul's agents treat it as a server.
     pub offered: bool,
     /// Its setting `serve_consul_agents`.
     pub serves_consul_agents: bool,
@@ -75,8 +75,8 @@ pub struct ConsulServer {
 pub struct ModeChange {
     /// `Standby` leaves a withdrawn cluster as it is.
     pub mode: Mode,
-    /// The names of Consul's servers that the caller has seen stopped. All agents are told at once.
-    /// `Serving` needs the name of each one that gossip still takes for alive.
+    /// The names of Consul's servers that the caller has stopped. All agents learn of it at once.
+    /// `Serving` needs the name of each one that gossip still considers alive.
     #[serde(default)]
     pub stopped: Vec<String>,
 }

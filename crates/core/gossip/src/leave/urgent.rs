@@ -23,8 +23,8 @@ const FAILURE_REPORTS: u8 = 4;
 /// Consul's agents handle a return before a failure if both wait, so they must be well apart.
 const REPORT_INTERVAL: Duration = Duration::from_millis(100);
 
-/// The time of a member's leave grows a little with each exchange of states. A word for it that is
-/// so far ahead is later than all of those.
+/// The time of a member's leave grows a little with each exchange of states. A message that is
+/// this far ahead is later than any of those times.
 const VOUCH_AHEAD: u64 = 1024;
 
 /// Begins an absence, or begins it again.

@@ -1,5 +1,5 @@
 //! What a leader still admits in standby. Another cluster may be about to get its data, or to
-//! replace it, so no client may be told that a write has succeeded.
+//! replace it, so it must not acknowledge any write of a client.
 
 use tribune_state::acl::AclCommand;
 use tribune_state::catalog::CatalogCommand;

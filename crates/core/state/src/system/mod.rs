@@ -51,7 +51,7 @@ pub enum SystemCommand {
         reason: LeaveReason,
     },
     FeatureGates(Box<FeatureGatesSet>),
-    /// Lets the cluster serve or stand by.
+    /// Begins or ends a standby.
     Mode(Mode),
 }
 

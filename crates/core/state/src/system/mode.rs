@@ -1,4 +1,4 @@
-//! Whether the cluster accepts writes. It stands by while another cluster has the same data, so
+//! Whether the cluster accepts writes. It is in standby while another cluster has the same data, so
 //! that only one of them changes it. The leader enforces the mode when it admits a write.
 //!
 //! Invariant: the mode is in no backup, and a restore keeps it.
@@ -13,7 +13,7 @@ pub enum Mode {
     Serving,
     /// The cluster accepts no write but a restore, and no session expires.
     Standby,
-    /// In standby, and Consul's agents do not take its servers for theirs.
+    /// In standby, and Consul's agents do not use its servers.
     Withdrawn,
 }
 

@@ -1,6 +1,6 @@
 //! Reports and changes the mode of the cluster for an operator.
 //!
-//! Invariant: the cluster is not told to serve while one of Consul's servers may still run.
+//! Invariant: the cluster does not start serving while one of Consul's servers may still run.
 
 use std::io::{self, ErrorKind};
 use std::net::SocketAddr;
@@ -23,7 +23,7 @@ use tribune_state::{Caller, Command, Outcome, query};
 
 use crate::{Server, access};
 
-/// Consul's agents and Tribune's take this event as a hint to write what they could not before.
+/// Both Consul's and Tribune's agents retry their failed writes when they get this event.
 pub const NEW_LEADER_EVENT: &str = "consul:new-leader";
 
 /// A stopped server refuses a connection at once. One whose machine is off costs this time, in
@@ -108,7 +108,7 @@ async fn answer(
     Ok(CallOutcome::Mode(Box::new(report(server))))
 }
 
-/// Returns once the state of this server has all that was committed before.
+/// Returns once the state of this server has everything that was committed before the call.
 async fn catch_up(server: &Server) -> Result<(), ClusterError> {
     let info = <dyn Cluster>::read(server, query::system(), Read::of(&Caller::Server)).await?;
     // The leader answers for a server that is far behind.
