@@ -108,7 +108,7 @@ fn respond(
         request.class == CLASS_IN && !request.name.as_bytes().iter().any(u8::is_ascii_uppercase);
     // The records of a name are those for the agent's own zone.
     let is_usual = is_usual && zones::remote_caller(&request, source).is_none();
-    let mut sets = sets.filter(|_| is_usual && limits.compresses && !source.is_too_old);
+    let mut sets = sets.filter(|_| is_usual && limits.compresses && source.outdated.is_none());
     if let Some(bytes) =
         sets.as_mut().and_then(|sets| sets.answer(&request, limits, source, shuffler))
     {

@@ -2,6 +2,8 @@
 
 use std::collections::BTreeSet;
 
+use tracing::debug;
+
 use super::finder::{Finder, Findings};
 use super::question::{Lookup, local_name};
 use super::record_sets::Basis;
@@ -42,7 +44,9 @@ pub fn find(request: &Request, source: &Source, shuffler: &mut Shuffler) -> Foun
     }
     let is_remote = matches!(local.lookup, Lookup::Elsewhere(..))
         && ![TYPE_SOA, TYPE_NS].contains(&request.qtype);
-    if source.is_too_old && !is_remote {
+    if let Some(outdated) = source.outdated.filter(|_| !is_remote) {
+        let name = || Vec::from_iter(request.name.labels().map(String::from_utf8_lossy)).join(".");
+        debug!(name = ?name(), reason = outdated.reason(), "a DNS query failed");
         return Found::Reply(failure());
     }
     let (mut reply, findings) = Finder::find(request, &local, source, shuffler);

@@ -23,6 +23,7 @@ use tribune_state::prepared_query::execute::{Execute, Execution};
 use tribune_state::{Body, Caller, Query};
 
 use super::record_sets::RecordSets;
+use super::source::Outdated;
 use super::wire::TYPE_PTR;
 use super::zones::CallerZones;
 use super::{
@@ -93,6 +94,10 @@ impl Responder {
         let is_too_old = is_stale
             && (!config.dns.allow_stale
                 || Duration::from_millis(contact.last_contact_ms) > config.dns.stale_max);
+        let outdated = match self.cluster.is_superseded() {
+            true => Some(Outdated::Superseded),
+            false => is_too_old.then_some(Outdated::TooOld),
+        };
         let unix_s = u32::try_from(unix_time().as_secs()).unwrap_or(u32::MAX);
         let caller = self.access.dns_token();
         Source {
@@ -102,7 +107,7 @@ impl Responder {
             client: None,
             zones: self.zones.clone(),
             is_stale,
-            is_too_old: is_too_old || self.cluster.is_superseded(),
+            outdated,
             config,
             unix_s,
         }

@@ -23,8 +23,8 @@ pub struct Source {
     pub zones: Arc<CallerZones>,
     /// True if there is no leader: the state may be old, and the agent answers all the same.
     pub is_stale: bool,
-    /// True if the state is older than the configuration allows, or Consul's servers replace it.
-    pub is_too_old: bool,
+    /// Why queries about this datacenter fail; none if they are answered.
+    pub outdated: Option<Outdated>,
     pub config: Arc<RuntimeConfig>,
     /// The serial number of the SOA record: the time in seconds since 1970.
     pub unix_s: u32,
@@ -48,6 +48,23 @@ impl Source {
             is_fitting.then_some((!name.ends_with('*'), name.len(), *ttl))
         });
         fitting.max().map_or(0, |(_, _, ttl)| seconds(ttl))
+    }
+}
+
+/// Why the agent must not answer from the state of its datacenter.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Outdated {
+    TooOld,
+    Superseded,
+}
+
+impl Outdated {
+    /// For the log.
+    pub fn reason(self) -> &'static str {
+        match self {
+            Outdated::TooOld => "there is no leader, and the data is older than dns_config allows",
+            Outdated::Superseded => "Consul's servers may have newer data",
+        }
     }
 }
 

@@ -22,6 +22,7 @@ use tribune_state::{Command, Entry, Index, LogIndex, NodeName, Rights, Stamp, St
 
 use super::responder::Responder;
 use super::serve::bind;
+use super::source::Outdated;
 use super::*;
 use crate::server_answers::Scope;
 
@@ -252,18 +253,22 @@ pub fn source(view: View, config: &Arc<RuntimeConfig>) -> Source {
         client: None,
         zones: Arc::default(),
         is_stale: false,
-        is_too_old: false,
+        outdated: None,
         config,
         unix_s: SERIAL,
     }
 }
 
 #[test]
-fn data_that_is_older_than_allowed_answers_nothing() {
+fn outdated_data_answers_nothing() {
     let (bytes, transport) = request("node1.node.consul A");
     let config = config("");
-    for (is_too_old, expected) in [(false, ResponseCode::NoError), (true, ResponseCode::ServFail)] {
-        let source = Source { is_too_old, ..source(recorded_agent(&[]).view(), &config) };
+    for (outdated, expected) in [
+        (None, ResponseCode::NoError),
+        (Some(Outdated::TooOld), ResponseCode::ServFail),
+        (Some(Outdated::Superseded), ResponseCode::ServFail),
+    ] {
+        let source = Source { outdated, ..source(recorded_agent(&[]).view(), &config) };
         let answer = answer(&bytes, transport, &source, &mut Shuffler::new(1)).unwrap();
         assert_eq!(Message::from_vec(&answer).unwrap().metadata.response_code, expected);
     }
@@ -898,5 +903,5 @@ fn a_record_set_ends_with_a_change_of_the_service_or_the_configuration() {
     let longer =
         source(service_of(2).view(), &config(r#"dns_config { service_ttl { web = "5s" } }"#));
     assert_eq!(ttls(longer.clone()), [5, 5]);
-    assert!(ttls(Source { is_too_old: true, ..longer }).is_empty());
+    assert!(ttls(Source { outdated: Some(Outdated::TooOld), ..longer }).is_empty());
 }

@@ -173,7 +173,7 @@ impl Finder<'_> {
         let (query, source) = (typed.query.into(), self.source);
         let body = match source.fetched.rows(&self.scope, &query) {
             Some(body) => body.clone(),
-            None if self.scope == Scope::Home && source.is_too_old => None,
+            None if self.scope == Scope::Home && source.outdated.is_some() => None,
             None => {
                 let known = (self.scope == Scope::Home).then(|| source.memory.answer(&query));
                 let Some(body) = known.flatten() else {
