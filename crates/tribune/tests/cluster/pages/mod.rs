@@ -59,6 +59,7 @@ pages! {
     mesh_proxies "mesh/proxies"
     mesh_routing "mesh/routing": "needs curl and python3"
     migration "migration/README"
+    migration_troubleshooting "migration/troubleshooting"
     nomad "nomad"
     operating "operating": "needs curl"
     other_programs "other-programs"
