@@ -23,73 +23,56 @@ pub(super) const TIMES: &[&str] = &[
     "RotatedOutAt",
 ];
 
-/// A write of one entry. In an archive, only the kind and the entry are set.
+/// A write of one entry. In an archive, it has no condition.
 pub struct EntryRequest {
-    pub(super) kind: String,
-    is_conditional: bool,
-    fields: Value,
+    /// Without the fields that Tribune does not know.
+    pub entry: Entry,
+    /// The index that the stored entry must have.
+    pub condition: Option<u64>,
+    pub(super) create_index: u64,
+    pub(super) modify_index: u64,
 }
 
 impl EntryRequest {
     /// Reads two values: the kind, and a map with the rest.
     ///
     /// # Errors
-    /// If the bytes are damaged, or Consul has no such kind.
+    /// If the bytes are damaged, Tribune has no such kind, a value has the wrong type, or an
+    /// intention has an unknown field.
     pub fn decode(mut bytes: &[u8]) -> io::Result<EntryRequest> {
+        let kind = read_kind(&mut bytes)?;
         let mut decoder = Decoder::new(&mut bytes);
         decoder.times = TIMES;
-        let kind = text(&mut decoder)?;
-        if !tribune_api::connect::ENTRY_KINDS.contains(&kind.as_str()) {
-            return Err(invalid(format!("unknown kind of configuration entry \"{kind:.64}\"")));
-        }
-        let mut request = EntryRequest { kind, is_conditional: false, fields: Value::Null };
+        let (mut fields, mut is_conditional) = (Value::Null, false);
         for _ in 0..decoder.map()? {
             match &*decoder.bytes()? {
-                b"Entry" => request.fields = decoder.embedded()?,
+                b"Entry" => fields = decoder.embedded()?,
                 b"Op" => {
-                    request.is_conditional =
-                        matches!(&*decoder.bytes()?, b"upsert-cas" | b"delete-cas");
+                    is_conditional = matches!(&*decoder.bytes()?, b"upsert-cas" | b"delete-cas");
                 }
                 _ => drop(decoder.value()?),
             }
         }
-        Ok(request)
-    }
-
-    /// The entry, without the fields that Tribune does not know.
-    ///
-    /// # Errors
-    /// If a value has the wrong type, or an intention has an unknown field.
-    pub fn entry(&self) -> io::Result<Entry> {
-        let (entry, unknown_keys) = Entry::decode_as(&self.kind, &self.fields).map_err(invalid)?;
-        if self.kind == kind::INTENTIONS
+        let (entry, unknown_keys) = Entry::decode_as(&kind, &fields).map_err(invalid)?;
+        if kind == kind::INTENTIONS
             && let Some(key) = unknown_keys.iter().find(|key| key.path.contains("Sources"))
         {
             return Err(invalid(key.to_string()));
         }
-        Ok(entry)
-    }
-
-    /// The index that the stored entry must have, if the write has such a condition.
-    pub fn condition(&self) -> Option<u64> {
-        self.is_conditional.then(|| self.modify_index())
-    }
-
-    pub(super) fn create_index(&self) -> u64 {
-        self.number("CreateIndex")
-    }
-
-    pub(super) fn modify_index(&self) -> u64 {
-        self.number("ModifyIndex")
-    }
-
-    fn number(&self, name: &str) -> u64 {
-        self.fields.get(name).and_then(Value::as_u64).unwrap_or_default()
+        let index = |name| fields.get(name).and_then(Value::as_u64).unwrap_or_default();
+        let (create_index, modify_index) = (index("CreateIndex"), index("ModifyIndex"));
+        let condition = is_conditional.then_some(modify_index);
+        Ok(EntryRequest { entry, condition, create_index, modify_index })
     }
 }
 
-fn text(decoder: &mut Decoder<'_>) -> io::Result<String> {
-    Ok(String::from_utf8_lossy(&decoder.bytes()?).into_owned())
+/// Reads the first value of an [`EntryRequest`], which must be one of Consul's kinds.
+pub(super) fn read_kind(bytes: &mut &[u8]) -> io::Result<String> {
+    let kind = String::from_utf8_lossy(&Decoder::new(bytes).bytes()?).into_owned();
+    if !tribune_api::connect::ENTRY_KINDS.contains(&kind.as_str()) {
+        return Err(invalid(format!("unknown kind of configuration entry \"{kind:.64}\"")));
+    }
+    Ok(kind)
 }
 
 /// Appends an entry as one value: a map, which is wrapped in a string for `proxy-defaults`.

@@ -22,7 +22,7 @@ use tribune_state::backup::Row;
 use tribune_state::connect::{CaRoot, MeshCa};
 use tribune_state::{Index, Secret};
 
-use super::entries::{EntryRequest, TIMES, put_with_times};
+use super::entries::{EntryRequest, TIMES, put_with_times, read_kind};
 use super::msgpack::{Decoder, put};
 use super::{CA_CONFIG, CA_KEY, CA_ROOT, CONFIG_ENTRY, INTENTION};
 use crate::Contents;
@@ -203,17 +203,15 @@ fn root_row(root: &RootRecord, key: &str) -> Row {
 }
 
 fn read_entry(bytes: &[u8], contents: &mut Contents) -> io::Result<Vec<Row>> {
-    let request = EntryRequest::decode(bytes)?;
-    let kind = request.kind.as_str();
+    let kind = &*read_kind(&mut { bytes })?;
     if !Entry::KINDS.contains(&kind)
         || ["bound-api-gateway", "sameness-group", "rate-limit"].contains(&kind)
     {
         contents.count_left_out(&format!("{kind} entries"), "Tribune does not have this kind");
         return Ok(Vec::new());
     }
-    let indexes =
-        Indexes { create_index: request.create_index(), modify_index: request.modify_index() };
-    Ok(vec![entry_row(&request.entry()?, indexes)])
+    let EntryRequest { entry, create_index, modify_index, .. } = EntryRequest::decode(bytes)?;
+    Ok(vec![entry_row(&entry, Indexes { create_index, modify_index })])
 }
 
 fn entry_row(entry: &Entry, indexes: Indexes) -> Row {

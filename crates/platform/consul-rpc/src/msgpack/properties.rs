@@ -27,7 +27,7 @@ pub fn check(bytes: &[u8]) {
     check_encoding::<Session>(bytes);
     check_encoding::<Token>(bytes);
     if let Ok(request) = EntryRequest::decode(bytes) {
-        let _ = (request.condition(), request.entry().map(|entry| entry.to_row()));
+        let _ = request.entry.to_row();
     }
     if let Some(event) = ConsulEvent::decode("consul:event:deploy", bytes) {
         let (name, payload) = event.encode();

@@ -108,9 +108,9 @@ fn check_kind(name: &str) -> Result<(), RpcError> {
 
 async fn apply(context: Context, packed: Bytes) -> Result<Reply, RpcError> {
     let sent = EntryRequest::decode(&packed).map_err(CodecError::invalid)?;
-    let entry = codec::encode(sent.entry().map_err(CodecError::invalid)?.as_field());
+    let entry = codec::encode(sent.entry.as_field());
     let request = RouteRequest::new(&context, HttpMethod::PUT, "/v1/config").json(&entry)?;
-    let cas = sent.condition();
+    let cas = sent.condition;
     // They take much more memory than the JSON, and many writes may wait.
     drop((sent, entry));
     Reply::of(&send(request, cas).await.json::<bool>()?)
@@ -123,10 +123,9 @@ async fn delete(context: Context, packed: Bytes) -> Result<Reply, RpcError> {
         deleted: bool,
     }
     let sent = EntryRequest::decode(&packed).map_err(CodecError::invalid)?;
-    let entry = sent.entry().map_err(CodecError::invalid)?;
     let request = RouteRequest::new(&context, HttpMethod::DELETE, "/v1/config/");
-    let (request, cas) = (request.name(entry.kind()).name(entry.name()), sent.condition());
-    drop((sent, entry));
+    let (request, cas) = (request.name(sent.entry.kind()).name(sent.entry.name()), sent.condition);
+    drop(sent);
     let response = send(request, cas).await;
     // The response is a boolean only with a condition.
     let deleted = if cas.is_some() { response.json()? } else { response.check().map(|()| true)? };
