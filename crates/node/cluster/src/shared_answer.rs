@@ -2,7 +2,7 @@
 
 use std::convert::Infallible;
 use std::ops::Deref;
-use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+use std::sync::{Arc, Mutex, OnceLock, PoisonError, RwLock};
 
 use bytes::Bytes;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
@@ -23,8 +23,10 @@ pub struct SharedAnswer {
     for_agents: OnceLock<EncodedForAgents>,
     /// The contact of the server that answered, on a client agent.
     contact: Option<Contact>,
-    /// Locked while a request encodes. It holds the encodings that have a name.
-    encoder: Mutex<Vec<(Box<str>, Bytes)>>,
+    /// The encodings that have a name. Readers wait neither for each other nor for `encoder`.
+    named: RwLock<Vec<(Box<str>, Bytes)>>,
+    /// Locked while a request encodes.
+    encoder: Mutex<()>,
 }
 
 /// The bytes for client agents, with the memory that they need if they are many.
@@ -52,6 +54,7 @@ impl From<CountedAnswer> for SharedAnswer {
             encodings: Default::default(),
             for_agents: OnceLock::new(),
             contact: None,
+            named: RwLock::default(),
             encoder: Mutex::default(),
         }
     }
@@ -119,9 +122,9 @@ impl SharedAnswer {
         Ok(cell.get_or_init(|| bytes).clone())
     }
 
-    /// The encoding with this name, if it exists and no request is encoding now.
+    /// The encoding with this name, if it exists.
     pub fn named_encoding(&self, name: &str) -> Option<Bytes> {
-        let named = self.encoder.try_lock().ok()?;
+        let named = self.named.read().unwrap_or_else(PoisonError::into_inner);
         named.iter().find(|(known, _)| **known == *name).map(|(_, bytes)| bytes.clone())
     }
 
@@ -134,12 +137,13 @@ impl SharedAnswer {
         name: &str,
         render: impl FnOnce() -> Result<Bytes, E>,
     ) -> Result<Bytes, E> {
-        let mut named = self.encoder.lock().unwrap_or_else(PoisonError::into_inner);
-        if let Some((_, bytes)) = named.iter().find(|(known, _)| **known == *name) {
-            return Ok(bytes.clone());
+        let _encoder = self.encoder.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some(bytes) = self.named_encoding(name) {
+            return Ok(bytes);
         }
         let bytes = render()?;
         self.answer.add_bytes(name.len() + bytes.len());
+        let mut named = self.named.write().unwrap_or_else(PoisonError::into_inner);
         if named.len() >= NAMED_ENCODINGS_MAX {
             named.remove(0);
         }
@@ -247,6 +251,16 @@ mod tests {
         assert_eq!(memory.available_permits(), 0);
         drop(answer);
         assert_eq!(memory.available_permits(), bytes);
+    }
+
+    #[test]
+    fn a_named_encoding_is_found_while_another_is_made() {
+        let (index, body) = (Index(1), Body::ConnectRoots(Vec::new()));
+        let answer =
+            Answer { index, index_without_wait: index, at: LogIndex(1), body, is_filtered: false };
+        let answer = SharedAnswer::of_server(answer, Contact::default());
+        let first = answer.encode_as("first", || Ok::<_, ()>(Bytes::from("bytes")));
+        assert_eq!(answer.encode_as("second", || answer.named_encoding("first").ok_or(())), first);
     }
 
     fn first_copy(rows: &[Arc<EntryRow>]) -> Body {

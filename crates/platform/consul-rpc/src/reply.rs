@@ -12,6 +12,9 @@ use crate::RpcError;
 use crate::msgpack::scan::{Head, read_head};
 use crate::msgpack::{self, CodecError};
 
+/// An encoded [`QueryMeta`] fits in this, so each woken call allocates once for it.
+const META_BYTES_MAX: usize = 128;
+
 /// One value, in two parts, so that many calls can share the second.
 #[derive(Clone, Debug)]
 pub struct Reply {
@@ -42,12 +45,12 @@ impl Reply {
     }
 
     pub(crate) fn with_encoded(meta: QueryMeta, fields: &Bytes) -> Result<Reply, RpcError> {
-        let meta = msgpack::encode(&meta)?;
-        let ((meta_count, meta), (count, rest)) = (split_map(&meta)?, split_map(fields)?);
-        let mut start = vec![Marker::Map32.to_u8()];
-        start.extend_from_slice(&(meta_count + count).to_be_bytes());
-        start.extend_from_slice(&meta);
-        Ok(Reply { start, rest, is_of_write: false })
+        let mut start = Vec::with_capacity(META_BYTES_MAX);
+        msgpack::append(&mut start, &meta)?;
+        let ((meta_count, meta_at), (count, rest_at)) = (map_head(&start)?, map_head(fields)?);
+        let head = [Marker::Map32.to_u8()].into_iter().chain((meta_count + count).to_be_bytes());
+        start.splice(..meta_at, head);
+        Ok(Reply { start, rest: fields.slice(rest_at..), is_of_write: false })
     }
 
     /// The packed form: a string with the values `before`, and then this one.
@@ -118,13 +121,13 @@ impl<I: Iterator<Item: Serialize>> Serialize for LazyList<I> {
     }
 }
 
-/// The number of pairs of an encoded map, and their bytes.
-fn split_map(map: &Bytes) -> Result<(u32, Bytes), CodecError> {
-    let mut pairs = &map[..];
+/// The number of pairs of an encoded map, and where the first one starts.
+fn map_head(map: &[u8]) -> Result<(u32, usize), CodecError> {
+    let mut pairs = map;
     let count = match read_head(&mut pairs)? {
         Head::Map(count) => u32::try_from(count).ok(),
         _ => None,
     };
     let count = count.ok_or_else(|| CodecError::Invalid("a reply must be a struct".to_owned()))?;
-    Ok((count, map.slice(map.len() - pairs.len()..)))
+    Ok((count, map.len() - pairs.len()))
 }
