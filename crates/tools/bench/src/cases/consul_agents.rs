@@ -4,7 +4,7 @@ use std::net::TcpStream;
 use std::time::Duration;
 
 use anyhow::{Result, anyhow};
-use serde_json::json;
+use serde_json::{Value, json};
 use tokio::time::sleep;
 use tribune_testkit::consul_agent::ConsulAgent;
 use tribune_testkit::{Agent, AgentCommand};
@@ -16,7 +16,8 @@ use crate::report::Report;
 use crate::wire::Connection;
 
 const WATCHERS: usize = 5_000;
-const WATCHERS_OF_AGENT: usize = 10;
+/// The watchers of one agent share its connection, so their replies can share a write.
+const WATCHERS_OF_AGENT: [usize; 2] = [1, 10];
 const INSTANCES: usize = 10;
 /// The kernel counts in hundredths of a second, so one figure needs several changes.
 const CHANGES: u32 = 6;
@@ -25,7 +26,10 @@ const REGISTER: &str = "/v1/catalog/register";
 /// Watchers of one service get each change, and ask again.
 pub async fn watchers(options: &Options, report: &mut Report) -> Result<()> {
     let config = "serve_consul_agents = true limits { http_max_conns_per_client = 20000 }";
-    let command = AgentCommand::dev(&options.program).arg("-log-level=error").config(config);
+    // With `-dev`, HTTP would send indented JSON.
+    let data = tempfile::tempdir()?;
+    let command = AgentCommand::server(&options.program, data.path());
+    let command = command.arg("-log-level=error").config(config);
     let mut server = command.spawn()?;
     server.first_write()?;
     for number in 0..INSTANCES {
@@ -33,11 +37,14 @@ pub async fn watchers(options: &Options, report: &mut Report) -> Result<()> {
     }
     let count = options.size(WATCHERS);
     let own = millis(over_http(&server, count).await? / CHANGES);
-    let of_consul = millis(over_rpc(&server, &command, count).await? / CHANGES);
-    let name = format!("{count} watchers at Consul's agents, server CPU for a change");
-    report.note(name.clone(), "ms", of_consul);
-    report.note(format!("{name}: over HTTP"), "ms", own);
-    report.note(format!("{name}: ratio"), "x", of_consul / own.max(1.0));
+    let name = format!("{count} watchers, server CPU for a change");
+    report.note(format!("{name}: HTTP"), "ms", own);
+    for of_agent in WATCHERS_OF_AGENT {
+        let of_consul = millis(over_rpc(&server, &command, count, of_agent).await? / CHANGES);
+        let name = format!("{name}: Consul's agents with {of_agent} each");
+        report.note(name.clone(), "ms", of_consul);
+        report.note(format!("{name}, ratio to HTTP"), "x", of_consul / own.max(1.0));
+    }
     Ok(())
 }
 
@@ -58,15 +65,22 @@ async fn over_http(server: &Agent, count: usize) -> Result<Duration> {
     .await
 }
 
-async fn over_rpc(server: &Agent, command: &AgentCommand, count: usize) -> Result<Duration> {
+async fn over_rpc(
+    server: &Agent,
+    command: &AgentCommand,
+    count: usize,
+    of_agent: usize,
+) -> Result<Duration> {
     let (method, mut agents) = ("Health.ServiceNodes", Vec::new());
-    for _ in 0..count.div_ceil(WATCHERS_OF_AGENT) {
+    for _ in 0..count.div_ceil(of_agent) {
         let socket = TcpStream::connect(command.rpc())?;
         socket.set_nodelay(true)?;
         let mut agent = ConsulAgent::new(socket)?;
-        let streams = (0..WATCHERS_OF_AGENT).map(|_| agent.open()).collect::<Result<Vec<_>>>()?;
+        // A server accepts only a few handshakes at a time from one address.
+        agent.call("Status.Ping", &json!({}))?.map_err(|error| anyhow!(error))?;
+        let streams = (0..of_agent).map(|_| agent.open()).collect::<Result<Vec<_>>>()?;
         for stream in &streams {
-            agent.send(*stream, method, &json!({"ServiceName": "s0"}))?;
+            agent.send(*stream, method, &arguments(&json!(0)))?;
         }
         agents.push((agent, streams));
     }
@@ -74,13 +88,31 @@ async fn over_rpc(server: &Agent, command: &AgentCommand, count: usize) -> Resul
         for (agent, streams) in &mut agents {
             for stream in streams {
                 let reply = agent.reply(*stream)?.map_err(|error| anyhow!(error))?;
-                let next = json!({"ServiceName": "s0", "MinQueryIndex": reply["Index"]});
-                agent.send(*stream, method, &next)?;
+                agent.send(*stream, method, &arguments(&reply["Index"]))?;
             }
         }
         Ok(())
     })
     .await
+}
+
+/// An agent sends every field, and the server must read past them.
+///
+/// Source: a recorded call of Consul 1.21.4.
+fn arguments(index: &Value) -> Value {
+    let source = json!({
+        "Datacenter": "dc1", "DisableNode": false, "Ip": "127.0.0.1", "Node": "",
+        "NodePartition": "", "Segment": ""
+    });
+    json!({
+        "AllowNotModifiedResponse": false, "AllowStale": false, "Connect": false,
+        "Datacenter": "dc1", "Filter": "", "HealthFilterType": 0, "Ingress": false, "MaxAge": 0,
+        "MaxQueryTime": 0, "MaxStaleDuration": 0, "MergeCentralConfig": false,
+        "MinQueryIndex": index, "MustRevalidate": false, "NodeMetaFilters": null, "PeerName": "",
+        "RequireConsistent": false, "SamenessGroup": "", "ServiceAddress": "", "ServiceKind": "",
+        "ServiceName": "s0", "ServiceTag": "", "ServiceTags": null, "Source": source,
+        "StaleIfError": 0, "TagFilter": false, "Token": "", "UseCache": false
+    })
 }
 
 /// The processor time of the server for all changes. `ask_again` reads one answer of each watcher.
