@@ -58,34 +58,47 @@ async fn get(context: Context, mut arguments: ChainArguments) -> Result<Reply, R
     }
     let (variant, home) = (format!("{arguments:?} {facts:?}"), context.home.clone());
     let encode = move |rows: &Vec<Arc<EntryRow>>| {
-        let mut chain = compile(&arguments, &facts, rows)?;
-        adapt_targets(&mut chain, &home.config.node.datacenter);
+        let chain = compile(&arguments, &facts, rows, &home.config.node.datacenter)?;
         Ok(msgpack::encode(&ChainReply { chain: chain.into() })?)
     };
     context.variant_reply(&rows, &variant, encode).await
 }
 
+/// Agents send their defaults as overrides. Consul 1.8.7 counts only an override that changes the
+/// chain. Their hash is in the names of Envoy's clusters, which a move must not change.
 fn compile(
     arguments: &ChainArguments,
     facts: &ChainFacts,
     rows: &[Arc<EntryRow>],
+    agents_datacenter: &str,
 ) -> Result<ApiChain, HttpError> {
-    let overrides = ChainOverrides {
-        protocol: Keyword::Unset,
-        connect_timeout: arguments.override_connect_timeout,
-        mesh_gateway: MeshGateway { mode: Keyword::parse(&arguments.override_mesh_gateway.mode) },
-    };
     let (service, datacenter) = (&arguments.name, &arguments.evaluate_in_datacenter);
-    let mut request = ChainRequest { service, subset: "", datacenter, overrides };
-    let chain = facts.compile(rows, &request)?;
-    // Agents send the protocol of the defaults as an override. Consul does not count that as one,
-    // and Envoy's clusters would get other names if Tribune did.
+    let with = |overrides| -> Result<ApiChain, HttpError> {
+        let request = ChainRequest { service, subset: "", datacenter, overrides };
+        let mut chain = facts.compile(rows, &request)?;
+        adapt_targets(&mut chain, agents_datacenter);
+        Ok(chain)
+    };
+    let none = ChainOverrides::default;
+    let plain = with(none())?;
+    let has_effect = |overrides: ChainOverrides| -> Result<bool, HttpError> {
+        Ok(overrides.is_set()
+            && ApiChain { customization_hash: String::new(), ..with(overrides)? } != plain)
+    };
     let protocol = Keyword::parse(&arguments.override_protocol.to_lowercase());
-    if !protocol.is_set() || protocol == chain.protocol {
-        return Ok(chain);
+    let connect_timeout = arguments.override_connect_timeout;
+    let mesh_gateway = MeshGateway { mode: Keyword::parse(&arguments.override_mesh_gateway.mode) };
+    let mut counted = none();
+    if has_effect(ChainOverrides { protocol: protocol.clone(), ..none() })? {
+        counted.protocol = protocol;
     }
-    request.overrides.protocol = protocol;
-    facts.compile(rows, &request)
+    if has_effect(ChainOverrides { connect_timeout, ..none() })? {
+        counted.connect_timeout = connect_timeout;
+    }
+    if has_effect(ChainOverrides { mesh_gateway: mesh_gateway.clone(), ..none() })? {
+        counted.mesh_gateway = mesh_gateway;
+    }
+    if counted.is_set() { with(counted) } else { Ok(plain) }
 }
 
 /// Version 1.8 leaves it to the server which targets need a mesh gateway. It also knows no peers,
@@ -105,6 +118,32 @@ mod tests {
     use serde_json::json;
 
     use crate::testing::TestServer;
+
+    /// Source: the hashes of Consul 1.8.7 for the same entry and calls.
+    #[tokio::test]
+    async fn only_an_override_that_changes_the_chain_is_in_its_hash() {
+        let server = TestServer::start("").await;
+        let defaults =
+            r#"{"Kind":"proxy-defaults","Name":"global","MeshGateway":{"Mode":"local"}}"#;
+        server.http("PUT /v1/config", defaults).await;
+        for (datacenter, mode, timeout_s, protocol, expected) in [
+            ("dc1", "remote", 0_u64, "", ""),
+            ("dc1", "", 5, "", ""),
+            ("dc1", "local", 3, "", "db31938f"),
+            ("dc1", "", 0, "http", "1a47f6e1"),
+            ("dc2", "local", 0, "", ""),
+            ("dc2", "remote", 0, "", "dd412229"),
+        ] {
+            let arguments = json!({
+                "Name": "db", "EvaluateInDatacenter": datacenter, "OverrideProtocol": protocol,
+                "OverrideMeshGateway": { "Mode": mode },
+                "OverrideConnectTimeout": timeout_s * 1_000_000_000,
+            });
+            let reply = server.call("DiscoveryChain.Get", &arguments).await.unwrap();
+            let hash = reply["Chain"]["CustomizationHash"].as_str().unwrap_or_default();
+            assert_eq!(hash, expected, "{arguments}");
+        }
+    }
 
     #[tokio::test]
     async fn only_other_datacenters_are_behind_a_gateway() {
