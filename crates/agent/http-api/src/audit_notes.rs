@@ -42,6 +42,11 @@ impl AuditNotes {
         self.change(|notes| notes.verdict = Some(DENIED));
     }
 
+    /// The request has changed nothing, whatever its status is.
+    pub fn failed(&self) {
+        self.change(|notes| notes.verdict = Some("failed"));
+    }
+
     pub fn change(&self, change: impl FnOnce(&mut Notes)) {
         if let Some(notes) = &self.0 {
             change(&mut notes.lock().unwrap_or_else(PoisonError::into_inner));

@@ -24,7 +24,7 @@ pub mod ui;
 pub use self::api::Api;
 pub use self::call::{Call, json_body};
 pub use self::dispatch::answer;
-pub use self::dispatch::audit::audit_xds;
+pub use self::dispatch::audit::{AuditedRequest, audit_xds};
 pub use self::error::HttpError;
 pub use self::meta::{FILTERED, INDEX};
 pub use crate::dispatch::api_handle::ApiHandle;

@@ -14,6 +14,7 @@ use tribune_api::json::Layout;
 use tribune_api::{messages, txn as wire};
 use tribune_cluster::{Consistency, Read, Write};
 use tribune_http_api::access::with_txn_reason;
+use tribune_http_api::audit_notes::AuditNotes;
 use tribune_http_api::audit_sessions::EndingSessions;
 use tribune_http_api::meta::{INDEX, KNOWN_LEADER, flag, mark_filtered};
 use tribune_http_api::options::Options;
@@ -43,10 +44,7 @@ pub async fn run(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     let ops: Vec<wire::TxnOp> = decode(&body, Unknown::Refuse)
         .map_err(|error| HttpError::bad(format!("Failed to parse body: {error}")))?;
     check_sizes(&ops, api.config.limits.kv_value_bytes_max)?;
-    for (verb, kind, name) in ops.iter().filter(|_| api.security.audit.is_on()).filter_map(subject)
-    {
-        call.notes.name(&format!("{verb:.32} {kind}"), name);
-    }
+    name_operations(&call.notes, &ops);
     options::own_datacenter(&call.params, &api.config)?;
     let plan = TxnOperations::of(ops, &api.config.node.datacenter);
     if !plan.refused.is_empty() {
@@ -99,6 +97,13 @@ fn end_cause(ops: &[TxnOp]) -> Option<EndCause> {
     });
     let nodes = Vec::from_iter(nodes);
     (!nodes.is_empty()).then_some(EndCause::Nodes(nodes))
+}
+
+/// Names each operation in the audit line.
+pub fn name_operations(notes: &AuditNotes, ops: &[wire::TxnOp]) {
+    for (verb, kind, name) in ops.iter().filter(|_| notes.0.is_some()).filter_map(subject) {
+        notes.name(&format!("{verb:.32} {kind}"), name);
+    }
 }
 
 /// The verb of an operation, and the kind and the name of its row.

@@ -2,10 +2,11 @@
 //!
 //! Each method becomes a command or a query of the cluster, or a request to a route of the HTTP
 //! API. A new method is a function below `methods/`, and a row in the table of its noun.
-//! Invariant: a call has the permissions of its own token, never those of this server's tokens.
+//! Invariant: a call runs with its own token, never with one of this server's tokens.
 
 #![deny(clippy::indexing_slicing, clippy::string_slice)]
 
+mod audit;
 mod context;
 mod dispatch;
 mod error;

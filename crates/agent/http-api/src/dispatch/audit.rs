@@ -59,7 +59,7 @@ const OF_PROXIES: [&str; 3] =
     ["/v1/agent/connect/authorize", "/v1/agent/connect/report", "/v1/discovery-chain/"];
 
 /// A request under way. Dropping it writes its line, if it needs one.
-pub(crate) struct AuditedRequest {
+pub struct AuditedRequest {
     api: Arc<Api>,
     pattern: &'static str,
     method: Method,
@@ -77,7 +77,11 @@ pub(crate) struct AuditedRequest {
 impl AuditedRequest {
     /// # Errors
     /// If the request needs a line, and the log is enforced and cannot be written.
-    pub async fn begin(api: &Arc<Api>, route: &Route, call: &mut Call) -> Result<Self, HttpError> {
+    pub(crate) async fn begin(
+        api: &Arc<Api>,
+        route: &Route,
+        call: &mut Call,
+    ) -> Result<Self, HttpError> {
         let log = &api.security.audit;
         let is_read = matches!(call.method, Method::GET | Method::HEAD | Method::OPTIONS)
             || OF_PROXIES.contains(&route.pattern);
@@ -114,6 +118,42 @@ impl AuditedRequest {
             request.find_accessor().await;
         }
         Ok(request)
+    }
+
+    /// The same for a write that a Consul agent sends to this server, with the name of its method.
+    ///
+    /// # Errors
+    /// If the log is enforced and cannot be written.
+    pub async fn of_call(
+        api: &Arc<Api>,
+        name: &'static str,
+        caller: &Caller,
+        from: SocketAddr,
+        other_datacenter: Option<&str>,
+    ) -> Result<Self, HttpError> {
+        if api.security.audit.refuses() {
+            return Err(unwritable());
+        }
+        let datacenter = other_datacenter.map(|name| ("dc".to_owned(), cut(name).into()));
+        let mut request = AuditedRequest {
+            api: api.clone(),
+            pattern: name,
+            method: Method::POST,
+            from,
+            path: name.to_owned(),
+            parameters: Map::from_iter(datacenter),
+            caller: caller.clone(),
+            accessor: None,
+            notes: AuditNotes(Some(Arc::default())),
+            needs_line: true,
+            verdict: None,
+        };
+        request.find_accessor().await;
+        Ok(request)
+    }
+
+    pub fn notes(&self) -> &AuditNotes {
+        &self.notes
     }
 
     /// Writes the line. If the log is enforced, it is in the file when this returns.

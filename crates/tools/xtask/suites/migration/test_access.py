@@ -7,6 +7,7 @@ import ssl
 import time
 import uuid
 from collections.abc import Iterator
+from contextlib import suppress
 from dataclasses import replace
 from typing import Any
 
@@ -278,3 +279,60 @@ def test_names_that_could_pass_for_a_server_are_left_out(fleet: Fleet) -> None:
     (warning,) = [line for line in log.splitlines() if "dns_san" in line]
     assert agent.name in warning
     assert all(name in warning for name in left_out)
+
+
+def test_the_audit_log_has_the_writes_of_clients_but_no_anti_entropy(sandbox: Sandbox) -> None:
+    log = sandbox.directory / "audit.json"
+    sink = {"path": str(log), "delivery_guarantee": "enforced"}
+    fleet = Fleet(sandbox)
+    fleet.start_servers(Program.TRIBUNE, 1, {"audit": {"enabled": True, "sink": {"main": sink}}})
+    (agent,) = fleet.start_clients(1)
+    api, reader = agent.api, replace(agent.api, token=fleet.dns_token)
+    api.register("synced", 1)
+    eventually(lambda: api.get("/v1/catalog/service/synced"), "the registration")
+    api.deregister("synced")
+    eventually(lambda: not api.get("/v1/catalog/service/synced"), "the deregistration")
+
+    session = api.put("/v1/session/create", {})["ID"]
+    api.put(f"/v1/session/renew/{session}")
+    api.put("/v1/kv/a", "the value")
+    api.put("/v1/kv/a?cas=0", "the value")
+    api.delete("/v1/kv/?recurse")
+    transaction = [{"KV": {"Verb": "set", "Key": "b"}}]
+    api.put("/v1/txn", transaction)
+    query = api.request("POST", "/v1/query", {"Name": "q", "Service": {"Service": "web"}})["ID"]
+    api.delete(f"/v1/query/{query}")
+    api.put("/v1/event/fire/deploy")
+    api.put("/v1/catalog/register", {"Node": "other", "Address": "127.0.0.9"})
+    # These name the agent's own node, but anti-entropy would not send them.
+    with_other_id = {"Node": agent.name, "Address": agent.host, "ID": session}
+    for path, body in (
+        ("kv/a", "the value"),
+        ("txn", transaction),
+        ("catalog/register", with_other_id),
+        ("catalog/deregister", {"Node": agent.name}),
+    ):
+        with suppress(ApiError):
+            reader.put(f"/v1/{path}", body)
+
+    lines = [json.loads(line) for line in log.read_text().splitlines()]
+    lines = [line for line in lines if not line["route"].startswith("/v1/")]
+    assert [(line["route"], line["names"], line["verdict"]) for line in lines] == [
+        ("Session.Apply", [f"session {session}"], "allowed"),
+        ("KVS.Apply", ["set key a"], "allowed"),
+        ("KVS.Apply", ["cas key a"], "failed"),
+        ("KVS.Apply", ["delete-tree key /"], "allowed"),
+        ("Txn.Apply", ["set key b"], "allowed"),
+        ("PreparedQuery.Apply", ["query q"], "allowed"),
+        ("PreparedQuery.Apply", [f"delete query {query}"], "allowed"),
+        ("Internal.EventFire", ["event deploy"], "allowed"),
+        ("Catalog.Register", ["node other"], "allowed"),
+        ("KVS.Apply", ["set key a"], "denied"),
+        ("Txn.Apply", ["set key b"], "denied"),
+        ("Catalog.Register", [f"node {agent.name}"], "denied"),
+        ("Catalog.Deregister", [f"node {agent.name}"], "denied"),
+    ]
+    for client, line in ((api, lines[0]), (reader, lines[-1])):
+        assert line["accessor"] == client.get("/v1/acl/token/self")["AccessorID"]
+        assert line["from"].startswith(f"{agent.host}:")
+    assert "the value" not in log.read_text() and fleet.token not in log.read_text()

@@ -13,6 +13,7 @@ use tribune_api::catalog::{
     CatalogDeregistration, CatalogRegistration, Node, NodeServiceList, NodeServices,
 };
 use tribune_cluster::Write;
+use tribune_gossip::Member;
 use tribune_http_endpoints::catalog::register::{
     agent_registration, checked_registration, deregistration,
 };
@@ -21,6 +22,7 @@ use tribune_state::filter::{NODE, NODE_SERVICE, SERVICE_NODE};
 use tribune_state::{Command, Outcome, Source, query};
 
 use self::request::{CatalogRequest, without_rows};
+use crate::audit::Audit;
 use crate::reply::{field, list_field};
 use crate::table::{Method, method};
 use crate::{Context, Reply, RpcError};
@@ -40,21 +42,37 @@ pub(super) static METHODS: &[Method] = &[
 /// Anti-entropy calls this, and so does `PUT /v1/catalog/register`, which usually has no node id.
 async fn register(context: Context, request: CatalogRegistration) -> Result<Reply, RpcError> {
     let api = &context.api;
-    let (command, source) = if !request.id.is_empty() && is_own_node(&context, &request.node) {
-        (agent_registration(request, &api.config.node.datacenter)?, Source::Agent)
-    } else {
-        (checked_registration(api, &context.caller, request).await?, Source::Http)
+    let has_own_id = |member: Member| member.tags.get("id") == Some(&request.id);
+    if own_member(&context, &request.node).is_some_and(has_own_id) {
+        let command = agent_registration(request, &api.config.node.datacenter)?;
+        let write = Write { source: Source::Agent, ..context.write() };
+        return propose(&context, CatalogCommand::Register(Box::new(command)), write).await;
+    }
+    let audit = Audit::begin(&context).await?;
+    audit.notes.name("node", &request.node);
+    request.service.iter().for_each(|service| audit.notes.name("service", &service.service));
+    let write = async {
+        let command = checked_registration(api, &context.caller, request).await?;
+        propose(&context, CatalogCommand::Register(Box::new(command)), context.write()).await
     };
-    let write = Write { source, ..context.write() };
-    propose(&context, CatalogCommand::Register(Box::new(command)), write).await
+    audit.run(write).await
 }
 
 async fn deregister(context: Context, request: CatalogDeregistration) -> Result<Reply, RpcError> {
-    let write = match is_own_node(&context, &request.node) {
-        true => Write { source: Source::Agent, ..context.write() },
-        false => context.write_of_keys(),
+    // Anti-entropy removes services and checks, but never its node.
+    let removes_node = request.service_id.is_empty() && request.check_id.is_empty();
+    let (audit, options) = if !removes_node && own_member(&context, &request.node).is_some() {
+        (Audit::default(), Write { source: Source::Agent, ..context.write() })
+    } else {
+        (Audit::begin(&context).await?, context.write_of_keys())
     };
-    propose(&context, CatalogCommand::Deregister(deregistration(request)?), write).await
+    audit.notes.name("node", &request.node);
+    audit.notes.name("service", &request.service_id);
+    audit.notes.name("check", &request.check_id);
+    let write = async {
+        propose(&context, CatalogCommand::Deregister(deregistration(request)?), options).await
+    };
+    audit.run(write).await
 }
 
 async fn propose(
@@ -68,15 +86,16 @@ async fn propose(
     }
 }
 
-/// True if the call comes from the agent of this node. Such calls keep its services correct, so a
+/// The agent of this node, if the call comes from it. Such calls keep its services correct, so a
 /// loaded server refuses them last. They need the same permissions as any other.
-fn is_own_node(context: &Context, node: &str) -> bool {
+fn own_member(context: &Context, node: &str) -> Option<Member> {
     let membership = &context.api.membership;
     if node.is_empty() || membership.is_remote {
-        return false;
+        return None;
     }
-    let address = membership.lan.watch().borrow().get(node).map(|member| member.address.ip());
-    address.is_some_and(|ip| ip.to_canonical() == context.peer.address.ip().to_canonical())
+    let member = membership.lan.watch().borrow().get(node).cloned()?;
+    let address = member.address.ip().to_canonical();
+    (address == context.peer.address.ip().to_canonical()).then_some(member)
 }
 
 async fn datacenters(context: Context, (): ()) -> Result<Reply, RpcError> {

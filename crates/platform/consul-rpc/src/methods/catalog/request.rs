@@ -128,7 +128,7 @@ impl CatalogRequest {
             return Ok(None);
         }
         let mut options = context.read_options();
-        if context.options.allow_stale && super::is_own_node(context, &self.node) {
+        if context.options.allow_stale && super::own_member(context, &self.node).is_some() {
             options.read.source = Source::Agent;
         }
         let query = self.into_query(context, rows.query, model)?;

@@ -10,6 +10,7 @@ use tribune_gossip::{CONSUL_EVENT_PREFIX, EVENT_BYTES_MAX};
 use tribune_http_api::meta::Meta;
 use tribune_state::acl::Resource;
 
+use crate::audit::Audit;
 use crate::table::{Method, method};
 use crate::{Context, Reply, RpcError};
 
@@ -23,6 +24,12 @@ struct FireRequest {
 }
 
 async fn fire(context: Context, request: FireRequest) -> Result<Reply, RpcError> {
+    let audit = Audit::begin(&context).await?;
+    audit.notes.name("event", &request.name);
+    audit.run(send(context, request)).await
+}
+
+async fn send(context: Context, request: FireRequest) -> Result<Reply, RpcError> {
     context.require(Resource::Event.write(&request.name)).await?;
     let (name, payload) =
         (format!("{CONSUL_EVENT_PREFIX}{}", request.name), Vec::from(request.payload));

@@ -9,10 +9,10 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use tribune_api::messages;
 use tribune_config::RuntimeConfig;
-use tribune_http_endpoints::kv::key_complaint;
-use tribune_state::kv::{KvCommand, KvRow, KvSet};
+use tribune_state::kv::{KvCommand, KvRow, KvSet, key_complaint};
 use tribune_state::{Command, Index, Key, Outcome, query};
 
+use crate::audit::Audit;
 use crate::msgpack::{CodecError, RawBytes};
 use crate::reply::list_field;
 use crate::table::{Method, method};
@@ -85,14 +85,41 @@ enum Operation {
     Unknown,
 }
 
+impl Operation {
+    /// The same words as for the operation in a transaction.
+    fn audit_label(self) -> &'static str {
+        match self {
+            Operation::Set => "set key",
+            Operation::Cas => "cas key",
+            Operation::Lock => "lock key",
+            Operation::Unlock => "unlock key",
+            Operation::Delete => "delete key",
+            Operation::DeleteCas => "delete-cas key",
+            Operation::DeleteTree => "delete-tree key",
+            Operation::Unknown => "key",
+        }
+    }
+}
+
 /// Replies whether the condition held. The agent ignores the reply to a write without one.
 async fn apply(context: Context, request: WriteRequest) -> Result<Reply, RpcError> {
-    let command = Command::Kv(command(request, &context.home.config)?);
-    match context.api.cluster.propose(command, context.write_of_keys()).await? {
-        Outcome::Refused(why) => Err(why.into()),
-        Outcome::Flag(is_done) => Reply::of(&is_done),
-        _ => Reply::of(&true),
-    }
+    let audit = Audit::begin(&context).await?;
+    let notes = audit.notes.clone();
+    // The empty prefix stands for all keys.
+    let key = if request.entry.key.is_empty() { &b"/"[..] } else { &request.entry.key };
+    notes.name(request.op.audit_label(), &String::from_utf8_lossy(key));
+    let write = async {
+        let command = Command::Kv(command(request, &context.home.config)?);
+        match context.api.cluster.propose(command, context.write_of_keys()).await? {
+            Outcome::Refused(why) => Err(why.into()),
+            Outcome::Flag(false) => {
+                notes.failed();
+                Reply::of(&false)
+            }
+            _ => Reply::of(&true),
+        }
+    };
+    audit.run(write).await
 }
 
 fn command(

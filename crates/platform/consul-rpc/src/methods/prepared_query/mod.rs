@@ -12,6 +12,7 @@ use tribune_state::prepared_query::{PreparedCommand, PreparedRead, PreparedRow};
 
 use super::catalog::request::QuerySource;
 use super::catalog::rows;
+use crate::audit::Audit;
 use crate::reply::{field, list_field};
 use crate::table::{Method, method};
 use crate::{Context, QueryMeta, Reply, RpcError, msgpack};
@@ -64,8 +65,16 @@ enum Operation {
     Unknown,
 }
 
+async fn apply(context: Context, request: WriteRequest) -> Result<Reply, RpcError> {
+    let audit = Audit::begin(&context).await?;
+    let id_label = if request.op == Operation::Delete { "delete query" } else { "query" };
+    audit.notes.name(id_label, &request.query.id);
+    audit.notes.name("query", &request.query.name);
+    audit.run(write(context, request)).await
+}
+
 /// Replies with the id of the query.
-async fn apply(
+async fn write(
     context: Context,
     WriteRequest { op, query }: WriteRequest,
 ) -> Result<Reply, RpcError> {

@@ -6,12 +6,14 @@ use bytes::Bytes;
 use serde::Deserialize;
 use tribune_api::session::{LockDelay, Session, SessionCreate};
 use tribune_cluster::Consistency;
+use tribune_http_api::audit_notes::AuditNotes;
 use tribune_http_api::convert;
 use tribune_http_api::meta::Meta;
 use tribune_http_endpoints::session::{begin, extend, parse_id};
 use tribune_state::session::{SessionCommand, SessionQuery, SessionRow};
 use tribune_state::{Command, Outcome, query};
 
+use crate::audit::Audit;
 use crate::msgpack::CodecError;
 use crate::reply::list_field;
 use crate::table::{Method, method};
@@ -56,14 +58,26 @@ async fn apply(
     context: Context,
     WriteRequest { op, session }: WriteRequest,
 ) -> Result<Reply, RpcError> {
-    match op {
-        Operation::Create => create(&context, session).await,
-        Operation::Destroy => destroy(&context, &session.id).await,
-        Operation::Unknown => Err(RpcError::failed("Invalid session operation")),
-    }
+    let audit = Audit::begin(&context).await?;
+    let notes = audit.notes.clone();
+    let write = async {
+        match op {
+            Operation::Create => create(&context, session, &notes).await,
+            Operation::Destroy => {
+                notes.name("end session", &session.id);
+                destroy(&context, &session.id).await
+            }
+            Operation::Unknown => Err(RpcError::failed("Invalid session operation")),
+        }
+    };
+    audit.run(write).await
 }
 
-async fn create(context: &Context, session: Session) -> Result<Reply, RpcError> {
+async fn create(
+    context: &Context,
+    session: Session,
+    notes: &AuditNotes,
+) -> Result<Reply, RpcError> {
     let request = SessionCreate {
         node: session.node,
         name: session.name,
@@ -74,7 +88,9 @@ async fn create(context: &Context, session: Session) -> Result<Reply, RpcError> 
         behavior: session.behavior,
         ttl: session.ttl,
     };
-    Reply::of(&begin(&context.api, request, context.write()).await?.to_string())
+    let id = begin(&context.api, request, context.write()).await?.to_string();
+    notes.name("session", &id);
+    Reply::of(&id)
 }
 
 /// Succeeds for an invalid id, as for an unknown one.

@@ -1,4 +1,4 @@
-//! The methods `Txn.*`. The operations are checked as those of `PUT /v1/txn` are.
+//! The methods `Txn.*`. They check operations as `PUT /v1/txn` does.
 //! Invariant: a transaction whose reply is too long or lacks memory is refused before it writes.
 
 use std::sync::Arc;
@@ -13,8 +13,11 @@ use tribune_api::messages;
 use tribune_api::txn::{CheckOp, KvOp, NodeOp, ServiceOp, TxnError, TxnOp};
 use tribune_cluster::shared_answer::ANSWER_BYTES_MAX;
 use tribune_cluster::{ClusterError, Read};
+use tribune_http_api::audit_notes::AuditNotes;
 use tribune_http_api::meta::Meta;
-use tribune_http_endpoints::txn::{OPS_MAX, TxnOperations, answer_bytes, check_sizes, error};
+use tribune_http_endpoints::txn::{
+    OPS_MAX, TxnOperations, answer_bytes, check_sizes, error, name_operations,
+};
 use tribune_http_server::memory::Transfer;
 use tribune_state::codec::encode_ops;
 use tribune_state::txn::{TxnCommand, TxnOutcome, TxnResult};
@@ -22,6 +25,8 @@ use tribune_state::{Command, Outcome, query};
 
 use super::catalog::rows;
 use super::kv::KvEntry;
+use crate::audit::Audit;
+use crate::error::PERMISSION_DENIED;
 use crate::msgpack::{self, CodecError, RawBytes};
 use crate::table::{Method, method};
 use crate::{Context, Reply, RpcError};
@@ -86,25 +91,32 @@ impl From<SentKvOp> for KvOp {
 }
 
 async fn apply(context: Context, request: TxnRequest) -> Result<Reply, RpcError> {
-    let plan = plan(&context, request)?;
-    run(&context, plan).await
+    let audit = Audit::begin(&context).await?;
+    let notes = audit.notes.clone();
+    audit.run(async { run(&context, plan(&context, request, &notes)?, &notes).await }).await
 }
 
 async fn read(context: Context, request: TxnRequest) -> Result<Reply, RpcError> {
-    let plan = plan(&context, request)?;
+    let notes = AuditNotes::default();
+    let plan = plan(&context, request, &notes)?;
     if plan.writes {
         return Err(RpcError::failed("a read-only transaction has an operation that writes"));
     }
-    run(&context, plan).await
+    run(&context, plan, &notes).await
 }
 
-fn plan(context: &Context, request: TxnRequest) -> Result<TxnOperations, RpcError> {
+fn plan(
+    context: &Context,
+    request: TxnRequest,
+    notes: &AuditNotes,
+) -> Result<TxnOperations, RpcError> {
     let limits = &context.home.config.limits;
     // Before the conversion, which makes each operation several times larger.
     if request.ops.len() > OPS_MAX {
         return Err(RpcError::failed(messages::txn_too_many_ops(request.ops.len(), OPS_MAX)));
     }
     let ops = request.ops.into_iter().map(TxnOp::try_from).collect::<Result<Vec<_>, _>>()?;
+    name_operations(notes, &ops);
     check_sizes(&ops, limits.kv_value_bytes_max)?;
     let kv_ops = ops.iter().filter_map(|op| op.kv.as_ref());
     let bytes: usize = kv_ops.map(|op| op.key.len() + op.value.0.len()).sum();
@@ -115,11 +127,16 @@ fn plan(context: &Context, request: TxnRequest) -> Result<TxnOperations, RpcErro
     Ok(TxnOperations::of(ops, &context.api.config.node.datacenter))
 }
 
-async fn run(context: &Context, plan: TxnOperations) -> Result<Reply, RpcError> {
+async fn run(
+    context: &Context,
+    plan: TxnOperations,
+    notes: &AuditNotes,
+) -> Result<Reply, RpcError> {
     let (api, write) = (&context.api, context.write_of_keys());
     let read = Read { wait: None, ..context.read_options().read };
     let mut meta = Meta::new(1, api.cluster.contact(), read.consistency);
     if !plan.refused.is_empty() {
+        notes.failed();
         let outcome = TxnOutcome { errors: plan.refused, ..TxnOutcome::default() };
         return Reply::with_encoded(meta.into(), &encode(&outcome)?);
     }
@@ -140,6 +157,11 @@ async fn run(context: &Context, plan: TxnOperations) -> Result<Reply, RpcError> 
         meta.is_filtered = found.shared().answer().is_filtered;
         TxnOutcome::clone(&found)
     };
+    if outcome.errors.iter().any(|(_, why)| why.starts_with(PERMISSION_DENIED)) {
+        notes.denied();
+    } else if !outcome.errors.is_empty() {
+        notes.failed();
+    }
     let fields = match bytes > QUICK_BYTES_MAX {
         true => api.long_work.run(async move { encode(&outcome) }).await??,
         false => encode(&outcome)?,
