@@ -1,4 +1,4 @@
-//! Serves the connections that the server port has admitted as those of Consul's agents.
+//! Serves the connections from Consul's agents that the server port has admitted.
 //!
 //! Invariants: they run on the threads for requests, never on the thread for consensus. A
 //! connection ends when a reload forbids it, and its calls end with it.

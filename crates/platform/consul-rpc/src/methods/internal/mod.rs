@@ -133,7 +133,7 @@ struct FederationGateways {
     datacenter_nodes: BTreeMap<String, Vec<CheckServiceNode>>,
 }
 
-/// Only those of this datacenter: Tribune's servers reach each other directly, so a gateway finds
+/// Only this datacenter's gateways: Tribune's servers reach each other directly, so a gateway finds
 /// the others with `Internal.ServiceDump`.
 async fn federation_gateways(context: Context, (): ()) -> Result<Reply, RpcError> {
     let found = context.read(query::all_instances()).await?;
