@@ -13,12 +13,12 @@ use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
 use tribune_cluster::{Cluster, Read, Wait};
 use tribune_config::RuntimeConfig;
-use tribune_gossip::Members;
+use tribune_gossip::{MemberStatus, Members};
 use tribune_gossip_driver::{Gossip, Stopped};
 use tribune_replica::agents::{
     self, ASKS_FOR_STANDBY, MET_SERVERS, ROLE, ROLE_CLIENT, SERVES_CONSUL, TRIBUNE_ROLE,
 };
-use tribune_replica::clusters::{ClusterTag, OtherServers};
+use tribune_replica::clusters::{Claim, ClusterTag, Conduct, OtherServers};
 use tribune_replica::consul_members::{Candidate, Census, Duty, Rivals, is_consul};
 use tribune_server::{NEW_LEADER_EVENT, Server};
 use tribune_state::system::Mode;
@@ -26,7 +26,7 @@ use tribune_state::{Caller, Index, Source, query};
 
 use crate::joining::join_one;
 use crate::pool_marks::{self, MET_CONSUL};
-use crate::stepping_back::SteppingBack;
+use crate::stepping_back::{self, SteppingBack};
 use crate::{LanPool, refused_agents};
 
 /// After this time, another member is asked for its state.
@@ -37,7 +37,7 @@ const REST_FACTOR: u32 = 9;
 const MODE_WAIT_MAX: Duration = Duration::from_secs(600);
 /// A client agent may find Tribune's servers a moment after Consul's.
 const WARNING_DELAY: Duration = Duration::from_secs(5);
-/// Within this time, gossip has told a pool that a server is back.
+/// Within this time, the whole pool has heard that a server is back.
 const SPREAD_TIME: Duration = Duration::from_secs(1);
 /// How often a server that is back is confirmed: an agent may have heard of it late.
 const CONFIRMATIONS: usize = 3;
@@ -55,7 +55,8 @@ pub(crate) fn hide(tags: &mut BTreeMap<String, String>, config: &RuntimeConfig) 
     tags.insert(TRIBUNE_ROLE.to_owned(), role.to_owned());
     tags.insert(ROLE.to_owned(), ROLE_CLIENT.to_owned());
     if config.role.server && config.join.serves_consul_agents {
-        tags.insert(SERVES_CONSUL.to_owned(), "1".to_owned());
+        let claim = stepping_back::recall(config.role.data_dir.as_deref().filter(|_| !config.dev));
+        tags.insert(SERVES_CONSUL.to_owned(), claim.to_string());
     }
     if config.role.server && config.join.starts_in_standby {
         tags.insert(ASKS_FOR_STANDBY.to_owned(), "1".to_owned());
@@ -119,7 +120,7 @@ async fn follow_pool(
 ) -> Result<(), Stopped> {
     let (mut members, mut knows_pool) = (gossip.watch(), gossip.knows_pool());
     let (mut is_offered, mut has_exchanged, mut attempts) = (false, false, 0);
-    let mut stepping_back = SteppingBack::recall(pool.data_dir.as_deref(), &pool.name);
+    let mut stepping_back = has_tag(pool, SERVES_CONSUL).then(|| SteppingBack::new(pool));
     loop {
         let began = Instant::now();
         // The members are complete before this is true.
@@ -137,14 +138,15 @@ async fn follow_pool(
             log_duty(duty, &census);
         }
         server.set_rivals(duty.rivals);
-        let is_settled = is_settled(duty, &members.borrow(), datacenter, &pool.name);
+        let is_settled = duty.has_replaced_consul() && sees_all_peers(pool, server, datacenter);
         pool.is_settled
             .send_if_modified(|known| std::mem::replace(known, is_settled) != is_settled);
-        let is_undecided = candidate.mode.is_none() && others.were_met;
+        // A cluster that has served keeps its agents, whatever a new server has met.
+        let is_undecided =
+            candidate.mode.is_none() && others.were_met && others.own_claim == Claim::None;
         // Until its tags name its cluster, it cannot tell its own servers from others.
         let awaits_tag = candidate.is_current && !is_offered && !names_cluster(pool);
-        let is_back = stepping_back.update(&members, &others, is_complete).await;
-        let is_free = !is_back && !is_undecided && !awaits_tag;
+        let is_free = others.winner.is_none() && !is_undecided && !awaits_tag;
         let offers = is_free && candidate.offers_itself(&census);
         // A cluster with a mode has met Consul's servers. Any other may be joining them just now.
         let is_sure = has_exchanged || (candidate.mode.is_some() && is_complete);
@@ -163,6 +165,11 @@ async fn follow_pool(
             continue;
         }
         has_exchanged = false;
+        if let Some(stepping_back) = &mut stepping_back {
+            let has_consul_clients = !census.consul_clients.is_empty();
+            let conduct = Conduct { duty, is_offered, has_consul_clients };
+            stepping_back.update(&others, candidate.is_current.then_some(conduct)).await?;
+        }
         note_other_servers(pool, server, &others, candidate.mode).await?;
         sleep(rest).await;
         tokio::select! {
@@ -220,9 +227,14 @@ fn names_cluster(pool: &LanPool) -> bool {
         .is_some_and(|own| ClusterTag::of(own).cluster().is_some())
 }
 
-/// True if this server has replaced Consul's, and another server of its cluster answers.
-fn is_settled(duty: Duty, members: &Members, datacenter: &str, own_name: &str) -> bool {
-    duty.has_replaced_consul() && agents::has_server(members, datacenter, own_name)
+/// True if this server has peers, and all are alive in its pool. With only some of them, it may be
+/// in one part of a split pool.
+fn sees_all_peers(pool: &LanPool, server: &Server, datacenter: &str) -> bool {
+    let (view, members) = (server.view(), pool.members.borrow());
+    agents::has_server(&members, datacenter, &pool.name)
+        && view.servers().all(|row| {
+            members.get(row.name.as_str()).is_some_and(|peer| peer.status == MemberStatus::Alive)
+        })
 }
 
 /// Runs `joins` only while this server needs them. After a move, `retry_join` may still name the

@@ -93,13 +93,22 @@ fn fit(wanted: &BTreeMap<String, String>) -> TagUpdate {
         return TagUpdate { tags: None, shortage: Some(Shortage::Required) };
     };
     let mut left_out = Vec::new();
-    for (name, value) in optional.into_iter().flatten() {
-        kept.insert(name.to_owned(), value);
+    for (name, value) in optional.iter().flatten() {
+        kept.insert((*name).to_owned(), value.lines().next().unwrap_or_default().to_owned());
         if let Ok(longer) = Tags::new(&kept) {
             tags = longer;
         } else {
-            kept.remove(name);
-            left_out.push(name);
+            kept.remove(*name);
+            left_out.push(*name);
+        }
+    }
+    // The further lines of a list get only the room that is left after that.
+    for (name, value) in optional.iter().flatten().filter(|(name, _)| !left_out.contains(name)) {
+        for line in value.lines().skip(1) {
+            let mut extended = kept.clone();
+            extended.entry((*name).to_owned()).or_default().extend(["\n", line]);
+            let Ok(longer) = Tags::new(&extended) else { break };
+            (kept, tags) = (extended, longer);
         }
     }
     let shortage = (!left_out.is_empty()).then_some(Shortage::Optional(left_out));
@@ -135,6 +144,15 @@ mod tests {
         assert_eq!(update.shortage, Some(Shortage::Optional(vec![ENVOY])));
         assert_eq!(names(&tags.change(&[("disk", None)])), ["dc", ENVOY]);
         assert_eq!(names(&tags.change(&[(REFUSED_TOKEN, Some("1"))])), ["dc", REFUSED_TOKEN]);
+    }
+
+    #[test]
+    fn a_list_of_agents_is_cut_to_the_room_that_other_tags_leave() {
+        let mut tags = OwnTags::new([("dc".to_owned(), "x".repeat(455))].into());
+        let update = tags
+            .change(&[(STREAMING_AGENT, Some("web1\nweb2\nweb3")), (UNCERTIFIED_AGENT, Some("d"))]);
+        assert_eq!(update.shortage, None);
+        assert_eq!(update.tags.unwrap().get(STREAMING_AGENT), Some("web1\nweb2"));
     }
 
     #[test]

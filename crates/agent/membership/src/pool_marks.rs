@@ -10,8 +10,6 @@ use tribune_gossip_driver::known_agents::{self, LAN};
 
 /// This server saw Consul's servers before its cluster had any data.
 pub(crate) const MET_CONSUL: &str = "met-consul-servers";
-/// This server has left Consul's agents to another Tribune cluster.
-pub(crate) const STEPPED_BACK: &str = "stepped-back";
 /// The last start had `serve_consul_agents`, and so no label.
 const SHARES_POOL: &str = "shares-pool-with-consul";
 
@@ -65,7 +63,7 @@ pub fn check_label(config: &RuntimeConfig) -> Result<(), Failure> {
         true => {
             "serve_consul_agents empties gossip_label, which would cut this agent off from the \
              others. To change the label, set gossip_label = \"\" on ALL servers and client \
-             agents, including those of other datacenters, and restart them together"
+             agents, in other datacenters too, and restart them together"
         }
         false => {
             "without serve_consul_agents, gossip_label would change, which would cut this agent \

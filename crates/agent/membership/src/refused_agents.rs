@@ -1,10 +1,11 @@
-//! Consul's agents that this server has lately refused. Its tags name them, for the diagnosis.
+//! Consul's agents that this server recently refused. Its tags name them, for the diagnosis.
 
+use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::time::Duration;
 
 use tokio::sync::watch;
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep};
 use tribune_gossip::Members;
 use tribune_gossip_driver::Stopped;
 use tribune_replica::agents::{STREAMING_AGENT, UNCERTIFIED_AGENT};
@@ -14,13 +15,20 @@ use crate::LanPool;
 
 /// An agent that is refused soon tries again. It is named for this long after its last try.
 const AGENT_SHOWN_FOR: Duration = Duration::from_secs(120);
+/// Each change of a tag goes to the whole pool, so changes are at least this far apart.
+const PUBLISH_INTERVAL: Duration = Duration::from_secs(2);
+/// The tags have no room for more. The log names every agent.
+const NAMES_MAX: usize = 32;
 
-/// The name of the last agent with each problem.
+/// The time of each agent's last try, by its name.
+type Refusals = BTreeMap<String, Instant>;
+
+/// The agents with each problem.
 #[derive(Debug)]
 pub struct RefusedAgents {
     members: watch::Receiver<Members>,
-    streaming: watch::Sender<String>,
-    uncertified: watch::Sender<String>,
+    streaming: watch::Sender<Refusals>,
+    uncertified: watch::Sender<Refusals>,
 }
 
 impl RefusedAgents {
@@ -40,12 +48,16 @@ impl RefusedAgents {
     }
 
     /// Anybody can connect, so only one of Consul's members is noted.
-    fn note(&self, last: &watch::Sender<String>, address: IpAddr) {
+    fn note(&self, refusals: &watch::Sender<Refusals>, address: IpAddr) {
         let members = self.members.borrow();
         let mut found =
             members.values().filter(|member| member.address.ip().to_canonical() == address);
         if let Some(agent) = found.find(|member| is_consul(member)) {
-            last.send_replace(agent.name.to_string());
+            refusals.send_modify(|known| {
+                if known.len() < NAMES_MAX || known.contains_key(&*agent.name) {
+                    known.insert(agent.name.to_string(), Instant::now());
+                }
+            });
         }
     }
 }
@@ -58,23 +70,17 @@ pub(crate) async fn publish(pool: &LanPool) -> Result<((), ()), Stopped> {
     )
 }
 
-/// Tells the other servers of the last agent with some problem, for the diagnosis.
+/// Lists the agents with one problem in a tag, one name on each line.
 async fn name_agents(
     pool: &LanPool,
     tag: &'static str,
-    last: &watch::Sender<String>,
+    refusals: &watch::Sender<Refusals>,
 ) -> Result<(), Stopped> {
-    let (mut last, mut is_named) = (last.subscribe(), false);
-    loop {
-        let is_noted = timeout(AGENT_SHOWN_FOR, last.changed()).await.is_ok();
-        let name = is_noted.then(|| last.borrow_and_update().clone());
-        if is_noted || is_named {
-            pool.set_tags([(tag, name.as_deref())]).await?;
-        }
-        is_named = is_noted;
-        // Many agents may have the problem, and each change of a tag goes to the whole pool.
-        if is_named {
-            sleep(AGENT_SHOWN_FOR / 2).await;
-        }
+    while refusals.subscribe().wait_for(|known| !known.is_empty()).await.is_ok() {
+        refusals.send_modify(|known| known.retain(|_, tried| tried.elapsed() < AGENT_SHOWN_FOR));
+        let names = Vec::from_iter(refusals.borrow().keys().cloned()).join("\n");
+        pool.set_tags([(tag, Some(names.as_str()).filter(|names| !names.is_empty()))]).await?;
+        sleep(PUBLISH_INTERVAL).await;
     }
+    Ok(())
 }

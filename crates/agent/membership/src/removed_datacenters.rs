@@ -11,7 +11,7 @@ use tokio::sync::watch;
 use tribune_gossip::{Member, MemberStatus, Members, NodeName};
 use tribune_gossip_driver::{Gossip, known_agents};
 
-use crate::use_disk;
+use crate::remembered_agents::use_disk;
 
 /// The tag, whose value is the names with commas between them.
 pub(crate) const TAG: &str = "removed";

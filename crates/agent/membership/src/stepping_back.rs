@@ -1,58 +1,74 @@
-//! A server that has left Consul's agents to another Tribune cluster stays back until that cluster
-//! has left the pool. Its servers stop offering themselves at each restart, but keep the data.
+//! Keeps a server's claim to Consul's agents in its tag and on disk, with the cluster to which it
+//! has left them. The core decides who wins.
 
 use std::path::Path;
 
-use tokio::sync::watch;
-use tribune_gossip::{Member, MemberStatus, Members};
+use tribune_base::clock::wall_ms;
+use tribune_gossip_driver::{Stopped, known_agents};
 use tribune_replica::agents::SERVES_CONSUL;
-use tribune_replica::clusters::{ClusterTag, OtherServers};
+use tribune_replica::clusters::{ClaimTag, Conduct, OtherServers};
+use tribune_state::system::Mode;
 
-use crate::pool_marks::{self, STEPPED_BACK};
+use crate::LanPool;
+use crate::remembered_agents::use_disk;
+
+const FILE: &str = "claim-to-consul-agents.json";
+
+/// The tag with which a server starts.
+pub(crate) fn recall(data_dir: Option<&Path>) -> ClaimTag {
+    let stored = data_dir.and_then(|dir| known_agents::read_list::<String>(dir, FILE).ok());
+    ClaimTag::parse(&stored.unwrap_or_default().concat())
+}
 
 pub(crate) struct SteppingBack<'a> {
-    data_dir: Option<&'a Path>,
-    own_name: &'a str,
-    is_back: bool,
+    pool: &'a LanPool,
+    stored: ClaimTag,
+    /// What the server did at the last update at which its state was current.
+    last_conduct: Option<Conduct>,
 }
 
 impl<'a> SteppingBack<'a> {
-    pub fn recall(data_dir: Option<&'a Path>, own_name: &'a str) -> Self {
-        let is_back = data_dir.is_some_and(|dir| dir.join(STEPPED_BACK).exists());
-        SteppingBack { data_dir, own_name, is_back }
+    pub fn new(pool: &'a LanPool) -> Self {
+        let stored = pool.members.borrow().get(&*pool.name).and_then(ClaimTag::of);
+        let stored = stored.unwrap_or_default();
+        if let Some(cluster) = stored.awaited {
+            tracing::warn!(
+                %cluster,
+                "another cluster had Consul's agents before this restart, so this server waits to \
+                 hear of it. If it is gone for good, run `tribune operator mode` with \
+                 -set=standby, and then with -set=serving"
+            );
+        }
+        SteppingBack { pool, stored, last_conduct: None }
     }
 
-    /// True while this server must not offer itself. `knows_pool` says that the members are
-    /// complete.
+    /// `conduct` is None while the state of this server may be out of date.
     pub async fn update(
         &mut self,
-        members: &watch::Receiver<Members>,
         others: &OtherServers,
-        knows_pool: bool,
-    ) -> bool {
-        let stays = || !knows_pool || has_other_cluster(&members.borrow(), self.own_name);
-        let is_back = !others.preferred.is_empty() || (self.is_back && stays());
-        if is_back != std::mem::replace(&mut self.is_back, is_back) {
-            if is_back {
-                tracing::warn!(
-                    "this server leaves Consul's agents to another cluster in its gossip pool, \
-                     until all servers of that cluster have left: `tribune force-leave` removes \
-                     a stopped one"
-                );
-            }
-            pool_marks::note(self.data_dir, STEPPED_BACK, is_back).await;
-        }
-        is_back
-    }
-}
+        conduct: Option<Conduct>,
+    ) -> Result<(), Stopped> {
+        let claim =
+            conduct.map_or(self.stored.claim, |conduct| others.own_claim.next(conduct, wall_ms()));
+        let serves = |conduct: Conduct| conduct.duty.mode == Some(Mode::Serving);
+        let is_ordered_to_serve =
+            (self.last_conduct.map(serves), conduct.map(serves)) == (Some(false), Some(true));
+        self.last_conduct = conduct;
+        let shown = ClaimTag { claim, awaited: others.awaited.filter(|_| !is_ordered_to_serve) };
+        self.pool.set_tags([(SERVES_CONSUL, Some(&shown.to_string()))]).await?;
 
-/// A server that does not name its cluster yet may be of another one.
-fn has_other_cluster(members: &Members, own_name: &str) -> bool {
-    let cluster = |member: &Member| ClusterTag::of(member).cluster().map(|cluster| cluster.id);
-    let own = members.get(own_name).and_then(cluster);
-    members.values().any(|member| {
-        member.status != MemberStatus::Left
-            && member.tags.get(SERVES_CONSUL).is_some()
-            && (own.is_none() || cluster(member) != own)
-    })
+        let stored = ClaimTag { claim, awaited: others.winner };
+        if stored.awaited.is_some() && self.stored.awaited.is_none() {
+            tracing::warn!(
+                "this server leaves Consul's agents to another cluster in its gossip pool, until \
+                 all servers of that cluster have left: `tribune force-leave` removes a stopped one"
+            );
+        }
+        if stored != self.stored {
+            self.stored = stored;
+            let write = move |dir: &Path| known_agents::write(dir, FILE, &[stored.to_string()]);
+            use_disk(self.pool.data_dir.clone(), write).await;
+        }
+        Ok(())
+    }
 }

@@ -28,7 +28,8 @@ use tribune_replica::agents::{PRIMARY, PROMOTION, is_server};
 use tribune_server::{Identity, Server, copies};
 
 use crate::joining::{JoinError, join_one, keep_joining_agent};
-use crate::{LanPool, keyring, removed_datacenters, self_registration, use_disk};
+use crate::remembered_agents::use_disk;
+use crate::{LanPool, keyring, removed_datacenters, self_registration};
 
 /// This server's part in the pool.
 #[derive(Debug, Default)]

@@ -35,7 +35,7 @@ pub const TRIBUNE_ROLE: &str = "tribune_role";
 pub const TRIBUNE_ROLE_SERVER: &str = "server";
 pub const TRIBUNE_ROLE_CLIENT: &str = "client";
 
-/// Set on a server with `serve_consul_agents`.
+/// Set on a server with `serve_consul_agents`. Its value is a [`crate::clusters::ClaimTag`].
 pub const SERVES_CONSUL: &str = "tribune_serves";
 
 /// On a server whose cluster has no mode yet: while it was new, it met another cluster's servers in
@@ -45,11 +45,11 @@ pub const MET_SERVERS: &str = "tribune_met";
 /// On a server with `start_in_standby`, until it knows that its cluster has a mode or is in use.
 pub const ASKS_FOR_STANDBY: &str = "tribune_standby";
 
-/// On a server: the name of one of Consul's agents that recently tried to stream from it.
+/// On a server: Consul's agents that recently tried to stream from it, one name on each line.
 pub const STREAMING_AGENT: &str = "tribune_streams";
 
-/// On a server: the name of one of Consul's agents whose certificate it recently refused, or
-/// refused to sign.
+/// On a server: Consul's agents whose certificates it recently refused, or refused to sign, in the
+/// same form.
 pub const UNCERTIFIED_AGENT: &str = "tribune_uncertified";
 
 /// The tag with the day on which a certificate of the agent expires, while that is soon.

@@ -73,7 +73,8 @@ pub fn read_removed(data_dir: &Path) -> Result<Vec<String>, DiskError> {
     read_list(data_dir, REMOVED)
 }
 
-fn read_list<T: DeserializeOwned>(data_dir: &Path, file: &str) -> Result<Vec<T>, DiskError> {
+/// The same for any list that [`write`] has stored.
+pub fn read_list<T: DeserializeOwned>(data_dir: &Path, file: &str) -> Result<Vec<T>, DiskError> {
     let bytes = read_file(&FileDisk::open_existing(data_dir)?, file)?;
     Ok(bytes.and_then(|bytes| serde_json::from_slice(&bytes).ok()).unwrap_or_default())
 }

@@ -3,6 +3,7 @@
 //! A pool may have servers of several clusters, for example one that was started by mistake. An
 //! agent without a cluster takes that of most others, and keeps it from then on.
 
+mod claim;
 mod client_agent;
 mod other_servers;
 
@@ -13,6 +14,7 @@ use std::str::FromStr;
 use tribune_gossip::{Member, Members};
 use uuid::Uuid;
 
+pub use self::claim::{Claim, ClaimTag, Conduct};
 pub use self::client_agent::{OwnCluster, Replacement};
 pub use self::other_servers::OtherServers;
 use crate::agents::{server_address, status};

@@ -1,78 +1,87 @@
 //! Servers of other clusters in a pool that Consul's agents share.
 //!
 //! Those agents use every server that offers itself, whatever its cluster, so two clusters could
-//! grant the same lock. The cluster that offers itself already keeps them. If both do, all servers
-//! rank the two in the same way.
+//! grant the same lock. Only the cluster with the strongest [`Claim`] may offer itself.
+//! Invariant: servers that see the same members choose the same cluster.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use tribune_gossip::{Member, Members};
 use uuid::Uuid;
 
-use super::ClusterTag;
-use crate::agents::{MET_SERVERS, ROLE, ROLE_SERVER, SERVES_CONSUL, is_of, status};
+use super::{Claim, ClaimTag, ClusterTag};
+use crate::agents::{MET_SERVERS, is_of, status};
 use crate::consul_members::Program;
 use crate::leader::node_reconciliation::PoolStatus;
 
 /// What a server knows of the servers outside its cluster.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct OtherServers {
-    /// The servers of another Tribune cluster to which this one leaves Consul's agents.
+    /// Another Tribune cluster, to which this one leaves Consul's agents.
+    pub winner: Option<Uuid>,
+    /// The names of its servers, or its id if the pool lists none.
     pub preferred: BTreeSet<String>,
+    /// The cluster that this server's tag awaits, unless the pool lists it.
+    pub awaited: Option<Uuid>,
+    /// The strongest claim among the servers of this server's own cluster.
+    pub own_claim: Claim,
     /// True if the pool lists one of Consul's servers, even one that has failed or left.
     pub lists_consul_server: bool,
     /// True if a server that may belong to this cluster has the tag [`MET_SERVERS`].
     pub were_met: bool,
 }
 
-/// The greater one keeps Consul's agents.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-struct Rank {
-    /// A server that has failed counts, since it will be back.
-    is_offered: bool,
+/// The servers of one cluster that have not left. A failed one counts, since it will be back.
+#[derive(Debug, Default)]
+struct Contender {
+    claim: Claim,
     lasts: bool,
-    id: Uuid,
+    servers: BTreeSet<String>,
 }
 
 impl OtherServers {
     pub fn of(members: &Members, datacenter: &str, own_name: &str) -> OtherServers {
         let cluster = |member: &Member| ClusterTag::of(member).cluster().map(|cluster| cluster.id);
         let own_cluster = members.get(own_name).and_then(cluster);
-        let (mut found, mut clusters) = (OtherServers::default(), BTreeMap::new());
+        let own_tag = members.get(own_name).and_then(ClaimTag::of).unwrap_or_default();
+        let mut found = OtherServers { awaited: own_tag.awaited, ..OtherServers::default() };
+        let mut contenders = BTreeMap::<Uuid, Contender>::new();
         for member in members.values().filter(|member| is_of(member, datacenter)) {
             found.lists_consul_server |= Program::of(member).is_consul_server();
+            let claimant = ClaimTag::of(member).and_then(|tag| Some((cluster(member)?, tag.claim)));
+            found.awaited.take_if(|awaited| claimant.is_some_and(|(id, _)| id == *awaited));
             if status(member) == PoolStatus::Left {
                 continue;
             }
             if member.tags.get(MET_SERVERS).is_some() {
                 found.were_met |= cluster(member).is_none_or(|id| Some(id) == own_cluster);
             }
-            if let Some(id) = member.tags.get(SERVES_CONSUL).and_then(|_| cluster(member)) {
-                clusters.entry(id).or_insert_with(Vec::new).push(member);
+            if let Some((id, claim)) = claimant {
+                contenders.entry(id).or_default().add(member, claim);
             }
         }
-        let ranked = clusters.iter().map(|(id, servers)| (Rank::of(*id, servers), servers));
-        if let Some((first, servers)) = ranked.max_by_key(|(rank, _)| *rank)
-            && first.is_offered
-            && own_cluster.is_some_and(|own| own != first.id && clusters.contains_key(&own))
+        let own = own_cluster.and_then(|id| contenders.get(&id)).map(|own| own.claim);
+        found.own_claim = own.unwrap_or(own_tag.claim);
+        let first =
+            contenders.into_iter().max_by_key(|(id, rival)| (rival.claim, rival.lasts, *id));
+        if let (Some((id, first)), Some(own)) = (first, own)
+            && Some(id) != own_cluster
+            // Two clusters that have never served have nothing to settle.
+            && (first.claim > own || own > Claim::Reserved)
         {
-            found.preferred = servers.iter().map(|server| server.name.to_string()).collect();
+            (found.winner, found.preferred) = (Some(id), first.servers);
+        } else if let Some(id) = found.awaited {
+            (found.winner, found.preferred) = (Some(id), [id.to_string()].into());
         }
         found
     }
 }
 
-impl Rank {
-    fn of(id: Uuid, servers: &[&Member]) -> Rank {
-        let lasts = |server: &&Member| match ClusterTag::of(server) {
-            ClusterTag::Of(cluster) => !cluster.is_temporary,
-            ClusterTag::New(_) | ClusterTag::Empty | ClusterTag::Unknown => false,
-        };
-        Rank {
-            is_offered: servers.iter().any(|server| server.tags.get(ROLE) == Some(ROLE_SERVER)),
-            lasts: servers.iter().any(lasts),
-            id,
-        }
+impl Contender {
+    fn add(&mut self, server: &Member, claim: Claim) {
+        self.claim = self.claim.max(claim);
+        self.lasts |= matches!(ClusterTag::of(server), ClusterTag::Of(id) if !id.is_temporary);
+        self.servers.insert(server.name.to_string());
     }
 }
 
@@ -82,11 +91,12 @@ mod tests {
     use tribune_gossip::{MemberStatus, NodeDescription, NodeName, Tags};
 
     use super::*;
+    use crate::agents::SERVES_CONSUL;
 
-    /// The server `sN` of the cluster with the id N.
-    fn server(id: u8, age: &str, role: &str, status: MemberStatus) -> (NodeName, Member) {
-        let cluster = format!("{} {age}", Uuid::from_u128(id.into()));
-        let tags = [("dc", "dc1"), (SERVES_CONSUL, "1"), (ROLE, role), ("cluster", &cluster)];
+    /// The server `sN` of the cluster with the id N. It does not offer itself.
+    fn server(id: u8, claim: &str, status: MemberStatus) -> (NodeName, Member) {
+        let cluster = Uuid::from_u128(id.into()).to_string();
+        let tags = [("dc", "dc1"), (SERVES_CONSUL, claim), ("cluster", &cluster)];
         let tags = tags.map(|(name, value)| (name.to_owned(), value.to_owned()));
         let name = NodeName::from(format!("s{id}").as_str());
         let description = NodeDescription {
@@ -100,18 +110,34 @@ mod tests {
 
     #[test]
     fn at_most_one_of_two_clusters_leaves_the_agents_to_the_other() {
-        let offered = || server(1, "", "consul", Alive);
-        for (first, second, expected) in [
-            (offered(), server(2, "", "node", Alive), [false, true]),
-            (offered(), server(2, "new", "consul", Alive), [false, true]),
-            (offered(), server(2, "", "consul", Alive), [true, false]),
-            (server(1, "", "consul", Failed), server(2, "", "node", Alive), [false, true]),
-            (server(1, "", "consul", Left), server(2, "", "node", Alive), [false, false]),
-            (server(1, "", "node", Alive), server(2, "", "node", Alive), [false, false]),
+        for (first, status, second, expected) in [
+            ("held=5", Alive, "1", [false, true]),
+            ("held=5", Alive, "ready=1", [false, true]),
+            ("held=5", Alive, "held=6", [false, true]),
+            ("held=5", Alive, "held=5", [true, false]),
+            ("held=5", Failed, "held=6", [false, true]),
+            ("held=5", Left, "1", [false, false]),
+            ("reserved", Alive, "1", [false, true]),
+            ("reserved", Alive, "ready=9", [true, false]),
+            ("reserved", Alive, "reserved", [false, false]),
+            ("1", Alive, "1", [false, false]),
         ] {
-            let members = Members::from([first, second]);
-            let yields = |name| !OtherServers::of(&members, "dc1", name).preferred.is_empty();
+            let members = Members::from([server(1, first, status), server(2, second, Alive)]);
+            let yields = |name| OtherServers::of(&members, "dc1", name).winner.is_some();
             assert_eq!(["s1", "s2"].map(yields), expected, "{members:?}");
         }
+    }
+
+    #[test]
+    fn a_restarted_server_stays_back_until_the_pool_lists_the_other_cluster() {
+        let awaiting =
+            |id, other| server(id, &format!("1 awaits={}", Uuid::from_u128(other)), Alive);
+        let yields = |members: &[_]| {
+            OtherServers::of(&members.iter().cloned().collect(), "dc1", "s2").winner.is_some()
+        };
+        assert!(yields(&[awaiting(2, 1)]));
+        assert!(!yields(&[awaiting(2, 1), server(1, "held=5", Left)]));
+        assert!(!yields(&[awaiting(2, 1), awaiting(1, 2)]), "both cannot stay back");
+        assert!(!yields(&[awaiting(2, 2)]), "it has joined that cluster");
     }
 }

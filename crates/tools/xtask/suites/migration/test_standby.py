@@ -95,18 +95,21 @@ def test_the_first_agent_registers_at_once_and_is_named_if_it_streams(sandbox: S
     with running_fleet(sandbox, Program.TRIBUNE, servers=1, clients=0, is_secure=False) as fleet:
         (server,) = fleet.servers
         began = time.monotonic()
-        (client,) = fleet.start_clients(1)
+        fleet.start_clients(1)
         assert time.monotonic() - began < REGISTER_SECONDS_MAX
 
-        with socket.create_connection((server.host, 8300), source_address=(client.host, 0)) as port:
-            port.sendall(GRPC)
-            assert port.recv(1) == b""
+        fleet.start_clients(1)
+        for client in fleet.clients:
+            with socket.create_connection((server.host, 8300), None, (client.host, 0)) as port:
+                port.sendall(GRPC)
+                assert port.recv(1) == b""
 
         def status() -> str:
             return " ".join(server.run("status", check=False).stdout.split())
 
         eventually(lambda: "use_streaming_backend" in status(), "the problem")
-        assert client.name in status()
+        names = [client.name for client in fleet.clients]
+        eventually(lambda: all(name in status() for name in names), "both names")
 
 
 def test_a_client_agent_of_tribune_is_told_to_wait_for_the_servers(sandbox: Sandbox) -> None:
@@ -233,6 +236,10 @@ def test_a_server_that_has_moved_leaves_the_old_addresses_alone(sandbox: Sandbox
         fresh.api.get("/v1/catalog/nodes?index=999999&wait=3s")
         assert set(fresh.live_members()) == {fresh.name}
 
+        # With a peer missing, the pool may be split, so it tries them again.
+        fleet.servers[2].kill()
+        eventually(lambda: server.name in fresh.live_members(), "the server to join")
+
 
 def test_a_new_cluster_stands_by_if_any_server_has_seen_consul(sandbox: Sandbox) -> None:
     with running_fleet(sandbox, Program.CONSUL, servers=1, clients=1, is_secure=False) as fleet:
@@ -268,6 +275,41 @@ def test_a_second_cluster_leaves_the_agents_to_the_first(sandbox: Sandbox) -> No
         )
         assert client.offered_servers() == {first.name}
         assert 'server="second' not in client.process.log()
+
+
+def test_a_stray_cluster_cannot_take_the_agents_during_an_outage(sandbox: Sandbox) -> None:
+    with running_fleet(sandbox, Program.TRIBUNE, servers=3, clients=1, is_secure=False) as fleet:
+        (client,), (stray,) = fleet.clients, fleet.new_servers(Program.TRIBUNE, "stray", 1)
+        names = {server.name for server in fleet.servers}
+        eventually(lambda: client.offered_servers() == names, "all servers to offer themselves")
+        stray.start()
+        eventually(partial(stray.api.put, "/v1/kv/a", b""), "a write")
+
+        def stays_back() -> bool:
+            return "they use another cluster" in str(stray.api.get("/v1/status/problems"))
+
+        # One server returns without a quorum, so the stray never sees an offer.
+        for server in fleet.servers:
+            server.kill()
+        fleet.servers[0].start()
+        fleet.servers[0].wait_for_http()
+        client.run("join", fleet.servers[0].host)
+        eventually(lambda: not client.offered_servers(), "gossip to notice")
+        client.run("join", stray.host)
+        eventually(stays_back, "the problem")
+
+        # Nobody names failed servers to a server that restarts.
+        fleet.servers[0].kill()
+        stray.kill()
+        eventually(lambda: set(client.live_members()) == {client.name}, "gossip to notice")
+        restart(stray)
+        client.run("join", stray.host)
+        eventually(stays_back, "the problem")
+
+        for server in fleet.servers:
+            server.start()
+        eventually(lambda: client.offered_servers() == names, "the servers to return")
+        assert 'server="stray' not in client.process.log()
 
 
 def restart(server: Node) -> None:

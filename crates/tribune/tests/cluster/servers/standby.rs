@@ -82,6 +82,9 @@ fn a_cluster_that_has_stepped_back_stays_back_until_the_other_has_left() {
         let mut servers = report["Servers"].as_array().into_iter().flatten();
         Ok(servers.any(|server| server["Name"] == name && server["Offered"] == true))
     };
+    let has_other_cluster = |agent: &Agent| -> anyhow::Result<bool> {
+        Ok(agent.get("/v1/status/problems")?.contains("they use another cluster"))
+    };
     let command = named("real");
     let real = start(&command);
     let mut stray = start(&named("stray"));
@@ -95,7 +98,7 @@ fn a_cluster_that_has_stepped_back_stays_back_until_the_other_has_left() {
     set_mode(&real, "withdrawn");
     wait_until_equal("its offer", &false, || offers(&stray, "real")).expect("in time");
     set_mode(&stray, "serving");
-    assert!(dir.path().join("stray/stepped-back").exists());
+    wait_until_equal("the problem", &true, || has_other_cluster(&stray)).expect("in time");
     assert!(!offers(&stray, "stray").expect("a report"));
 
     drop(real);

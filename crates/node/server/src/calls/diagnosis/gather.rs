@@ -167,7 +167,8 @@ fn consul(server: &Server) -> ConsulFacts {
     let running =
         members.values().filter(|member| member.status == tribune_gossip::MemberStatus::Alive);
     let named_by = |tag: &str| {
-        running.clone().filter_map(|member| member.tags.get(tag)).map(str::to_owned).collect()
+        let lists = running.clone().filter_map(|member| member.tags.get(tag));
+        lists.flat_map(str::lines).map(str::to_owned).collect()
     };
     ConsulFacts {
         living_servers: census.living_servers().map(str::to_owned).collect(),

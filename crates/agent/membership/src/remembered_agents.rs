@@ -1,0 +1,97 @@
+//! Keeps the addresses of other agents on disk, and joins them again after a restart.
+
+use std::fmt::Display;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use tokio::sync::watch;
+use tokio::time::sleep;
+use tribune_base::task::spawn_blocking;
+use tribune_gossip::Members;
+use tribune_gossip_driver::Gossip;
+use tribune_gossip_driver::known_agents::{self, LAN};
+
+use crate::joining::RETRY_DELAY_MIN;
+
+/// How long to wait for more changes of the pool before the known agents are written to the disk.
+const RECORD_DELAY: Duration = Duration::from_secs(1);
+
+/// Joins the agents that were in the pool before a restart, until one answers.
+pub(crate) async fn rejoin(gossip: &Gossip, data_dir: Option<PathBuf>, retry_interval: Duration) {
+    let earlier = use_disk(data_dir, |dir| known_agents::read(dir, LAN)).await.unwrap_or_default();
+    let earlier: Vec<String> = earlier.iter().map(ToString::to_string).collect();
+    let mut delay = RETRY_DELAY_MIN;
+    while !earlier.is_empty() && gossip.watch().borrow().len() < 2 {
+        if gossip.join(&earlier).await.is_err() {
+            return;
+        }
+        sleep(delay).await;
+        delay = (delay * 2).min(retry_interval.max(RETRY_DELAY_MIN));
+    }
+}
+
+/// Keeps the known agents on disk, for the next start.
+pub(crate) async fn record(
+    mut members: watch::Receiver<Members>,
+    own_name: &str,
+    data_dir: Option<PathBuf>,
+) {
+    let written = use_disk(data_dir.clone(), |dir| known_agents::read(dir, LAN)).await;
+    let mut written = written.unwrap_or_default();
+    while members.changed().await.is_ok() {
+        // The first one is written at once: the check of the gossip label depends on it.
+        if !written.is_empty() {
+            sleep(RECORD_DELAY).await;
+        }
+        let others = known_agents::others(&members.borrow_and_update(), own_name);
+        // If all have failed, they may come back.
+        if others != written && !others.is_empty() {
+            written.clone_from(&others);
+            use_disk(data_dir.clone(), move |dir| known_agents::write(dir, LAN, &others)).await;
+        }
+    }
+}
+
+/// Reads or writes what an agent remembers. None without a data directory, or if that fails.
+pub(crate) async fn use_disk<T: Send + 'static, E: Display + Send + 'static>(
+    data_dir: Option<PathBuf>,
+    work: impl FnOnce(&Path) -> Result<T, E> + Send + 'static,
+) -> Option<T> {
+    let dir = data_dir?;
+    // Without this, an agent whose directory was removed would make a new one.
+    let work = move || dir.is_dir().then(|| work(&dir));
+    let done = spawn_blocking(work).await.ok()??;
+    done.inspect_err(|error| {
+        tracing::warn!(
+            %error,
+            "cannot read or write the known agents; a restart may need retry_join"
+        );
+    })
+    .ok()
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::time::Instant;
+    use tribune_gossip::{Member, MemberStatus, NodeDescription, Tags};
+
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn the_first_peer_is_recorded_without_a_delay() {
+        let dir = std::env::temp_dir().join(format!("tribune-peers-{}", std::process::id()));
+        std::fs::create_dir_all(&dir).unwrap();
+        let (address, tags) = (([127, 0, 7, 1], 8301).into(), Tags::default());
+        let description = NodeDescription { name: "peer".into(), address, tags, versions: [0; 6] };
+        let peer = Member { description: description.into(), status: MemberStatus::Alive };
+        let (pool, members) = watch::channel(Members::new());
+        pool.send_replace([(peer.name.clone(), peer)].into());
+        drop(pool);
+
+        let began = Instant::now();
+        record(members, "own", Some(dir.clone())).await;
+        assert_eq!(Instant::now(), began, "the paused clock moves only for a sleep");
+        assert_eq!(known_agents::read(&dir, LAN).unwrap(), [address]);
+        std::fs::remove_dir_all(dir).unwrap();
+    }
+}

@@ -1,0 +1,141 @@
+//! A cluster's claim to Consul's agents. Each server keeps it on disk and shows it in a tag from
+//! the moment it starts, so it does not depend on who offers itself right now.
+//!
+//! Invariant: a claim only grows stronger, until Consul's servers have taken the agents back.
+
+use std::cmp::Reverse;
+use std::fmt;
+
+use tribune_gossip::Member;
+use tribune_state::system::Mode;
+use uuid::Uuid;
+
+use crate::agents::SERVES_CONSUL;
+use crate::consul_members::{Duty, Rivals};
+
+/// The greater claim wins. Of two at the same stage, that is the older one.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Claim {
+    #[default]
+    None,
+    /// The cluster is withdrawn, and waits for a move.
+    Reserved,
+    /// It has offered itself or been ordered to, since this wall time in milliseconds.
+    Ready(Reverse<u64>),
+    /// It has offered itself to one of Consul's client agents, since this time.
+    Held(Reverse<u64>),
+}
+
+/// What a server with a current state does.
+#[derive(Clone, Copy, Debug)]
+pub struct Conduct {
+    pub duty: Duty,
+    pub is_offered: bool,
+    pub has_consul_clients: bool,
+}
+
+impl Claim {
+    /// `self` is the strongest claim among the servers of a cluster, so new servers inherit it.
+    #[must_use]
+    pub fn next(self, conduct: Conduct, wall_ms: u64) -> Claim {
+        let earned = match conduct.duty.mode {
+            Some(Mode::Withdrawn) if conduct.duty.rivals == Rivals::Electable => {
+                return Claim::Reserved;
+            }
+            Some(Mode::Withdrawn) => Claim::Reserved,
+            _ if conduct.is_offered && conduct.has_consul_clients => Claim::Held(Reverse(wall_ms)),
+            None if !conduct.is_offered => Claim::None,
+            None | Some(Mode::Serving | Mode::Standby) => Claim::Ready(Reverse(wall_ms)),
+        };
+        self.max(earned)
+    }
+}
+
+/// The value of the tag [`SERVES_CONSUL`], and the form in which a server stores it.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct ClaimTag {
+    pub claim: Claim,
+    /// The cluster that had the agents before this server restarted, until the pool lists it again.
+    /// Gossip does not name failed members to a newcomer, so that cluster may only be down.
+    pub awaited: Option<Uuid>,
+}
+
+impl ClaimTag {
+    /// None unless the member is a server with `serve_consul_agents`.
+    pub fn of(member: &Member) -> Option<ClaimTag> {
+        member.tags.get(SERVES_CONSUL).map(ClaimTag::parse)
+    }
+
+    /// Ignores what it does not know, since later versions may say more.
+    pub fn parse(text: &str) -> ClaimTag {
+        let mut tag = ClaimTag::default();
+        for word in text.split_whitespace() {
+            let (name, value) = word.split_once('=').unwrap_or((word, ""));
+            match (name, value.parse().map(Reverse)) {
+                ("reserved", _) => tag.claim = Claim::Reserved,
+                ("ready", Ok(since)) => tag.claim = Claim::Ready(since),
+                ("held", Ok(since)) => tag.claim = Claim::Held(since),
+                ("awaits", _) => tag.awaited = Uuid::try_parse(value).ok(),
+                _ => {}
+            }
+        }
+        tag
+    }
+}
+
+impl fmt::Display for ClaimTag {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self.claim {
+            Claim::None => write!(out, "1")?,
+            Claim::Reserved => write!(out, "reserved")?,
+            Claim::Ready(Reverse(since)) => write!(out, "ready={since}")?,
+            Claim::Held(Reverse(since)) => write!(out, "held={since}")?,
+        }
+        self.awaited.map_or(Ok(()), |cluster| write!(out, " awaits={}", cluster.simple()))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+
+    #[test]
+    fn a_claim_weakens_only_once_consul_has_the_agents_again() {
+        use Mode::{Serving, Withdrawn};
+        // The letters stand for offered, Consul's clients and Consul's electable servers.
+        for (before, mode, letters, after) in [
+            ("1", None, "c", "1"),
+            ("1", None, "o", "ready=9"),
+            ("1", Some(Withdrawn), "c", "reserved"),
+            ("reserved", Some(Serving), "c", "ready=9"),
+            ("ready=5", Some(Serving), "oc", "held=9"),
+            ("held=5", Some(Serving), "oc", "held=5"),
+            ("held=5", None, "", "held=5"),
+            ("held=5", Some(Serving), "ce", "held=5"),
+            ("held=5", Some(Withdrawn), "c", "held=5"),
+            ("held=5", Some(Withdrawn), "ce", "reserved"),
+        ] {
+            let rivals = if letters.contains('e') { Rivals::Electable } else { Rivals::None };
+            let conduct = Conduct {
+                duty: Duty { mode, rivals },
+                is_offered: letters.contains('o'),
+                has_consul_clients: letters.contains('c'),
+            };
+            let claim = ClaimTag::parse(before).claim.next(conduct, 9);
+            assert_eq!(ClaimTag { claim, awaited: None }.to_string(), after, "{conduct:?}");
+        }
+    }
+
+    proptest! {
+        #[test]
+        fn a_tag_reads_as_it_was_written(since: u64, awaited: Option<u128>, later in "[x-z= ]*") {
+            let since = Reverse(since);
+            for claim in [Claim::None, Claim::Reserved, Claim::Ready(since), Claim::Held(since)] {
+                let tag = ClaimTag { claim, awaited: awaited.map(Uuid::from_u128) };
+                prop_assert_eq!(ClaimTag::parse(&format!("{tag} {later}")), tag);
+            }
+        }
+    }
+}
