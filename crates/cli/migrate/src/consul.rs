@@ -15,7 +15,6 @@ use tokio::time::timeout;
 use tribune_api::operator::keys::{KeyringChange, PoolKeyring};
 use tribune_cli_base::Failure;
 use tribune_client::{Client, Config, Error, raw};
-use tribune_replica::agents::is_own_tag;
 
 use crate::failed;
 
@@ -94,9 +93,9 @@ impl Member {
         self.status == LEFT
     }
 
-    /// In Consul's own list of members, only Tribune's agents have such a tag.
+    /// In Consul's own list of members, the tag `build` names Tribune's agents.
     pub fn has_tribune_tag(&self) -> bool {
-        self.tags.keys().any(|tag| is_own_tag(tag))
+        self.tags.get("build").is_some_and(|build| build.ends_with(":tribune"))
     }
 
     /// True if agents take it for a server.

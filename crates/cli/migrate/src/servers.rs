@@ -25,7 +25,7 @@ use crate::{failed, listed};
 pub(crate) const STOP_FLAG: Flag = Flag::text(
     "stop-command",
     "Shell command that stops the Consul server $NAME at $ADDRESS, and keeps it from starting \
-     again. Without it, you are told which server to stop.",
+     again. Without it, this command asks you to stop each server.",
 );
 pub(crate) const STOPPED_FLAG: Flag = Flag::list(
     "stopped",
@@ -60,7 +60,7 @@ pub(crate) fn alive_in_pool(report: &ModeReport) -> Servers {
     alive.filter_map(|server| Some((server.name.clone(), server.address.parse().ok()?))).collect()
 }
 
-/// Those that have failed there, unless one of Tribune's has taken over the address.
+/// Consul's servers that have failed there, unless one of Tribune's has taken over the address.
 pub(crate) fn failed_in_pool(report: &ModeReport) -> Servers {
     let failed = report.consul_servers.iter().filter(|server| !server.alive);
     let failed =
@@ -72,7 +72,7 @@ pub(crate) fn is_tribune(report: &ModeReport, address: SocketAddr) -> bool {
     report.servers.iter().any(|own| own.alive && own.address == address.to_string())
 }
 
-/// The operator vouches for those in `switched_off`, unless they answer.
+/// The operator vouches for the servers in `switched_off`, unless they answer.
 pub(crate) async fn probe(
     servers: &Servers,
     switched_off: &[String],

@@ -19,6 +19,8 @@ pub(crate) const FLAG: Flag = Flag::text(
 
 /// An election takes a few of these.
 const RETRY_INTERVAL: Duration = Duration::from_millis(50);
+/// Servers that serve offer themselves within this time, if they ever do.
+const OFFER_TIME_MAX: Duration = Duration::from_secs(10);
 
 pub(crate) struct Tribune {
     pub client: Client,
@@ -85,6 +87,24 @@ impl Tribune {
         answer.and_then(|body| consul::decode(PATH, &body)).map_err(failed(cannot))
     }
 
+    /// Fails if the cluster serves, but Consul's client agents cannot see any of its servers.
+    pub async fn await_offer(&self) -> Result<(), Failure> {
+        let began = Instant::now();
+        loop {
+            let report = self.report().await?;
+            if report.consul_clients == 0 || is_offered(&report) {
+                return Ok(());
+            }
+            if began.elapsed() > OFFER_TIME_MAX {
+                return Err(Failure::text(
+                    "Tribune has the data, but none of its servers offers itself to Consul's \
+                     agents, so their requests fail. `tribune status` says why",
+                ));
+            }
+            sleep(RETRY_INTERVAL).await;
+        }
+    }
+
     /// What a restore would do.
     pub async fn try_restore(&self, archive: Bytes) -> Result<RestoreReport, Failure> {
         let report = raw::restore(&self.client, "/v1/dry-run/snapshot", &[], Cursor::new(archive));
@@ -127,6 +147,10 @@ impl Tribune {
             }
         }
     }
+}
+
+pub(crate) fn is_offered(report: &ModeReport) -> bool {
+    report.servers.iter().any(|server| server.alive && server.offered)
 }
 
 fn may_pass(error: &Error) -> bool {

@@ -29,7 +29,7 @@ use tribune_http_server::body::RequestBody;
 use tribune_http_server::encode::{encode, encode_with};
 use tribune_http_server::mux::clean;
 use tribune_http_server::reply::TYPE_TEXT;
-use tribune_state::kv::{KvCommand, KvRow, KvSet};
+use tribune_state::kv::{KvCommand, KvRow, KvSet, key_complaint};
 use tribune_state::{Command, Index, Key, Outcome, Refusal, query};
 
 use crate::kv::audited_keys::ChangedKeys;
@@ -239,20 +239,7 @@ fn refuse_conflicts(call: &Call, names: &[&str]) -> Result<(), HttpError> {
     Err(HttpError::bad(format!("Conflicting flags: {}", call.params.encode())))
 }
 
-/// The reason why a key is invalid, if it is.
-pub fn key_complaint(sent: &[u8]) -> Option<&'static str> {
-    if sent.starts_with(b" ") || sent.ends_with(b" ") {
-        Some(KEY_BLANKS)
-    } else if sent.split(|byte| *byte == b'/').any(|segment| segment == b"..") {
-        Some(KEY_PARENTS)
-    } else {
-        None
-    }
-}
-
 /// Source: transcripts/kv/names.txt.
-const KEY_BLANKS: &str = "invalid key name, leading/trailing spaces are not allowed";
-const KEY_PARENTS: &str = "invalid key name, '..' segments are not allowed";
 const WARNING: HeaderName = HeaderName::from_static("x-consul-kv-warning");
 
 /// Rows as JSON, without copying them.

@@ -29,6 +29,14 @@ pub(super) enum Progress {
     Copied,
     /// After `Copied`, an undo has found Consul's servers apart, and is stopping them.
     Undoing,
+    /// Consul's servers have been in the pool with that data, even if they are apart again.
+    Joined,
+}
+
+impl Progress {
+    pub fn may_be_in_pool(self) -> bool {
+        matches!(self, Progress::Copied | Progress::Joined)
+    }
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -40,6 +48,7 @@ pub(super) enum Step {
     /// Records `Copied` afterwards.
     Copy,
     Withdraw,
+    /// Records `Joined` afterwards.
     Join,
     Halt(Halt),
 }
@@ -57,7 +66,7 @@ pub(super) enum Halt {
 
 pub(super) fn next(facts: Facts, progress: Progress) -> Step {
     let is_serving = facts.mode == Mode::Serving;
-    if !facts.is_apart && (is_serving || progress != Progress::Copied) {
+    if !facts.is_apart && (is_serving || !progress.may_be_in_pool()) {
         return Step::Halt(Halt::JoinedEarly);
     }
     if is_serving {
@@ -66,7 +75,9 @@ pub(super) fn next(facts: Facts, progress: Progress) -> Step {
     if progress == Progress::Prepared {
         return Step::Halt(Halt::NotServing);
     }
-    if facts.is_apart && !(facts.is_copy_intact && progress == Progress::Copied) {
+    let has_data =
+        progress == Progress::Joined || facts.is_copy_intact && progress == Progress::Copied;
+    if facts.is_apart && !has_data {
         return Step::Copy;
     }
     if facts.mode == Mode::Withdrawn { Step::Join } else { Step::Withdraw }
@@ -91,10 +102,11 @@ pub(super) enum Contact {
 /// Whether Tribune may serve again without losing a write that Consul has accepted.
 pub(super) fn can_undo(mode: Mode, contact: Contact, progress: Progress) -> bool {
     match (progress, contact) {
+        (Progress::Joined, _) => mode == Mode::Serving,
         (Progress::Prepared | Progress::Pausing, _) | (_, Contact::Apart) => true,
         _ if mode == Mode::Serving => true,
         (_, Contact::Joined) => false,
-        // They are told to join only after the withdrawal.
+        // The command joins them only after the withdrawal.
         (Progress::Copied, Contact::Silent) => mode == Mode::Standby,
         (Progress::Undoing, Contact::Silent) => true,
     }
@@ -109,7 +121,7 @@ mod tests {
     #[test]
     fn each_situation_has_its_step() {
         use Mode::{Serving, Standby, Withdrawn};
-        use Progress::{Copied, Pausing, Prepared};
+        use Progress::{Copied, Joined, Pausing, Prepared};
         // The letters stand for apart, rehearsed and intact.
         for (mode, letters, progress, step) in [
             (Serving, "a", Prepared, Step::Rehearse),
@@ -126,6 +138,7 @@ mod tests {
             (Withdrawn, "ai", Copied, Step::Join),
             (Standby, "", Copied, Step::Withdraw),
             (Withdrawn, "", Copied, Step::Join),
+            (Withdrawn, "a", Joined, Step::Join),
         ] {
             let [is_apart, is_rehearsed, is_copy_intact] =
                 ['a', 'r', 'i'].map(|letter| letters.contains(letter));
@@ -144,6 +157,7 @@ mod tests {
             (Mode::Withdrawn, Contact::Silent, Progress::Copied, false),
             (Mode::Withdrawn, Contact::Silent, Progress::Undoing, true),
             (Mode::Withdrawn, Contact::Joined, Progress::Undoing, false),
+            (Mode::Withdrawn, Contact::Apart, Progress::Joined, false),
         ] {
             assert_eq!(can_undo(mode, contact, progress), expected, "{contact:?} {progress:?}");
         }
@@ -188,7 +202,8 @@ mod tests {
                     self.progress = Progress::Copied;
                 }
                 Step::Withdraw => facts.mode = Mode::Withdrawn,
-                Step::Join => facts.is_apart = false,
+                Step::Join if is_killed => facts.is_apart = false,
+                Step::Join => (self.progress, facts.is_apart) = (Progress::Joined, false),
                 Step::Halt(halt) => unreachable!("{halt}: {self:?}"),
             }
             if is_killed {

@@ -18,11 +18,12 @@ use tribune_client::Client;
 use tribune_state::catalog::SERVER_SERVICE;
 
 use super::decision::{self, Facts, Progress, Step};
+use super::reach::{self, JoinedServers};
 use super::{JOURNAL, Journal, fresh};
-use crate::consul::{self, AgentInfo, KeyChange};
+use crate::consul::{self, AgentInfo, KeyChange, Member};
 use crate::directory::Directory;
-use crate::servers::{self, POLL_INTERVAL};
-use crate::target::Tribune;
+use crate::servers::{self, POLL_INTERVAL, Servers};
+use crate::target::{self, Tribune};
 use crate::{failed, interruptible, seconds, since};
 
 /// A joined agent knows the servers at once, and gossip tells the others.
@@ -30,8 +31,6 @@ const JOINS_MAX: usize = 32;
 const JOIN_TIME_MAX: Duration = Duration::from_secs(1);
 /// A second copy repairs what Consul's leader has removed. More would not help.
 const COPIES_MAX: u32 = 3;
-/// How long Consul may take to list all of its servers as alive after the join.
-const HEALTH_TIME_MAX: Duration = Duration::from_secs(15);
 /// Consul 1.8.7 refuses another port for a member during 30 s after it has failed.
 const NEW_PORT_DELAY: Duration = Duration::from_secs(33);
 const NODES_PATH: &str = "/v1/catalog/nodes";
@@ -80,13 +79,18 @@ pub(super) async fn run(
     let version = check(&directory, &mut journal, &tribune, &consul, &report, time_max).await;
     let version = version.map_err(|failure| match report.mode {
         Mode::Serving => failure,
-        Mode::Standby | Mode::Withdrawn => incomplete(failure),
+        Mode::Standby | Mode::Withdrawn => incomplete(failure, journal.progress),
     })?;
     if report.mode == Mode::Serving && !flags.bool("force") {
-        fresh::check_gossip_port(&journal).await?;
+        reach::check_from_here(&consul, journal.gossip_port).await?;
     }
     let members = consul::members(&tribune.client).await?;
-    let alive = members.iter().filter(|member| member.is_alive());
+    let mut alive = Vec::from_iter(members.iter().filter(|member| member.is_alive()));
+    // Tribune's servers may still be withdrawing, and Consul's leader would add them to Raft.
+    let is_client = |member: &&Member| !member.is_server() && !member.has_tribune_tag();
+    if alive.iter().any(is_client) {
+        alive.retain(is_client);
+    }
     let mut driver = Driver {
         directory,
         journal,
@@ -94,12 +98,17 @@ pub(super) async fn run(
         consul,
         version,
         time_max,
-        agents: alive.filter_map(|member| member.gossip_address()).take(JOINS_MAX).collect(),
+        agents: alive
+            .into_iter()
+            .filter_map(|member| member.gossip_address())
+            .take(JOINS_MAX)
+            .collect(),
         is_rehearsed: false,
         copied: None,
         copies: 0,
     };
-    interruptible(driver.step_until_done(console)).await.map_err(incomplete)
+    let outcome = interruptible(driver.step_until_done(console)).await;
+    outcome.map_err(|failure| incomplete(failure, driver.journal.progress))
 }
 
 /// Makes sure of Consul's new servers, and returns their oldest version.
@@ -111,7 +120,7 @@ async fn check(
     report: &ModeReport,
     time_max: Duration,
 ) -> Result<ConsulVersion, Failure> {
-    let must_be_apart = journal.progress != Progress::Copied;
+    let must_be_apart = !journal.progress.may_be_in_pool();
     let not_apart = || {
         Failure::text(format!(
             "{} is not apart from the gossip pool. -http-addr must name one of Consul's new \
@@ -134,10 +143,11 @@ async fn check(
     Ok(version)
 }
 
-fn incomplete(failure: Failure) -> Failure {
+fn incomplete(failure: Failure, progress: Progress) -> Failure {
+    let undo =
+        if progress == Progress::Joined { "" } else { ", or add -undo to stay with Tribune" };
     Failure::text(format!(
-        "{}.\nThe way back is not complete. Run this command again to continue it, or add -undo \
-         to stay with Tribune",
+        "{}.\nThe way back is not complete. Run this command again to continue it{undo}",
         failure.text.unwrap_or_default()
     ))
 }
@@ -146,7 +156,12 @@ impl Driver {
     async fn step_until_done(&mut self, console: &mut Console) -> Result<(), Failure> {
         let mut first_join = None;
         loop {
-            match decision::next(self.observe().await?, self.journal.progress) {
+            let facts = self.observe().await?;
+            let step = decision::next(facts, self.journal.progress);
+            if !facts.is_apart && matches!(step, Step::Withdraw | Step::Join) {
+                self.record_join()?;
+            }
+            match step {
                 Step::Rehearse => self.rehearse(console).await?,
                 Step::Pause => {
                     console.line("Pausing Tribune, which begins the gap");
@@ -158,7 +173,7 @@ impl Driver {
                 Step::Copy => self.copy(console).await?,
                 Step::Withdraw => {
                     console.line("Withdrawing Tribune's servers");
-                    self.tribune.set(Mode::Withdrawn, Vec::new()).await?;
+                    self.withdraw().await?;
                 }
                 Step::Join => {
                     let began = *first_join.get_or_insert_with(|| {
@@ -166,6 +181,7 @@ impl Driver {
                         Instant::now()
                     });
                     if let Some(joined_ms) = self.join().await {
+                        self.record_join()?;
                         return self.finish(console, joined_ms).await;
                     }
                     if began.elapsed() > self.time_max {
@@ -265,6 +281,26 @@ impl Driver {
         Ok(())
     }
 
+    /// Returns as soon as the withdrawal is committed. Tribune answers only once its servers have
+    /// returned to the pool as client agents, and agents would have no server for all that time.
+    async fn withdraw(&self) -> Result<(), Failure> {
+        let committed = async {
+            while self.tribune.report().await?.mode != Mode::Withdrawn {
+                sleep(POLL_INTERVAL).await;
+            }
+            Ok(())
+        };
+        tokio::select! {
+            answer = self.tribune.set(Mode::Withdrawn, Vec::new()) => answer.map(drop),
+            outcome = committed => outcome,
+        }
+    }
+
+    fn record_join(&mut self) -> Result<(), Failure> {
+        self.journal.progress = Progress::Joined;
+        self.directory.store(JOURNAL, &self.journal)
+    }
+
     /// Tries once, since Consul may lose a part of the copy while it is apart. Returns the time of
     /// the last join that succeeded.
     async fn join(&self) -> Option<u64> {
@@ -279,37 +315,21 @@ impl Driver {
         let gap = since(self.journal.paused_ms).saturating_sub(since(joined_ms));
         console.line(&format!("The gap was {}.", seconds(gap)));
         console.line("Cleaning up");
-        self.remove_tribune_peers().await?;
-        self.list_servers().await?;
-        let port = self.journal.gossip_port;
-        if !self.await_servers_alive().await? {
-            return Err(Failure::text(format!(
-                "Consul does not list all of its servers as alive, so agents may not find them. \
-                 Let all agents reach their port {port}, by TCP and UDP. If it is open, run \
-                 `consul join {}` on each of those servers",
-                self.agents.first().map(SocketAddr::to_string).unwrap_or_default()
-            )));
+        // Repeating the request waits until Tribune's servers no longer offer themselves.
+        if target::is_offered(&self.tribune.report().await?) {
+            self.tribune.set(Mode::Withdrawn, Vec::new()).await?;
         }
+        self.remove_tribune_peers().await?;
+        let (servers, port) = (reach::raft_servers(&self.consul).await?, self.journal.gossip_port);
+        self.list_servers(&servers).await?;
+        console.line("Checking that agents reach Consul's servers");
+        let (consul, witness) = (&self.consul, &self.tribune.client);
+        JoinedServers { consul, witness, servers: &servers, port }.verify(console).await?;
         self.directory.remove(JOURNAL)?;
         console.line("Consul's servers serve the datacenter. You can stop Tribune's servers.");
         console
             .line(&format!("Add Consul's servers to each agent's retry_join, as ADDRESS:{port}."));
         Ok(())
-    }
-
-    /// Agents remember that servers of these names have left, and may convince the new ones of it.
-    async fn await_servers_alive(&self) -> Result<bool, Failure> {
-        let began = Instant::now();
-        while began.elapsed() < HEALTH_TIME_MAX {
-            let members = consul::members(&self.consul).await?;
-            let mut own =
-                members.iter().filter(|member| self.journal.servers.contains_key(&member.name));
-            if own.all(|server| server.is_alive()) {
-                return Ok(true);
-            }
-            sleep(10 * POLL_INTERVAL).await;
-        }
-        Ok(false)
     }
 
     /// Consul's leader adds Tribune's servers to Raft if it learns of them before they withdraw.
@@ -328,9 +348,9 @@ impl Driver {
 
     /// The restored catalog has Tribune's servers as the service `consul`. Consul's leader would
     /// add its own only after a minute, and never remove those.
-    async fn list_servers(&self) -> Result<(), Failure> {
+    async fn list_servers(&self, servers: &Servers) -> Result<(), Failure> {
         let cannot = "Cannot update Consul's catalog";
-        for (name, address) in &self.journal.servers {
+        for (name, address) in servers {
             let registration = ServerRegistration {
                 node: name,
                 address: address.ip(),

@@ -3,7 +3,7 @@
 //! Invariant: no token is written to their files. The first token of their empty cluster is used
 //! once, to add the operator's, and the restore removes it.
 
-use std::net::{IpAddr, SocketAddr};
+use std::net::IpAddr;
 use std::time::{Duration, Instant};
 
 use serde::Deserialize;
@@ -179,24 +179,6 @@ pub(super) async fn adopt(
     let versions = members.iter().filter(|member| member.is_server());
     let oldest = versions.filter_map(|member| member.version().parse().ok()).min();
     oldest.ok_or_else(|| Failure::text("Consul's servers must run version 1.8 or later"))
-}
-
-/// Their own joins pass a firewall that keeps agents out. No agent can try the port without
-/// joining them, so this machine does.
-pub(super) async fn check_gossip_port(journal: &Journal) -> Result<(), Failure> {
-    let port = journal.gossip_port;
-    let mut addresses = journal.servers.clone();
-    addresses.values_mut().for_each(|address| *address = SocketAddr::new(address.ip(), port));
-    let mut probed = servers::probe(&addresses, &[]).await;
-    probed.retain(|_, liveness| *liveness != Liveness::Running);
-    if probed.is_empty() {
-        return Ok(());
-    }
-    Err(Failure::text(format!(
-        "Cannot connect to port {port} of {}. Let all agents reach it, by TCP and UDP. If they \
-         can, and only this machine cannot, add -force",
-        listed(probed.keys())
-    )))
 }
 
 /// Only the server of `-http-addr` is checked: the HTTP API of the others need not be reachable.

@@ -7,6 +7,7 @@
 mod decision;
 mod driver;
 mod fresh;
+mod reach;
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
@@ -55,8 +56,8 @@ If it is interrupted, run it again to continue, or add -undo.
         directory::FLAG,
         Flag::bool(
             "force",
-            "Go on although this machine cannot reach the new gossip port. With -undo: although \
-             Consul may have accepted writes, which are lost.",
+            "Begin the gap although this machine cannot reach the new gossip port. With -undo: go \
+             on although Consul may have accepted writes, which are lost.",
         ),
         Flag::text(
             "gossip-port",
@@ -76,6 +77,8 @@ If it is interrupted, run it again to continue, or add -undo.
 
 /// Next to the ports of Consul, and unused by it.
 const GOSSIP_PORT_MIN: u16 = 8311;
+/// A port up to this one may come from an earlier way back.
+const GOSSIP_PORT_USUAL_MAX: u16 = 8399;
 const JOURNAL: &str = "back.journal";
 /// Consul reads the files of a directory in the order of their names, and the last one wins.
 const EXTRA_FILE: &str = "zz-back.json";
@@ -123,10 +126,12 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
             }
             Some(journal) => driver::run(console, flags, directory, journal, tribune, consul).await,
             None if has_returned && !flags.bool("undo") => {
+                consul::confirm_leader(&consul).await.map_err(failed(NO_CONSUL_LEADER))?;
                 console.line("Consul's servers serve the datacenter. There is nothing to do.");
                 Ok(())
             }
             None if report.mode == Mode::Serving && flags.bool("undo") => {
+                tribune.believable_report(|report| report.has_leader).await?;
                 console.line("Tribune's servers serve the datacenter. There is nothing to undo.");
                 Ok(())
             }
@@ -135,6 +140,28 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
             )),
         }
     })
+}
+
+const NO_CONSUL_LEADER: &str = "No way back is under way in this directory, and Consul's leader \
+    does not answer. To give up an unfinished move, use `migrate run -undo`";
+
+/// In the gap of a way back, Consul may have only the older data of the rehearsal.
+pub(crate) fn refuse_if_under_way(directory: &Directory) -> Result<(), Failure> {
+    match directory.load::<Journal>(JOURNAL)?.map(|journal| journal.progress) {
+        None | Some(Progress::Prepared | Progress::Joined) => Ok(()),
+        Some(Progress::Pausing | Progress::Copied | Progress::Undoing) => Err(Failure::text(
+            "A way back is under way. Continue it with `migrate back`, or give it up with \
+             `migrate back -undo`",
+        )),
+    }
+}
+
+/// A new move ends a way back that has only failed its last checks.
+pub(crate) fn forget_if_joined(directory: &Directory) -> Result<(), Failure> {
+    match directory.load::<Journal>(JOURNAL)? {
+        Some(journal) if journal.progress == Progress::Joined => directory.remove(JOURNAL),
+        _ => Ok(()),
+    }
 }
 
 async fn report(tribune: &Tribune, progress: Progress) -> Result<ModeReport, Failure> {
@@ -249,7 +276,11 @@ fn choose_port(given: Option<&str>, used: &BTreeSet<u16>) -> Result<u16, Failure
     let is_new = |port: &u16| *port > 0 && !used.contains(port);
     let port = match given {
         Some(text) => text.parse().ok().filter(is_new),
-        None => (GOSSIP_PORT_MIN..=u16::MAX).find(is_new),
+        None => {
+            // `retry_join` may still name the ports of all earlier ways back.
+            let last = used.range(GOSSIP_PORT_MIN..=GOSSIP_PORT_USUAL_MAX).next_back();
+            (*last.unwrap_or(&GOSSIP_PORT_MIN)..=u16::MAX).find(is_new)
+        }
     };
     port.ok_or_else(|| {
         Failure::text(format!("-gossip-port must be a port other than {}", listed(used)))
@@ -299,7 +330,9 @@ async fn undo(
     tribune: &Tribune,
     consul: &Client,
 ) -> Result<(), Failure> {
-    let report = report(tribune, journal.progress).await?;
+    // Without a leader, Tribune could not serve once Consul's servers have stopped.
+    let must_lead = journal.progress != Progress::Prepared;
+    let report = tribune.believable_report(|report| report.has_leader || !must_lead).await?;
     if report.mode != Mode::Serving && journal.progress == Progress::Prepared {
         return Err(Failure::text(Halt::NotServing.to_string()));
     }
@@ -357,6 +390,7 @@ async fn undo(
     directory.remove(JOURNAL)?;
     directory.remove(EXTRA_FILE)?;
     stops.finish(console).await;
+    tribune.await_offer().await?;
     console.line("Tribune's servers serve the datacenter. Keep all of Consul's servers stopped.");
     Ok(())
 }
@@ -371,5 +405,6 @@ mod tests {
         let chosen = [None, Some("9000"), Some("8301"), Some("x")]
             .map(|given| choose_port(given, &used).ok());
         assert_eq!(chosen, [Some(8312), Some(9000), None, None]);
+        assert_eq!(choose_port(None, &[8301, 8312, 9301].into()).ok(), Some(8313));
     }
 }

@@ -29,7 +29,7 @@ pub(crate) enum ParseError {
 }
 
 impl OldConfig {
-    /// Later files override earlier ones, and those of a directory count in the order of names.
+    /// Later files override earlier ones, and a directory is read in the order of names.
     pub fn read(paths: &[String]) -> Result<OldConfig, Failure> {
         let mut config = OldConfig::default();
         for path in paths {

@@ -8,8 +8,8 @@ use serde::de::IgnoredAny;
 use tribune_api::catalog::NodeService;
 use tribune_archive::Row;
 use tribune_cli_base::Failure;
-use tribune_http_endpoints::kv::key_complaint;
 use tribune_state::catalog::SERVER_SERVICE;
+use tribune_state::kv::key_complaint;
 
 use crate::failed;
 

@@ -32,7 +32,7 @@ pub(super) struct Driver {
     /// By the flag, or because this process has verified it.
     trusts_snapshot: bool,
     time_max: Duration,
-    /// The stopped servers that agents have been told about.
+    /// The stopped servers that have been announced to the agents.
     announced: BTreeSet<String>,
     /// Why the last request to Consul's leader failed.
     trouble: Option<String>,
@@ -75,6 +75,7 @@ impl Driver {
         self.journal.stopped_ms = Some(wall_ms());
         self.set_stage(Stage::Complete)?;
         self.stops.finish(console).await;
+        self.tribune.await_offer().await?;
         console.line("Tribune's servers serve the datacenter. Keep Consul's servers stopped.");
         let snapshot = self.directory.path(SNAPSHOT);
         console.line(&format!("Consul's last data, with its secrets: {}", snapshot.display()));

@@ -78,7 +78,7 @@ struct Journal {
     gossip_addresses: Vec<SocketAddr>,
     /// When Consul was last seen to have a quorum.
     quorum_ms: u64,
-    /// When agents were last told that Consul's servers have stopped.
+    /// When the stop of Consul's servers was last announced to the agents.
     stopped_ms: Option<u64>,
     progress: Progress,
 }
@@ -124,8 +124,9 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
             return Err(Failure::text("Tribune has no leader. Start all of its servers"));
         }
         if report.mode == Mode::Serving {
-            return confirm_done(console, &report).await;
+            return confirm_done(console, &tribune, &report).await;
         }
+        crate::back::refuse_if_under_way(&directory)?;
         target::check_ready(&report)?;
         let is_under_way = matches!(journal.stage, Stage::UnderWay | Stage::Switching);
         if is_under_way && journal.mode_index == report.index {
@@ -133,13 +134,18 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
         } else {
             console.line("Checking both clusters");
             journal = check(console, flags, &tribune, &routes).await?;
+            crate::back::forget_if_joined(&directory)?;
             directory.store(JOURNAL, &journal)?;
         }
         Driver::new(flags, directory, journal, tribune, routes)?.run(console).await
     })
 }
 
-async fn confirm_done(console: &mut Console, report: &ModeReport) -> Result<(), Failure> {
+async fn confirm_done(
+    console: &mut Console,
+    tribune: &Tribune,
+    report: &ModeReport,
+) -> Result<(), Failure> {
     let servers = servers::probe(&servers::alive_in_pool(report), &[]).await;
     let alive = servers.into_iter().filter(|(_, liveness)| *liveness != Liveness::Stopped);
     let alive = Vec::from_iter(alive.map(|(name, _)| name));
@@ -149,6 +155,7 @@ async fn confirm_done(console: &mut Console, report: &ModeReport) -> Result<(), 
     if report.restored_backup_index.is_none() {
         return Err(Failure::text(NOT_IN_POOL));
     }
+    tribune.await_offer().await?;
     console.line("The move is complete: Tribune's servers serve the datacenter.");
     Ok(())
 }

@@ -2,12 +2,14 @@
 //!
 //! Source: Consul 2.1 documentation of the KV store API; transcripts kv/*.
 
+mod key_names;
 mod read;
 mod rows;
 #[cfg(test)]
 mod tests;
 mod write;
 
+pub use self::key_names::key_complaint;
 pub use self::read::{KvBody, KvQuery, list_index};
 pub(crate) use self::read::{answer, names};
 pub(crate) use self::rows::{KeyChanges, Tombstone};

@@ -9,6 +9,8 @@ import signal
 import socketserver
 import threading
 import time
+from collections.abc import Iterator
+from contextlib import contextmanager
 
 from fleet import Fleet, leader
 from node import Node, Program
@@ -101,6 +103,19 @@ class Migration:
         process.stop(signal_number)
         assert process.last_value(step) is not None, f"{step!r} is not in:\n{process.log()}"
         return process.log()
+
+    @contextmanager
+    def firewall(self, *selector: str) -> Iterator[None]:
+        """Refuses the packets that match a selector of `ip rule`."""
+        # Rules must come before the one that delivers to local addresses.
+        self._sandbox.run("ip", "rule", "add", "priority", "9", "table", "local", check=False)
+        self._sandbox.run("ip", "rule", "del", "priority", "0", check=False)
+        rule = ("priority", "1", *selector, "prohibit")
+        self._sandbox.run("ip", "rule", "add", *rule)
+        try:
+            yield
+        finally:
+            self._sandbox.run("ip", "rule", "del", *rule)
 
     def _plan(self) -> None:
         """A busy machine may predict too long a gap. `plan` must object to nothing else."""

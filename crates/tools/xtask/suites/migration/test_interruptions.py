@@ -102,7 +102,9 @@ def test_a_move_continues_after_a_kill_at_each_step(migration: Migration, witnes
 @pytest.mark.parametrize("step", ["Saving", "Withdrawing"])
 def test_a_killed_way_back_can_be_undone(migration: Migration, witness: Witness, step: str) -> None:
     migration.start_empty_consul_servers()
-    migration.kill_at(PAGE.block("back"), step)
+    # The join follows the withdrawal within milliseconds, and would rule out an undo.
+    with migration.firewall("ipproto", "tcp", "dport", "8301"):
+        migration.kill_at(PAGE.block("back"), step)
     witness.verify_one_cluster_at_most()
     migration.undo_way_back()
     witness.verify_one_cluster_at_most()

@@ -75,20 +75,20 @@ def test_a_server_that_missed_the_way_back_is_not_believed(migration: Migration)
         assert "knows no leader" in migration.refusal(f"{back} {flags}")
 
 
-def test_a_closed_gossip_port_is_named_before_the_gap(sandbox: Sandbox) -> None:
+def test_a_closed_gossip_port_is_never_a_success(sandbox: Sandbox) -> None:
     with running_fleet(sandbox, Program.CONSUL, servers=3, clients=1, is_secure=False) as fleet:
         migration = Migration(fleet)
         migration.start_tribune_servers()
         migration.move()
         migration.start_empty_consul_servers()
-        # Rules must come before the one that delivers to local addresses.
-        sandbox.run("ip", "rule", "add", "priority", "9", "table", "local")
-        sandbox.run("ip", "rule", "del", "priority", "0")
-        rule = ("priority", "1", "ipproto", "tcp", "dport", "8311", "prohibit")
-        sandbox.run("ip", "rule", "add", *rule)
-        assert "Cannot connect to port 8311" in migration.refusal(PAGE.block("back"))
-        assert fleet.servers[0].api.put("/v1/kv/kept", b"")
+        back, (client,) = PAGE.block("back").rstrip(), fleet.clients
+        with migration.firewall("ipproto", "tcp", "dport", "8311"):
+            assert "Cannot connect to port 8311" in migration.refusal(back)
+            assert fleet.servers[0].api.put("/v1/kv/kept", b"")
+        with migration.firewall("from", client.host, "ipproto", "udp", "dport", "8311"):
+            assert "1 of 7 agents do not answer them by UDP" in migration.refusal(back)
+        with migration.firewall("ipproto", "tcp", "dport", "8311"):
+            assert "cannot join" in migration.refusal(f"{back} -force")
 
-        sandbox.run("ip", "rule", "del", *rule)
         migration.go_back()
-        eventually(lambda: fleet.clients[0].api.get("/v1/kv/kept"), "a read")
+        eventually(lambda: client.api.get("/v1/kv/kept"), "a read")

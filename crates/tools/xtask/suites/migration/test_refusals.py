@@ -58,6 +58,7 @@ def test_a_move_that_was_interrupted_in_the_gap_says_what_to_do(migration: Migra
     assert "add -undo" in migration.kill_at(move, "Stopping the leader", signal.SIGINT)
     elsewhere = command("undo", f"-dir={directory}/elsewhere")
     assert "start all of Consul's servers" in migration.refusal(elsewhere)
+    assert "migrate run -undo" in migration.refusal(PAGE.block("back"))
     migration.undo_move()
 
 
@@ -79,6 +80,8 @@ def test_keys_that_consul_accepted_can_still_be_written(migration: Migration) ->
 
 def test_the_way_back_can_be_given_up_when_consul_is_lost(migration: Migration) -> None:
     migration.start_empty_consul_servers()
+    migration.kill_at(PAGE.block("back"), "Saving")
+    assert "A way back is under way" in migration.refusal(PAGE.block("run"))
     migration.kill_at(PAGE.block("back"), "Joining")
     for server in migration.consul_servers:
         server.kill()
