@@ -139,6 +139,7 @@ const TOP_CRATES: [&str; 3] = ["client", "os", "tribune"];
 /// The start of a crate's folder, and its layer. The first match counts.
 const LAYERS: &[(&str, Layer)] = &[
     ("core/api", Layer::Library),
+    ("net/routes", Layer::Core),
     ("net/", Layer::Library),
     ("client", Layer::Library),
     ("os", Layer::Library),
@@ -210,6 +211,7 @@ const CORE_LIBRARIES: &[(&str, &[&str])] = &[
         &["serde", "serde_json", "derive_more", "percent-encoding", "sha2", "thiserror"],
     ),
     ("mesh/rules", &["serde", "derive_more", "sha2", "thiserror"]),
+    ("net/routes", &["imbl", "ipnet", "regex", "serde", "serde_json", "thiserror"]),
     ("mesh/control-core", &["serde", "thiserror"]),
     ("core/diagnosis", &["serde"]),
     ("core/federation", &["serde", "thiserror"]),

@@ -1,0 +1,54 @@
+//! What the tags of one instance say, before the table has resolved the names in them.
+
+use std::collections::BTreeMap;
+
+use super::{Action, Condition, Origin, Priority, Problem, Step, TlsNeeds, Transport, Warning};
+
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Declarations {
+    pub routes: Vec<DeclaredRoute>,
+    /// Traefik's middlewares by name. Those for TCP start with `tcp:`.
+    pub middlewares: BTreeMap<String, Vec<Part>>,
+    /// Traefik's services by name. Those for TCP start with `tcp:`.
+    pub services: BTreeMap<String, Action>,
+    /// The table adds one for each closed route.
+    pub warnings: Vec<Warning>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct DeclaredRoute {
+    pub origin: Origin,
+    pub priority: Priority,
+    /// Names as the tags spell them, or ports such as `:3306`. Empty for all.
+    pub listeners: Vec<String>,
+    pub transport: Transport,
+    pub condition: Condition,
+    pub tls: TlsNeeds,
+    pub parts: Vec<Part>,
+    pub target: Target,
+}
+
+/// A part of a route or of a middleware.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Part {
+    Step(Step),
+    Middleware(Reference),
+    /// Closes every route that has this part.
+    Closed(Problem),
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Reference {
+    /// A middleware from tags: those of the same instance, or else of its service, or else of the
+    /// other services if these agree.
+    Catalog(String),
+    /// A name in the setting `middlewares`: Traefik's `name@file`, and Fabio's `auth=name`.
+    Operator(String),
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Target {
+    Action(Action),
+    /// A name in [`Declarations::services`], which is found like a [`Reference::Catalog`].
+    Service(String),
+}

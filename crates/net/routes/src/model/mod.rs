@@ -1,0 +1,36 @@
+//! One set of types for the routes from settings and from tags.
+//! Invariant: neither `Display` nor `Debug` shows a password hash, or a value that a step gives a
+//! header.
+
+mod action;
+mod condition;
+mod declarations;
+mod pattern;
+mod redirect;
+mod request;
+mod rewrite;
+mod route;
+mod step;
+mod warning;
+
+pub use self::action::{
+    Action, BackendKey, Forward, HostHeader, InstanceProtocol, ProxyProtocol, SameSite, Share,
+    Split, StickyCookie, Subset,
+};
+pub use self::condition::{Condition, PathMatch, ValueMatch};
+pub use self::declarations::{Declarations, DeclaredRoute, Part, Reference, Target};
+pub use self::pattern::{Pattern, PatternError};
+pub use self::redirect::{Redirect, RedirectStatus, RedirectTarget, Redirection};
+pub use self::request::{Connection, Headers, NoHeaders, Request};
+pub use self::rewrite::{Rewrite, Rewritten, UnsafePath};
+pub use self::route::{Origin, Priority, Route, TlsNeeds, Transport};
+pub use self::step::{
+    AuthServer, BasicAuth, ForwardAuth, HeaderAction, HeaderEdit, InFlightLimit, LimitKey,
+    RateLimit, Secret, Step, User, is_token,
+};
+pub use self::warning::{Effect, Problem, Warning};
+
+/// The items with a separator between them.
+pub(crate) fn joined<T: ToString>(items: impl IntoIterator<Item = T>, separator: &str) -> String {
+    Vec::from_iter(items.into_iter().map(|item| item.to_string())).join(separator)
+}

@@ -1,0 +1,190 @@
+//! Rewrites the path of a request, for the proxy and for `explain` alike.
+//! Invariant: a rewritten path starts with a slash, is valid in a request, and cannot climb out of
+//! the prefix that it was given.
+
+use std::borrow::Cow;
+use std::fmt;
+
+use tribune_balancer::matcher::path;
+
+use super::{Pattern, joined};
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Rewrite {
+    /// Removes the first of these that the path starts with, and names it in `X-Forwarded-Prefix`.
+    StripPrefix(Vec<String>),
+    /// The same, for the first of these that matches at the start of the path.
+    StripRegex(Vec<Pattern>),
+    AddPrefix(String),
+    /// Replaces whole segments at the start of the path.
+    ReplacePrefix {
+        prefix: String,
+        replacement: String,
+    },
+    /// Replaces the whole path, and names the old one in `X-Replaced-Path`.
+    ReplacePath(String),
+    /// The same, for each match in the path.
+    ReplaceRegex {
+        pattern: Pattern,
+        replacement: String,
+    },
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Rewritten {
+    /// Without the query, which stays as it is.
+    pub path: String,
+    /// A header to set on the request: its name in lower case, and its value.
+    pub header: Option<(&'static str, String)>,
+}
+
+/// The client gets 400.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("the rewritten path would contain \"..\"")]
+pub struct UnsafePath;
+
+impl Rewrite {
+    /// None if the path stays as it is.
+    ///
+    /// # Errors
+    /// If an instance could read a segment of the new path as `..`.
+    pub fn apply(&self, sent: &str) -> Result<Option<Rewritten>, UnsafePath> {
+        let old = match path::normalized(sent) {
+            Cow::Borrowed(plain) => Cow::Borrowed(plain),
+            Cow::Owned(normal) => Cow::Owned(path::canonical(&normal)),
+        };
+        let Some(Rewritten { path, header }) = self.unchecked(&old) else { return Ok(None) };
+        let path = escaped(if path.starts_with('/') { path } else { format!("/{path}") });
+        if climbs(&path) { Err(UnsafePath) } else { Ok(Some(Rewritten { path, header })) }
+    }
+
+    fn unchecked(&self, old: &str) -> Option<Rewritten> {
+        let stripped = |bytes: usize| {
+            let (prefix, rest) = old.split_at_checked(bytes)?;
+            let header = Some(("x-forwarded-prefix", prefix.to_owned()));
+            Some(Rewritten { path: rest.to_owned(), header })
+        };
+        let replaced = |path| Rewritten { path, header: Some(("x-replaced-path", old.to_owned())) };
+        match self {
+            Rewrite::StripPrefix(prefixes) => {
+                let mut prefixes = prefixes.iter().map(|prefix| comparable(prefix));
+                stripped(prefixes.find(|prefix| old.starts_with(&**prefix))?.len())
+            }
+            Rewrite::StripRegex(patterns) => {
+                stripped(patterns.iter().find_map(|pattern| pattern.prefix_bytes(old))?)
+            }
+            Rewrite::AddPrefix(prefix) => {
+                let path = [prefix.trim_end_matches('/'), old].concat();
+                Some(Rewritten { path, header: None })
+            }
+            Rewrite::ReplacePrefix { prefix, replacement } => {
+                let path = match old.strip_prefix(comparable(prefix).trim_end_matches('/'))? {
+                    "" => replacement.clone(),
+                    rest if rest.starts_with('/') => {
+                        [replacement.trim_end_matches('/'), rest].concat()
+                    }
+                    _ => return None,
+                };
+                Some(Rewritten { path, header: None })
+            }
+            Rewrite::ReplacePath(path) => Some(replaced(path.clone())),
+            Rewrite::ReplaceRegex { pattern, replacement } => {
+                pattern.replace(old, replacement).map(replaced)
+            }
+        }
+    }
+}
+
+impl fmt::Display for Rewrite {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Rewrite::StripPrefix(prefixes) => write!(out, "strip {}", joined(prefixes, " or ")),
+            Rewrite::StripRegex(patterns) => write!(out, "strip {}", joined(patterns, " or ")),
+            Rewrite::AddPrefix(prefix) => write!(out, "add the prefix {prefix}"),
+            Rewrite::ReplacePrefix { prefix, replacement } => {
+                write!(out, "replace the prefix {prefix} with {replacement}")
+            }
+            Rewrite::ReplacePath(path) => write!(out, "replace the path with {path}"),
+            Rewrite::ReplaceRegex { pattern, replacement } => {
+                write!(out, "replace {pattern} with {replacement}")
+            }
+        }
+    }
+}
+
+/// A prefix in the spelling of a canonical path.
+fn comparable(prefix: &str) -> Cow<'_, str> {
+    match path::normalized(prefix) {
+        Cow::Borrowed(plain) => plain.into(),
+        Cow::Owned(_) => path::canonical_prefix(prefix).into(),
+    }
+}
+
+/// Escapes what would end the path or the request line.
+fn escaped(path: String) -> String {
+    escape(path, |byte| byte.is_ascii_graphic() && !b"?#<>`".contains(&byte))
+}
+
+pub(super) fn escape(text: String, stays: fn(u8) -> bool) -> String {
+    if text.bytes().all(stays) {
+        return text;
+    }
+    let spell = |byte| match stays(byte) {
+        true => char::from(byte).to_string(),
+        false => format!("%{byte:02X}"),
+    };
+    text.bytes().map(spell).collect()
+}
+
+/// True if a segment is `..` once an application has decoded the path and dropped its parameters.
+fn climbs(path: &str) -> bool {
+    if !path.contains("..") && !path.contains('%') {
+        return false;
+    }
+    let escapes = [("%2e", "."), ("%2f", "/"), ("%5c", "/"), ("%3b", ";")];
+    let decode = |text: String, (escape, letter): (&str, &str)| text.replace(escape, letter);
+    let decoded = escapes.into_iter().fold(path.to_ascii_lowercase(), decode);
+    decoded.split(['/', '\\']).any(|segment| segment.split(';').next() == Some(".."))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_path_is_rewritten_in_any_spelling_and_never_climbs() {
+        let pattern = |text| Pattern::new(text).unwrap();
+        let strip = Rewrite::StripPrefix(vec!["/api".into(), "/ü/".into()]);
+        let add = Rewrite::AddPrefix("/base/".into());
+        let replace = Rewrite::ReplacePrefix { prefix: "/a/".into(), replacement: "/b/".into() };
+        let regex =
+            Rewrite::ReplaceRegex { pattern: pattern("^/u(.*)"), replacement: "/v/$1".into() };
+        let strip_regex = Rewrite::StripRegex(vec![pattern("/v[0-9]+")]);
+        for (rewrite, sent, expected) in [
+            (&strip, "/api/x", Ok(Some("/x"))),
+            (&strip, "/api", Ok(Some("/"))),
+            (&strip, "/apis", Ok(Some("/s"))),
+            (&strip, "/%61pi/a%2fb", Ok(Some("/a%2Fb"))),
+            (&strip, "/%c3%bc/x", Ok(Some("/x"))),
+            (&strip, "/other", Ok(None)),
+            (&strip, "/api../x", Err(UnsafePath)),
+            (&add, "/x", Ok(Some("/base/x"))),
+            (&add, "/../x", Ok(Some("/base/x"))),
+            (&add, "/..%2fx", Err(UnsafePath)),
+            (&add, "/..;a/x", Err(UnsafePath)),
+            (&replace, "/a/x", Ok(Some("/b/x"))),
+            (&replace, "/a", Ok(Some("/b/"))),
+            (&replace, "/ab", Ok(None)),
+            (&regex, "/u1", Ok(Some("/v/1"))),
+            (&regex, "/u../x", Err(UnsafePath)),
+            (&strip_regex, "/v12/x", Ok(Some("/x"))),
+            (&strip_regex, "/x/v12", Ok(None)),
+            (&Rewrite::ReplacePath("a b?\r\n".into()), "/", Ok(Some("/a%20b%3F%0D%0A"))),
+        ] {
+            let path = rewrite.apply(sent).map(|new| new.map(|new| new.path));
+            assert_eq!(path, expected.map(|path| path.map(String::from)), "{rewrite}: {sent}");
+        }
+        let header = strip.apply("/api/x").unwrap().unwrap().header;
+        assert_eq!(header, Some(("x-forwarded-prefix", "/api".to_owned())));
+    }
+}

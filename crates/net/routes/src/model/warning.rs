@@ -1,0 +1,78 @@
+//! What is wrong with the tags of a service, and what follows from it.
+//! Invariant: a warning names an option, but never repeats a value that may be secret.
+
+use std::fmt;
+
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Warning {
+    pub service: String,
+    /// The Fabio tag without its options, or the name of the Traefik router, middleware or service.
+    /// Empty if it is about the whole service.
+    pub subject: String,
+    pub problem: Problem,
+    pub effect: Effect,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, thiserror::Error)]
+pub enum Problem {
+    #[error("the option {0:?} is unknown")]
+    UnknownOption(String),
+    /// Fabio or Traefik has it.
+    #[error("the option {0:?} is not supported")]
+    Unsupported(String),
+    #[error("the option {option:?} is invalid: {reason}")]
+    Invalid { option: String, reason: String },
+    #[error("the option {option:?} works differently here: {difference}")]
+    Differs { option: String, difference: String },
+    #[error("the balancer has no listener {0:?} for this kind of route")]
+    UnknownListener(String),
+    #[error("no service defines the middleware {0:?}")]
+    UnknownMiddleware(String),
+    #[error("the balancer's setting middlewares has no {0:?}")]
+    UnknownOperatorMiddleware(String),
+    #[error("no service defines the Traefik service {0:?}")]
+    UnknownService(String),
+    #[error("several services define {0:?} in different ways")]
+    AmbiguousName(String),
+    #[error("the chain {0:?} is too long, or contains itself")]
+    EndlessChain(String),
+    #[error("the balancer needs the setting {0} for this")]
+    NeedsSetting(&'static str),
+    #[error("{value:?} is not in the balancer's setting {setting}")]
+    NotAllowed { setting: &'static str, value: String },
+    #[error("it does not name its hosts, so it gets only those in allowed_hosts")]
+    Confined,
+    #[error("allowed_hosts gives this service no host")]
+    NoAllowedHost,
+    #[error("the service {0:?} declares the same route in another way")]
+    Conflict(String),
+    #[error("the instances of the service declare it in different ways")]
+    Disagreement,
+    #[error("there are more than {max} {what}")]
+    TooMany { what: &'static str, max: usize },
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Effect {
+    /// The route works, without the option or as the problem says.
+    Served,
+    /// The route answers 503.
+    Closed,
+    /// There is no route.
+    Dropped,
+}
+
+impl fmt::Display for Warning {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(out, "service {:?}", self.service)?;
+        if !self.subject.is_empty() {
+            write!(out, ", {:?}", self.subject)?;
+        }
+        let effect = match self.effect {
+            Effect::Served => "",
+            Effect::Closed => "; the route is closed",
+            Effect::Dropped => "; the route is left out",
+        };
+        write!(out, ": {}{effect}", self.problem)
+    }
+}

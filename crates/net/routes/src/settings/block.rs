@@ -1,0 +1,256 @@
+//! Reads typed values from a block of HCL or JSON, and names the place of each mistake. A block may
+//! be a list of objects, and a list may be its only item, since HCL writes them so.
+//! Invariant: an error repeats no value that may be secret.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use ipnet::IpNet;
+use serde_json::{Map, Value};
+use tribune_api::duration::GoDuration;
+use tribune_api::suggestions::nearest;
+use tribune_balancer::limits::parse_network;
+
+use crate::model::{Pattern, joined};
+
+/// Why the settings of a front door cannot be used.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{key} {reason}")]
+pub struct SettingsError {
+    /// Such as `routes[2].rate_limit.period`.
+    pub key: String,
+    pub reason: String,
+}
+
+pub(super) struct Block<'a> {
+    /// Empty at the top.
+    place: String,
+    members: BTreeMap<&'a str, &'a Value>,
+    /// The keys that somebody has asked for.
+    known: BTreeSet<&'a str>,
+}
+
+pub(super) trait Setting: Sized {
+    /// Completes "must be".
+    const EXPECTED: &'static str;
+
+    fn read(value: &Value) -> Option<Self>;
+}
+
+impl<'a> Block<'a> {
+    pub fn top(object: &'a Map<String, Value>) -> Block<'a> {
+        let members = object.iter().map(|(key, value)| (key.as_str(), value)).collect();
+        Block { place: String::new(), members, known: BTreeSet::new() }
+    }
+
+    pub fn error(&self, key: &str, reason: impl Into<String>) -> SettingsError {
+        SettingsError { key: self.place_of(key), reason: reason.into() }
+    }
+
+    pub fn has(&self, key: &str) -> bool {
+        self.members.get(key).is_some_and(|value| is_set(value))
+    }
+
+    pub fn keys(&self) -> Vec<&'a str> {
+        self.members.keys().copied().collect()
+    }
+
+    pub fn value(&mut self, key: &'a str) -> Option<&'a Value> {
+        self.known.insert(key);
+        self.members.get(key).copied().filter(|value| !value.is_null())
+    }
+
+    pub fn optional<T: Setting>(&mut self, key: &'a str) -> Result<Option<T>, SettingsError> {
+        self.value(key).map(|value| self.typed(key, value)).transpose()
+    }
+
+    pub fn required<T: Setting>(&mut self, key: &'a str) -> Result<T, SettingsError> {
+        let value = self.value(key).filter(|value| *value != "");
+        self.typed(key, value.ok_or_else(|| self.missing(key))?)
+    }
+
+    pub fn flag(&mut self, key: &'a str) -> Result<bool, SettingsError> {
+        Ok(self.optional(key)?.unwrap_or(false))
+    }
+
+    /// None for an empty string too.
+    pub fn text(&mut self, key: &'a str) -> Result<Option<String>, SettingsError> {
+        Ok(self.optional::<String>(key)?.filter(|text| !text.is_empty()))
+    }
+
+    pub fn list<T: Setting>(&mut self, key: &'a str) -> Result<Vec<T>, SettingsError> {
+        let items = self.value(key).map(items_of).unwrap_or_default().iter().enumerate();
+        items.map(|(position, item)| self.typed(&format!("{key}[{position}]"), item)).collect()
+    }
+
+    /// One of some words.
+    pub fn choice<T: Copy>(
+        &mut self,
+        key: &'a str,
+        words: &[(&str, T)],
+    ) -> Result<Option<T>, SettingsError> {
+        let Some(text) = self.text(key)? else { return Ok(None) };
+        let found = words.iter().find(|(word, _)| *word == text).map(|(_, value)| Some(*value));
+        found.ok_or_else(|| {
+            let words = joined(words.iter().map(|(word, _)| word), ", ");
+            self.error(key, format!("must be one of {words}, not {text:?}"))
+        })
+    }
+
+    /// An inner block. Repeated ones are merged, unless they set the same key.
+    pub fn block(&mut self, key: &'a str) -> Result<Option<Block<'a>>, SettingsError> {
+        let value = self.value(key).filter(|value| is_set(value));
+        value.map(|value| self.inner(key, items_of(value))).transpose()
+    }
+
+    pub fn blocks(&mut self, key: &'a str) -> Result<Vec<Block<'a>>, SettingsError> {
+        let items = self.value(key).map(items_of).unwrap_or_default().chunks(1).enumerate();
+        items.map(|(position, item)| self.inner(&format!("{key}[{position}]"), item)).collect()
+    }
+
+    /// An inner block whose keys are the user's, and whose values are strings.
+    pub fn pairs(&mut self, key: &'a str) -> Result<Vec<(&'a str, String)>, SettingsError> {
+        let Some(mut inner) = self.block(key)? else { return Ok(Vec::new()) };
+        let names = inner.keys().into_iter();
+        names.map(|name| Ok((name, inner.optional(name)?.unwrap_or_default()))).collect()
+    }
+
+    pub fn check_url(&self, key: &str, url: &str) -> Result<(), SettingsError> {
+        let rest = url.strip_prefix("http://").or_else(|| url.strip_prefix("https://"));
+        let has_host = rest.is_some_and(|rest| !rest.is_empty() && !rest.starts_with('/'));
+        match has_host && url.bytes().all(|byte| byte.is_ascii_graphic()) {
+            true => Ok(()),
+            false => Err(self.error(key, "must be a URL that starts with http:// or https://")),
+        }
+    }
+
+    /// Refuses the keys that nobody has asked for.
+    pub fn finish(self) -> Result<(), SettingsError> {
+        let Some(key) = self.members.keys().find(|key| !self.known.contains(*key)) else {
+            return Ok(());
+        };
+        Err(match nearest(key, self.known.iter().copied()).first() {
+            Some(known) => self.error(key, format!("is unknown; did you mean {known}?")),
+            None => self.error(key, format!("is unknown; use {}", joined(&self.known, ", "))),
+        })
+    }
+
+    /// A key that is missing has often been misspelled.
+    fn missing(&self, key: &str) -> SettingsError {
+        let unread = self.members.keys().copied().filter(|other| !self.known.contains(other));
+        match nearest(key, unread).first() {
+            Some(other) => self.error(key, format!("is missing; is {other} meant to be {key}?")),
+            None => self.error(key, "is missing"),
+        }
+    }
+
+    fn typed<T: Setting>(&self, key: &str, value: &Value) -> Result<T, SettingsError> {
+        T::read(value).ok_or_else(|| self.error(key, format!("must be {}", T::EXPECTED)))
+    }
+
+    fn inner(&self, key: &str, objects: &'a [Value]) -> Result<Block<'a>, SettingsError> {
+        let mut inner =
+            Block { place: self.place_of(key), members: BTreeMap::new(), known: BTreeSet::new() };
+        for object in objects {
+            let object = object.as_object().ok_or_else(|| self.error(key, "must be a block"))?;
+            for (name, value) in object {
+                if inner.members.insert(name, value).is_some() {
+                    return Err(inner.error(name, "is set twice"));
+                }
+            }
+        }
+        Ok(inner)
+    }
+
+    fn place_of(&self, key: &str) -> String {
+        let dot = if self.place.is_empty() || key.is_empty() { "" } else { "." };
+        format!("{}{dot}{key}", self.place)
+    }
+}
+
+impl Setting for String {
+    const EXPECTED: &'static str = "a string";
+
+    fn read(value: &Value) -> Option<String> {
+        value.as_str().map(str::to_owned)
+    }
+}
+
+impl Setting for bool {
+    const EXPECTED: &'static str = "true or false";
+
+    fn read(value: &Value) -> Option<bool> {
+        value.as_bool()
+    }
+}
+
+impl Setting for u64 {
+    const EXPECTED: &'static str = "a whole number greater than 0";
+
+    fn read(value: &Value) -> Option<u64> {
+        value.as_u64().filter(|number| *number > 0)
+    }
+}
+
+impl Setting for u32 {
+    const EXPECTED: &'static str = "a whole number, 0 or more";
+
+    fn read(value: &Value) -> Option<u32> {
+        value.as_u64()?.try_into().ok()
+    }
+}
+
+impl Setting for u16 {
+    const EXPECTED: &'static str = "a number from 1 to 65535";
+
+    fn read(value: &Value) -> Option<u16> {
+        u64::read(value)?.try_into().ok()
+    }
+}
+
+impl Setting for f64 {
+    const EXPECTED: &'static str = "a number";
+
+    fn read(value: &Value) -> Option<f64> {
+        value.as_f64()
+    }
+}
+
+impl Setting for Duration {
+    const EXPECTED: &'static str = "a duration with a unit, such as \"10s\"";
+
+    fn read(value: &Value) -> Option<Duration> {
+        let time: GoDuration = value.as_str()?.parse().ok()?;
+        (time > GoDuration::ZERO).then(|| time.to_std())
+    }
+}
+
+impl Setting for IpNet {
+    const EXPECTED: &'static str = "an address or a network, such as \"10.0.0.0/8\"";
+
+    fn read(value: &Value) -> Option<IpNet> {
+        parse_network(value.as_str()?).ok()
+    }
+}
+
+impl Setting for Pattern {
+    const EXPECTED: &'static str = "a valid regular expression";
+
+    fn read(value: &Value) -> Option<Pattern> {
+        Pattern::new(value.as_str()?).ok()
+    }
+}
+
+/// False for what a flag has when it is not given.
+pub(super) fn is_set(value: &Value) -> bool {
+    match value {
+        Value::Null | Value::Bool(false) => false,
+        Value::String(text) => !text.is_empty(),
+        Value::Array(items) => !items.is_empty(),
+        _ => true,
+    }
+}
+
+fn items_of(value: &Value) -> &[Value] {
+    value.as_array().map_or(std::slice::from_ref(value), Vec::as_slice)
+}

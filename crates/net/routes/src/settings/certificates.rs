@@ -1,0 +1,109 @@
+//! The settings for the certificates of a front door and of its clients.
+
+use super::block::{Block, SettingsError};
+
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct TlsSettings {
+    /// First that of `cert_file` and `key_file`, and then those of `certificates`.
+    pub certificates: Vec<CertificateFiles>,
+    pub certificate_dir: Option<String>,
+    /// The CAs of the clients' certificates.
+    pub client_ca_file: Option<String>,
+    /// True if every client needs a certificate. Otherwise only routes that ask for one do.
+    pub requires_client_certificate: bool,
+    pub acme: Option<AcmeSettings>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct CertificateFiles {
+    pub cert_file: String,
+    pub key_file: String,
+}
+
+/// The operator has accepted the terms of the CA.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct AcmeSettings {
+    pub email: Option<String>,
+    /// The URL of the CA's directory.
+    pub directory: String,
+    /// The roots for the connection to the CA; by default the system's.
+    pub ca_file: Option<String>,
+    /// None for whichever the listeners allow.
+    pub challenge: Option<Challenge>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Challenge {
+    Http01,
+    TlsAlpn01,
+}
+
+impl TlsSettings {
+    pub fn has_files(&self) -> bool {
+        !self.certificates.is_empty() || self.certificate_dir.is_some()
+    }
+
+    pub fn has_certificates(&self) -> bool {
+        self.has_files() || self.acme.is_some()
+    }
+
+    pub(super) fn read(top: &mut Block<'_>) -> Result<TlsSettings, SettingsError> {
+        let mut certificates = Vec::new();
+        if top.has("cert_file") || top.has("key_file") {
+            certificates.push(CertificateFiles::read(top)?);
+        }
+        for mut block in top.blocks("certificates")? {
+            certificates.push(CertificateFiles::read(&mut block)?);
+            block.finish()?;
+        }
+        let is_required =
+            top.choice("client_certificates", &[("optional", false), ("required", true)])?;
+        let settings = TlsSettings {
+            certificates,
+            certificate_dir: top.text("certificate_dir")?,
+            client_ca_file: top.text("client_ca_file")?,
+            requires_client_certificate: is_required.unwrap_or(false),
+            acme: top.block("acme")?.map(AcmeSettings::read).transpose()?,
+        };
+        if is_required.is_some() && settings.client_ca_file.is_none() {
+            return Err(top.error("client_certificates", "needs client_ca_file"));
+        }
+        if settings.client_ca_file.is_some() && !settings.has_certificates() {
+            return Err(top.error("client_ca_file", NEEDS_CERTIFICATE));
+        }
+        Ok(settings)
+    }
+}
+
+impl CertificateFiles {
+    fn read(block: &mut Block<'_>) -> Result<CertificateFiles, SettingsError> {
+        // Neither key is a misspelling of the other.
+        block.value("key_file");
+        Ok(CertificateFiles {
+            cert_file: block.required("cert_file")?,
+            key_file: block.required("key_file")?,
+        })
+    }
+}
+
+impl AcmeSettings {
+    fn read(mut block: Block<'_>) -> Result<AcmeSettings, SettingsError> {
+        let challenges = [("http-01", Challenge::Http01), ("tls-alpn-01", Challenge::TlsAlpn01)];
+        let settings = AcmeSettings {
+            email: block.text("email")?,
+            directory: block.text("directory")?.unwrap_or_else(|| LETS_ENCRYPT.to_owned()),
+            ca_file: block.text("ca_file")?,
+            challenge: block.choice("challenge", &challenges)?,
+        };
+        block.check_url("directory", &settings.directory)?;
+        let refusal = block.error("accept_terms", "must be true, to accept the terms of the CA");
+        let accepts = block.flag("accept_terms")?;
+        block.finish()?;
+        if accepts { Ok(settings) } else { Err(refusal) }
+    }
+}
+
+pub(super) const NEEDS_CERTIFICATE: &str =
+    "needs a certificate: set acme, certificates, certificate_dir or cert_file";
+
+const LETS_ENCRYPT: &str = "https://acme-v02.api.letsencrypt.org/directory";

@@ -1,0 +1,54 @@
+//! The settings for access logs and traces.
+
+use super::block::{Block, SettingsError};
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct AccessLogSettings {
+    /// `-` for the standard output.
+    pub path: String,
+    pub format: LogFormat,
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum LogFormat {
+    #[default]
+    Text,
+    Json,
+}
+
+#[derive(Clone, Debug, PartialEq)]
+pub struct TracingSettings {
+    /// The URL of a collector for OTLP over HTTP.
+    pub otlp_endpoint: String,
+    /// The fraction of new traces that is recorded, from 0 to 1.
+    pub sample: f64,
+    pub service_name: Option<String>,
+}
+
+impl AccessLogSettings {
+    pub(super) fn read(top: &mut Block<'_>) -> Result<Option<AccessLogSettings>, SettingsError> {
+        let Some(mut block) = top.block("access_log")? else { return Ok(None) };
+        let formats = [("text", LogFormat::Text), ("json", LogFormat::Json)];
+        let settings = AccessLogSettings {
+            path: block.text("path")?.unwrap_or_else(|| "-".to_owned()),
+            format: block.choice("format", &formats)?.unwrap_or_default(),
+        };
+        block.finish().map(|()| Some(settings))
+    }
+}
+
+impl TracingSettings {
+    pub(super) fn read(top: &mut Block<'_>) -> Result<Option<TracingSettings>, SettingsError> {
+        let Some(mut block) = top.block("tracing")? else { return Ok(None) };
+        let settings = TracingSettings {
+            otlp_endpoint: block.required("otlp_endpoint")?,
+            sample: block.optional("sample")?.unwrap_or(1.0),
+            service_name: block.text("service_name")?,
+        };
+        block.check_url("otlp_endpoint", &settings.otlp_endpoint)?;
+        if !(0.0..=1.0).contains(&settings.sample) {
+            return Err(block.error("sample", "must be a number from 0 to 1"));
+        }
+        block.finish().map(|()| Some(settings))
+    }
+}

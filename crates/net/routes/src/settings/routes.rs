@@ -1,0 +1,354 @@
+//! Reads the setting `routes`, and the route that `service` stands for.
+
+use serde_json::Value;
+use tribune_balancer::matcher::host;
+
+use super::block::{Block, SettingsError};
+use super::certificates::NEEDS_CERTIFICATE;
+use super::{Listener, Settings, steps};
+use crate::model::{
+    Action, BackendKey, Condition, Forward, HostHeader, InstanceProtocol, Origin, PathMatch,
+    Priority, ProxyProtocol, Redirect, RedirectStatus, RedirectTarget, Route, SameSite, Share,
+    Split, StickyCookie, Subset, TlsNeeds, Transport, ValueMatch, is_token,
+};
+
+/// What a route can refer to.
+struct RouteReader<'a> {
+    settings: &'a Settings,
+    https_port: Option<u16>,
+    /// The block's own `service`, with its `tags` and `filter`.
+    fallback: BackendKey,
+}
+
+pub(super) fn read(
+    top: &mut Block<'_>,
+    settings: &Settings,
+    https_port: Option<u16>,
+) -> Result<Vec<Route>, SettingsError> {
+    let service = top.text("service")?.unwrap_or_default();
+    let fallback = BackendKey { service, subset: subset(top)?, ..BackendKey::default() };
+    if fallback.service.is_empty() && fallback.subset != Subset::All && !top.has("routes") {
+        return Err(top.error("tags", "and filter have no effect without service"));
+    }
+    let reader = RouteReader { settings, https_port, fallback };
+    let blocks = top.blocks("routes")?.into_iter().enumerate();
+    let routes = blocks.map(|(position, block)| reader.route(block, position));
+    let mut routes = routes.collect::<Result<Vec<Route>, SettingsError>>()?;
+    routes.extend(reader.fallback_routes());
+    Ok(routes)
+}
+
+impl RouteReader<'_> {
+    /// With `protocol = "tcp"`, there is one for each of `listen` and `listen_https`.
+    fn fallback_routes(&self) -> Vec<Route> {
+        let action = match self.fallback.service.as_str() {
+            "" => return Vec::new(),
+            "*" => Action::ForwardByHost(self.fallback.clone()),
+            _ => Action::Forward(Forward::to(self.fallback.clone())),
+        };
+        let route = |transport, listeners| Route {
+            origin: Origin::Fallback,
+            priority: Priority::Fallback,
+            listeners,
+            transport,
+            condition: Condition::ALWAYS,
+            tls: TlsNeeds::default(),
+            steps: Vec::new(),
+            action: action.clone(),
+        };
+        let mut routes = Vec::new();
+        for listener in self.settings.listeners.iter().filter(|listener| listener.is_tcp) {
+            if [Listener::HTTP, Listener::HTTPS].contains(&listener.name.as_str()) {
+                let transport =
+                    if listener.has_tls { Transport::TlsTerminated } else { Transport::Tcp };
+                routes.push(route(transport, vec![listener.name.clone()]));
+            }
+        }
+        if routes.is_empty() { vec![route(Transport::HttpOrHttps, Vec::new())] } else { routes }
+    }
+
+    fn route(&self, mut block: Block<'_>, position: usize) -> Result<Route, SettingsError> {
+        let transport = block.choice("protocol", &TRANSPORTS)?.unwrap_or_default();
+        if let Some(key) = HTTP_KEYS.iter().find(|key| transport.is_tcp() && block.has(key)) {
+            return Err(block.error(key, format!("does not work with protocol = \"{transport}\"")));
+        }
+        if transport == Transport::Tcp && block.has("host") {
+            return Err(block.error("host", "needs protocol = \"tls\" or \"passthrough\""));
+        }
+        let path = block.text("path")?;
+        let mut steps = Vec::new();
+        for name in block.list::<String>("middlewares")? {
+            let unknown = || block.error("middlewares", format!("has {name:?}, which is unknown"));
+            steps.extend_from_slice(self.settings.middlewares.get(&name).ok_or_else(unknown)?);
+        }
+        steps.extend(steps::read(&mut block, path.as_deref(), self.https_port)?);
+        if let Some(step) = steps.iter().find(|step| transport.is_tcp() && !step.fits_tcp()) {
+            return Err(block.error("", format!("is a TCP route, which cannot do this: {step}")));
+        }
+        let listeners = self.listeners(&mut block, transport)?;
+        let condition = condition(&mut block, path.as_deref())?;
+        let tls = self.tls(&mut block, transport)?;
+        let action = self.action(&mut block)?;
+        let no_action = block.error("", "needs service, split, redirect or respond");
+        block.finish()?;
+        Ok(Route {
+            origin: Origin::Settings { position },
+            priority: Priority::Settings { position },
+            listeners,
+            transport,
+            condition,
+            tls,
+            steps,
+            action: action.ok_or(no_action)?,
+        })
+    }
+
+    fn listeners(
+        &self,
+        block: &mut Block<'_>,
+        transport: Transport,
+    ) -> Result<Vec<String>, SettingsError> {
+        let mut names = Vec::new();
+        for name in block.list::<String>("listeners")? {
+            let found = self.settings.listener(&name).filter(|found| found.carries(transport));
+            let reason = || format!("has {name:?}, which is not a listener for {transport}");
+            names.push(found.ok_or_else(|| block.error("listeners", reason()))?.name.clone());
+        }
+        if !self.settings.listeners.iter().any(|listener| listener.carries(transport)) {
+            return Err(block.error("", format!("needs a listener for {transport}")));
+        }
+        names.sort();
+        names.dedup();
+        Ok(names)
+    }
+
+    fn tls(&self, block: &mut Block<'_>, transport: Transport) -> Result<TlsNeeds, SettingsError> {
+        let is_only_tls = matches!(transport, Transport::Https | Transport::TlsTerminated);
+        if is_only_tls && !self.settings.tls.has_certificates() {
+            return Err(block.error("protocol", NEEDS_CERTIFICATE));
+        }
+        let needs_client_certificate = block.flag("client_certificate")?;
+        let can_verify = self.settings.tls.client_ca_file.is_some() && transport.terminates_tls();
+        if needs_client_certificate && !can_verify {
+            let reason = "needs client_ca_file, and a route whose TLS ends at the balancer";
+            return Err(block.error("client_certificate", reason));
+        }
+        let wants_acme = block.optional("acme")?.unwrap_or(true);
+        Ok(TlsNeeds { needs_client_certificate, wants_acme, domains: Vec::new() })
+    }
+
+    fn action(&self, block: &mut Block<'_>) -> Result<Option<Action>, SettingsError> {
+        let backend = self.backend(block, &BackendKey::default())?;
+        let mut splits = Vec::new();
+        let mut percent_sum = 0_u64;
+        for mut inner in block.blocks("split")? {
+            let backend = self.backend(&mut inner, &backend)?;
+            let percent: u32 = inner.required("percent")?;
+            if backend.service.is_empty() {
+                return Err(inner.error("service", "is missing"));
+            }
+            inner.finish()?;
+            percent_sum += u64::from(percent);
+            splits.push(Split { backend, share: Share::Weight(percent), rewrites: Vec::new() });
+        }
+        if !splits.is_empty() && percent_sum != 100 {
+            return Err(block.error("split", format!("must add up to 100, not {percent_sum}")));
+        }
+        if splits.is_empty() && !backend.service.is_empty() {
+            splits = Forward::to(backend).splits;
+        }
+        let sticky = sticky_cookie(block)?;
+        let unused = FORWARD_KEYS.iter().find(|key| splits.is_empty() && block.has(key));
+        let unused = unused.map(|key| block.error(key, "has no effect without service or split"));
+        let forward = (!splits.is_empty()).then_some(Action::Forward(Forward { splits, sticky }));
+        let mut actions = [forward, redirect(block)?, respond(block)?].into_iter().flatten();
+        match (actions.next(), actions.next(), unused) {
+            (_, Some(_), _) => Err(block.error("", "can only forward, or redirect, or respond")),
+            (Some(_), _, Some(unused)) => Err(unused),
+            (action, ..) => Ok(action),
+        }
+    }
+
+    /// A split inherits from its route what it does not set.
+    fn backend(
+        &self,
+        block: &mut Block<'_>,
+        inherited: &BackendKey,
+    ) -> Result<BackendKey, SettingsError> {
+        let service = block.text("service")?.unwrap_or_else(|| inherited.service.clone());
+        let subset = match subset(block)? {
+            Subset::All if service == inherited.service || inherited.service.is_empty() => {
+                inherited.subset.clone()
+            }
+            own => own,
+        };
+        // As without a front door, the block's `tags` and `filter` follow its service.
+        let is_fallback =
+            !service.is_empty() && [service.as_str(), "*"].contains(&&*self.fallback.service);
+        let host = match block.text("host_header")? {
+            None => inherited.host.clone(),
+            Some(name) if name == "instance" => HostHeader::Instance,
+            Some(name) if host::is_valid(name.as_bytes()) => HostHeader::Fixed(name),
+            Some(_) => return Err(block.error("host_header", "must be a host, or \"instance\"")),
+        };
+        let versions = [("v1", ProxyProtocol::V1), ("v2", ProxyProtocol::V2)];
+        let backend = BackendKey {
+            service,
+            subset: match subset {
+                Subset::All if is_fallback => self.fallback.subset.clone(),
+                own => own,
+            },
+            port: block.optional("port")?.or(inherited.port),
+            protocol: block.choice("instance_protocol", &PROTOCOLS)?.unwrap_or(inherited.protocol),
+            skips_verify: block.optional("instance_skip_verify")?.unwrap_or(inherited.skips_verify),
+            host,
+            proxy_protocol: block.choice("proxy_protocol", &versions)?.or(inherited.proxy_protocol),
+            is_mesh: block.optional("mesh")?.unwrap_or(inherited.is_mesh),
+        };
+        if backend.is_mesh && self.settings.mesh_service.is_none() {
+            return Err(block.error("mesh", "needs mesh_service, the balancer's name in the mesh"));
+        }
+        Ok(backend)
+    }
+}
+
+fn subset(block: &mut Block<'_>) -> Result<Subset, SettingsError> {
+    Ok(match (block.list("tags")?, block.text("filter")?) {
+        (tags, None) if tags.is_empty() => Subset::All,
+        (tags, filter) => Subset::Selected { tags, filter: filter.unwrap_or_default() },
+    })
+}
+
+fn condition(block: &mut Block<'_>, path: Option<&str>) -> Result<Condition, SettingsError> {
+    let mut parts = Vec::new();
+    let mut hosts: Vec<String> = block.list("host")?;
+    hosts.retain(|pattern| !pattern.is_empty());
+    if !hosts.is_empty() {
+        parts.push(Condition::any(hosts.iter().map(|pattern| Condition::host(pattern))));
+    }
+    parts.extend(block.optional("host_regex")?.map(Condition::HostRegex));
+    parts.extend(path.map(Condition::path_below));
+    parts.extend(block.text("exact_path")?.map(|path| Condition::path_exact(&path)));
+    parts.extend(block.optional("path_regex")?.map(PathMatch::Regex).map(Condition::Path));
+    let methods: Vec<String> = block.list("methods")?;
+    if !methods.is_empty() {
+        let method = |name: &String| Condition::Method(name.to_ascii_uppercase());
+        parts.push(Condition::any(methods.iter().map(method)));
+    }
+    let test = |value: String| match value.as_str() {
+        "*" => ValueMatch::Present,
+        _ => ValueMatch::Exact(value),
+    };
+    for (name, value) in block.pairs("headers")? {
+        if !is_token(name) {
+            return Err(block.error("headers", format!("has {name:?}, which is not a header")));
+        }
+        parts.push(Condition::Header { name: name.to_ascii_lowercase(), value: test(value) });
+    }
+    for (name, value) in block.pairs("query")? {
+        parts.push(Condition::Query { name: name.to_owned(), value: test(value) });
+    }
+    if block.value("clients").is_some() {
+        parts.push(Condition::Client(block.list("clients")?));
+    }
+    Ok(Condition::all(parts))
+}
+
+fn redirect(route: &mut Block<'_>) -> Result<Option<Action>, SettingsError> {
+    if let Some(Value::String(url)) = route.value("redirect") {
+        let target = RedirectTarget::Template(url.clone());
+        let redirect = Redirect { target, status: RedirectStatus::Temporary };
+        return Ok((!url.is_empty()).then_some(Action::Redirect(redirect)));
+    }
+    let Some(mut block) = route.block("redirect")? else { return Ok(None) };
+    let replacement = block.required("to")?;
+    let target = match block.optional("regex")? {
+        Some(pattern) => RedirectTarget::Regex { pattern, replacement },
+        None => RedirectTarget::Template(replacement),
+    };
+    let status = match block.optional("status")? {
+        None => RedirectStatus::Temporary,
+        Some(status @ (301..=303 | 307 | 308)) => RedirectStatus::Fixed(status),
+        Some(_) => return Err(block.error("status", "must be 301, 302, 303, 307 or 308")),
+    };
+    block.finish().map(|()| Some(Action::Redirect(Redirect { target, status })))
+}
+
+fn respond(route: &mut Block<'_>) -> Result<Option<Action>, SettingsError> {
+    let Some(mut block) = route.block("respond")? else { return Ok(None) };
+    let status = block.optional("status")?.unwrap_or(200);
+    if !(200..600).contains(&status) {
+        return Err(block.error("status", "must be from 200 to 599"));
+    }
+    let body = block.text("body")?.unwrap_or_default();
+    block.finish().map(|()| Some(Action::Respond { status, body }))
+}
+
+/// It is a name, or a block with a name.
+fn sticky_cookie(route: &mut Block<'_>) -> Result<Option<StickyCookie>, SettingsError> {
+    let cookie = if let Some(Value::String(name)) = route.value("sticky_cookie") {
+        StickyCookie { name: name.clone(), is_http_only: true, ..StickyCookie::default() }
+    } else if let Some(mut block) = route.block("sticky_cookie")? {
+        let sites =
+            [("none", SameSite::None), ("lax", SameSite::Lax), ("strict", SameSite::Strict)];
+        let cookie = StickyCookie {
+            name: block.required("name")?,
+            is_secure: block.flag("secure")?,
+            is_http_only: block.optional("http_only")?.unwrap_or(true),
+            same_site: block.choice("same_site", &sites)?,
+            max_age: block.optional("max_age")?,
+            path: block.text("path")?,
+            domain: block.text("domain")?,
+        };
+        block.finish()?;
+        cookie
+    } else {
+        return Ok(None);
+    };
+    let mut attributes = cookie.path.iter().chain(&cookie.domain).flat_map(|text| text.bytes());
+    if !is_token(&cookie.name) || attributes.any(|byte| !byte.is_ascii_graphic() || byte == b';') {
+        return Err(route.error("sticky_cookie", "has a character that a cookie cannot have"));
+    }
+    Ok(Some(cookie))
+}
+
+const TRANSPORTS: [(&str, Transport); 5] = [
+    ("http", Transport::Http),
+    ("https", Transport::Https),
+    ("tcp", Transport::Tcp),
+    ("tls", Transport::TlsTerminated),
+    ("passthrough", Transport::TlsPassthrough),
+];
+
+const PROTOCOLS: [(&str, InstanceProtocol); 3] = [
+    ("http", InstanceProtocol::Http),
+    ("h2c", InstanceProtocol::H2c),
+    ("https", InstanceProtocol::Https),
+];
+
+/// The keys of a route, besides steps, that mean nothing for a whole connection.
+const HTTP_KEYS: [&str; 10] = [
+    "exact_path",
+    "headers",
+    "host_header",
+    "methods",
+    "path",
+    "path_regex",
+    "query",
+    "redirect",
+    "respond",
+    "sticky_cookie",
+];
+
+/// The keys of a route that only matter if it forwards.
+const FORWARD_KEYS: [&str; 9] = [
+    "filter",
+    "host_header",
+    "instance_protocol",
+    "instance_skip_verify",
+    "mesh",
+    "port",
+    "proxy_protocol",
+    "sticky_cookie",
+    "tags",
+];
