@@ -9,10 +9,11 @@ use tribune_cluster::server_call::MeshCall;
 use tribune_config::RuntimeConfig;
 use tribune_http_api::{Api, ApiHandle};
 use tribune_mesh_model::entry::{Action, Entry, IntentionSource, ServiceIntentions};
-use tribune_mesh_model::{WILDCARD, kind};
+use tribune_mesh_model::{EntryTables, WILDCARD, kind};
 use tribune_mesh_rules::validation::validate;
 use tribune_mesh_rules::warnings;
 use tribune_mesh_rules::write::EntryWrite;
+use tribune_replica::AutomaticEntries;
 use tribune_server::{Server, copies};
 use tribune_state::Caller;
 
@@ -69,6 +70,19 @@ pub async fn run(server: Server, handle: Arc<ApiHandle>) {
             changed = config.changed() => if changed.is_err() { return },
         }
     }
+}
+
+/// The entries that a new cluster of this server gets without a user.
+pub fn automatic(config: &RuntimeConfig) -> AutomaticEntries {
+    let mut bootstrap = EntryTables::default();
+    // Of two with the same name, only the first is written.
+    for sent in config.bootstrap_entries.expose().iter().rev() {
+        if let Some(entry) = Entry::decode(sent).ok().or_else(|| denial_for(sent)) {
+            bootstrap.put(entry.to_row());
+        }
+    }
+    let are_copies = config.node.primary_datacenter != config.node.datacenter;
+    AutomaticEntries { bootstrap, are_copies }
 }
 
 /// What the agent would log about the entries. None of it stops its start.

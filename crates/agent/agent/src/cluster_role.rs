@@ -384,6 +384,7 @@ async fn server_config(
         new_cluster: tribune_server::NewCluster {
             autopilot: first_settings(&config.autopilot),
             feature_gates: config.feature_gates.clone(),
+            entries: crate::bootstrap_entries::automatic(config),
             first: Some((cluster_id, built_in::new_root(trust_id, config.ca.root_ttl)?)),
         },
         snapshot_entries: config.role.snapshot_threshold.into(),

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use tribune_state::catalog::Register;
+use tribune_state::config_entry::{EntryRow, EntryTables, kind};
 use tribune_state::connect::CaRoot;
 use tribune_state::system::AutopilotSettings;
 
@@ -40,6 +41,7 @@ pub struct ReplicaConfig {
     pub autopilot: AutopilotSettings,
     /// The feature gates that a new cluster has set, by name.
     pub feature_gates: BTreeMap<String, bool>,
+    pub automatic_entries: AutomaticEntries,
     /// Finds the permissions of callers.
     pub acl: std::sync::Arc<tribune_state::acl::Resolver>,
     /// Multiplies all timeouts of consensus; 0 means 1.
@@ -48,4 +50,23 @@ pub struct ReplicaConfig {
     pub wall_ms: u64,
     /// The seed of every random choice.
     pub seed: u64,
+}
+
+/// The configuration entries that a new cluster gets by itself, so that nobody would miss them.
+#[derive(Clone, Debug, Default)]
+pub struct AutomaticEntries {
+    /// Those of `config_entries.bootstrap` when this server started.
+    pub bootstrap: EntryTables,
+    /// True in a secondary datacenter, which copies the entries of the primary instead.
+    pub are_copies: bool,
+}
+
+impl AutomaticEntries {
+    /// False for an entry that a user has created or changed.
+    pub(crate) fn contains(&self, row: &EntryRow) -> bool {
+        if self.are_copies {
+            return !kind::OWN.contains(&row.kind.as_str());
+        }
+        self.bootstrap.get(&row.kind, &row.name).is_some_and(|own| own.json == row.json)
+    }
 }

@@ -39,7 +39,7 @@ mod tests;
 pub use self::apply::boot;
 pub use self::apply::compaction::LOG_BYTES_MIN;
 pub use self::apply::lock_delays::LockDelay;
-pub use self::config::ReplicaConfig;
+pub use self::config::{AutomaticEntries, ReplicaConfig};
 pub use self::consensus::members::Members;
 pub use self::consensus::message::{MessageKind, RaftMessage};
 pub use self::effect::{

@@ -7,9 +7,11 @@ use tribune_state::catalog::{
     CatalogCommand, CheckRow, CheckStatus, Deregister, NodeRow, Register, SERF_HEALTH,
     SERVER_SERVICE, ServiceRow, serf_health,
 };
+use tribune_state::config_entry::{EntryCommand, EntryRow, EntryTables, kind};
 use tribune_state::connect::CaRoot;
 use tribune_state::kv::{KvCommand, KvQuery, KvSet};
 use tribune_state::level::{LEVEL_FIRST, LEVEL_MAX, Level};
+use tribune_state::prepared_query::{PreparedCommand, PreparedRow};
 use tribune_state::session::{Behavior, SessionCommand, SessionCreate, SessionQuery};
 use tribune_state::system::{
     AutopilotSet, AutopilotSettings, FeatureGatesSet, GateSource, Mode, ServerRow, SystemCommand,
@@ -630,14 +632,23 @@ fn the_first_reads_of_a_new_cluster_find_its_server() {
 }
 
 /// A server that leads its own cluster alone for a time meets one of another cluster. Clients have
-/// written these commands.
+/// written these commands. Its `config_entries.bootstrap` has the entry `web`.
 fn meet_another_cluster(age: Duration, commands: Vec<Command>) {
+    let bootstrap = EntryTables::of(&[entry("web", "{}").into()]);
+    meet_another_cluster_with(AutomaticEntries { bootstrap, are_copies: false }, age, commands);
+}
+
+fn meet_another_cluster_with(
+    automatic_entries: AutomaticEntries,
+    age: Duration,
+    commands: Vec<Command>,
+) {
     let name = NodeName::from("server");
     let server = ServerRow { raft_id: 7, name, level: LEVEL_MAX, ..ServerRow::default() };
     let hello = Some(Hello { server, ..Hello::default() });
     let registration = Some(on_server(Some(SERVER_SERVICE), SERF_HEALTH));
     let first = Some((uuid::Uuid::from_u128(1), root()));
-    let config = ReplicaConfig { hello, own: registration, first, ..config() };
+    let config = ReplicaConfig { hello, own: registration, first, automatic_entries, ..config() };
     let mut rig = start_as(config, Vec::new(), HardState::default());
     rig.advance(age);
     for command in commands {
@@ -670,6 +681,19 @@ fn a_new_cluster_without_data_ends_for_another_one() {
 }
 
 #[test]
+#[should_panic(expected = "This server has to restart and join the other")]
+fn a_new_cluster_with_only_the_entries_of_its_files_ends_for_another_one() {
+    meet_another_cluster(Duration::from_secs(1), vec![put_entry("web", "{}")]);
+}
+
+#[test]
+#[should_panic(expected = "This server has to restart and join the other")]
+fn a_new_cluster_with_only_copied_entries_ends_for_another_one() {
+    let copies = AutomaticEntries { are_copies: true, ..AutomaticEntries::default() };
+    meet_another_cluster_with(copies, Duration::from_secs(1), vec![put_entry("db", "{}")]);
+}
+
+#[test]
 fn a_cluster_that_somebody_may_miss_never_ends_for_another_one() {
     let (young, old) = (Duration::from_secs(1), Duration::from_secs(11 * 60));
     let register =
@@ -686,9 +710,36 @@ fn a_cluster_that_somebody_may_miss_never_ends_for_another_one() {
         (young, vec![register(on_server(None, "disk"))]),
         (young, vec![Command::System(autopilot)]),
         (young, vec![Command::System(gates)]),
+        (young, vec![put_entry("db", "{}")]),
+        (young, vec![put_entry("web", r#"{"Protocol":"http"}"#)]),
+        (young, vec![create_query()]),
     ] {
         meet_another_cluster(age, commands);
     }
+}
+
+fn entry(name: &str, json: &str) -> EntryRow {
+    EntryRow {
+        kind: kind::DEFAULTS.to_owned(),
+        name: name.to_owned(),
+        json: Secret::new(json.to_owned()),
+        links: Vec::new(),
+        addresses: Vec::new(),
+        create_index: Index(0),
+        modify_index: Index(0),
+    }
+}
+
+fn put_entry(name: &str, json: &str) -> Command {
+    let command = EntryCommand { put: vec![entry(name, json)], ..EntryCommand::default() };
+    Command::Entries(command.into())
+}
+
+fn create_query() -> Command {
+    let mut query = PreparedRow::default().query();
+    query.name = "web".to_owned();
+    query.service.service = "web".to_owned();
+    Command::Prepared(PreparedCommand::Create(Box::new(query.into())))
 }
 
 /// A service and a check on the node of the server.
@@ -831,13 +882,8 @@ fn a_server_that_asks_for_standby_gets_it_only_without_data_and_without_a_mode()
 
 #[test]
 fn a_cluster_with_only_a_prepared_query_is_not_new() {
-    use tribune_state::prepared_query::{PreparedCommand, PreparedRow};
     let mut rig = Rig::at_highest_level();
-    let mut query = PreparedRow::default().query();
-    query.name = "web".to_owned();
-    query.service.service = "web".to_owned();
-    let create = Command::Prepared(PreparedCommand::Create(Box::new(query.into())));
-    let outcome = rig.write(create);
+    let outcome = rig.write(create_query());
     assert!(!matches!(outcome, Outcome::Refused(_)), "{outcome:?}");
     rig.meet_consul_servers(1);
     assert_eq!(rig.replica.view().mode(), None);

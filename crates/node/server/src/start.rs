@@ -15,7 +15,7 @@ use tribune_metrics::{ComputedGauge, Registry, count_as_f64};
 use tribune_replica::boot::{self, BootError};
 use tribune_replica::clusters::ClusterId;
 use tribune_replica::requests::ServerAccess as _;
-use tribune_replica::{Hello, Replica, ReplicaConfig, requests};
+use tribune_replica::{AutomaticEntries, Hello, Replica, ReplicaConfig, requests};
 use tribune_state::NodeName;
 use tribune_state::catalog::Register;
 use tribune_state::connect::CaRoot;
@@ -73,6 +73,7 @@ pub struct NewCluster {
     pub autopilot: AutopilotSettings,
     /// The feature gates that are set, by name.
     pub feature_gates: BTreeMap<String, bool>,
+    pub entries: AutomaticEntries,
     /// The cluster's id and its first CA root.
     pub first: Option<(uuid::Uuid, CaRoot)>,
 }
@@ -309,6 +310,7 @@ fn own_replica_config(config: &ServerConfig, is_temporary: bool) -> ReplicaConfi
         autopilot: config.new_cluster.autopilot.clone(),
         acl: config.acl.clone(),
         feature_gates: config.new_cluster.feature_gates.clone(),
+        automatic_entries: config.new_cluster.entries.clone(),
         joins: config.joins,
         remembered_cluster: config.remembered_cluster.map(|cluster| cluster.id),
         is_temporary,

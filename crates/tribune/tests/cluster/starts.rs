@@ -98,7 +98,13 @@ fn a_first_server_that_lost_its_disk_returns_as_a_member_with_its_service() {
     others[0].first_write().expect("a write");
     let lost = server(&dir.path().join("lost")).arg("-node=lost");
     let own_data = r#"service { name = "metrics" }
-        config_entries { bootstrap = [{ kind = "service-defaults" name = "web" }] }"#;
+        config_entries { bootstrap = [
+            { kind = "proxy-defaults" name = "global" config { protocol = "http" } },
+            { kind = "service-router" name = "web" routes = [{ destination { service = "db" } }] },
+            { kind = "service-intentions" name = "db" sources = [{ name = "*" action = "deny" }] },
+            { kind = "service-intentions" name = "invalid" sources = "web" },
+            { kind = "service-defaults" name = "web" protocol = "HTTP" },
+        ] }"#;
     let agent = lost.clone().config(own_data).start().expect("a server");
     let has_entry = || Ok(agent.get("/v1/config/service-defaults/web").is_ok());
     wait_until_equal("the entry", &true, has_entry).expect("in its own cluster");

@@ -68,7 +68,10 @@ pub(super) fn tag(replica: &ReplicaState, members: &Members) -> ClusterTag {
 /// True if nobody can miss the cluster: it has just begun, and has no data of users.
 fn may_end(replica: &ReplicaState) -> bool {
     let moving = || knows_larger_cluster(replica).then_some(replica.config.id);
-    is_young(replica) && !has_user_data(replica.log.view(), moving())
+    let (view, automatic) = (replica.log.view(), &replica.config.automatic_entries);
+    is_young(replica)
+        && !has_user_data(view, moving())
+        && view.entries().list("").into_iter().all(|row| automatic.contains(row))
 }
 
 fn is_young(replica: &ReplicaState) -> bool {
@@ -88,7 +91,7 @@ pub(super) fn stand_by_if_new(replica: &mut ReplicaState) {
     let cluster = view.system().cluster_id;
     // In a young cluster, the entries may come from `config_entries.bootstrap`.
     let is_unused =
-        || !has_user_data(view, None) && (is_young(replica) || !has_entries_or_queries(view));
+        || !has_user_data(view, None) && (is_young(replica) || view.entries().count() == 0);
     let is_due = match tasks.pool.has_met_servers(cluster) {
         true => is_young(replica) || is_unused(),
         false => tasks.pool.asks_for_standby(cluster) && is_unused(),
@@ -97,11 +100,6 @@ pub(super) fn stand_by_if_new(replica: &mut ReplicaState) {
         let (leader, context) = replica.leader_context();
         leader.propose_own(context, vec![Command::System(SystemCommand::Mode(Mode::Withdrawn))]);
     }
-}
-
-fn has_entries_or_queries(view: &View) -> bool {
-    let queries = || view.body(&Query::Prepared(PreparedRead::List), &Rights::All);
-    view.entries().count() > 0 || matches!(queries(), Body::Prepared(Ok(rows)) if !rows.is_empty())
 }
 
 /// True if this server is alone in its cluster, and the pool has a lasting one of several servers.
@@ -117,6 +115,7 @@ fn knows_larger_cluster(replica: &ReplicaState) -> bool {
 /// True if the state has more than what Tribune writes by itself: the nodes of agents with one
 /// check, the service of each server, and the first settings. The services and checks of the
 /// `moving` server do not count: its agent keeps them, and registers them in the other cluster.
+/// Configuration entries are left to the caller.
 fn has_user_data(view: &View, moving: Option<u64>) -> bool {
     let catalog = view.catalog();
     let is_own = |node: &NodeName| {
@@ -129,6 +128,7 @@ fn has_user_data(view: &View, moving: Option<u64>) -> bool {
     };
     let moving = moving.and_then(|id| view.server(id)).map(|row| &row.name);
     let settings = view.answer(&Query::Autopilot, &Rights::All).body;
+    let queries = || view.body(&Query::Prepared(PreparedRead::List), &Rights::All);
     let mut gates = view.feature_gates().into_iter().flat_map(|policy| policy.gates.values());
     !view.kv().is_empty()
         || view.kv().oldest_tombstone().is_some()
@@ -137,6 +137,7 @@ fn has_user_data(view: &View, moving: Option<u64>) -> bool {
         || matches!(settings, Body::Autopilot(Some(row)) if row.modify_index > row.create_index)
         || gates.any(|gate| gate.source == GateSource::Operator)
         || catalog.all_nodes().any(|row| Some(&row.node) != moving && !is_own(&row.node))
+        || matches!(queries(), Body::Prepared(Ok(rows)) if !rows.is_empty())
 }
 
 /// Stops a server that has just begun a cluster without data of users, if another one in the pool
