@@ -18,7 +18,7 @@ use tribune_gossip_driver::{Gossip, Stopped};
 use tribune_replica::agents::{
     self, ASKS_FOR_STANDBY, MET_SERVERS, ROLE, ROLE_CLIENT, SERVES_CONSUL, TRIBUNE_ROLE,
 };
-use tribune_replica::clusters::{Claim, ClusterTag, Conduct, OtherServers};
+use tribune_replica::clusters::{ClusterTag, Conduct, OtherServers};
 use tribune_replica::consul_members::{Candidate, Census, Duty, Rivals, is_consul};
 use tribune_server::{NEW_LEADER_EVENT, Server};
 use tribune_state::system::Mode;
@@ -141,12 +141,10 @@ async fn follow_pool(
         let is_settled = duty.has_replaced_consul() && sees_all_peers(pool, server, datacenter);
         pool.is_settled
             .send_if_modified(|known| std::mem::replace(known, is_settled) != is_settled);
-        // A cluster that has served keeps its agents, whatever a new server has met.
-        let is_undecided =
-            candidate.mode.is_none() && others.were_met && others.own_claim == Claim::None;
         // Until its tags name its cluster, it cannot tell its own servers from others.
         let awaits_tag = candidate.is_current && !is_offered && !names_cluster(pool);
-        let is_free = others.winner.is_none() && !is_undecided && !awaits_tag;
+        let is_free =
+            others.winner.is_none() && !others.is_undecided(candidate.mode) && !awaits_tag;
         let offers = is_free && candidate.offers_itself(&census);
         // A cluster with a mode has met Consul's servers. Any other may be joining them just now.
         let is_sure = has_exchanged || (candidate.mode.is_some() && is_complete);

@@ -10,7 +10,7 @@ use tribune_gossip::Member;
 use tribune_state::system::Mode;
 use uuid::Uuid;
 
-use crate::agents::SERVES_CONSUL;
+use crate::agents::{ROLE, ROLE_SERVER, SERVES_CONSUL};
 use crate::consul_members::{Duty, Rivals};
 
 /// The greater claim wins. Of two at the same stage, that is the older one.
@@ -63,7 +63,13 @@ pub struct ClaimTag {
 impl ClaimTag {
     /// None unless the member is a server with `serve_consul_agents`.
     pub fn of(member: &Member) -> Option<ClaimTag> {
-        member.tags.get(SERVES_CONSUL).map(ClaimTag::parse)
+        Some(match member.tags.get(SERVES_CONSUL)? {
+            // An earlier version keeps no claim, so its offer must outrank all later ones.
+            "1" if member.tags.get(ROLE) == Some(ROLE_SERVER) => {
+                ClaimTag { claim: Claim::Held(Reverse(0)), awaited: None }
+            }
+            text => ClaimTag::parse(text),
+        })
     }
 
     /// Ignores what it does not know, since later versions may say more.
@@ -86,7 +92,7 @@ impl ClaimTag {
 impl fmt::Display for ClaimTag {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self.claim {
-            Claim::None => write!(out, "1")?,
+            Claim::None => write!(out, "none")?,
             Claim::Reserved => write!(out, "reserved")?,
             Claim::Ready(Reverse(since)) => write!(out, "ready={since}")?,
             Claim::Held(Reverse(since)) => write!(out, "held={since}")?,
@@ -106,9 +112,9 @@ mod tests {
         use Mode::{Serving, Withdrawn};
         // The letters stand for offered, Consul's clients and Consul's electable servers.
         for (before, mode, letters, after) in [
-            ("1", None, "c", "1"),
-            ("1", None, "o", "ready=9"),
-            ("1", Some(Withdrawn), "c", "reserved"),
+            ("none", None, "c", "none"),
+            ("none", None, "o", "ready=9"),
+            ("none", Some(Withdrawn), "c", "reserved"),
             ("reserved", Some(Serving), "c", "ready=9"),
             ("ready=5", Some(Serving), "oc", "held=9"),
             ("held=5", Some(Serving), "oc", "held=5"),

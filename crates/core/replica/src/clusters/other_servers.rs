@@ -7,6 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use tribune_gossip::{Member, Members};
+use tribune_state::system::Mode;
 use uuid::Uuid;
 
 use super::{Claim, ClaimTag, ClusterTag};
@@ -75,6 +76,12 @@ impl OtherServers {
         }
         found
     }
+
+    /// True while the leader may still put this cluster in standby, so that no server may offer
+    /// itself. A cluster that has served keeps its agents, whatever a new server has met.
+    pub fn is_undecided(&self, mode: Option<Mode>) -> bool {
+        mode.is_none() && self.were_met && self.own_claim == Claim::None
+    }
 }
 
 impl Contender {
@@ -91,18 +98,22 @@ mod tests {
     use tribune_gossip::{MemberStatus, NodeDescription, NodeName, Tags};
 
     use super::*;
-    use crate::agents::SERVES_CONSUL;
+    use crate::agents::{ROLE, ROLE_SERVER, SERVES_CONSUL};
 
     /// The server `sN` of the cluster with the id N. It does not offer itself.
     fn server(id: u8, claim: &str, status: MemberStatus) -> (NodeName, Member) {
         let cluster = Uuid::from_u128(id.into()).to_string();
-        let tags = [("dc", "dc1"), (SERVES_CONSUL, claim), ("cluster", &cluster)];
-        let tags = tags.map(|(name, value)| (name.to_owned(), value.to_owned()));
+        member(id, &[(SERVES_CONSUL, claim), ("cluster", &cluster)], status)
+    }
+
+    fn member(id: u8, tags: &[(&str, &str)], status: MemberStatus) -> (NodeName, Member) {
+        let tags = tags.iter().chain(&[("dc", "dc1")]);
+        let tags = tags.map(|(name, value)| (name.to_string(), value.to_string())).collect();
         let name = NodeName::from(format!("s{id}").as_str());
         let description = NodeDescription {
             name: name.clone(),
             address: ([10, 0, 0, id], 8301).into(),
-            tags: Tags::new(&tags.into()).unwrap(),
+            tags: Tags::new(&tags).unwrap(),
             versions: [1, 5, 2, 2, 5, 4],
         };
         (name, Member { description: description.into(), status })
@@ -129,6 +140,21 @@ mod tests {
     }
 
     #[test]
+    fn the_offer_of_a_server_that_keeps_no_claim_wins() {
+        let cluster = Uuid::from_u128(1).to_string();
+        for (first, second, expected) in [
+            ("1", "none", [false, true]),
+            ("1", "held=5", [false, true]),
+            ("none", "held=5", [true, false]),
+        ] {
+            let tags = [(SERVES_CONSUL, first), ("cluster", &cluster), (ROLE, ROLE_SERVER)];
+            let members = Members::from([member(1, &tags, Alive), server(2, second, Alive)]);
+            let yields = |name| OtherServers::of(&members, "dc1", name).winner.is_some();
+            assert_eq!(["s1", "s2"].map(yields), expected, "{members:?}");
+        }
+    }
+
+    #[test]
     fn a_restarted_server_stays_back_until_the_pool_lists_the_other_cluster() {
         let awaiting =
             |id, other| server(id, &format!("1 awaits={}", Uuid::from_u128(other)), Alive);
@@ -139,5 +165,23 @@ mod tests {
         assert!(!yields(&[awaiting(2, 1), server(1, "held=5", Left)]));
         assert!(!yields(&[awaiting(2, 1), awaiting(1, 2)]), "both cannot stay back");
         assert!(!yields(&[awaiting(2, 2)]), "it has joined that cluster");
+    }
+
+    #[test]
+    fn a_newcomer_that_has_met_consul_holds_back_only_a_cluster_that_has_never_served() {
+        for (claim, mode, newcomer, expected) in [
+            ("1", None, Alive, true),
+            ("1", None, Failed, true),
+            ("1", None, Left, false),
+            ("1", Some(Mode::Serving), Alive, false),
+            ("ready=5", None, Alive, false),
+            ("held=5", None, Alive, false),
+            ("held=5", None, Failed, false),
+        ] {
+            let newcomer = member(2, &[(SERVES_CONSUL, "1"), (MET_SERVERS, "1")], newcomer);
+            let members = Members::from([server(1, claim, Alive), newcomer]);
+            let others = OtherServers::of(&members, "dc1", "s1");
+            assert_eq!(others.is_undecided(mode), expected, "{members:?} {mode:?}");
+        }
     }
 }
