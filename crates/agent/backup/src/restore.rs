@@ -208,6 +208,9 @@ impl CheckedArchive {
             }
         }
         self.report.tokens.iter().for_each(kept_tokens::log_warnings);
+        // The restore has succeeded, even if the caller may not read the mode.
+        self.report.is_in_standby =
+            !self.needs_standby && is_in_standby(cluster, caller).await.unwrap_or(false);
         Ok(self.report)
     }
 }
@@ -234,13 +237,18 @@ fn add_acl_row(tables: &mut AclTables, mut row: Arc<AclRow>) -> io::Result<bool>
 }
 
 async fn require_standby(cluster: &dyn Cluster, caller: &Caller) -> Result<(), RestoreError> {
-    match cluster.call(ServerCall::Mode(None), caller.clone()).await {
-        Ok(CallOutcome::Mode(report)) if report.has_leader && report.mode != Mode::Serving => {
-            Ok(())
-        }
-        Ok(_) => Err(RestoreError::Unchanged("the cluster is not in standby".to_owned())),
+    match is_in_standby(cluster, caller).await {
+        Ok(true) => Ok(()),
+        Ok(false) => Err(RestoreError::Unchanged("the cluster is not in standby".to_owned())),
         Err(why) => Err(RestoreError::Unchanged(why.to_string())),
     }
+}
+
+async fn is_in_standby(cluster: &dyn Cluster, caller: &Caller) -> Result<bool, ClusterError> {
+    Ok(match cluster.call(ServerCall::Mode(None), caller.clone()).await? {
+        CallOutcome::Mode(report) => report.has_leader && report.mode != Mode::Serving,
+        _ => false,
+    })
 }
 
 /// Waits until all servers can read the rows of a level.

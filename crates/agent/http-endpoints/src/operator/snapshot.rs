@@ -9,7 +9,7 @@ use hyper::header::HeaderValue;
 use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio_util::io::{StreamReader, SyncIoBridge};
 use tribune_api::duration::GoDuration;
-use tribune_api::operator::backup::{BackupStatus, RestoreReport};
+use tribune_api::operator::backup::{BackupStatus, RestoreReport, STANDBY_WARNING};
 use tribune_api::time::GoTime;
 use tribune_backup::restore::CheckedArchive;
 use tribune_backup::{archive, resync};
@@ -137,7 +137,7 @@ async fn restore_rows(api: Arc<Api>, call: Call, scope: RestoreScope) -> Result<
     let (mut checked, _permit) = read_archive(&api, call.body, scope).await?;
     checked.continue_above(Index(above)).map_err(|why| HttpError::bad(why.to_string()))?;
     checked.needs_standby = call.params.is_on("standby");
-    let warning = origin_warning(&api, &checked.report).await;
+    let mut warning = origin_warning(&api, &checked.report).await;
     if let Some(warning) = &warning {
         tracing::warn!(client = %call.transfer.client, "a restore begins, but {warning}");
     }
@@ -169,6 +169,11 @@ async fn restore_rows(api: Arc<Api>, call: Call, scope: RestoreScope) -> Result<
     tracing::info!(%client, index = report.index, prefix = shown_prefix, "restored a snapshot");
     for (what, left) in &report.left_out {
         tracing::warn!(count = left.count, "{what} of the snapshot are left out: {}", left.reason);
+    }
+    if report.is_in_standby {
+        tracing::warn!(%client, "a snapshot was restored, but {STANDBY_WARNING}");
+        let earlier = warning.map(|text| format!("{text}; ")).unwrap_or_default();
+        warning = Some(earlier + STANDBY_WARNING);
     }
     let wants_report = call.params.is_on("report");
     let reply =

@@ -4,7 +4,7 @@ use std::fs::File;
 use std::io::Seek as _;
 use std::time::Duration;
 
-use tribune_api::operator::backup::{RestoreReport, SavedBackup};
+use tribune_api::operator::backup::{RestoreReport, STANDBY_WARNING, SavedBackup};
 use tribune_api::visible;
 use tribune_cli_base::console::runtime;
 use tribune_cli_base::output::table;
@@ -104,6 +104,9 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
             console.error(&format!("  tribune snapshot restore{only} {path}"));
         }
         warn_of_copies(console, flags, &report)?;
+    }
+    if report.is_in_standby {
+        console.error(&format!("Warning: {STANDBY_WARNING}"));
     }
     Ok(())
 }

@@ -29,7 +29,14 @@ pub struct RestoreReport {
     /// The held locks that the restore of a prefix leaves alone.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub held: Vec<String>,
+    /// True if the cluster is still in standby, and the request did not expect that.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_in_standby: bool,
 }
+
+/// The warning for [`RestoreReport::is_in_standby`].
+pub const STANDBY_WARNING: &str = "the cluster is in standby, so it accepts no writes. Unless \
+    `tribune migrate` is under way, run `tribune operator mode -set=serving`";
 
 /// What a restore does to tokens. Each is given by its accessor and description, and by its auth
 /// method if it comes from a login.

@@ -1,12 +1,13 @@
 //! A cluster in standby, in a pool that Consul's agents could join.
 
+use std::process::Stdio;
 use std::slice::from_ref;
 
 use serde_json::Value;
 use tribune_testkit::{Agent, AgentCommand, wait_until_equal};
 
 use super::client_agents::resolve;
-use crate::{program_path, server, start, stop, temp_dir};
+use crate::{program, program_path, server, start, stop, temp_dir};
 
 const MODE: &str = "/v1/operator/mode";
 const NO_LABEL: &str = "gossip_label = \"\"";
@@ -52,6 +53,32 @@ fn start_in_standby_holds_a_new_cluster_back_only_until_it_is_told_to_serve() {
     first.put(&format!("{MODE}?force"), r#"{"Mode":"serving"}"#).expect("a change");
     stop(first);
     stop(start(&command));
+}
+
+#[test]
+fn a_restore_says_how_to_end_a_standby() {
+    let (dir, data) = (temp_dir(), temp_dir());
+    let command = server(dir.path());
+    let server = start(&command);
+    let client = AgentCommand::client(program_path(), "c1", data.path(), from_ref(&command));
+    let client = client.start().expect("the client agent starts");
+    let snapshot = |verb: &str, agent: &Agent| {
+        let address = format!("-http-addr={}", agent.http);
+        let mut command = program(&["snapshot", verb, &address, "backup.snap"]);
+        let output =
+            command.current_dir(data.path()).stderr(Stdio::piped()).output().expect("runs");
+        assert!(output.status.success(), "{output:?}");
+        [output.stdout, output.stderr].map(|bytes| String::from_utf8(bytes).expect("text"))
+    };
+    snapshot("save", &server);
+    for (mode, agent, warns) in
+        [("withdrawn", &server, true), ("withdrawn", &client, true), ("serving", &server, false)]
+    {
+        set_mode(&server, mode);
+        let [output, errors] = snapshot("restore", agent);
+        assert_eq!(output, "Restored snapshot\n");
+        assert_eq!(errors.contains("`tribune operator mode -set=serving`"), warns, "{errors}");
+    }
 }
 
 #[test]
