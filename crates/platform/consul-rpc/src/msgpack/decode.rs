@@ -1,8 +1,8 @@
 //! A serde deserializer with the rules of Go's decoder.
 //!
-//! A field that is nil keeps its default. Where text is wanted, bytes that are not UTF-8 become
-//! U+FFFD. `#[serde(flatten)]` hides which type is wanted, so it must not be used around bytes or
-//! times.
+//! A field that is nil keeps its default, and an unknown one is skipped without being decoded.
+//! Where text is wanted, bytes that are not UTF-8 become U+FFFD. `#[serde(flatten)]` hides which
+//! type is wanted, so it must not be used around bytes or times.
 
 use std::collections::BTreeMap;
 
@@ -42,32 +42,31 @@ impl<'de> Decoder<'de> {
         T::deserialize(self)
     }
 
+    #[inline]
     fn skip(&mut self) -> Result<(), CodecError> {
         (_, self.input) = split_value(self.input)?;
         Ok(())
     }
 
     /// Reads the next value if it is nil.
+    #[inline]
     fn takes_nil(&mut self) -> bool {
         let rest = self.input.strip_prefix(&[rmp::Marker::Null.to_u8()]);
         self.input = rest.unwrap_or(self.input);
         rest.is_some()
     }
 
-    /// Reads the next value if it is a string or nil.
-    fn string(&mut self) -> Result<Option<&'de [u8]>, CodecError> {
-        let mut rest = self.input;
-        let length = match read_head(&mut rest)? {
-            Head::Nil => 0,
-            Head::Bytes(length) => length,
-            _ => return Ok(None),
-        };
-        let (bytes, rest) = rest.split_at_checked(length).ok_or(CodecError::Truncated)?;
-        self.input = rest;
-        Ok(Some(bytes))
+    /// Reads a string. Nil is an empty one.
+    #[inline]
+    fn string(&mut self, wanted: &dyn de::Expected) -> Result<&'de [u8], CodecError> {
+        match self.head_or(Head::Bytes(0))? {
+            Head::Bytes(length) => self.input.split_off(..length).ok_or(CodecError::Truncated),
+            other => Err(mismatch(other, wanted)),
+        }
     }
 
     /// Reads the head of any value. Nil becomes `zero`.
+    #[inline]
     fn head_or(&mut self, zero: Head) -> Result<Head, CodecError> {
         read_head(&mut self.input).map(|head| if head == Head::Nil { zero } else { head })
     }
@@ -84,26 +83,27 @@ impl<'de> Decoder<'de> {
     }
 
     /// Begins a list or a map with so many items or pairs.
-    fn enter(&mut self, left: usize, skips_nil: bool) -> Result<Items<'_, 'de>, CodecError> {
+    fn enter(&mut self, left: usize) -> Result<Items<'_, 'de>, CodecError> {
         if self.depth >= DEPTH_MAX {
             return Err(CodecError::TooDeep);
         }
         self.depth += 1;
-        Ok(Items { decoder: self, left, skips_nil })
+        Ok(Items { decoder: self, left })
     }
 
-    fn map<V: Visitor<'de>>(
-        &mut self,
-        skips_nil: bool,
-        visitor: V,
-    ) -> Result<V::Value, CodecError> {
-        let pairs = match self.head_or(Head::Map(0))? {
-            Head::Map(pairs) => pairs,
-            other => return Err(mismatch(other, &visitor)),
-        };
-        let mut items = self.enter(pairs, skips_nil)?;
-        let value = visitor.visit_map(&mut items)?;
-        items.leave().map(|()| value)
+    fn enter_map(&mut self, wanted: &dyn de::Expected) -> Result<Items<'_, 'de>, CodecError> {
+        match self.head_or(Head::Map(0))? {
+            Head::Map(pairs) => self.enter(pairs),
+            other => Err(mismatch(other, wanted)),
+        }
+    }
+
+    /// Reads the value of a pair.
+    fn pair_value<T: DeserializeSeed<'de>>(&mut self, seed: T) -> Result<T::Value, CodecError> {
+        self.wants_time = is_same_type::<T::Value, GoTime>();
+        let value = seed.deserialize(&mut *self);
+        self.wants_time = false;
+        value
     }
 
     fn count_item(&mut self, bytes: usize) -> Result<(), CodecError> {
@@ -135,7 +135,7 @@ impl<'de> Deserializer<'de> for &mut Decoder<'de> {
             Head::Array(_) => self.deserialize_seq(visitor),
             Head::Map(_) => self.deserialize_map(visitor),
             Head::Bytes(_) => {
-                let bytes = self.string()?.unwrap_or_default();
+                let bytes = self.string(&visitor)?;
                 if is_same_type::<V::Value, Base64>() {
                     return visitor.visit_str(&encode_base64(bytes));
                 }
@@ -150,12 +150,10 @@ impl<'de> Deserializer<'de> for &mut Decoder<'de> {
     }
 
     fn deserialize_str<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, CodecError> {
-        match self.string()? {
-            Some(bytes) => match self.wants_time.then(|| GoTime::from_binary(bytes)).flatten() {
-                Some(time) => visitor.visit_str(&time.to_string()),
-                None => visitor.visit_str(&String::from_utf8_lossy(bytes)),
-            },
-            None => Err(mismatch(read_head(&mut self.input)?, &visitor)),
+        let bytes = self.string(&visitor)?;
+        match self.wants_time.then(|| GoTime::from_binary(bytes)).flatten() {
+            Some(time) => visitor.visit_str(&time.to_string()),
+            None => visitor.visit_str(&String::from_utf8_lossy(bytes)),
         }
     }
 
@@ -168,10 +166,8 @@ impl<'de> Deserializer<'de> for &mut Decoder<'de> {
     }
 
     fn deserialize_bytes<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, CodecError> {
-        match self.string()? {
-            Some(bytes) => visitor.visit_borrowed_bytes(bytes),
-            None => Err(mismatch(read_head(&mut self.input)?, &visitor)),
-        }
+        let bytes = self.string(&visitor)?;
+        visitor.visit_borrowed_bytes(bytes)
     }
 
     fn deserialize_byte_buf<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, CodecError> {
@@ -213,19 +209,21 @@ impl<'de> Deserializer<'de> for &mut Decoder<'de> {
             Head::Array(length) => length,
             other => return Err(mismatch(other, &visitor)),
         };
-        let mut items = self.enter(length, false)?;
+        let mut items = self.enter(length)?;
         let value = visitor.visit_seq(&mut items)?;
         items.leave().map(|()| value)
     }
 
     fn deserialize_map<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, CodecError> {
-        self.map(false, visitor)
+        let mut items = self.enter_map(&visitor)?;
+        let value = visitor.visit_map(&mut items)?;
+        items.leave().map(|()| value)
     }
 
     fn deserialize_struct<V: Visitor<'de>>(
         self,
         _name: &'static str,
-        _fields: &'static [&'static str],
+        names: &'static [&'static str],
         visitor: V,
     ) -> Result<V::Value, CodecError> {
         // Go's field is `Name`. Only JSON spells it in lower case.
@@ -234,7 +232,9 @@ impl<'de> Deserializer<'de> for &mut Decoder<'de> {
             return visitor
                 .visit_map(MapDeserializer::new(name.map(|name| ("name", name)).into_iter()));
         }
-        self.map(true, visitor)
+        let mut fields = Fields { pairs: self.enter_map(&visitor)?, names };
+        let value = visitor.visit_map(&mut fields)?;
+        fields.pairs.leave().map(|()| value)
     }
 
     /// Go has no enums, only strings.
@@ -252,25 +252,15 @@ impl<'de> Deserializer<'de> for &mut Decoder<'de> {
 struct Items<'a, 'de> {
     decoder: &'a mut Decoder<'de>,
     left: usize,
-    /// True for the fields of a struct.
-    skips_nil: bool,
 }
 
 impl Items<'_, '_> {
     /// Goes to the next item. False at the end.
-    fn advance(&mut self) -> Result<bool, CodecError> {
-        while self.left > 0 {
-            self.left -= 1;
-            if !self.skips_nil {
-                return Ok(true);
-            }
-            let (_, after_key) = split_value(self.decoder.input)?;
-            match after_key.strip_prefix(&[rmp::Marker::Null.to_u8()]) {
-                Some(rest) => self.decoder.input = rest,
-                None => return Ok(true),
-            }
-        }
-        Ok(false)
+    #[inline]
+    fn advance(&mut self) -> bool {
+        let has_next = self.left > 0;
+        self.left = self.left.saturating_sub(1);
+        has_next
     }
 
     fn leave(self) -> Result<(), CodecError> {
@@ -289,7 +279,7 @@ impl<'de> de::SeqAccess<'de> for Items<'_, 'de> {
         &mut self,
         seed: T,
     ) -> Result<Option<T::Value>, CodecError> {
-        if !self.advance()? {
+        if !self.advance() {
             return Ok(None);
         }
         self.decoder.count_item(size_of::<T::Value>())?;
@@ -304,7 +294,7 @@ impl<'de> de::MapAccess<'de> for Items<'_, 'de> {
         &mut self,
         seed: K,
     ) -> Result<Option<K::Value>, CodecError> {
-        if !self.advance()? {
+        if !self.advance() {
             return Ok(None);
         }
         self.decoder.count_item(size_of::<K::Value>())?;
@@ -315,14 +305,50 @@ impl<'de> de::MapAccess<'de> for Items<'_, 'de> {
         &mut self,
         seed: T,
     ) -> Result<T::Value, CodecError> {
-        // The fields of a struct are part of its size.
-        if !self.skips_nil {
-            self.decoder.count_item(size_of::<T::Value>())?;
+        self.decoder.count_item(size_of::<T::Value>())?;
+        self.decoder.pair_value(seed)
+    }
+}
+
+/// The fields of a struct that it knows, and that are not nil. They are part of its size, so they
+/// do not count as items.
+struct Fields<'a, 'de> {
+    pairs: Items<'a, 'de>,
+    /// With their aliases.
+    names: &'static [&'static str],
+}
+
+impl Fields<'_, '_> {
+    /// Goes to the value of the next field, and returns its name.
+    fn advance(&mut self) -> Result<Option<&'static str>, CodecError> {
+        while self.pairs.advance() {
+            let decoder = &mut *self.pairs.decoder;
+            let sent = decoder.string(&"the name of a field")?;
+            match self.names.iter().find(|name| name.as_bytes() == sent) {
+                None => decoder.skip()?,
+                Some(_) if decoder.takes_nil() => {}
+                Some(name) => return Ok(Some(name)),
+            }
         }
-        self.decoder.wants_time = is_same_type::<T::Value, GoTime>();
-        let value = seed.deserialize(&mut *self.decoder);
-        self.decoder.wants_time = false;
-        value
+        Ok(None)
+    }
+}
+
+impl<'de> de::MapAccess<'de> for Fields<'_, 'de> {
+    type Error = CodecError;
+
+    fn next_key_seed<K: DeserializeSeed<'de>>(
+        &mut self,
+        seed: K,
+    ) -> Result<Option<K::Value>, CodecError> {
+        self.advance()?.map(|name| seed.deserialize(name.into_deserializer())).transpose()
+    }
+
+    fn next_value_seed<T: DeserializeSeed<'de>>(
+        &mut self,
+        seed: T,
+    ) -> Result<T::Value, CodecError> {
+        self.pairs.decoder.pair_value(seed)
     }
 }
 

@@ -1,6 +1,7 @@
 //! Finds where values begin and end, without decoding them.
 //! Invariant: it allocates nothing, and looks at each byte at most once per complete head.
 
+use rmp::Marker;
 pub use tribune_archive::Head;
 use tribune_archive::HeadInput;
 
@@ -10,6 +11,7 @@ use super::CodecError;
 ///
 /// # Errors
 /// If the input ends within the head, or has an extension type.
+#[inline]
 pub fn read_head(input: &mut &[u8]) -> Result<Head, CodecError> {
     Head::read(&mut Slice(input))
 }
@@ -19,6 +21,7 @@ struct Slice<'a, 'b>(&'a mut &'b [u8]);
 impl HeadInput for Slice<'_, '_> {
     type Error = CodecError;
 
+    #[inline]
     fn take<const N: usize>(&mut self) -> Result<[u8; N], CodecError> {
         let (bytes, rest) = self.0.split_first_chunk().ok_or(CodecError::Truncated)?;
         *self.0 = rest;
@@ -51,6 +54,11 @@ impl Scanner {
     /// If the buffer does not contain MessagePack.
     pub fn advance(&mut self, buffer: &[u8]) -> Result<Option<usize>, CodecError> {
         while self.values_left > 0 {
+            if let Some(length) = buffer.get(self.offset).copied().and_then(short_length) {
+                self.offset += length;
+                self.values_left -= 1;
+                continue;
+            }
             let mut rest = buffer.get(self.offset..).unwrap_or_default();
             let (bytes, values) = match read_head(&mut rest) {
                 Err(CodecError::Truncated) => return Ok(None),
@@ -83,7 +91,22 @@ impl Scanner {
 ///
 /// # Errors
 /// If the input does not begin with a whole value.
+#[inline]
 pub fn split_value(input: &[u8]) -> Result<(&[u8], &[u8]), CodecError> {
-    let length = Scanner::default().advance(input)?;
+    let length = match input.first().copied().and_then(short_length) {
+        Some(length) => Some(length),
+        None => Scanner::default().advance(input)?,
+    };
     length.and_then(|length| input.split_at_checked(length)).ok_or(CodecError::Truncated)
+}
+
+/// The length of a value, if its first byte tells it. That holds for most of a call: the names of
+/// fields, and their zero values.
+#[inline]
+fn short_length(first: u8) -> Option<usize> {
+    match Marker::from_u8(first) {
+        Marker::Null | Marker::False | Marker::True | Marker::FixPos(_) => Some(1),
+        Marker::FixStr(bytes) => Some(1 + usize::from(bytes)),
+        _ => None,
+    }
 }

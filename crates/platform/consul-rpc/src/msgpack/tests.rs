@@ -57,6 +57,19 @@ fn nil_is_zero_and_unknown_fields_and_broken_text_are_accepted() {
 }
 
 #[test]
+fn a_struct_sees_only_its_own_fields_but_also_their_zero_values() {
+    #[derive(Debug, Default, PartialEq, Deserialize)]
+    #[serde(default, deny_unknown_fields)]
+    struct Known {
+        #[serde(alias = "old")]
+        name: Option<String>,
+    }
+    let sent = b"\x83\xa1\xff\xa1\xff\xa5later\x81\xa4name\x01\xa3old\xa0";
+    assert_eq!(decode(sent), Ok(Known { name: Some(String::new()) }));
+    assert_eq!(decode::<Known>(b"\x81\xa5later\xa2x"), Err(CodecError::Truncated));
+}
+
+#[test]
 fn text_with_the_bytes_of_a_time_stays_text() {
     let bytes = GoTime::from_unix_secs(1_700_000_000).to_binary();
     let sent = encode(&std::collections::BTreeMap::from([("Output", RawBytes(&bytes))])).unwrap();
