@@ -2,6 +2,7 @@
 //!
 //! Tribune's client agents log such writes themselves. Consul's do not, so the server does.
 //! Invariant: anti-entropy and renewals need no line, so a full disk costs no service and no lock.
+//! Anti-entropy must come from the agent's gossip address, since anybody can send a node's id.
 
 use hyper::StatusCode;
 use tribune_http_api::AuditedRequest;
