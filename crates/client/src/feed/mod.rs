@@ -2,7 +2,7 @@
 //!
 //! Invariant: after an error the feed goes on behind its last event, or with a reset.
 
-mod parse;
+pub(crate) mod parse;
 
 use std::time::Duration;
 
@@ -192,7 +192,7 @@ impl Feed {
             }
         };
         loop {
-            match parser.next() {
+            match parser.next_event() {
                 Some(event) if event.name == "error" => {
                     let StreamError { status, message } = decode(&event.data)?;
                     return Err(Error::refusal(status, message.as_bytes()));

@@ -4,14 +4,14 @@
 
 /// One event.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(super) struct RawEvent {
+pub struct RawEvent {
     pub name: String,
     pub id: Option<String>,
     pub data: String,
 }
 
 #[derive(Debug, Default)]
-pub(super) struct Parser {
+pub struct Parser {
     bytes: Vec<u8>,
     /// The bytes before the first are read, and those before the second have no line end.
     read: usize,
@@ -31,7 +31,7 @@ impl Parser {
         self.bytes.len() - self.read + self.event.data.len()
     }
 
-    pub fn next(&mut self) -> Option<RawEvent> {
+    pub fn next_event(&mut self) -> Option<RawEvent> {
         loop {
             let rest = self.bytes.get(self.searched..)?;
             let Some(length) = rest.iter().position(|byte| *byte == b'\n') else {
@@ -67,7 +67,7 @@ mod tests {
         let (mut parser, mut found) = (Parser::default(), Vec::new());
         for part in bytes.chunks(step) {
             parser.push(part);
-            found.extend(std::iter::from_fn(|| parser.next()));
+            found.extend(std::iter::from_fn(|| parser.next_event()));
         }
         found
     }
