@@ -25,7 +25,7 @@ use super::head::prepare::{Route, prepare};
 use super::instance::retries::Delivery;
 use super::instance::upstream::{InstanceBody, Upstreams};
 use super::refusal::{Failure, Refusal};
-use super::router::{Backend, Exchange, requests};
+use super::router::{Addresses, Backend, Exchange, requests};
 use super::rules::Rules;
 use super::upload::{Deadline, RequestBody};
 
@@ -48,6 +48,12 @@ struct Current {
 }
 
 type Routed = (Weak<Backend>, Rc<Current>);
+
+/// One client's connections to the backends with a preamble. They end with the client's.
+pub(super) struct OwnUpstreams {
+    addresses: Addresses,
+    routed: RefCell<BTreeMap<usize, Routed>>,
+}
 
 /// What a client gets for a request.
 pub(super) struct Answer {
@@ -86,6 +92,24 @@ impl Current {
     }
 }
 
+impl OwnUpstreams {
+    pub fn new(addresses: Addresses) -> OwnUpstreams {
+        OwnUpstreams { addresses, routed: RefCell::default() }
+    }
+
+    pub fn close_unused(&self) {
+        close_unused_of(&mut self.routed.borrow_mut());
+    }
+}
+
+/// Closes the idle connections to instances that are gone, and forgets backends that are gone.
+fn close_unused_of(routed: &mut BTreeMap<usize, Routed>) {
+    routed.retain(|_, (backend, current)| {
+        current.upstreams.retain(&current.rules.services.addresses());
+        backend.strong_count() > 0
+    });
+}
+
 impl Worker {
     pub fn new(shared: Arc<Shared>, connections: TaskTracker) -> Worker {
         let mut changes = shared.rules.subscribe();
@@ -102,9 +126,14 @@ impl Worker {
         self.current.borrow().clone()
     }
 
-    fn of_backend(&self, backend: &Arc<Backend>) -> Rc<Current> {
-        let new = || (Arc::downgrade(backend), Current::new(backend.rules.clone()));
-        self.routed.borrow_mut().entry(Arc::as_ptr(backend).addr()).or_insert_with(new).1.clone()
+    fn of_backend(&self, backend: &Arc<Backend>, client: &Client) -> Rc<Current> {
+        let own = &client.own_upstreams;
+        let new = || {
+            let upstreams = Rc::new(Upstreams::new(backend.dialer(own.addresses)));
+            (Arc::downgrade(backend), Rc::new(Current { rules: backend.rules.clone(), upstreams }))
+        };
+        let routed = if backend.preamble.is_some() { &own.routed } else { &self.routed };
+        routed.borrow_mut().entry(Arc::as_ptr(backend).addr()).or_insert_with(new).1.clone()
     }
 
     /// Closes the idle connections to instances that are gone, and forgets unused services.
@@ -114,10 +143,8 @@ impl Worker {
             let current = self.current();
             current.rules.services.forget_unused();
             current.upstreams.retain(&current.rules.services.addresses());
-            self.routed.borrow_mut().retain(|_, (backend, current)| {
-                current.upstreams.retain(&current.rules.services.addresses());
-                backend.strong_count() > 0
-            });
+            close_unused_of(&mut self.routed.borrow_mut());
+            self.clients.close_unused();
         }
     }
 
@@ -194,7 +221,7 @@ impl Worker {
             Some(session) => {
                 let (backend, route) =
                     requests::prepare(session, &current.rules.settings, &mut parts, client)?;
-                current = self.of_backend(&backend);
+                current = self.of_backend(&backend, client);
                 route
             }
             None => match answer_as_last(&mut parts) {

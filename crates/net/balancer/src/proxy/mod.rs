@@ -47,7 +47,7 @@ pub use self::http1::comparison;
 pub use self::http2::PacedFrames;
 pub use self::refusal::{Failure, Refusal};
 use self::room::{Permit, Room};
-use self::router::Addresses;
+use self::router::{Addresses, Admitted, Arrival};
 pub use self::rules::Rules;
 pub use self::services::{Instances, random};
 use self::socket::Socket;
@@ -234,18 +234,18 @@ fn begin(worker: &Rc<Worker>, stream: TcpStream, client: SocketAddr, permit: Per
     let [client, local] =
         [client, local].map(|end| SocketAddr::new(end.ip().to_canonical(), end.port()));
     let stream = Socket::new(stream, limits.dead_peer_timeout, Some(permit.pause_limit(limits)));
-    let handshake_time_max = limits.handshake_timeout;
+    let (addresses, handshake_time_max) = (Addresses { client, local }, limits.handshake_timeout);
     worker.connections.clone().spawn_local(async move {
         if let Some(router) = rules.router.clone() {
-            let addresses = Addresses { client, local };
-            return match Box::pin(router::admit(router, stream, addresses, handshake_time_max))
-                .await
-            {
-                Some((stream, session)) if session.is_http() => {
-                    connection::serve(worker, stream, client, permit, Some(session)).await
-                }
-                Some((stream, session)) => router::serve_tcp(session, stream, client).await,
-                None => {}
+            // They would keep all that the owner had when the client came.
+            drop(rules);
+            let arrival = Arrival { socket: stream, addresses, handshake_time_max };
+            let Some(Admitted { stream, addresses, session }) = router.admit(arrival).await else {
+                return;
+            };
+            return match session.is_http() {
+                true => connection::serve(worker, stream, addresses, permit, Some(session)).await,
+                false => router::serve_tcp(session, stream, addresses).await,
             };
         }
         let stream = match &rules.tls {
@@ -261,7 +261,7 @@ fn begin(worker: &Rc<Worker>, stream: TcpStream, client: SocketAddr, permit: Per
             Protocol::Http => {
                 // Each request reads them again.
                 drop(rules);
-                connection::serve(worker, stream, client, permit, None).await;
+                connection::serve(worker, stream, addresses, permit, None).await;
             }
             Protocol::Tcp => {
                 tcp::serve(rules, stream, client).await;

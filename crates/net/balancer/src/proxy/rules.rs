@@ -13,7 +13,8 @@ use tokio_rustls::TlsAcceptor;
 use super::head::headers::set_path;
 use super::instance::dialer::Dialer;
 use super::refusal::Refusal;
-use super::router::Router;
+use super::router::admission::ByRouter;
+use super::router::{Admission, Router};
 use super::services::{Instances, Service, Services};
 use super::tls::{self, InstanceTls, TlsConfigs};
 use crate::limits::Limits;
@@ -30,7 +31,7 @@ pub struct Rules {
     pub(super) tls: Option<TlsAcceptor>,
     pub(super) instance_tls: Option<InstanceTls>,
     /// With one, it decides in place of all the above.
-    pub(super) router: Option<Arc<dyn Router>>,
+    pub(super) router: Option<Arc<dyn Admission>>,
 }
 
 impl Rules {
@@ -75,14 +76,15 @@ impl Rules {
         limits: Limits,
         trusted_proxies: Vec<IpNet>,
     ) -> Rules {
+        let settings = LoadBalancer { limits, trusted_proxies, ..LoadBalancer::default() };
+        Rules::of_admission(Arc::new(ByRouter(router)), settings)
+    }
+
+    /// For a balancer whose owner begins each connection. Of the settings, only those of a listener
+    /// count: each backend has its own.
+    pub fn of_admission(admission: Arc<dyn Admission>, settings: LoadBalancer) -> Rules {
         let (services, _) = Services::new(Default::default(), false);
-        Rules {
-            settings: LoadBalancer { limits, trusted_proxies, ..LoadBalancer::default() },
-            services,
-            tls: None,
-            instance_tls: None,
-            router: Some(router),
-        }
+        Rules { settings, services, tls: None, instance_tls: None, router: Some(admission) }
     }
 
     /// Begins with the instances of the rules before, until the catalog was read. That may take
@@ -99,7 +101,7 @@ impl Rules {
     pub(super) fn dialer(&self) -> Dialer {
         let (connect_timeout, limits) =
             (self.settings.connect_timeout.to_std(), self.settings.limits);
-        Dialer { tls: self.instance_tls.clone(), connect_timeout, limits }
+        Dialer { tls: self.instance_tls.clone(), connect_timeout, limits, preamble: None }
     }
 
     /// The service for a request, which gets the path that the routes have seen.

@@ -9,6 +9,7 @@ use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
+use bytes::Bytes;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
 use tokio::time::{Instant, Sleep, sleep};
@@ -16,8 +17,11 @@ use tribune_os::net::tcp::{Keepalive, Observer};
 
 use super::room::PauseLimit;
 
+/// The connection of a client, or to an instance.
 pub struct Socket {
     stream: TcpStream,
+    /// What was put back. Boxed, because few connections have any.
+    unread: Option<Box<Bytes>>,
     observer: Observer,
     dead_after: Duration,
     /// For a client: how long it may read nothing.
@@ -39,7 +43,11 @@ pub struct Probe {
 }
 
 impl Socket {
-    pub fn new(stream: TcpStream, dead_after: Duration, pause_limit: Option<PauseLimit>) -> Socket {
+    pub(super) fn new(
+        stream: TcpStream,
+        dead_after: Duration,
+        pause_limit: Option<PauseLimit>,
+    ) -> Socket {
         let part = |parts: u32| (dead_after / parts).clamp(KEEPALIVE_MIN, KEEPALIVE_MAX);
         // If one fails, the connection may only stay longer, or be slower.
         let _ = stream.set_nodelay(true);
@@ -48,6 +56,7 @@ impl Socket {
         Socket {
             observer: Observer::new(&stream, dead_after),
             stream,
+            unread: None,
             dead_after,
             pause_limit,
             next_check: None,
@@ -56,12 +65,20 @@ impl Socket {
         }
     }
 
+    /// Puts bytes back, so that the next read starts with them.
+    pub fn put_back(&mut self, mut bytes: Vec<u8>) {
+        if let Some(later) = self.unread.take() {
+            bytes.extend_from_slice(&later);
+        }
+        self.unread = (!bytes.is_empty()).then(|| Box::new(bytes.into()));
+    }
+
     /// Makes the peer see an error instead of the usual end.
     pub fn reset_on_close(&self) {
         self.observer.reset_on_close();
     }
 
-    pub fn probe(&self) -> Probe {
+    pub(super) fn probe(&self) -> Probe {
         let (observer, interval) = (self.observer.clone(), self.check_interval());
         Probe { observer, interval, dead_after: self.dead_after }
     }
@@ -153,6 +170,12 @@ impl AsyncRead for Socket {
         context: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
+        if let Some(unread) = &mut self.unread {
+            let bytes = unread.len().min(buffer.remaining());
+            buffer.put_slice(&unread.split_to(bytes));
+            self.unread.take_if(|unread| unread.is_empty());
+            return Poll::Ready(Ok(()));
+        }
         match Pin::new(&mut self.stream).poll_read(context, buffer) {
             Poll::Pending => self.poll_failure(context).map(Err),
             read => read,

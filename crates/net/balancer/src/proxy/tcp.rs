@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use hyper::StatusCode;
 
+use super::instance::dialer::Dialer;
 use super::instance::errors::ConnectError;
 use super::refusal::{Failure, Refusal};
 use super::rules::Rules;
@@ -15,7 +16,7 @@ use crate::target::{OpenRequest, RequestResult};
 
 /// Serves a client by one instance until either side ends the connection.
 pub(super) async fn serve(rules: Arc<Rules>, client: ClientStream, address: SocketAddr) {
-    let connected = connect(&rules, address.ip()).await;
+    let connected = connect(&rules, rules.dialer(), address.ip()).await;
     // As long as somebody has them, their services are followed.
     drop(rules);
     if let Ok((instance, _open)) = connected {
@@ -27,6 +28,7 @@ pub(super) async fn serve(rules: Arc<Rules>, client: ClientStream, address: Sock
 /// Connects to an instance for a client. If one cannot be reached, others are tried.
 pub(super) async fn connect(
     rules: &Rules,
+    dialer: Dialer,
     client: IpAddr,
 ) -> Result<(InstanceStream, OpenRequest), Refusal> {
     let failed = |text, failure| Refusal::failed(StatusCode::SERVICE_UNAVAILABLE, text, failure);
@@ -45,7 +47,7 @@ pub(super) async fn connect(
             break;
         };
         let open = target.begin();
-        match rules.dialer().connect(&target.instance.address, false).await {
+        match dialer.connect(&target.instance.address, false).await {
             Ok(instance) => {
                 let connected_at = services::now();
                 target.add_latency(connected_at.saturating_sub(now), connected_at);

@@ -10,6 +10,7 @@ use tokio::time::timeout;
 use tokio_rustls::{TlsAcceptor, TlsConnector, client, server};
 use tokio_util::either::Either;
 
+use super::router::ServerNameSource;
 use super::socket::{Probe, Socket};
 use crate::settings::Protocol;
 
@@ -83,6 +84,8 @@ pub struct InstanceTls {
     http2: TlsConnector,
     /// The name in their certificates. Without it, the host of their address.
     server_name: Option<ServerName<'static>>,
+    /// It goes before `server_name`.
+    pub name_source: Option<ServerNameSource>,
 }
 
 impl InstanceTls {
@@ -102,7 +105,8 @@ impl InstanceTls {
             TlsConnector::from(Arc::new(config))
         };
         let name = Some(server_name).filter(|name| !name.is_empty()).map(name_of).transpose()?;
-        Ok(InstanceTls { http1: connector(HTTP1), http2: connector(HTTP2), server_name: name })
+        let (http1, http2) = (connector(HTTP1), connector(HTTP2));
+        Ok(InstanceTls { http1, http2, server_name: name, name_source: None })
     }
 
     /// # Errors
@@ -113,8 +117,9 @@ impl InstanceTls {
         stream: Socket,
         wants_http2: bool,
     ) -> io::Result<InstanceStream> {
-        let name = match &self.server_name {
-            Some(name) => name.clone(),
+        let current = self.name_source.as_ref().and_then(|source| source());
+        let name = match current.or_else(|| self.server_name.clone()) {
+            Some(name) => name,
             None => name_of(address.rsplit_once(':').map_or(address, |(host, _)| host))?,
         };
         let connector = if wants_http2 { &self.http2 } else { &self.http1 };

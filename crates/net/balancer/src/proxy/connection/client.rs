@@ -13,9 +13,10 @@ use tokio_util::either::Either;
 use crate::LoadBalancer;
 use crate::limits::Limits;
 use crate::proxy::head::forwarded::{ClientInfo, LastForwarded};
+use crate::proxy::http::OwnUpstreams;
 use crate::proxy::instance::login::Logins;
 use crate::proxy::room::{PauseLimit, Permit};
-use crate::proxy::router::Session;
+use crate::proxy::router::{Addresses, Session};
 use crate::proxy::services::random;
 use crate::proxy::socket::Probe;
 use crate::proxy::tls::{ClientStream, socket_of};
@@ -29,6 +30,7 @@ pub struct Client {
     pub session: Option<Rc<dyn Session>>,
     pub forwarded: LastForwarded,
     pub logins: Rc<Logins>,
+    pub own_upstreams: OwnUpstreams,
     /// As they were when it was accepted.
     pub limits: Limits,
     pub(super) pause_limit: PauseLimit,
@@ -67,6 +69,11 @@ impl Clients {
         self.all.borrow_mut().remove(&number);
     }
 
+    /// Closes their own connections to instances that have been idle for too long.
+    pub fn close_unused(&self) {
+        self.all.borrow().values().for_each(|client| client.own_upstreams.close_unused());
+    }
+
     /// Ends those that have been idle for longest.
     pub fn give_way(&self) {
         let all = self.all.borrow();
@@ -78,18 +85,19 @@ impl Clients {
 
 impl Client {
     pub(super) fn new(
-        (address, stream): (SocketAddr, &ClientStream),
+        (addresses, stream): (Addresses, &ClientStream),
         session: Option<Rc<dyn Session>>,
         limits: Limits,
         permit: Permit,
     ) -> Client {
         Client {
-            address,
+            address: addresses.client,
             has_tls: matches!(stream, Either::Right(_)),
             probe: socket_of(stream).probe(),
             session,
             forwarded: LastForwarded::default(),
             logins: Rc::default(),
+            own_upstreams: OwnUpstreams::new(addresses),
             limits,
             pause_limit: permit.pause_limit(&limits),
             _permit: permit,

@@ -11,7 +11,6 @@ mod interim;
 mod link;
 
 use std::io;
-use std::net::SocketAddr;
 use std::pin::Pin;
 use std::rc::Rc;
 use std::time::{Duration, Instant};
@@ -28,25 +27,25 @@ use super::http::Worker;
 use super::http2::PREFACE;
 use super::instance::errors::BoxError;
 use super::room::Permit;
-use super::router::Session;
+use super::router::{Addresses, Session};
 use super::tls::{self, ClientStream};
 
 /// Serves a connection until its end.
 pub async fn serve(
     worker: Rc<Worker>,
     stream: ClientStream,
-    address: SocketAddr,
+    addresses: Addresses,
     permit: Permit,
     session: Option<Rc<dyn Session>>,
 ) {
     let limits = worker.shared.rules().settings.limits;
-    let client = Rc::new(Client::new((address, &stream), session, limits, permit));
+    let client = Rc::new(Client::new((addresses, &stream), session, limits, permit));
     let number = worker.clients.add(client.clone());
     let ended = serve_requests(&worker, &client, stream).await;
     worker.clients.remove(number);
     // The error is the client's: the connection is broken, or what it sends is not HTTP.
     if let Err(error) = ended {
-        tracing::debug!(client = %address, error, "a client connection closed early");
+        tracing::debug!(client = %addresses.client, error, "a client connection closed early");
     }
 }
 

@@ -1,8 +1,10 @@
 //! Opens a connection to an instance.
 
 use std::io;
+use std::sync::Arc;
 use std::time::Duration;
 
+use tokio::io::AsyncWriteExt as _;
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 use tokio_util::either::Either;
@@ -18,6 +20,8 @@ pub struct Dialer {
     pub tls: Option<InstanceTls>,
     pub connect_timeout: Duration,
     pub limits: Limits,
+    /// What each connection starts with, before any TLS.
+    pub preamble: Option<Arc<[u8]>>,
 }
 
 impl Dialer {
@@ -33,7 +37,10 @@ impl Dialer {
         let connects = async {
             // No pings of HTTP/2 watch it: servers of gRPC close a connection with many.
             let stream = TcpStream::connect(address).await?;
-            let socket = Socket::new(stream, self.limits.dead_peer_timeout, None);
+            let mut socket = Socket::new(stream, self.limits.dead_peer_timeout, None);
+            if let Some(preamble) = &self.preamble {
+                socket.write_all(preamble).await?;
+            }
             match &self.tls {
                 None => Ok(Either::Left(socket)),
                 Some(tls) => tls.connect(address, socket, wants_http2).await,

@@ -2,6 +2,7 @@
 //! this. A [`Backend`] then selects an instance as any balancer does.
 
 mod acceptance;
+pub(super) mod admission;
 pub(super) mod requests;
 
 use std::io;
@@ -13,17 +14,18 @@ use std::time::Duration;
 
 use hyper::http::request::Parts;
 use hyper::{HeaderMap, StatusCode};
+use rustls::pki_types::ServerName;
 use rustls::{ClientConfig, ServerConfig, ServerConnection};
 use tokio::io::AsyncWriteExt as _;
 use tokio::time::timeout;
-use tokio_rustls::LazyConfigAcceptor;
-use tokio_util::either::Either;
 use tribune_api::balancing::BalancedInstance;
 
 use self::acceptance::WatchedInstance;
+pub use self::admission::{Admission, Admitted, Arrival};
+use super::instance::dialer::Dialer;
 use super::refusal::{Failure, Refusal};
 use super::services::{Service, now};
-use super::socket::Socket;
+pub use super::socket::Socket;
 use super::tls::{ClientStream, instance_probe, socket_of};
 use super::{Instances, Rules, TlsConfigs, tcp, tunnel};
 use crate::{Instance, LoadBalancer};
@@ -123,7 +125,15 @@ pub struct Backend {
     pub is_http2: bool,
     /// True to send the instance's own host name as `Host`, if it has one.
     pub rewrites_host: bool,
+    /// Writes what each connection to an instance starts with, such as a header of the PROXY
+    /// protocol. Such a connection then serves only that client.
+    pub preamble: Option<fn(Addresses) -> Vec<u8>>,
+    /// In place of `instance_server_name`, for a name that can change.
+    pub server_name: Option<ServerNameSource>,
 }
+
+/// Gives the server name for the next handshake, if it knows one.
+pub type ServerNameSource = Arc<dyn Fn() -> Option<ServerName<'static>> + Send + Sync>;
 
 impl Backend {
     /// # Errors
@@ -143,7 +153,19 @@ impl Backend {
             instances,
             is_http2: false,
             rewrites_host: false,
+            preamble: None,
+            server_name: None,
         })
+    }
+
+    /// How it connects to instances for a client.
+    pub(super) fn dialer(&self, client: Addresses) -> Dialer {
+        let mut dialer = self.rules.dialer();
+        dialer.preamble = self.preamble.map(|write| write(client).into());
+        if let Some(tls) = &mut dialer.tls {
+            tls.name_source = self.server_name.clone();
+        }
+        dialer
     }
 
     /// For failover: 0 if it may have a working instance, 1 if it has doubtful ones, 2 if none.
@@ -162,52 +184,20 @@ impl Backend {
     }
 }
 
-/// Makes the handshake that the router wants, and asks it about the client.
-pub(super) async fn admit(
-    router: Arc<dyn Router>,
-    stream: Socket,
-    client: Addresses,
-    handshake_time_max: Duration,
-) -> Option<(ClientStream, Rc<dyn Session>)> {
-    if !router.has_tls() {
-        return Some((Either::Left(stream), router.admit(client, Ok(None))?));
-    }
-    let handshake = async {
-        let start = LazyConfigAcceptor::new(Default::default(), stream).await?;
-        let name = start.client_hello().server_name().unwrap_or_default().to_owned();
-        if let Some(precondition) = router.precondition(&name)
-            && !precondition.await
-        {
-            return Err(io::ErrorKind::ConnectionReset.into());
-        }
-        let config = router
-            .tls(&name)
-            .ok_or_else(|| io::Error::other(format!("no service here is named {name:?}")))?;
-        start.into_stream(config).await.map(Box::new)
-    };
-    match timeout(handshake_time_max, handshake).await.unwrap_or_else(|late| Err(late.into())) {
-        Ok(stream) => {
-            router.admit(client, Ok(Some(stream.get_ref().1))).map(|it| (Either::Right(stream), it))
-        }
-        Err(error) => router.admit(client, Err(error)).and(None),
-    }
-}
-
 /// Passes a whole connection on.
 pub(super) async fn serve_tcp(
     session: Rc<dyn Session>,
     mut client: ClientStream,
-    address: SocketAddr,
+    addresses: Addresses,
 ) {
-    let Ok(Choice { backend, exchange, .. }) =
-        session.clone().route(None, address.ip().to_canonical())
-    else {
+    let ip = addresses.client.ip().to_canonical();
+    let Ok(Choice { backend, exchange, .. }) = session.clone().route(None, ip) else {
         // An orderly close tells the caller's proxy that this is a denial, and no failure.
         let _ = timeout(DENIAL_TIME_MAX, client.shutdown()).await;
         return;
     };
     let carry = async {
-        match Box::pin(tcp::connect(&backend.rules, address.ip())).await {
+        match Box::pin(tcp::connect(&backend.rules, backend.dialer(addresses), ip)).await {
             Ok((instance, _open)) => {
                 drop(backend);
                 exchange.answer(StatusCode::OK, &mut HeaderMap::new(), "");

@@ -1,0 +1,88 @@
+//! The start of a connection: what happens between its acceptance and its session.
+
+use std::io;
+use std::pin::Pin;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::time::timeout;
+use tokio_rustls::{LazyConfigAcceptor, server};
+use tokio_util::either::Either;
+
+use super::{Addresses, Router, Session};
+use crate::proxy::socket::Socket;
+use crate::proxy::tls::ClientStream;
+
+/// Begins the connections of a listener, for an owner that must see their first bytes. A [`Router`]
+/// is enough if either all clients or none start with TLS.
+pub trait Admission: Send + Sync {
+    /// None closes the connection.
+    fn admit(self: Arc<Self>, arrival: Arrival) -> Pin<Box<dyn Future<Output = Option<Admitted>>>>;
+}
+
+/// A connection of which nothing has been read.
+pub struct Arrival {
+    pub socket: Socket,
+    pub addresses: Addresses,
+    /// The limit for the whole admission. The owner enforces it.
+    pub handshake_time_max: Duration,
+}
+
+/// A connection with the session that serves it.
+pub struct Admitted {
+    pub(in crate::proxy) stream: ClientStream,
+    pub(in crate::proxy) addresses: Addresses,
+    pub(in crate::proxy) session: Rc<dyn Session>,
+}
+
+impl Admitted {
+    /// The session gets the bytes as the client sends them.
+    pub fn plain(socket: Socket, addresses: Addresses, session: Rc<dyn Session>) -> Admitted {
+        Admitted { stream: Either::Left(socket), addresses, session }
+    }
+
+    pub fn decrypted(
+        stream: Box<server::TlsStream<Socket>>,
+        addresses: Addresses,
+        session: Rc<dyn Session>,
+    ) -> Admitted {
+        Admitted { stream: Either::Right(stream), addresses, session }
+    }
+}
+
+/// Makes the handshake that a router wants, and asks it about the client.
+pub(in crate::proxy) struct ByRouter(pub Arc<dyn Router>);
+
+impl Admission for ByRouter {
+    fn admit(self: Arc<Self>, arrival: Arrival) -> Pin<Box<dyn Future<Output = Option<Admitted>>>> {
+        Box::pin(admit(self.0.clone(), arrival))
+    }
+}
+
+async fn admit(router: Arc<dyn Router>, arrival: Arrival) -> Option<Admitted> {
+    let Arrival { socket, addresses, handshake_time_max } = arrival;
+    if !router.has_tls() {
+        return Some(Admitted::plain(socket, addresses, router.admit(addresses, Ok(None))?));
+    }
+    let handshake = async {
+        let start = LazyConfigAcceptor::new(Default::default(), socket).await?;
+        let name = start.client_hello().server_name().unwrap_or_default().to_owned();
+        if let Some(precondition) = router.precondition(&name)
+            && !precondition.await
+        {
+            return Err(io::ErrorKind::ConnectionReset.into());
+        }
+        let config = router
+            .tls(&name)
+            .ok_or_else(|| io::Error::other(format!("no service here is named {name:?}")))?;
+        start.into_stream(config).await.map(Box::new)
+    };
+    match timeout(handshake_time_max, handshake).await.unwrap_or_else(|late| Err(late.into())) {
+        Ok(stream) => {
+            let session = router.admit(addresses, Ok(Some(stream.get_ref().1)))?;
+            Some(Admitted::decrypted(stream, addresses, session))
+        }
+        Err(error) => router.admit(addresses, Err(error)).and(None),
+    }
+}
