@@ -3,6 +3,7 @@
 //! A server without a cluster introduces itself until a leader adds it. Of several without a
 //! cluster, the one with the smallest Raft id starts the cluster alone, once all of them know the
 //! same servers, and [`crate::bootstrap`] has no objection. Then it adds the others.
+//! Invariant: no server stays ignored because of an introduction that is out of date.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -40,6 +41,10 @@ const MET_MAX: usize = 256;
 /// If a server is still heard this time after one that shares its name, both run. What an ended
 /// process has sent arrives earlier.
 const BOTH_RUN_AFTER: Duration = Duration::from_secs(1);
+
+/// A server that is ignored for this time is asked for a new introduction. Until then, one of the
+/// two may just be about to learn the id of their new cluster.
+const ASK_AFTER: Duration = Duration::from_millis(200);
 
 /// The servers that this one knows.
 #[derive(Debug, Default)]
@@ -97,12 +102,11 @@ struct Introduction {
 /// A server that has introduced itself.
 #[derive(Debug)]
 struct MetServer {
-    name: NodeName,
-    /// Its cluster; nil if it has none.
-    cluster: Uuid,
-    /// The highest level that it supports.
-    level: Level,
+    /// The introduction that came last. The server may have sent a later one.
+    hello: Hello,
     at: Duration,
+    /// When it was first ignored since it was last asked for a new introduction.
+    ignored_at: Option<Duration>,
 }
 
 /// A server that does not belong here.
@@ -122,18 +126,35 @@ impl Membership {
     /// To be called for each message of another server. False if it must be ignored. With fixed
     /// members, servers do not introduce themselves.
     pub fn hear(&mut self, message: &ServerMessage, now: Duration) -> bool {
+        self.processes.hear(message.from, message.process, now) || self.own.is_none()
+    }
+
+    /// True if the last introduction of a server says that it is not of this cluster.
+    pub fn is_foreign(&self, id: u64, view: &View, members: &Members) -> bool {
         // A leader may have added this server before it knew that it belongs to another cluster.
         let own_cluster = self.own.as_ref().map_or(Uuid::nil(), |hello| hello.cluster_id);
-        let theirs = self.known_cluster(message.from).unwrap_or(own_cluster);
-        (own_cluster.is_nil() || own_cluster == theirs)
-            && (self.processes.hear(message.from, message.process, now) || self.own.is_none())
+        let theirs = self.known_cluster(id).unwrap_or(own_cluster);
+        (!own_cluster.is_nil() && own_cluster != theirs) || self.is_outsider(id, view, members)
+    }
+
+    /// To be called for each message of a foreign server. Returns the introductions to send to it
+    /// now. A server without data names a cluster from gossip, which may be gone, and a member that
+    /// has a leader does not repeat its introduction. So either side may be wrong about the other.
+    /// The server gets the introduction of this one, and its own back, which asks for a new one.
+    pub fn ignore(&mut self, id: u64, now: Duration) -> Option<[Hello; 2]> {
+        let (own_hello, met) = (self.own.as_ref()?, self.met.get_mut(&id)?);
+        if now < *met.ignored_at.get_or_insert(now) + ASK_AFTER {
+            return None;
+        }
+        met.ignored_at = None;
+        Some([own_hello.clone(), met.hello.clone()])
     }
 
     /// Records a server that has introduced itself.
     pub fn meet(&mut self, hello: &Hello, now: Duration) {
-        let (name, cluster) = (hello.server.name.folded(), hello.cluster_id);
-        let level = hello.server.level;
-        self.met.insert(hello.server.raft_id, MetServer { name, cluster, level, at: now });
+        let id = hello.server.raft_id;
+        let ignored_at = self.met.get(&id).and_then(|met| met.ignored_at);
+        self.met.insert(id, MetServer { hello: hello.clone(), at: now, ignored_at });
         if self.met.len() > MET_MAX {
             let first = self.met.iter().min_by_key(|(_, met)| met.at).map(|(id, _)| *id);
             first.and_then(|id| self.met.remove(&id));
@@ -143,16 +164,16 @@ impl Membership {
     /// True if a server with this name has ever introduced itself.
     pub fn has_met(&self, name: &NodeName) -> bool {
         let name = name.folded();
-        self.met.values().any(|met| met.name == name)
+        self.met.values().any(|met| met.hello.server.name.folded() == name)
     }
 
     /// True for a server that is no member and names no cluster, while this one has one. If it has
     /// a log, that is of a cluster which never formed. Raft could not tell the two logs apart,
     /// because both begin in the first term.
-    pub fn is_outsider(&self, id: u64, view: &View, members: &Members) -> bool {
+    fn is_outsider(&self, id: u64, view: &View, members: &Members) -> bool {
         !members.contains(id)
             && !view.system().cluster_id.is_nil()
-            && self.met.get(&id).is_some_and(|met| met.cluster.is_nil())
+            && self.met.get(&id).is_some_and(|met| met.hello.cluster_id.is_nil())
     }
 
     /// A server that has formed a cluster of the size that this one expects, and has its leader.
@@ -166,17 +187,24 @@ impl Membership {
 
     /// The highest level that a server supports, by its last introduction.
     pub fn level_of(&self, id: u64) -> Option<Level> {
-        self.met.get(&id).map(|met| met.level)
+        self.met.get(&id).map(|met| met.hello.server.level)
     }
 
     fn known_cluster(&self, id: u64) -> Option<Uuid> {
-        self.met.get(&id).map(|met| met.cluster).filter(|cluster| !cluster.is_nil())
+        self.met.get(&id).map(|met| met.hello.cluster_id).filter(|cluster| !cluster.is_nil())
     }
 
     /// The cluster of a leader, or else the one that this server has named before.
     pub fn cluster_of(&self, leader: u64) -> Option<Uuid> {
         let named = self.own.as_ref().map(|hello| hello.cluster_id).filter(|id| !id.is_nil());
         self.known_cluster(leader).or(named)
+    }
+
+    /// The cluster that the voters name. Unlike a learner, a voter cannot have joined another one.
+    fn cluster_of_voters(&self, members: &Members) -> Option<Uuid> {
+        let voters = members.voters.iter().filter_map(|id| self.met.get(id));
+        let named = voters.filter(|met| met.hello.is_member && !met.hello.cluster_id.is_nil());
+        named.max_by_key(|met| (met.hello.has_leader, met.at)).map(|met| met.hello.cluster_id)
     }
 
     /// True if a member runs alongside a new server that shares its name, address or id. Otherwise
@@ -265,13 +293,16 @@ impl Membership {
         if is_repeated && now >= self.refused_at + GONE_AFTER * 2 {
             self.refused_by = None;
         }
+        // A member that has named the wrong cluster would never hear a leader who corrects it.
+        let of_voters = self.cluster_of_voters(members).filter(|_| !has_leader);
+        let wanted_id = wanted.id.map(|named| of_voters.unwrap_or(named));
         let own_hello = self.own.as_mut()?;
         let without_cluster = self.others.iter().filter(|(_, Introduction { hello, .. })| {
             !hello.is_member && hello.bootstrap_expect == own_hello.bootstrap_expect
         });
         let known = Some(view.system().cluster_id).filter(|id| !id.is_nil());
         let mut next = Hello {
-            cluster_id: known.or(wanted.id).unwrap_or_default(),
+            cluster_id: known.or(wanted_id).unwrap_or_default(),
             recoveries: view.system().recoveries.clone(),
             has_leader,
             is_member: *members != Members::default(),

@@ -38,7 +38,8 @@ pub enum MessageBody {
     Request(Box<LeaderRequest>),
     /// The leader's answer to a request.
     Response(Box<LeaderResponse>),
-    /// A server introduces itself, or another that it has met.
+    /// A server introduces itself, or another that it has met. The receiver's own introduction asks
+    /// it for a new one; earlier versions ignore that.
     Hello(Box<Hello>),
     /// The receiver does not belong here, if it is this process.
     Refuse {

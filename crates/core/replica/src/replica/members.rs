@@ -27,6 +27,30 @@ const HELLO_EVERY: Duration = Duration::from_millis(200);
 /// The interval at which a server compares its registration with the catalog.
 const REGISTER_EVERY: Duration = Duration::from_secs(2);
 
+/// To be called for each message of another server. False if it must be ignored.
+pub(super) fn hear(replica: &mut ReplicaState, message: &ServerMessage) -> bool {
+    let ReplicaState { membership, log, outbox, clock, config, .. } = replica;
+    match &message.body {
+        // An introduction says whether the process may be heard.
+        MessageBody::Hello(hello) if hello.server.raft_id == message.from => true,
+        // The sender ignores this server, and asks for a new introduction. Even a foreign one gets
+        // it, because two servers may be wrong about each other.
+        MessageBody::Hello(hello) if hello.server.raft_id == config.id => {
+            if let Some(own_hello) = membership.hello() {
+                outbox.send(message.from, MessageBody::Hello(Box::new(own_hello.clone())));
+            }
+            false
+        }
+        _ if membership.is_foreign(message.from, log.view(), log.members()) => {
+            for hello in membership.ignore(message.from, clock.now()).into_iter().flatten() {
+                outbox.send(message.from, MessageBody::Hello(Box::new(hello)));
+            }
+            false
+        }
+        _ => membership.hear(message, clock.now()),
+    }
+}
+
 /// A server introduces itself, or a member introduces one that it has met.
 ///
 /// # Errors

@@ -21,6 +21,8 @@ mod role;
 mod snapshots;
 mod state;
 mod succession;
+#[cfg(test)]
+mod tests;
 mod transfer;
 
 use std::time::Duration;
@@ -200,14 +202,7 @@ fn receive(
     message: ServerMessage,
     effects: &mut Vec<Effect>,
 ) -> Result<(), Fatal> {
-    // An introduction says whether the process may be heard.
-    let is_introduction = matches!(&message.body, MessageBody::Hello(hello)
-        if hello.server.raft_id == message.from);
-    let (membership, log) = (&mut replica.membership, &replica.log);
-    if !is_introduction
-        && (membership.is_outsider(message.from, log.view(), log.members())
-            || !membership.hear(&message, replica.clock.now()))
-    {
+    if !members::hear(replica, &message) {
         return Ok(());
     }
     if message.from == replica.log.consensus.leader() {

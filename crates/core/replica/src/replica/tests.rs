@@ -1,0 +1,288 @@
+//! Servers that find each other. As in production, only a new connection introduces two servers
+//! without their asking.
+
+use std::collections::BTreeMap;
+
+use tribune_state::connect::CaRoot;
+use tribune_state::kv::{KvCommand, KvSet};
+use tribune_state::level::LEVEL_MAX;
+use tribune_state::system::ServerRow;
+use tribune_state::{Command, Index, Key, NodeName, Restore, Secret, Source};
+use uuid::Uuid;
+
+use super::*;
+use crate::clusters::{ClusterId, ClusterTag};
+use crate::consul_members::Program;
+use crate::disk_health::DiskHealth;
+use crate::{PoolMember, PoolStatus, RaftMessage, RequestId, SnapshotOrder};
+
+/// The time that a message takes.
+const ROUND: Duration = Duration::from_millis(10);
+
+/// The cluster whose servers have lost their data.
+const OLD: ClusterTag =
+    ClusterTag::Of(ClusterId { id: Uuid::from_u128(99), recoveries: 0, is_temporary: false });
+
+struct Server {
+    replica: Replica,
+    inputs: Vec<Input>,
+    introduction: Option<ServerMessage>,
+    snapshot: Option<SnapshotOrder>,
+    has_written: bool,
+}
+
+/// Servers without data, with the Raft ids 1 to 3. The first one starts the cluster.
+struct Network {
+    servers: BTreeMap<u64, Server>,
+    now: Duration,
+    is_lost: fn(&ServerMessage) -> bool,
+    /// The number of introductions that the replicas have sent themselves.
+    hellos: usize,
+}
+
+impl Network {
+    fn new(bootstrap_expect: u32) -> Network {
+        let servers = (1..=3).map(|id| (id, Server::new(id, bootstrap_expect))).collect();
+        Network { servers, now: Duration::ZERO, is_lost: |_| false, hellos: 0 }
+    }
+
+    fn server(&mut self, id: u64) -> &mut Server {
+        self.servers.get_mut(&id).expect("a server")
+    }
+
+    /// Gossip tells a server that the others have this tag.
+    fn gossip(&mut self, id: u64, cluster: ClusterTag) {
+        let member = |other| PoolMember {
+            name: name(other),
+            node_id: String::new(),
+            address: [10, 0, 0, 1].into(),
+            status: PoolStatus::Alive,
+            is_server: true,
+            cluster,
+            disk: DiskHealth::Good,
+            certificate_end: None,
+            program: Program::Tribune,
+            has_met_servers: false,
+            asks_for_standby: false,
+        };
+        let others = (1..=3).filter(|other| *other != id);
+        let agents = others.map(|other| (name(other), member(other))).collect();
+        self.server(id).inputs.push(Input::Pool { agents, is_complete: false });
+    }
+
+    /// Each server gets a new connection to every other one.
+    fn connect(&mut self) {
+        while self.servers.values().any(|server| server.introduction.is_none()) {
+            self.round();
+        }
+        for from in 1..=3 {
+            let hello = self.server(from).introduction.clone().expect("introduced");
+            for to in (1..=3).filter(|to| *to != from) {
+                self.server(to).inputs.push(Input::Message(hello.clone()));
+            }
+        }
+    }
+
+    fn run(&mut self, seconds: u64) {
+        let end = self.now + Duration::from_secs(seconds);
+        while self.now < end {
+            self.round();
+        }
+    }
+
+    /// Runs until this server counts three voters.
+    fn run_until_voters_at(&mut self, id: u64) {
+        while self.server(id).replica.members().voters.len() < 3 {
+            assert!(self.now < Duration::from_secs(60), "the cluster does not form");
+            self.round();
+        }
+    }
+
+    fn round(&mut self) {
+        self.now += ROUND;
+        for id in 1..=3 {
+            let (now, server) = (self.now, self.server(id));
+            for effect in server.replica.step(now, 1, std::mem::take(&mut server.inputs)) {
+                self.carry_out(id, effect);
+            }
+        }
+    }
+
+    fn carry_out(&mut self, id: u64, effect: Effect) {
+        match effect {
+            Effect::Append(_) => {
+                self.server(id).inputs.push(Input::Log(LogEvent::Appended { is_space_low: false }));
+            }
+            Effect::Send(messages) => {
+                for message in messages {
+                    self.hellos += usize::from(matches!(message.body, MessageBody::Hello(_)));
+                    if !(self.is_lost)(&message) {
+                        self.server(message.to).inputs.push(Input::Message(message));
+                    }
+                }
+            }
+            Effect::Introduce(message) => self.server(id).introduction = Some(message),
+            Effect::Snapshot(order) => {
+                self.server(id).inputs.push(Input::SnapshotSaved { index: order.index, bytes: 1 });
+                self.server(id).snapshot = Some(order);
+            }
+            Effect::FetchSnapshot { from, index, .. } => {
+                let order = self.server(from).snapshot.as_ref();
+                let restored = order.filter(|order| order.index == index).map(load);
+                self.server(id).inputs.push(Input::SnapshotFetched(restored));
+            }
+            Effect::Reply { request: RequestId(1), result } => {
+                self.server(id).has_written = result.is_ok();
+            }
+            Effect::Stop(fatal) => panic!("server {id} stopped: {fatal}"),
+            _ => {}
+        }
+    }
+
+    /// Soon a write through each server succeeds, and nobody sends introductions any more.
+    fn assert_one_cluster(&mut self) {
+        self.run(5);
+        for server in self.servers.values_mut() {
+            let set = KvSet { key: Key::from("key"), value: bytes::Bytes::new(), flags: 0 };
+            let (request, command) = (RequestId(1), Command::Kv(KvCommand::Set(set)));
+            let proposal = Proposal { request, command, write: Source::Http.into(), origin: None };
+            server.inputs.push(Input::Propose(proposal));
+        }
+        self.hellos = 0;
+        self.run(1);
+        for (id, server) in &self.servers {
+            assert!(server.has_written, "server {id} cannot write");
+            assert_eq!(server.replica.view().system().cluster_id, Uuid::from_u128(1));
+            assert_eq!(server.replica.members().voters.len(), 3);
+        }
+        assert_eq!(self.hellos, 0);
+    }
+}
+
+impl Server {
+    fn new(raft_id: u64, bootstrap_expect: u32) -> Server {
+        let server = ServerRow {
+            raft_id,
+            node_id: Uuid::from_u128(raft_id.into()),
+            name: name(raft_id),
+            address: format!("10.0.0.{raft_id}:8300"),
+            level: LEVEL_MAX,
+            ..ServerRow::default()
+        };
+        let config = ReplicaConfig {
+            id: raft_id,
+            hello: Some(Hello { server, bootstrap_expect, ..Hello::default() }),
+            // The first server that leads chooses the id. Those of one cluster all offer the same.
+            first: Some((cluster_id(raft_id, bootstrap_expect), root())),
+            snapshot_entries: u64::MAX,
+            snapshot_bytes: u64::MAX,
+            leader_wait: Duration::from_secs(7),
+            wall_ms: 1,
+            seed: raft_id,
+            ..ReplicaConfig::default()
+        };
+        let replica = Replica::in_memory(config, Duration::ZERO).expect("starts");
+        Server { replica, inputs: vec![], introduction: None, snapshot: None, has_written: false }
+    }
+}
+
+fn cluster_id(raft_id: u64, bootstrap_expect: u32) -> Uuid {
+    Uuid::from_u128(if bootstrap_expect == 1 { raft_id.into() } else { 1 })
+}
+
+fn name(id: u64) -> NodeName {
+    NodeName::from(format!("s{id}").as_str())
+}
+
+fn load(order: &SnapshotOrder) -> Box<RestoredState> {
+    let (mut records, mut restore) = (Vec::new(), Restore::default());
+    order.view.records().for_each(|record| record.put(&mut records));
+    restore.load(&records).expect("a snapshot");
+    let (store, members) = (restore.finish().expect("complete"), order.members.clone());
+    Box::new(RestoredState { store, term: order.term, members, ..RestoredState::default() })
+}
+
+fn root() -> CaRoot {
+    CaRoot {
+        id: "root".to_owned(),
+        name: String::new(),
+        serial_number: 1,
+        signing_key_id: String::new(),
+        not_before_s: 0,
+        not_after_s: 1,
+        root_cert: String::new(),
+        signing_key: Secret::new(String::new()),
+        private_key_type: String::new(),
+        private_key_bits: 0,
+        active: true,
+        create_index: Index(0),
+        modify_index: Index(0),
+    }
+}
+
+#[test]
+fn a_first_leader_that_named_the_old_cluster_is_heard() {
+    let mut network = Network::new(3);
+    network.gossip(1, OLD);
+    network.connect();
+    network.run(1);
+    network.gossip(1, ClusterTag::Empty);
+    network.is_lost = |message| message.from == 1 && matches!(message.body, MessageBody::Hello(_));
+    network.run_until_voters_at(1);
+    // The first requests for a new introduction get no answer either.
+    network.run(2);
+    network.is_lost = |_| false;
+    network.assert_one_cluster();
+}
+
+#[test]
+fn a_follower_that_named_the_old_cluster_is_heard() {
+    let mut network = Network::new(3);
+    network.gossip(2, OLD);
+    network.connect();
+    network.assert_one_cluster();
+}
+
+#[test]
+fn a_member_that_named_the_old_cluster_and_missed_the_id_of_the_new_one_returns() {
+    // Only a server that knows of its vote forgets a silent leader.
+    for (counting, reconnects) in [(1, false), (1, true), (2, false), (2, true)] {
+        let mut network = Network::new(3);
+        network.gossip(2, OLD);
+        network.connect();
+        network.run_until_voters_at(counting);
+        network.is_lost = |message| message.from == 2 || message.to == 2;
+        network.run(10);
+        assert!(network.server(2).replica.view().system().cluster_id.is_nil());
+        assert!(!network.server(1).replica.view().system().cluster_id.is_nil());
+        network.is_lost = |_| false;
+        if reconnects {
+            network.connect();
+        }
+        network.assert_one_cluster();
+    }
+}
+
+#[test]
+fn servers_of_different_clusters_go_on_ignoring_each_other() {
+    let mut network = Network::new(1);
+    network.run(2);
+    network.connect();
+    network.run(1);
+    let process = network.server(2).replica.process_id();
+    let body = MessageBody::Raft(RaftMessage { term: 9, ..RaftMessage::default() });
+    let heartbeat = ServerMessage { from: 2, process, to: 1, body };
+    network.hellos = 0;
+    for _ in 0..100 {
+        network.server(1).inputs.push(Input::Message(heartbeat.clone()));
+        network.round();
+    }
+    network.run(5);
+    // Each question takes three messages, and no answer leads to another question.
+    assert_eq!(network.hellos, 4 * 3);
+    for (id, Server { replica, .. }) in &network.servers {
+        assert_eq!(replica.view().system().cluster_id, cluster_id(*id, 1));
+        assert_eq!(replica.members().only(), Some(*id));
+        assert_eq!((replica.state.role.leader, replica.state.role.term), (*id, 1));
+    }
+}
