@@ -45,6 +45,13 @@ const LEAVE_MAX: Duration = Duration::from_secs(5);
 const SUPERSEDED: &str = "this cluster is in standby, and Consul's servers may have newer data, \
     so it answers only stale reads. Run `tribune status` to see why";
 
+/// Why a server in standby fails requests, if standby is not the cause.
+const LEADER_SILENT: &str =
+    "no leader answers this server in time. Run `tribune status` on the other servers";
+
+/// How long an explanation waits for the leader. A client agent waits a second for the explanation.
+const LEADER_PROBE_MAX: Duration = Duration::from_millis(500);
+
 /// A running server.
 #[derive(Clone)]
 pub struct Server {
@@ -401,8 +408,21 @@ impl ClusterStatus for Server {
     }
 
     fn why_no_leader(&self) -> Pending<'_, Option<String>> {
-        let superseded = || self.is_superseded().then(|| SUPERSEDED.to_owned());
-        Box::pin(async move { self.shared.no_leader().or_else(superseded) })
+        Box::pin(async move {
+            let cause = self.shared.no_leader();
+            if cause.is_some() || !self.is_superseded() {
+                return cause;
+            }
+            // Standby allows this read, so only a missing leader fails it.
+            let read = Box::pin(self.ask_here(Query::System, Read::of(&Caller::Server)));
+            let cause = match tokio::time::timeout(LEADER_PROBE_MAX, read).await {
+                Ok(Err(ClusterError::NoLeader | ClusterError::LeadershipLost)) | Err(_) => {
+                    LEADER_SILENT
+                }
+                Ok(_) => SUPERSEDED,
+            };
+            Some(cause.to_owned())
+        })
     }
 
     fn is_superseded(&self) -> bool {

@@ -58,6 +58,27 @@ async fn await_other_users(disk: &FileDisk) {
 }
 
 #[tokio::test]
+async fn standby_is_the_cause_of_a_failure_only_while_a_leader_answers() {
+    use tribune_cluster::ClusterStatus;
+    for (bootstrap_expect, expected) in [(1, "in standby"), (3, "no leader answers")] {
+        let config = ServerConfig { bootstrap_expect, ..config() };
+        let (server, stopped) = start(config, None).expect("starts");
+        if bootstrap_expect == 1 {
+            server.propose(put("a", "1"), Write::default()).await.expect("written");
+        }
+        while bootstrap_expect > 1 && server.shared.no_leader().is_none() {
+            tokio::task::yield_now().await;
+        }
+        // As on a server that hears a leader, whether or not the leader hears it.
+        server.shared.set_no_leader(None);
+        server.has_rivals.store(true, std::sync::atomic::Ordering::SeqCst);
+        let cause = server.why_no_leader().await.expect("a cause");
+        assert!(cause.contains(expected), "{cause}");
+        stopped.stop().await.expect("stops");
+    }
+}
+
+#[tokio::test]
 async fn a_client_can_read_its_own_write() {
     let (server, stopped) = start(config(), None).expect("starts");
     for n in 0..300 {
