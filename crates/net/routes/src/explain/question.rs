@@ -1,0 +1,84 @@
+//! The request that somebody asks about, and the listener at which it would arrive.
+
+use std::net::{IpAddr, Ipv4Addr};
+
+use tribune_balancer::matcher::host;
+
+use crate::model::{Request, Transport};
+use crate::settings::{Listener, Settings};
+
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Question {
+    /// Its scheme is `http`, `https`, or for a whole connection `tcp` or `tls`. Without one, it is
+    /// `https` if the balancer has that.
+    pub url: String,
+    /// Empty for GET.
+    pub method: String,
+    pub headers: Vec<(String, String)>,
+    pub client: Option<IpAddr>,
+    /// By default the one with the port of the URL, or else the first for its scheme.
+    pub listener: Option<String>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum QuestionError {
+    #[error("the URL must start with http://, https://, tcp:// or tls://")]
+    Scheme,
+    #[error("the URL must have a valid host, without a user name")]
+    Host,
+    #[error("the balancer has no listener for {0}")]
+    NoListener(String),
+}
+
+impl Question {
+    pub(super) fn request<'a>(
+        &'a self,
+        settings: &'a Settings,
+    ) -> Result<(Request<'a>, &'a Listener), QuestionError> {
+        let url = self.url.trim().split('#').next().unwrap_or_default();
+        let with_scheme = url.split_once("://").filter(|(scheme, _)| !scheme.contains(['/', '?']));
+        let (scheme, rest) = with_scheme.unwrap_or(("", url));
+        let (rest, query) = rest.split_once('?').unwrap_or((rest, ""));
+        let (host, path) = rest.find('/').map_or((rest, "/"), |slash| rest.split_at(slash));
+        if host.is_empty() || !host::is_valid(host.as_bytes()) {
+            return Err(QuestionError::Host);
+        }
+        let transports: &[Transport] = match scheme.to_ascii_lowercase().as_str() {
+            "" => &[Transport::Https, Transport::Http, Transport::Tcp],
+            "http" => &[Transport::Http],
+            "https" => &[Transport::Https, Transport::TlsPassthrough],
+            "tcp" => &[Transport::Tcp],
+            "tls" => &[Transport::TlsPassthrough],
+            _ => return Err(QuestionError::Scheme),
+        };
+        let fitting = transports.iter().flat_map(|transport| {
+            let listeners = settings.listeners.iter();
+            let carrying = listeners.filter(move |listener| listener.carries(*transport));
+            carrying.map(move |listener| (listener, *transport))
+        });
+        let port = host.rsplit_once(':').and_then(|(_, port)| port.parse::<u16>().ok());
+        let found = match &self.listener {
+            Some(name) => {
+                fitting.clone().find(|(listener, _)| settings.listener(name) == Some(listener))
+            }
+            None => fitting.min_by_key(|(listener, _)| Some(listener.address.port()) != port),
+        };
+        let (listener, transport) = found.ok_or_else(|| {
+            QuestionError::NoListener(match &self.listener {
+                Some(name) => format!("this URL that is named {name:?}"),
+                None => scheme.to_owned(),
+            })
+        })?;
+        let request = Request {
+            listener: &listener.name,
+            is_tls: listener.has_tls || !transport.accepts(false),
+            method: if self.method.is_empty() { "GET" } else { &self.method },
+            host,
+            path,
+            query,
+            headers: &self.headers,
+            client: self.client.unwrap_or(Ipv4Addr::UNSPECIFIED.into()),
+        };
+        Ok((request, listener))
+    }
+}

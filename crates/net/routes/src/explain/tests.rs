@@ -1,0 +1,95 @@
+//! Asks about requests, as `tribune why url` does.
+
+use serde_json::json;
+
+use super::*;
+use crate::table::tests::{register, table};
+
+fn example() -> Table {
+    let mut table = table(json!({
+        "allowed_hosts": ["*.example.org"],
+        "routes": [
+            {"host": "a.example.org", "path": "/admin", "service": "admin", "allow": ["10.0.0.0/8"],
+             "basic_auth": {"users": ["ann:sesame"]}, "strip_prefix": true, "add_prefix": "/v1",
+             "request_headers": {"set": {"X-Key": "sesame"}}},
+            {"headers": {"X-Token": "sesame"}, "forward_auth": {"url": "http://a:sesame@b/?sesame"},
+             "respond": {"status": 204}},
+            {"host": "old.example.org", "redirect": {"to": "https://b$path", "status": 301}},
+            {"host": "db.example.org", "protocol": "passthrough", "service": "db"},
+        ],
+    }));
+    register(&mut table, "web", &[&["urlprefix-a.example.org/", "urlprefix-a.example.com/"]]);
+    register(&mut table, "api", &[&["urlprefix-a.example.org/api strip=/api"]]);
+    register(&mut table, "shut", &[&["urlprefix-a.example.org/shut auth=none"]]);
+    table
+}
+
+fn ask(table: &Table, url: &str, client: Option<[u8; 4]>) -> Explanation {
+    let question =
+        Question { url: url.into(), client: client.map(Into::into), ..Question::default() };
+    explain(table, &question).unwrap()
+}
+
+#[test]
+fn each_request_gets_its_outcome_and_its_path() {
+    let table = example();
+    for (url, outcome, status, target) in [
+        ("https://a.example.org/api/x?q", Outcome::Forward, None, Some("/x")),
+        ("a.example.org", Outcome::Forward, None, Some("/")),
+        ("http://a.example.org/x/../admin/y", Outcome::Forward, None, Some("/v1/y")),
+        ("http://a.example.org//admin", Outcome::Refused, Some(400), None),
+        ("http://a.example.org/api../x", Outcome::Refused, Some(400), None),
+        ("http://a.example.org/shut", Outcome::Closed, Some(503), None),
+        ("http://old.example.org/x?q", Outcome::Redirect, Some(301), Some("https://b/x?q")),
+        ("https://db.example.org/", Outcome::Forward, None, None),
+        ("http://b.example.org/", Outcome::NoRoute, Some(404), None),
+        ("tcp://b:5432", Outcome::NoRoute, None, None),
+    ] {
+        let found = ask(&table, url, None);
+        let actual = (found.outcome, found.status, found.path.or(found.location));
+        assert_eq!(actual, (outcome, status, target.map(String::from)), "{url}");
+    }
+    let status = |client| ask(&table, "a.example.org/admin", Some(client)).status;
+    assert_eq!([status([10, 0, 0, 1]), status([11, 0, 0, 1])], [None, Some(403)]);
+}
+
+#[test]
+fn the_other_routes_say_why_they_lose() {
+    let table = example();
+    let found = ask(&table, "http://a.example.org/api", None);
+    let reasons = Vec::from_iter(found.rivals.iter().map(|rival| rival.reason.as_str()));
+    let expected = [
+        "its path is shorter",
+        "this is not true: path is under /admin",
+        "this is not true: header x-token has a hidden value",
+        "this is not true: path starts with /shut",
+    ];
+    assert_eq!(reasons, expected);
+    let refused = ask(&table, "http://a.example.com/", None);
+    assert!(refused.warnings[0].text.contains("allowed_hosts"), "{refused:?}");
+}
+
+#[test]
+fn the_listing_is_in_order_and_has_no_secret() {
+    let table = example();
+    let all = listing(&table);
+    let services = Vec::from_iter(all.routes.iter().map(|route| route.service.as_str()));
+    assert_eq!(services, ["", "", "", "", "shut", "api", "web"]);
+    let json = serde_json::to_string(&all).unwrap();
+    assert_eq!(serde_json::from_str::<Listing>(&json).unwrap(), all);
+    let explained = serde_json::to_string(&ask(&table, "a.example.org/admin", None)).unwrap();
+    assert!(!json.contains("sesame") && !explained.contains("sesame"), "{json} {explained}");
+}
+
+#[test]
+fn a_bad_question_gets_an_error() {
+    let table = example();
+    let error = |url: &str, listener: Option<&str>| {
+        let listener = listener.map(String::from);
+        explain(&table, &Question { url: url.into(), listener, ..Question::default() }).unwrap_err()
+    };
+    assert_eq!(error("ftp://a", None), QuestionError::Scheme);
+    assert_eq!(error("http://ann:sesame@a/", None), QuestionError::Host);
+    assert_eq!(error("", None), QuestionError::Host);
+    assert!(matches!(error("http://a", Some("websecure")), QuestionError::NoListener(_)));
+}

@@ -1,0 +1,144 @@
+//! Holds a route from tags to what the operator allows: listeners, hosts, files and servers.
+
+use crate::model::{Action, AuthServer, Condition, Problem, Route, Step, Transport};
+use crate::settings::{AllowedHosts, Claim, Settings};
+
+/// Replaces the names of listeners, and confines the route to the allowed hosts. False if nothing
+/// is left of it. `problems` gets what was taken away.
+pub(super) fn admit(route: &mut Route, settings: &Settings, problems: &mut Vec<Problem>) -> bool {
+    if !place(route, settings, problems) {
+        return false;
+    }
+    // A plain TCP route has no host. The operator has given it a listener.
+    let allowed = settings.tags.allowed_hosts.as_ref();
+    let Some(allowed) = allowed.filter(|_| route.transport != Transport::Tcp) else { return true };
+    // Nor may a router expose another service at a host that this service could not claim.
+    let owner = route.origin.service().unwrap_or_default();
+    let others = route.action.backends().map(|key| key.service.as_str());
+    for service in [owner].into_iter().chain(others.filter(|other| *other != owner)) {
+        match confined(&route.condition, service, allowed, problems) {
+            Some(condition) => route.condition = condition,
+            None => return false,
+        }
+    }
+    route.tls.domains.retain(|name| {
+        let is_allowed = allowed.claim(owner, &name.to_ascii_lowercase()) == Claim::Whole;
+        problems.extend((!is_allowed).then(|| refused_host(name)));
+        is_allowed
+    });
+    true
+}
+
+/// Checks a step that tags have written, as opposed to one of the operator's middlewares.
+pub(super) fn check_step(step: &Step, settings: &Settings) -> Result<(), Problem> {
+    match step {
+        Step::BasicAuth(auth) => match &auth.users_file {
+            Some(file) if !settings.tags.allowed_user_files.contains(file) => {
+                Err(Problem::NotAllowed { setting: "allowed_user_files", value: file.clone() })
+            }
+            _ => Ok(()),
+        },
+        Step::ForwardAuth(auth) => match &auth.server {
+            AuthServer::Url(url) if !settings.tags.allows_auth_url(url) => {
+                let value = auth.server.to_string();
+                Err(Problem::NotAllowed { setting: "allowed_auth_urls", value })
+            }
+            _ => Ok(()),
+        },
+        _ => Ok(()),
+    }
+}
+
+/// Checks that the balancer has what the route needs.
+pub(super) fn check_route(route: &Route, settings: &Settings) -> Result<(), Problem> {
+    if let Action::Closed(problem) = &route.action {
+        return Err(problem.clone());
+    }
+    let mut backends = route.action.backends().chain(route.steps.iter().filter_map(Step::backend));
+    if settings.mesh_service.is_none() && backends.any(|key| key.is_mesh) {
+        return Err(Problem::NeedsSetting("mesh_service"));
+    }
+    if route.tls.needs_client_certificate && settings.tls.client_ca_file.is_none() {
+        return Err(Problem::NeedsSetting("client_ca_file"));
+    }
+    if route.transport == Transport::TlsTerminated && !settings.tls.has_certificates() {
+        return Err(Problem::NeedsSetting("certificates"));
+    }
+    match route.steps.iter().find(|step| route.transport.is_tcp() && !step.fits_tcp()) {
+        Some(step) => Err(Problem::Unsupported(format!("{step}, on a TCP route"))),
+        None => Ok(()),
+    }
+}
+
+/// An unknown listener may be a private one. If the route has no other, it is closed on all, but
+/// only for hosts of its own: otherwise it would hide the routes of other services.
+fn place(route: &mut Route, settings: &Settings, problems: &mut Vec<Problem>) -> bool {
+    let written = std::mem::take(&mut route.listeners);
+    for name in &written {
+        match settings.listener(name).filter(|listener| listener.carries(route.transport)) {
+            Some(listener) => route.listeners.push(listener.name.clone()),
+            None => problems.push(Problem::UnknownListener(name.clone())),
+        }
+    }
+    route.listeners.sort();
+    route.listeners.dedup();
+    if !route.listeners.is_empty() {
+        return true;
+    }
+    if !settings.listeners.iter().any(|listener| listener.carries(route.transport)) {
+        problems.push(Problem::NeedsSetting(match route.transport {
+            Transport::Http | Transport::HttpOrHttps => "listen",
+            Transport::Tcp => "listeners",
+            _ => "listen_https",
+        }));
+        return false;
+    }
+    let has_own_hosts = !route.transport.is_tcp() && route.condition.is_bound_to_hosts();
+    match written.iter().find(|name| settings.listener(name).is_none()) {
+        Some(name) if has_own_hosts => {
+            let problem = Problem::UnknownListener(name.clone());
+            problems.retain(|other| *other != problem);
+            route.action = Action::Closed(problem);
+            true
+        }
+        _ => written.is_empty(),
+    }
+}
+
+/// None if the service may claim none of the hosts.
+fn confined(
+    condition: &Condition,
+    service: &str,
+    allowed: &AllowedHosts,
+    problems: &mut Vec<Problem>,
+) -> Option<Condition> {
+    let claim = |pattern: &str| allowed.claim(service, pattern);
+    let refused = condition.named_hosts().into_iter().filter(|name| claim(name) == Claim::Nothing);
+    problems.extend(refused.map(refused_host));
+    let left = without_hosts(condition, &|pattern| claim(pattern) == Claim::Nothing)?;
+    let is_whole = left.named_hosts().into_iter().all(|name| claim(name) == Claim::Whole);
+    if is_whole && left.is_bound_to_hosts() {
+        return Some(left);
+    }
+    let hosts = allowed.condition(service);
+    problems.push(if hosts.is_some() { Problem::Confined } else { Problem::NoAllowedHost });
+    Some(Condition::all([left, hosts?]))
+}
+
+/// None if only the refused hosts could match.
+fn without_hosts(condition: &Condition, is_refused: &dyn Fn(&str) -> bool) -> Option<Condition> {
+    let prune = |part| without_hosts(part, is_refused);
+    match condition {
+        Condition::Host(pattern) if is_refused(pattern) => None,
+        Condition::All(parts) => parts.iter().map(prune).collect::<Option<_>>().map(Condition::All),
+        Condition::Any(parts) => {
+            let left = Vec::from_iter(parts.iter().filter_map(prune));
+            (!left.is_empty()).then(|| Condition::any(left))
+        }
+        other => Some(other.clone()),
+    }
+}
+
+fn refused_host(name: &str) -> Problem {
+    Problem::NotAllowed { setting: "allowed_hosts", value: name.to_owned() }
+}

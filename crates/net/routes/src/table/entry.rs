@@ -1,0 +1,98 @@
+//! A route in the table. It stays the same object for as long as the route does not change, so the
+//! proxy can keep counters and compiled state on it.
+
+use std::any::Any;
+use std::cmp::Reverse;
+use std::collections::BTreeSet;
+use std::net::IpAddr;
+use std::sync::OnceLock;
+
+use tribune_balancer::matcher::host;
+
+use crate::model::{Origin, Route, Transport};
+use crate::settings::{Listener, Settings};
+
+#[derive(Debug)]
+pub struct Entry {
+    pub id: RouteId,
+    pub route: Route,
+    pub(super) tls_hosts: Vec<TlsHost>,
+    state: OnceLock<Box<dyn Any + Send + Sync>>,
+}
+
+/// A table never uses one twice. Other balancers have other ids for the same routes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct RouteId(pub u64);
+
+/// A name for which routes need a certificate.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct TlsHost {
+    /// In lower case. It may be a pattern such as `*.example.org`.
+    pub name: String,
+    /// True only for a whole DNS name, and only with an `acme` block.
+    pub wants_acme: bool,
+    /// True if any of its routes needs a client certificate.
+    pub asks_client_certificate: bool,
+}
+
+impl Entry {
+    pub(super) fn new(id: RouteId, route: Route, settings: &Settings) -> Entry {
+        Entry { id, tls_hosts: tls_hosts(&route, settings), route, state: OnceLock::new() }
+    }
+
+    /// Keeps the proxy's own state for this route. Only the first call has an effect.
+    pub fn attach(&self, state: impl Any + Send + Sync) {
+        self.state.get_or_init(|| Box::new(state));
+    }
+
+    pub fn attached<T: Any>(&self) -> Option<&T> {
+        self.state.get()?.downcast_ref()
+    }
+
+    /// The smallest wins. After the priority, a route for some listeners comes before one for all,
+    /// and the rest only makes the order the same on every balancer.
+    pub(crate) fn rank(&self) -> impl Ord {
+        let Route { origin, priority, listeners, transport, condition, .. } = &self.route;
+        // It takes every connection, so routes that look at the server name come first.
+        let is_last = *transport == Transport::Tcp && !matches!(origin, Origin::Settings { .. });
+        (is_last, priority, listeners.is_empty(), origin, Reverse(transport), listeners, condition)
+    }
+
+    pub(super) fn is_like(&self, other: &Entry) -> bool {
+        self.route == other.route && self.tls_hosts == other.tls_hosts
+    }
+}
+
+fn tls_hosts(route: &Route, settings: &Settings) -> Vec<TlsHost> {
+    let decrypts = |listener: &Listener| {
+        route.is_on(&listener.name)
+            && listener.carries(route.transport)
+            && (listener.has_tls || listener.is_tcp)
+    };
+    if !route.transport.terminates_tls() || !settings.listeners.iter().any(decrypts) {
+        return Vec::new();
+    }
+    let domains = route.tls.domains.iter().map(String::as_str);
+    let names = route.condition.named_hosts().into_iter().chain(domains);
+    let names = BTreeSet::from_iter(names.map(|name| host::name(name).to_ascii_lowercase()));
+    let wants_acme = route.tls.wants_acme && settings.tls.acme.is_some();
+    let host = |name: String| TlsHost {
+        wants_acme: wants_acme && is_dns_name(&name),
+        asks_client_certificate: route.tls.needs_client_certificate,
+        name,
+    };
+    names.into_iter().map(host).collect()
+}
+
+/// Source: RFC 1123, section 2.1; RFC 1035, section 2.3.4.
+fn is_dns_name(name: &str) -> bool {
+    let is_label = |label: &str| {
+        (1..=63).contains(&label.len())
+            && label.trim_matches('-') == label
+            && label.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'-')
+    };
+    name.len() <= 253
+        && name.contains('.')
+        && name.split('.').all(is_label)
+        && name.parse::<IpAddr>().is_err()
+}

@@ -1,0 +1,245 @@
+//! Finds the few routes that may match a host and a path, however many others there are. It maps
+//! hashes of hosts and path prefixes to routes, and the caller tests these in full.
+//! Invariant: it may offer a route that does not match, but never leaves out one that does.
+
+use std::collections::BTreeSet;
+use std::hash::{BuildHasherDefault, Hasher};
+use std::sync::Arc;
+
+use imbl::GenericHashMap;
+use imbl::shared_ptr::DefaultSharedPtr;
+use tribune_balancer::matcher::host;
+
+use super::Entry;
+use crate::model::{Condition, PathMatch};
+
+#[derive(Clone, Default)]
+pub(super) struct Index {
+    hosts: ByHash<Arc<HostRoutes>>,
+    /// By the hash of a host and a path prefix, each in the order of rank.
+    buckets: ByHash<Arc<Vec<Arc<Entry>>>>,
+    /// Without any, the ends of a host need no look.
+    suffix_keys: usize,
+}
+
+#[derive(Clone, Default)]
+struct HostRoutes {
+    /// In the order of length.
+    prefixes: Vec<PrefixCount>,
+    path_tests: usize,
+}
+
+#[derive(Clone, Copy)]
+struct PrefixCount {
+    bytes: usize,
+    keys: usize,
+}
+
+/// Requests with this host whose path has this prefix.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct Key<'a> {
+    host: HostKey<'a>,
+    prefix: &'a str,
+}
+
+/// From wide to narrow.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum HostKey<'a> {
+    Any,
+    /// With its first dot.
+    Suffix(&'a str),
+    Name(&'a str),
+}
+
+type ByHash<T> = GenericHashMap<u64, T, BuildHasherDefault<Spread>, DefaultSharedPtr>;
+
+/// Spreads the bits of a key that is already a hash.
+#[derive(Default)]
+struct Spread(u64);
+
+impl Index {
+    /// Of the routes that the test accepts, the one with the first rank.
+    pub fn find(
+        &self,
+        host: &str,
+        path: &str,
+        accepts: impl Fn(&Entry) -> bool,
+    ) -> Option<&Arc<Entry>> {
+        let mut best: Option<&Arc<Entry>> = None;
+        self.each_host(host, |mut hash, routes| {
+            let mut hashed_bytes = 0;
+            for prefix in &routes.prefixes {
+                let Some(more) = path.as_bytes().get(hashed_bytes..prefix.bytes) else { break };
+                (hash, hashed_bytes) = (more.iter().copied().fold(hash, extended), prefix.bytes);
+                let Some(bucket) = self.buckets.get(&hash) else { continue };
+                let is_better =
+                    |entry: &&Arc<Entry>| best.is_none_or(|best| entry.rank() < best.rank());
+                best = bucket.iter().take_while(is_better).find(|entry| accepts(entry)).or(best);
+            }
+        });
+        best
+    }
+
+    /// False if the spelling of a path cannot change the route for this host.
+    pub fn tests_path(&self, host: &str) -> bool {
+        let mut path_tests = 0;
+        self.each_host(host, |_, routes| path_tests += routes.path_tests);
+        path_tests > 0
+    }
+
+    pub fn insert(&mut self, entry: &Arc<Entry>) {
+        for key in keys(&entry.route.condition) {
+            self.suffix_keys += usize::from(matches!(key.host, HostKey::Suffix(_)));
+            let routes = Arc::make_mut(self.hosts.entry(key.host.hash()).or_default());
+            routes.path_tests += usize::from(entry.route.condition.tests_path());
+            let bytes = key.prefix.len();
+            match routes.prefixes.iter_mut().find(|count| count.bytes == bytes) {
+                Some(count) => count.keys += 1,
+                None => {
+                    routes.prefixes.push(PrefixCount { bytes, keys: 1 });
+                    routes.prefixes.sort_by_key(|count| count.bytes);
+                }
+            }
+            let bucket = Arc::make_mut(self.buckets.entry(key.hash()).or_default());
+            let position = bucket.partition_point(|other| other.rank() < entry.rank());
+            bucket.insert(position, entry.clone());
+        }
+    }
+
+    /// The entry must be in the index.
+    pub fn remove(&mut self, entry: &Entry) {
+        for key in keys(&entry.route.condition) {
+            self.suffix_keys -= usize::from(matches!(key.host, HostKey::Suffix(_)));
+            if let Some(routes) = self.hosts.get_mut(&key.host.hash()).map(Arc::make_mut) {
+                routes.path_tests -= usize::from(entry.route.condition.tests_path());
+                routes.prefixes.retain_mut(|count| {
+                    count.keys -= usize::from(count.bytes == key.prefix.len());
+                    count.keys > 0
+                });
+                if routes.prefixes.is_empty() {
+                    self.hosts.remove(&key.host.hash());
+                }
+            }
+            if let Some(bucket) = self.buckets.get_mut(&key.hash()).map(Arc::make_mut) {
+                bucket.retain(|other| other.id != entry.id);
+                if bucket.is_empty() {
+                    self.buckets.remove(&key.hash());
+                }
+            }
+        }
+    }
+
+    #[cfg(test)]
+    pub fn is_empty(&self) -> bool {
+        self.hosts.is_empty() && self.buckets.is_empty() && self.suffix_keys == 0
+    }
+
+    /// A name is hashed from its end, so that the hash of each suffix is found on the way.
+    fn each_host<'a>(&'a self, host: &str, mut visit: impl FnMut(u64, &'a HostRoutes)) {
+        let mut look = |hash: u64| {
+            if let Some(routes) = self.hosts.get(&hash) {
+                visit(hash, routes);
+            }
+        };
+        let mut hash = HASH_START;
+        for byte in host::name(host).bytes().rev() {
+            hash = extended(hash, byte.to_ascii_lowercase());
+            if byte == b'.' && self.suffix_keys > 0 {
+                look(extended(hash, b'*'));
+            }
+        }
+        look(hash);
+        look(HostKey::Any.hash());
+    }
+}
+
+impl<'a> Key<'a> {
+    const ANY: Key<'static> = Key { host: HostKey::Any, prefix: "" };
+
+    fn hash(self) -> u64 {
+        self.prefix.bytes().fold(self.host.hash(), extended)
+    }
+
+    /// A key for the requests that have both keys.
+    fn narrowed(self, other: Key<'a>) -> Key<'a> {
+        let prefix =
+            if other.prefix.len() > self.prefix.len() { other.prefix } else { self.prefix };
+        let is_narrower = match (self.host, other.host) {
+            (HostKey::Suffix(own), HostKey::Suffix(other)) => other.len() > own.len(),
+            (HostKey::Name(_), _) => false,
+            (own, other) => other > own,
+        };
+        Key { host: if is_narrower { other.host } else { self.host }, prefix }
+    }
+}
+
+impl<'a> HostKey<'a> {
+    fn of(pattern: &'a str) -> HostKey<'a> {
+        let name = host::name(pattern);
+        match name.split_once('*') {
+            None => HostKey::Name(name),
+            Some((_, end)) => {
+                end.find('.').and_then(|dot| end.get(dot..)).map_or(HostKey::Any, HostKey::Suffix)
+            }
+        }
+    }
+
+    fn hash(self) -> u64 {
+        let backwards = |text: &str| {
+            text.bytes().rev().map(|byte| byte.to_ascii_lowercase()).fold(HASH_START, extended)
+        };
+        match self {
+            HostKey::Any => extended(HASH_START, b'*'),
+            HostKey::Suffix(end) => extended(backwards(end), b'*'),
+            HostKey::Name(name) => backwards(name),
+        }
+    }
+}
+
+impl Hasher for Spread {
+    fn write(&mut self, bytes: &[u8]) {
+        self.0 = bytes.iter().copied().fold(self.0, extended);
+    }
+
+    fn write_u64(&mut self, hash: u64) {
+        self.0 = hash;
+    }
+
+    fn finish(&self) -> u64 {
+        let mixed = (self.0 ^ (self.0 >> 32)).wrapping_mul(0x9e37_79b9_7f4a_7c15);
+        mixed ^ (mixed >> 32)
+    }
+}
+
+/// Every request that matches the condition has one of these keys.
+fn keys(condition: &Condition) -> BTreeSet<Key<'_>> {
+    match condition {
+        Condition::Host(pattern) => [Key { host: HostKey::of(pattern), prefix: "" }].into(),
+        Condition::Path(
+            PathMatch::Exact(prefix) | PathMatch::Prefix(prefix) | PathMatch::Below(prefix),
+        ) => [Key { host: HostKey::Any, prefix }].into(),
+        Condition::Any(parts) => parts.iter().flat_map(keys).collect(),
+        Condition::All(parts) => {
+            parts.iter().map(keys).fold(BTreeSet::from([Key::ANY]), |so_far, more| {
+                if so_far.len().min(more.len()) > 1 && so_far.len() * more.len() > COMBINED_KEYS_MAX
+                {
+                    return so_far;
+                }
+                let pairs =
+                    so_far.iter().flat_map(|one| more.iter().map(|other| one.narrowed(*other)));
+                pairs.collect()
+            })
+        }
+        _ => [Key::ANY].into(),
+    }
+}
+
+/// One step of FNV-1a.
+fn extended(hash: u64, byte: u8) -> u64 {
+    (hash ^ u64::from(byte)).wrapping_mul(0x0000_0100_0000_01b3)
+}
+
+const HASH_START: u64 = 0xcbf2_9ce4_8422_2325;
+
+/// Lists of hosts and paths multiply. Beyond this, a route is indexed by only some of its tests.
+const COMBINED_KEYS_MAX: usize = 256;

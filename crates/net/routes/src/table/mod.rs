@@ -1,0 +1,340 @@
+//! All routes of a balancer, from its settings and from the catalog. A clone is cheap and never
+//! changes, so one task changes its own table and hands clones to the threads that serve requests.
+//! Invariant: the routes depend on the settings and the registrations, not on the order of changes.
+
+#![expect(clippy::mutable_key_type, reason = "a pattern compares by its text, not by its cache")]
+
+mod claims;
+mod entry;
+mod index;
+mod merge;
+mod names;
+mod resolve;
+mod service;
+#[cfg(test)]
+pub(crate) mod tests;
+mod usage;
+
+use std::borrow::Cow;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use imbl::{OrdMap, OrdSet};
+use tribune_balancer::matcher::{host, path};
+
+pub use self::entry::{Entry, RouteId, TlsHost};
+use self::index::Index;
+use self::merge::MatchKey;
+use self::names::Names;
+use self::resolve::Resolved;
+pub use self::service::Registration;
+use self::service::Service;
+use self::usage::Usage;
+use crate::model::{BackendKey, Connection, Request, Subset, Warning};
+use crate::settings::Settings;
+
+#[derive(Clone)]
+pub struct Table {
+    settings: Arc<Settings>,
+    services: OrdMap<String, Arc<Service>>,
+    names: Names,
+    /// By service. The routes of the settings are under [`OPERATOR`].
+    resolved: OrdMap<String, Arc<Resolved>>,
+    groups: OrdMap<Arc<MatchKey>, Group>,
+    http: Index,
+    tcp: Index,
+    usage: Usage,
+    last_id: u64,
+}
+
+/// The services that declare routes for exactly the same requests, and what has become of these.
+#[derive(Clone, Default)]
+struct Group {
+    services: OrdSet<String>,
+    entry: Option<Arc<Entry>>,
+    warnings: Arc<BTreeSet<Warning>>,
+}
+
+/// What one change of a table has done. A route that changes is removed and added.
+#[derive(Clone, Debug, Default)]
+pub struct Changes {
+    pub routes_added: Vec<Arc<Entry>>,
+    pub routes_removed: Vec<Arc<Entry>>,
+    pub backends_added: Vec<BackendKey>,
+    pub backends_removed: Vec<BackendKey>,
+    /// New and changed ones.
+    pub tls_hosts_set: Vec<TlsHost>,
+    pub tls_hosts_removed: Vec<String>,
+    /// Those that are new.
+    pub warnings: Vec<Warning>,
+}
+
+#[derive(Debug)]
+pub struct Found<'a> {
+    pub entry: &'a Arc<Entry>,
+    /// What the instance gets instead of the request's path, if it could misread that.
+    pub path: Option<String>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum LookupError {
+    #[error("no route matches the request")]
+    NoRoute,
+    #[error("an instance might read the path as that of another route")]
+    Ambiguous,
+}
+
+impl Table {
+    pub fn new(settings: Arc<Settings>) -> (Table, Changes) {
+        let mut table = Table {
+            settings: settings.clone(),
+            services: OrdMap::new(),
+            names: Names::default(),
+            resolved: OrdMap::new(),
+            groups: OrdMap::new(),
+            http: Index::default(),
+            tcp: Index::default(),
+            usage: Usage::default(),
+            last_id: 0,
+        };
+        let changes = table.set_settings(settings);
+        (table, changes)
+    }
+
+    pub fn settings(&self) -> &Arc<Settings> {
+        &self.settings
+    }
+
+    /// Reads all tags again. A route that stays the same keeps its entry.
+    pub fn set_settings(&mut self, settings: Arc<Settings>) -> Changes {
+        self.settings = settings;
+        let mut stale = BTreeSet::from([OPERATOR.to_owned()]);
+        for (name, old) in &self.services.clone() {
+            let new = Service::read(name, &old.registrations(), &self.settings, None);
+            self.replace_service(name, new);
+            stale.insert(name.clone());
+        }
+        let groups = self.groups.keys().cloned().collect();
+        self.refresh(&stale, groups)
+    }
+
+    /// Takes all instances of a service, whatever their health; none if the service is gone.
+    pub fn set_service(&mut self, name: &str, instances: &[Registration<'_>]) -> Changes {
+        if name == OPERATOR {
+            return Changes::default();
+        }
+        let old = self.services.get(name).map(Arc::as_ref);
+        let new = Service::read(name, instances, &self.settings, old);
+        let stale = self.replace_service(name, new);
+        self.refresh(&stale, BTreeSet::new())
+    }
+
+    /// Finds the route of a request. It allocates only for a path with several spellings.
+    ///
+    /// # Errors
+    /// If no route, or more than one, is for the request.
+    pub fn lookup(&self, request: &Request<'_>) -> Result<Found<'_>, LookupError> {
+        let find = |path: &str| {
+            let request = Request { path, ..*request };
+            Choice(self.http.find(request.host, path, |entry| entry.route.matches(&request)))
+        };
+        let sent = request.path;
+        let (Choice(entry), path) = match path::normalized(sent) {
+            Cow::Owned(normal) if self.http.tests_path(request.host) => {
+                path::in_all_readings(&normal, find).ok_or(LookupError::Ambiguous)?;
+                let choice = find(&path::canonical(&normal));
+                let may_stay = normal == sent || !path::has_dots(sent) && find(sent) == choice;
+                (choice, (!may_stay).then_some(normal))
+            }
+            _ => (find(sent), None),
+        };
+        Ok(Found { entry: entry.ok_or(LookupError::NoRoute)?, path })
+    }
+
+    /// Finds the route that takes a whole connection. On a listener for HTTPS, a route for requests
+    /// that names the host comes before a TCP route that does not, and the operator's before tags.
+    pub fn lookup_tcp(&self, connection: Connection<'_>) -> Option<&Arc<Entry>> {
+        let listener = self.settings.listener(connection.listener)?;
+        let request = Request::from(connection);
+        let takes = |entry: &Entry| {
+            listener.carries(entry.route.transport) && entry.route.matches(&request)
+        };
+        let entry = self.tcp.find(request.host, "", takes)?;
+        if listener.is_tcp {
+            return Some(entry);
+        }
+        let name = host::name(request.host).to_ascii_lowercase();
+        let https = self.usage.https_routes(&name);
+        let yields = match entry.route.origin.service() {
+            Some(_) if https.of_operator > 0 => true,
+            _ => https.all > 0 && !entry.route.condition.named_hosts().contains(&name.as_str()),
+        };
+        (!yields).then_some(entry)
+    }
+
+    /// True if a TCP route on this listener waits for the client to start with TLS.
+    pub fn has_tls_routes(&self, listener: &str) -> bool {
+        self.usage.has_tls_routes(listener)
+    }
+
+    /// True if an instance of the key's service with these tags belongs to the backend. A `filter`
+    /// is left to the catalog.
+    pub fn selects(&self, key: &BackendKey, instance_tags: &[String]) -> bool {
+        match &key.subset {
+            Subset::All => true,
+            Subset::Selected { tags, .. } => tags
+                .iter()
+                .all(|tag| instance_tags.iter().any(|present| present.eq_ignore_ascii_case(tag))),
+            Subset::Declared(_) => {
+                let known = self.services.get(&key.service).map(Arc::as_ref);
+                service::declares(known, key, instance_tags, &self.settings)
+            }
+        }
+    }
+
+    pub fn backends(&self) -> impl Iterator<Item = &BackendKey> {
+        self.usage.backends_from("")
+    }
+
+    pub fn backends_of<'a>(&'a self, service: &'a str) -> impl Iterator<Item = &'a BackendKey> {
+        self.usage.backends_from(service).take_while(move |key| key.service == service)
+    }
+
+    /// The name is in lower case, and may be a pattern such as `*.example.org`.
+    pub fn tls_host(&self, name: &str) -> Option<TlsHost> {
+        self.usage.tls_host(name)
+    }
+
+    pub fn tls_hosts(&self) -> impl Iterator<Item = TlsHost> {
+        self.usage.tls_hosts()
+    }
+
+    /// In no particular order.
+    pub fn entries(&self) -> impl Iterator<Item = &Arc<Entry>> {
+        self.groups.values().filter_map(|group| group.entry.as_ref())
+    }
+
+    /// Sorted by service. It takes time in proportion to the size of the table.
+    pub fn warnings(&self) -> Vec<Warning> {
+        let of_services = self.resolved.values().flat_map(|resolved| &resolved.warnings);
+        let of_groups = self.groups.values().flat_map(|group| group.warnings.iter());
+        let all = of_services.chain(of_groups).cloned().chain(self.names.warnings());
+        BTreeSet::from_iter(all).into_iter().collect()
+    }
+
+    /// Returns the services whose routes must be resolved again.
+    fn replace_service(&mut self, name: &str, new: Service) -> BTreeSet<String> {
+        let new = Arc::new(new);
+        let old = match new.is_gone() {
+            true => self.services.remove(name),
+            false => self.services.insert(name.to_owned(), new.clone()),
+        };
+        let old = old.unwrap_or_default();
+        if old.versions == new.versions {
+            return BTreeSet::new();
+        }
+        let mut stale = self.names.redefine(name, &old, &new);
+        stale.insert(name.to_owned());
+        stale
+    }
+
+    fn refresh(&mut self, stale: &BTreeSet<String>, mut keys: BTreeSet<Arc<MatchKey>>) -> Changes {
+        let mut changes = Changes::default();
+        for name in stale {
+            self.resolve(name, &mut keys, &mut changes.warnings);
+        }
+        for key in keys {
+            self.merge(key, &mut changes);
+        }
+        for entry in &changes.routes_removed {
+            self.index_of(entry).remove(entry);
+        }
+        for entry in &changes.routes_added {
+            self.index_of(entry).insert(entry);
+        }
+        self.usage.count(&mut changes);
+        changes
+    }
+
+    /// Adds the keys whose routes have changed, and the new warnings.
+    fn resolve(
+        &mut self,
+        name: &str,
+        keys: &mut BTreeSet<Arc<MatchKey>>,
+        warnings: &mut Vec<Warning>,
+    ) {
+        let new = Arc::new(match self.services.get(name) {
+            Some(service) => Resolved::of_service(name, service, &self.settings, &self.names),
+            None if name == OPERATOR => Resolved::of_settings(&self.settings),
+            None => Resolved::default(),
+        });
+        let old = match new.is_empty() {
+            true => self.resolved.remove(name),
+            false => self.resolved.insert(name.to_owned(), new.clone()),
+        };
+        let old = old.unwrap_or_default();
+        self.names.set_uses(name, &old.foreign_names, &new.foreign_names);
+        warnings.extend(new.warnings.difference(&old.warnings).cloned());
+        let all = BTreeMap::from_iter(
+            old.routes
+                .keys()
+                .map(|key| (key, false))
+                .chain(new.routes.keys().map(|key| (key, true))),
+        );
+        for (key, stays) in all {
+            if old.routes.get(key) != new.routes.get(key) {
+                let services = &mut self.groups.entry(key.clone()).or_default().services;
+                drop(if stays { services.insert(name.to_owned()) } else { services.remove(name) });
+                keys.insert(key.clone());
+            }
+        }
+    }
+
+    fn merge(&mut self, key: Arc<MatchKey>, changes: &mut Changes) {
+        let Some(mut group) = self.groups.remove(&key) else { return };
+        let of_service = |name: &String| self.resolved.get(name)?.routes.get(&key);
+        let routes = Vec::from_iter(group.services.iter().filter_map(of_service).flatten());
+        let Some((route, warnings)) = merge::merge(&routes) else {
+            changes.routes_removed.extend(group.entry);
+            return;
+        };
+        let new = Entry::new(RouteId(self.last_id + 1), route, &self.settings);
+        if !group.entry.as_ref().is_some_and(|old| old.is_like(&new)) {
+            self.last_id += 1;
+            let new = Arc::new(new);
+            changes.routes_added.push(new.clone());
+            changes.routes_removed.extend(group.entry.replace(new));
+        }
+        changes.warnings.extend(warnings.difference(&group.warnings).cloned());
+        group.warnings = Arc::new(warnings);
+        self.groups.insert(key, group);
+    }
+
+    fn index_of(&mut self, entry: &Entry) -> &mut Index {
+        if entry.route.transport.is_tcp() { &mut self.tcp } else { &mut self.http }
+    }
+}
+
+impl Changes {
+    /// Backends and hosts change only together with routes.
+    pub fn is_empty(&self) -> bool {
+        self.routes_added.is_empty() && self.routes_removed.is_empty() && self.warnings.is_empty()
+    }
+}
+
+/// The route for one spelling of a path. Two routes that do the same count as one.
+struct Choice<'a>(Option<&'a Arc<Entry>>);
+
+impl PartialEq for Choice<'_> {
+    fn eq(&self, other: &Self) -> bool {
+        match (self.0, other.0) {
+            (Some(one), Some(other)) => {
+                one.id == other.id || merge::does_the_same(&one.route, &other.route)
+            }
+            (one, other) => one.is_none() && other.is_none(),
+        }
+    }
+}
+
+/// No service has an empty name.
+const OPERATOR: &str = "";

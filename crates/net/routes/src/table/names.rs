@@ -1,0 +1,127 @@
+//! Traefik's names are global: a router may use a middleware or a service from the tags of another
+//! service. This keeps who defines and who uses each name, so that a change reaches only its users.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use imbl::{OrdMap, OrdSet};
+
+use super::service::Service;
+use crate::model::{Action, Condition, Effect, Origin, Part, Problem, Warning};
+
+#[derive(Clone, Default)]
+pub(super) struct Names {
+    /// For each name, by the service that defines it.
+    definitions: OrdMap<Name, OrdMap<String, Arc<Definition>>>,
+    /// The services that use a name without defining it.
+    users: OrdMap<Name, OrdSet<String>>,
+}
+
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Name {
+    Middleware(String),
+    Service(String),
+    Router { name: String, is_tcp: bool },
+}
+
+#[derive(PartialEq, Eq)]
+pub(super) enum Definition {
+    Middleware(Vec<Part>),
+    Service(Action),
+    Router(Condition),
+}
+
+/// Why a name has no definition.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Undefined {
+    Unknown,
+    Ambiguous,
+}
+
+impl Names {
+    /// The definition on which all services agree.
+    pub fn definition(&self, name: &Name) -> Result<&Arc<Definition>, Undefined> {
+        let mut all = self.definitions.get(name).ok_or(Undefined::Unknown)?.values();
+        let first = all.next().ok_or(Undefined::Unknown)?;
+        if all.all(|other| other == first) { Ok(first) } else { Err(Undefined::Ambiguous) }
+    }
+
+    /// Returns the services that use a name whose meaning has changed.
+    pub fn redefine(&mut self, service: &str, old: &Service, new: &Service) -> BTreeSet<String> {
+        let (old, mut new) = (definitions(old), definitions(new));
+        let mut affected = BTreeSet::new();
+        for name in BTreeSet::from_iter(old.keys().chain(new.keys()).cloned()) {
+            let definition = new.remove(&name);
+            if definition.as_ref() == old.get(&name) {
+                continue;
+            }
+            let users = self.users.get(&name).cloned();
+            let before = users.as_ref().map(|_| self.definition(&name).cloned());
+            let mut definers = self.definitions.remove(&name).unwrap_or_default();
+            match definition {
+                Some(definition) => definers.insert(service.to_owned(), Arc::new(definition)),
+                None => definers.remove(service),
+            };
+            if !definers.is_empty() {
+                self.definitions.insert(name.clone(), definers);
+            }
+            if before.is_some_and(|before| before != self.definition(&name).cloned()) {
+                affected.extend(users.iter().flatten().cloned());
+            }
+        }
+        affected
+    }
+
+    pub fn set_uses(&mut self, service: &str, old: &BTreeSet<Name>, new: &BTreeSet<Name>) {
+        for name in new.difference(old) {
+            self.users.entry(name.clone()).or_default().insert(service.to_owned());
+        }
+        for name in old.difference(new) {
+            let mut users = self.users.remove(name).unwrap_or_default();
+            users.remove(service);
+            if !users.is_empty() {
+                self.users.insert(name.clone(), users);
+            }
+        }
+    }
+
+    /// Traefik drops a router or a middleware that services define in different ways. Here each
+    /// service keeps its own.
+    pub fn warnings(&self) -> Vec<Warning> {
+        let mut warnings = Vec::new();
+        for (name, definers) in &self.definitions {
+            let (Name::Middleware(text) | Name::Router { name: text, .. }) = name else { continue };
+            if self.definition(name).is_err() {
+                warnings.extend(definers.keys().map(|service| Warning {
+                    service: service.clone(),
+                    subject: text.clone(),
+                    problem: Problem::AmbiguousName(text.clone()),
+                    effect: Effect::Served,
+                }));
+            }
+        }
+        warnings
+    }
+}
+
+/// The latest definition of each name.
+fn definitions(service: &Service) -> BTreeMap<Name, Definition> {
+    let mut all = BTreeMap::new();
+    for declarations in service.declarations() {
+        for (name, parts) in &declarations.middlewares {
+            let entry = all.entry(Name::Middleware(name.clone()));
+            entry.or_insert_with(|| Definition::Middleware(parts.clone()));
+        }
+        for (name, action) in &declarations.services {
+            let entry = all.entry(Name::Service(name.clone()));
+            entry.or_insert_with(|| Definition::Service(action.clone()));
+        }
+        for route in &declarations.routes {
+            if let Origin::Traefik { router, .. } = &route.origin {
+                let name = Name::Router { name: router.clone(), is_tcp: route.transport.is_tcp() };
+                all.entry(name).or_insert_with(|| Definition::Router(route.condition.clone()));
+            }
+        }
+    }
+    all
+}

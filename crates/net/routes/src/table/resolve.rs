@@ -1,0 +1,220 @@
+//! Turns what the instances of one service declare into routes: follows the names of middlewares
+//! and services, settles disagreements among the instances, and applies the operator's rules.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use super::claims;
+use super::merge::{MatchKey, add_splits, warning};
+use super::names::{Definition, Name, Names, Undefined};
+use super::service::Service;
+use crate::model::{
+    Action, Declarations, DeclaredRoute, Effect, Origin, Part, Problem, Reference, Route, Step,
+    Target, Warning,
+};
+use crate::settings::Settings;
+
+/// The routes of one service, before they meet those of others.
+#[derive(Default)]
+pub(super) struct Resolved {
+    /// For each key, those of the latest instance come first.
+    pub routes: BTreeMap<Arc<MatchKey>, Vec<Route>>,
+    pub warnings: BTreeSet<Warning>,
+    /// The names that it has looked for in other services.
+    pub foreign_names: BTreeSet<Name>,
+}
+
+struct Resolver<'a> {
+    service: &'a Service,
+    settings: &'a Settings,
+    names: &'a Names,
+    foreign_names: BTreeSet<Name>,
+    /// Of the current route.
+    parts_left: usize,
+}
+
+impl Resolved {
+    pub fn of_settings(settings: &Settings) -> Resolved {
+        let mut resolved = Resolved::default();
+        settings.routes.iter().for_each(|route| resolved.add(route.clone()));
+        resolved
+    }
+
+    pub fn of_service(name: &str, service: &Service, settings: &Settings, names: &Names) -> Self {
+        let mut resolver =
+            Resolver { service, settings, names, foreign_names: BTreeSet::new(), parts_left: 0 };
+        let mut resolved = Resolved::default();
+        let mut routes = Vec::<Route>::new();
+        // For each Traefik router, the latest version that has it, and its positions in `routes`.
+        let mut routers = BTreeMap::<(&Origin, bool), (usize, Vec<usize>)>::new();
+        for (version, declarations) in service.declarations().enumerate() {
+            resolved.warnings.extend(declarations.warnings.iter().cloned());
+            for declared in &declarations.routes {
+                let route = resolver.route(declared, declarations);
+                if matches!(route.origin, Origin::Traefik { .. }) {
+                    let router = routers.entry((&declared.origin, route.transport.is_tcp()));
+                    let (latest, positions) = router.or_insert((version, Vec::new()));
+                    if *latest != version {
+                        resolved.absorb(&mut routes, positions, &route);
+                        continue;
+                    }
+                    positions.push(routes.len());
+                }
+                routes.push(route);
+            }
+        }
+        for route in routes {
+            if resolved.routes.len() == ROUTES_PER_SERVICE_MAX {
+                let problem = Problem::TooMany { what: "routes", max: ROUTES_PER_SERVICE_MAX };
+                let (service, subject) = (name.to_owned(), String::new());
+                resolved.warnings.insert(Warning {
+                    service,
+                    subject,
+                    problem,
+                    effect: Effect::Dropped,
+                });
+                break;
+            }
+            resolved.admit(route, settings);
+        }
+        Resolved { foreign_names: resolver.foreign_names, ..resolved }
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.routes.is_empty() && self.warnings.is_empty() && self.foreign_names.is_empty()
+    }
+
+    /// The latest version of a router counts, and the instances of an older one keep serving it.
+    fn absorb(&mut self, routes: &mut [Route], positions: &[usize], older: &Route) {
+        let mut is_same = false;
+        for position in positions {
+            let Some(latest) = routes.get_mut(*position) else { continue };
+            let is_pooled = add_splits(&mut latest.action, &older.action);
+            is_same |= (is_pooled || latest.action == older.action)
+                && MatchKey::of(latest) == MatchKey::of(older)
+                && (&latest.steps, &latest.tls) == (&older.steps, &older.tls);
+        }
+        if !is_same {
+            self.warnings.insert(warning(older, Problem::Disagreement, Effect::Served));
+        }
+    }
+
+    fn admit(&mut self, mut route: Route, settings: &Settings) {
+        let mut problems = Vec::new();
+        let is_admitted = claims::admit(&mut route, settings, &mut problems);
+        let effect = if is_admitted { Effect::Served } else { Effect::Dropped };
+        self.warnings.extend(problems.into_iter().map(|problem| warning(&route, problem, effect)));
+        if !is_admitted {
+            return;
+        }
+        if let Err(problem) = claims::check_route(&route, settings) {
+            self.warnings.insert(warning(&route, problem.clone(), Effect::Closed));
+            (route.steps, route.action) = (Vec::new(), Action::Closed(problem));
+        }
+        self.add(route);
+    }
+
+    fn add(&mut self, route: Route) {
+        let routes = self.routes.entry(Arc::new(MatchKey::of(&route))).or_default();
+        if !routes.contains(&route) {
+            routes.push(route);
+        }
+    }
+}
+
+impl<'a> Resolver<'a> {
+    fn route(&mut self, declared: &'a DeclaredRoute, own: &'a Declarations) -> Route {
+        self.parts_left = PARTS_PER_ROUTE_MAX;
+        let mut steps = Vec::new();
+        let expanded = self.expand(&declared.parts, Some(own), &mut steps);
+        let action = expanded.and_then(|()| match &declared.target {
+            Target::Action(action) => Ok(action.clone()),
+            Target::Service(name) => self.action(name, own),
+        });
+        Route {
+            origin: declared.origin.clone(),
+            priority: declared.priority,
+            listeners: declared.listeners.clone(),
+            transport: declared.transport,
+            condition: declared.condition.clone(),
+            tls: declared.tls.clone(),
+            steps,
+            action: action.unwrap_or_else(Action::Closed),
+        }
+    }
+
+    /// `own` is None inside another service's chain, whose names this service must not redefine.
+    fn expand(
+        &mut self,
+        parts: &'a [Part],
+        own: Option<&'a Declarations>,
+        steps: &mut Vec<Step>,
+    ) -> Result<(), Problem> {
+        for part in parts {
+            self.parts_left = self.parts_left.checked_sub(1).ok_or_else(|| match part {
+                Part::Middleware(Reference::Catalog(name)) => Problem::EndlessChain(name.clone()),
+                _ => Problem::TooMany { what: "middlewares", max: PARTS_PER_ROUTE_MAX },
+            })?;
+            match part {
+                Part::Closed(problem) => return Err(problem.clone()),
+                Part::Step(step) => {
+                    claims::check_step(step, self.settings)?;
+                    steps.push(step.clone());
+                }
+                Part::Middleware(Reference::Operator(name)) => {
+                    let unknown = || Problem::UnknownOperatorMiddleware(name.clone());
+                    steps.extend_from_slice(
+                        self.settings.middlewares.get(name).ok_or_else(unknown)?,
+                    );
+                }
+                Part::Middleware(Reference::Catalog(name)) => {
+                    let (inner, own) = self.middleware(name, own)?;
+                    self.expand(inner, own, steps)?;
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// The parts of a middleware, and `own` if it belongs to this service.
+    fn middleware(
+        &mut self,
+        name: &str,
+        own: Option<&'a Declarations>,
+    ) -> Result<(&'a [Part], Option<&'a Declarations>), Problem> {
+        let mut versions = own.into_iter().chain(self.service.declarations());
+        let find = |version: &'a Declarations| version.middlewares.get(name);
+        if let Some(parts) = own.and_then(|_| versions.find_map(find)) {
+            return Ok((parts, own));
+        }
+        match self.foreign(Name::Middleware(name.to_owned())) {
+            Ok(Definition::Middleware(parts)) => Ok((parts, None)),
+            Err(Undefined::Ambiguous) => Err(Problem::AmbiguousName(name.to_owned())),
+            _ => Err(Problem::UnknownMiddleware(name.to_owned())),
+        }
+    }
+
+    fn action(&mut self, name: &str, own: &'a Declarations) -> Result<Action, Problem> {
+        let mut versions = [own].into_iter().chain(self.service.declarations());
+        if let Some(action) = versions.find_map(|version| version.services.get(name)) {
+            return Ok(action.clone());
+        }
+        match self.foreign(Name::Service(name.to_owned())) {
+            Ok(Definition::Service(action)) => Ok(action.clone()),
+            Err(Undefined::Ambiguous) => Err(Problem::AmbiguousName(name.to_owned())),
+            _ => Err(Problem::UnknownService(name.to_owned())),
+        }
+    }
+
+    fn foreign(&mut self, name: Name) -> Result<&'a Definition, Undefined> {
+        let definition = self.names.definition(&name).map(Arc::as_ref);
+        self.foreign_names.insert(name);
+        definition
+    }
+}
+
+/// It bounds the time that one change of the catalog can take.
+const ROUTES_PER_SERVICE_MAX: usize = 16_384;
+
+/// With those of all chains. It also ends a chain that contains itself.
+const PARTS_PER_ROUTE_MAX: usize = 64;

@@ -1,0 +1,63 @@
+//! Builds tables from settings and tags, as the agent does.
+
+mod properties;
+mod rules;
+mod scale;
+
+use std::sync::Arc;
+
+use serde_json::{Value, json};
+
+use super::{Changes, Registration, Table};
+use crate::model::{NoHeaders, Request};
+use crate::settings::Settings;
+
+/// With listeners for HTTP, HTTPS and TCP, and with routes from tags.
+fn settings(extra: Value) -> Arc<Settings> {
+    let mut block = json!({
+        "listen": ":80", "listen_https": ":443", "certificate_dir": "d", "routes_from_tags": true,
+        "listeners": [{"name": "db", "listen": ":5432", "protocol": "tcp"}],
+    });
+    block.as_object_mut().unwrap().extend(extra.as_object().unwrap().clone());
+    Arc::new(Settings::split(&block).unwrap().front_door.unwrap())
+}
+
+pub fn table(extra: Value) -> Table {
+    Table::new(settings(extra)).0
+}
+
+/// Each instance is newer than the one before it.
+pub fn register(table: &mut Table, service: &str, instances: &[&[&str]]) -> Changes {
+    let tags = Vec::from_iter(instances.iter().map(|tags| strings(tags)));
+    let instances = tags.iter().zip(1..).map(|(tags, index)| Registration { tags, index });
+    table.set_service(service, &Vec::from_iter(instances))
+}
+
+fn strings(tags: &[&str]) -> Vec<String> {
+    tags.iter().map(|tag| tag.to_string()).collect()
+}
+
+fn request<'a>(host: &'a str, path: &'a str) -> Request<'a> {
+    Request {
+        listener: "http",
+        is_tls: false,
+        method: "GET",
+        host,
+        path,
+        query: "",
+        headers: &NoHeaders,
+        client: [10, 0, 0, 1].into(),
+    }
+}
+
+/// The services that get a request, `closed`, or the error.
+fn destination(table: &Table, host: &str, path: &str) -> String {
+    match table.lookup(&request(host, path)) {
+        Ok(found) if found.entry.route.is_closed() => "closed".to_owned(),
+        Ok(found) => {
+            let services = found.entry.route.action.backends().map(|key| key.service.as_str());
+            Vec::from_iter(services).join(" ")
+        }
+        Err(error) => format!("{error:?}"),
+    }
+}

@@ -1,0 +1,224 @@
+//! Precedence, claims, conflicts and names, each by example.
+
+use serde_json::json;
+
+use super::{destination, register, request, settings, strings, table};
+use crate::model::{Action, Connection, Effect, Problem, Step};
+use crate::table::{Table, TlsHost};
+
+const ENABLE: &str = "traefik.enable=true";
+const RULE: &str = "traefik.http.routers.r.rule=Host(`a`)";
+const USES_M: &str = "traefik.http.routers.r.middlewares=m";
+
+fn has_warning(table: &Table, problem: &Problem, effect: Effect) -> bool {
+    table.warnings().iter().any(|warning| (&warning.problem, warning.effect) == (problem, effect))
+}
+
+fn steps(table: &Table) -> Vec<String> {
+    let found = table.lookup(&request("a", "/")).unwrap();
+    found.entry.route.steps.iter().map(Step::to_string).collect()
+}
+
+#[test]
+fn settings_come_first_and_each_kind_of_tag_keeps_its_order() {
+    let routes = json!([{"path": "/s", "service": "first"}, {"path": "/s/t", "service": "never"}]);
+    let mut table = table(json!({"routes": routes, "service": "last"}));
+    register(&mut table, "host", &[&["urlprefix-a.org/"]]);
+    register(&mut table, "long", &[&["urlprefix-a.org/api", "urlprefix-c.org/api"]]);
+    register(&mut table, "wild", &[&["urlprefix-*.org/"]]);
+    register(&mut table, "any", &[&["urlprefix-/api/v1"]]);
+    register(&mut table, "t", &[&[ENABLE, "traefik.http.routers.t.rule=Host(`t.org`)"]]);
+    let longer = "traefik.http.routers.u.rule=Host(`t.org`) && Path(`/u`)";
+    register(&mut table, "u", &[&[ENABLE, longer]]);
+    for (host, path, expected) in [
+        ("a.org", "/s/t", "first"),
+        ("A.org.:80", "/x", "host"),
+        ("a.org", "/api/v1", "long"),
+        ("c.org", "/x", "wild"),
+        ("b.org", "/api/v1", "wild"),
+        ("b.net", "/api/v1", "any"),
+        ("t.org", "/", "t"),
+        ("t.org", "/u", "u"),
+        ("b.net", "/", "last"),
+    ] {
+        assert_eq!(destination(&table, host, path), expected, "{host}{path}");
+    }
+}
+
+#[test]
+fn no_spelling_of_a_path_gets_past_a_closed_route() {
+    let mut table = table(json!({}));
+    register(&mut table, "site", &[&["urlprefix-a/", "urlprefix-b/"]]);
+    register(&mut table, "admin", &[&["urlprefix-a/admin auth=unknown"]]);
+    for (path, expected) in [
+        ("/x/../admin", "closed"),
+        ("/%61dmin", "closed"),
+        ("//admin", "Ambiguous"),
+        ("/x/..%2Fadmin", "Ambiguous"),
+        ("/x//y;z", "site"),
+    ] {
+        assert_eq!(destination(&table, "a", path), expected, "{path}");
+    }
+    let sent_on = |host| table.lookup(&request(host, "/x/../y")).unwrap().path;
+    assert_eq!([sent_on("a"), sent_on("b")], [Some("/y".to_owned()), None]);
+}
+
+#[test]
+fn a_service_gets_only_its_hosts_and_their_certificates() {
+    let hosts = json!({"*": ["*.org"], "shop": ["shop.org"]});
+    let mut table = table(json!({"allowed_hosts": hosts, "acme": {"accept_terms": true}}));
+    let changes =
+        register(&mut table, "web", &[&["urlprefix-a.org/", "urlprefix-a.net/", "urlprefix-/x"]]);
+    let wanted = changes.tls_hosts_set.iter().filter(|host| host.wants_acme);
+    assert_eq!(Vec::from_iter(wanted.map(|host| host.name.as_str())), ["a.org"]);
+    let rule = "traefik.http.routers.r.rule=Host(`b.org`) || Host(`shop.org`) || Path(`/t`)";
+    register(&mut table, "other", &[&[ENABLE, rule]]);
+    for (host, path, expected) in [
+        ("a.org", "/", "web"),
+        ("a.net", "/x", "NoRoute"),
+        ("c.org", "/x", "web"),
+        ("b.org", "/", "other"),
+        ("c.org", "/t", "other"),
+        ("shop.org", "/x", "NoRoute"),
+        ("shop.org", "/t", "NoRoute"),
+    ] {
+        assert_eq!(destination(&table, host, path), expected, "{host}{path}");
+    }
+    assert_eq!(table.tls_host("shop.org"), None);
+    assert!(has_warning(&table, &Problem::Confined, Effect::Served));
+}
+
+#[test]
+fn a_fabio_pool_has_the_weights_and_protections_of_its_members() {
+    let mut table = table(json!({}));
+    register(&mut table, "old", &[&["urlprefix-a/"]]);
+    register(&mut table, "new", &[&["urlprefix-a/ weight=0.1 allow=ip:10.0.0.0/8"]]);
+    assert_eq!(destination(&table, "a", "/"), "new old");
+    assert_eq!(steps(&table), ["allow only 10.0.0.0/8"]);
+    let found = table.lookup(&request("a", "/")).unwrap();
+    let Action::Forward(forward) = &found.entry.route.action else { panic!("{found:?}") };
+    for (healthy, expected) in
+        [([1, 3], 10), ([2, 3], 20), ([0, 3], 0), ([1, 0], 100), ([11, 3], 100)]
+    {
+        let picks = (0..100).map(|step| forward.pick(step * 10_000, |position| healthy[position]));
+        assert_eq!(picks.filter(|position| *position == 0).count(), expected, "{healthy:?}");
+    }
+    let key = &forward.splits[1].backend;
+    assert!(table.selects(key, &strings(&["urlprefix-a/"])));
+    assert!(table.selects(key, &strings(&["urlprefix-a/", "not yet known"])));
+    assert!(!table.selects(key, &strings(&["urlprefix-b/"])));
+}
+
+#[test]
+fn one_traefik_router_in_two_services_is_a_pool_or_a_conflict() {
+    let mut table = table(json!({}));
+    let shared = "traefik.http.services.s.loadbalancer.server.port=80";
+    register(&mut table, "blue", &[&[ENABLE, RULE, shared]]);
+    register(&mut table, "green", &[&[ENABLE, RULE, shared]]);
+    assert_eq!(destination(&table, "a", "/"), "blue green");
+    register(&mut table, "green", &[&[ENABLE, RULE]]);
+    assert_eq!(destination(&table, "a", "/"), "closed");
+    assert!(has_warning(&table, &Problem::Conflict("blue".into()), Effect::Closed));
+    register(&mut table, "green", &[]);
+    assert_eq!((destination(&table, "a", "/").as_str(), table.warnings()), ("blue", Vec::new()));
+}
+
+#[test]
+fn during_a_deployment_the_latest_tags_count_and_all_instances_serve() {
+    let mut table = table(json!({}));
+    let old = [ENABLE, RULE, "traefik.http.services.s.loadbalancer.server.port=80"];
+    let prefix = "traefik.http.middlewares.m.addprefix.prefix=/v2";
+    let new = [ENABLE, RULE, "traefik.http.services.s.loadbalancer.server.port=81", USES_M, prefix];
+    register(&mut table, "web", &[&old, &new]);
+    assert_eq!(steps(&table), ["add the prefix /v2"]);
+    assert_eq!(Vec::from_iter(table.backends_of("web").map(|key| key.port)), [Some(80), Some(81)]);
+    assert!(has_warning(&table, &Problem::Disagreement, Effect::Served));
+    register(&mut table, "web", &[&new, &old]);
+    assert!(steps(&table).is_empty());
+}
+
+#[test]
+fn a_route_follows_a_middleware_of_another_service() {
+    let mut table = table(json!({}));
+    register(&mut table, "web", &[&[ENABLE, RULE, USES_M]]);
+    assert_eq!(destination(&table, "a", "/"), "closed");
+    register(&mut table, "one", &[&[ENABLE, "traefik.http.middlewares.m.addprefix.prefix=/1"]]);
+    assert_eq!(steps(&table), ["add the prefix /1"]);
+    register(&mut table, "two", &[&[ENABLE, "traefik.http.middlewares.m.addprefix.prefix=/2"]]);
+    assert!(has_warning(&table, &Problem::AmbiguousName("m".into()), Effect::Closed));
+    register(&mut table, "one", &[]);
+    assert_eq!(steps(&table), ["add the prefix /2"]);
+    register(&mut table, "two", &[&[ENABLE, "traefik.http.middlewares.m.chain.middlewares=m"]]);
+    assert!(has_warning(&table, &Problem::EndlessChain("m".into()), Effect::Closed));
+}
+
+#[test]
+fn tags_need_the_operator_for_files_servers_and_listeners() {
+    let allowing = json!({
+        "allowed_user_files": ["/users"], "allowed_auth_urls": ["http://sso"], "mesh_service": "edge",
+        "middlewares": {"office": {"allow": ["10.0.0.0/8"]}},
+        "listeners": [{"name": "inner", "listen": ":81"}],
+    });
+    for tags in [
+        [USES_M, "traefik.http.middlewares.m.basicauth.usersfile=/users"],
+        [USES_M, "traefik.http.middlewares.m.forwardauth.address=http://sso/check"],
+        ["", "traefik.http.routers.r.middlewares=office@file"],
+        ["", "traefik.http.routers.r.entrypoints=inner"],
+        ["", "traefik.consulcatalog.connect=true"],
+    ] {
+        let mut table = table(json!({}));
+        register(&mut table, "web", &[&[ENABLE, RULE, tags[0], tags[1]]]);
+        assert_eq!(destination(&table, "a", "/"), "closed", "{tags:?}");
+        table.set_settings(settings(allowing.clone()));
+        assert!(table.entries().all(|entry| !entry.route.is_closed()), "{tags:?}");
+    }
+}
+
+#[test]
+fn a_tcp_route_takes_only_its_listener_and_no_named_https_host() {
+    let mut table = table(json!({"routes": [{"host": "own.org", "service": "own"}]}));
+    register(&mut table, "web", &[&["urlprefix-web.org/"]]);
+    register(&mut table, "db", &[&["urlprefix-:5432 proto=tcp", "urlprefix-:1 proto=tcp"]]);
+    assert!(!table.has_tls_routes("db"));
+    for (service, name) in [("all", "*"), ("named", "own.org")] {
+        let rule = format!("traefik.tcp.routers.{service}.rule=HostSNI(`{name}`)");
+        let passthrough = format!("traefik.tcp.routers.{service}.tls.passthrough=true");
+        register(&mut table, service, &[&[ENABLE, &rule, &passthrough]]);
+    }
+    assert!(table.has_tls_routes("db"));
+    for (listener, server_name, expected) in [
+        ("db", None, Some("db")),
+        ("db", Some("own.org"), Some("named")),
+        ("http", None, None),
+        ("https", Some("other.org"), Some("all")),
+        ("https", Some("Web.org"), None),
+        ("https", Some("own.org"), None),
+    ] {
+        let found = table.lookup_tcp(Connection { listener, server_name, client: [1; 4].into() });
+        assert_eq!(
+            found.and_then(|entry| entry.route.origin.service()),
+            expected,
+            "{server_name:?}"
+        );
+    }
+}
+
+#[test]
+fn a_change_reports_only_what_differs_and_leaves_clones_alone() {
+    let mut table = table(json!({}));
+    let first = register(&mut table, "web", &[&["urlprefix-a.org/", "urlprefix-b.org/"]]);
+    first.routes_added.iter().for_each(|entry| entry.attach(7_u8));
+    let tags = ["urlprefix-a.org/", "urlprefix-b.org/", "other"];
+    assert!(register(&mut table, "web", &[&tags, &tags[..2]]).is_empty());
+    assert!(table.set_settings(settings(json!({"request_id": true}))).is_empty());
+    let before = table.clone();
+    let changes = register(&mut table, "web", &[&["urlprefix-a.org/", "urlprefix-c.org/"]]);
+    let host = TlsHost { name: "c.org".into(), wants_acme: false, asks_client_certificate: false };
+    assert_eq!(
+        (changes.tls_hosts_set, changes.tls_hosts_removed),
+        (vec![host], strings(&["b.org"]))
+    );
+    assert_eq!((changes.routes_added.len(), changes.routes_removed.len()), (1, 1));
+    assert_eq!(table.lookup(&request("a.org", "/")).unwrap().entry.attached(), Some(&7_u8));
+    assert_eq!([&before, &table].map(|table| destination(table, "b.org", "/")), ["web", "NoRoute"]);
+}

@@ -1,0 +1,120 @@
+//! Counts the routes that use each backend, TLS host and listener, to report when one appears or
+//! is no longer needed.
+
+use std::collections::BTreeMap;
+
+use imbl::OrdMap;
+
+use super::{Changes, Entry, TlsHost};
+use crate::model::{BackendKey, Step, Transport};
+
+#[derive(Clone, Default)]
+pub(super) struct Usage {
+    backends: OrdMap<BackendKey, isize>,
+    hosts: OrdMap<String, HostUsage>,
+    /// The TCP routes for TLS, by listener. Those for all listeners have an empty name.
+    tls_routes: OrdMap<String, isize>,
+}
+
+/// Numbers of routes.
+#[derive(Clone, Copy, Default)]
+struct HostUsage {
+    all: isize,
+    with_acme: isize,
+    with_client_certificate: isize,
+    https: HttpsRoutes,
+}
+
+/// The numbers of routes for requests that name a host.
+#[derive(Clone, Copy, Default)]
+pub(super) struct HttpsRoutes {
+    pub all: isize,
+    pub of_operator: isize,
+}
+
+impl Usage {
+    /// Counts the routes of a change, and fills in its backends and hosts.
+    pub fn count(&mut self, changes: &mut Changes) {
+        let added = changes.routes_added.iter().map(|entry| (entry, 1));
+        let removed = changes.routes_removed.iter().map(|entry| (entry, -1));
+        let mut hosts_before = BTreeMap::new();
+        // Additions come first, so that what stays in use never drops to zero.
+        for (entry, step) in added.chain(removed) {
+            let route = &entry.route;
+            for key in route.action.backends().chain(route.steps.iter().filter_map(Step::backend)) {
+                match add(&mut self.backends, key, step) {
+                    0 => changes.backends_removed.push(key.clone()),
+                    1 if step > 0 => changes.backends_added.push(key.clone()),
+                    _ => {}
+                }
+            }
+            for host in &entry.tls_hosts {
+                hosts_before.entry(&host.name).or_insert_with(|| self.tls_host(&host.name));
+                self.count_host(entry, host, step);
+            }
+            if matches!(route.transport, Transport::TlsTerminated | Transport::TlsPassthrough) {
+                let everywhere = route.listeners.is_empty().then(String::new);
+                for listener in route.listeners.iter().chain(&everywhere) {
+                    add(&mut self.tls_routes, listener, step);
+                }
+            }
+        }
+        for (name, before) in hosts_before {
+            match self.tls_host(name) {
+                now if now == before => {}
+                Some(host) => changes.tls_hosts_set.push(host),
+                None => changes.tls_hosts_removed.push(name.clone()),
+            }
+        }
+    }
+
+    /// Those of this service and of all after it.
+    pub fn backends_from(&self, service: &str) -> impl Iterator<Item = &BackendKey> {
+        self.backends.range(BackendKey::of(service)..).map(|(key, _)| key)
+    }
+
+    pub fn tls_host(&self, name: &str) -> Option<TlsHost> {
+        self.hosts.get(name).map(|usage| TlsHost {
+            name: name.to_owned(),
+            wants_acme: usage.with_acme > 0,
+            asks_client_certificate: usage.with_client_certificate > 0,
+        })
+    }
+
+    pub fn tls_hosts(&self) -> impl Iterator<Item = TlsHost> {
+        self.hosts.keys().filter_map(|name| self.tls_host(name))
+    }
+
+    pub fn https_routes(&self, name: &str) -> HttpsRoutes {
+        self.hosts.get(name).map(|usage| usage.https).unwrap_or_default()
+    }
+
+    pub fn has_tls_routes(&self, listener: &str) -> bool {
+        self.tls_routes.contains_key(listener) || self.tls_routes.contains_key("")
+    }
+
+    fn count_host(&mut self, entry: &Entry, host: &TlsHost, step: isize) {
+        let is_https = !entry.route.transport.is_tcp();
+        let is_of_operator = entry.route.origin.service().is_none();
+        let usage = self.hosts.entry(host.name.clone()).or_default();
+        usage.all += step;
+        usage.with_acme += step * isize::from(host.wants_acme);
+        usage.with_client_certificate += step * isize::from(host.asks_client_certificate);
+        usage.https.all += step * isize::from(is_https);
+        usage.https.of_operator += step * isize::from(is_https && is_of_operator);
+        if usage.all == 0 {
+            self.hosts.remove(&host.name);
+        }
+    }
+}
+
+/// Returns the new count.
+fn add<K: Ord + Clone>(counts: &mut OrdMap<K, isize>, key: &K, step: isize) -> isize {
+    let count = counts.get(key).copied().unwrap_or(0) + step;
+    if count == 0 {
+        counts.remove(key);
+    } else {
+        counts.insert(key.clone(), count);
+    }
+    count
+}
