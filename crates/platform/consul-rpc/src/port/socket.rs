@@ -20,12 +20,15 @@ const QUEUED_BYTES_MAX: usize = 256 << 10;
 const WRITE_BYTES_MAX: usize = 64 << 10;
 /// The size of each buffer of an idle connection.
 const IDLE_BYTES_MAX: usize = 2 << 10;
+/// The first bytes of a ping: the version, its type, and the flag SYN.
+const PING_START: [u8; 4] = [0, 2, 0, 1];
 
 pub(super) struct Socket {
     stream: BufReader<Stream>,
     unsent: Vec<u8>,
     /// True from a write until the next complete flush.
     needs_flush: bool,
+    is_first_frame: bool,
     /// A stream takes one permit for each byte that it queues. They return in `poll_write`.
     pub send_credit: Arc<Semaphore>,
     /// Set whenever bytes arrive.
@@ -38,6 +41,7 @@ impl Socket {
             stream: BufReader::with_capacity(IDLE_BYTES_MAX, stream),
             unsent: Vec::new(),
             needs_flush: false,
+            is_first_frame: true,
             send_credit: Arc::new(Semaphore::new(QUEUED_BYTES_MAX)),
             has_received: Arc::default(),
         }
@@ -80,6 +84,11 @@ impl futures_util::AsyncWrite for Socket {
         context: &mut Context<'_>,
         bytes: &[u8],
     ) -> Poll<io::Result<usize>> {
+        // yamux begins with a ping, and adds one to most calls of a quiet agent, in order to size
+        // windows that never grow here. No setting stops that, but it waits for the first answer.
+        if std::mem::take(&mut self.is_first_frame) && bytes.starts_with(&PING_START) {
+            return Poll::Ready(Ok(bytes.len()));
+        }
         if self.unsent.len() >= WRITE_BYTES_MAX {
             ready!(self.poll_send(context))?;
         }
@@ -98,5 +107,30 @@ impl futures_util::AsyncWrite for Socket {
     fn poll_close(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         ready!(self.poll_send(context))?;
         Pin::new(&mut self.stream).poll_shutdown(context)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::future::poll_fn;
+
+    use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+    use tokio::net::{TcpListener, TcpStream};
+
+    use super::*;
+
+    #[tokio::test]
+    async fn the_server_answers_pings_and_sends_none() {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let mut agent = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
+        let socket = Socket::new(Stream::Plain(listener.accept().await.unwrap().0));
+        let mut session = yamux::Connection::new(socket, Default::default(), yamux::Mode::Server);
+        agent.write_all(&[0, 2, 0, 1, 0, 0, 0, 0, 0, 0, 0, 7]).await.unwrap();
+        let mut first_frame = [0; 12];
+        tokio::select! {
+            read = agent.read_exact(&mut first_frame) => read.map(drop).unwrap(),
+            ended = poll_fn(|context| session.poll_next_inbound(context)) => panic!("{ended:?}"),
+        }
+        assert_eq!(first_frame, [0, 2, 0, 2, 0, 0, 0, 0, 0, 0, 0, 7]);
     }
 }
