@@ -120,6 +120,7 @@ async fn follow_pool(
 ) -> Result<(), Stopped> {
     let (mut members, mut knows_pool) = (gossip.watch(), gossip.knows_pool());
     let (mut is_offered, mut has_exchanged, mut attempts) = (false, false, 0);
+    let mut last_duty = Duty::default();
     let mut stepping_back = has_tag(pool, SERVES_CONSUL).then(|| SteppingBack::new(pool));
     loop {
         let began = Instant::now();
@@ -130,21 +131,24 @@ async fn follow_pool(
             let members = members.borrow_and_update();
             (Census::of(&members, datacenter), OtherServers::of(&members, datacenter, &pool.name))
         };
-        candidate.serves_consul_agents &=
-            candidate.mode.is_some() || !has_tag(pool, ASKS_FOR_STANDBY);
+        let asks_for_standby = candidate.mode.is_none() && has_tag(pool, ASKS_FOR_STANDBY);
+        candidate.serves_consul_agents &= !asks_for_standby;
         let rest = began.elapsed() * REST_FACTOR;
         let duty = Duty { mode: candidate.mode, rivals: census.rivals };
-        if pool.duty.send_if_modified(|known| std::mem::replace(known, duty) != duty) {
+        if duty != last_duty {
             log_duty(duty, &census);
+            last_duty = duty;
         }
         server.set_rivals(duty.rivals);
+        // Agents may know this address from an earlier server, and must not read an empty state.
+        let is_undecided = others.is_undecided(candidate.mode);
+        let answers = duty.answers_consul_agents() && !asks_for_standby && !is_undecided;
+        publish(&pool.answers_consul_agents, answers);
         let is_settled = duty.has_replaced_consul() && sees_all_peers(pool, server, datacenter);
-        pool.is_settled
-            .send_if_modified(|known| std::mem::replace(known, is_settled) != is_settled);
+        publish(&pool.is_settled, is_settled);
         // Until its tags name its cluster, it cannot tell its own servers from others.
         let awaits_tag = candidate.is_current && !is_offered && !names_cluster(pool);
-        let is_free =
-            others.winner.is_none() && !others.is_undecided(candidate.mode) && !awaits_tag;
+        let is_free = others.winner.is_none() && !is_undecided && !awaits_tag;
         let offers = is_free && candidate.offers_itself(&census);
         // A cluster with a mode has met Consul's servers. Any other may be joining them just now.
         let is_sure = has_exchanged || (candidate.mode.is_some() && is_complete);
@@ -176,6 +180,11 @@ async fn follow_pool(
             Ok(()) = candidates.changed() => {}
         }
     }
+}
+
+/// Wakes the receivers only if the value changes.
+fn publish(sender: &watch::Sender<bool>, value: bool) {
+    sender.send_if_modified(|known| std::mem::replace(known, value) != value);
 }
 
 /// Tells the first leader of a new cluster that other servers are at work in the pool. It may start

@@ -160,14 +160,14 @@ async fn wait(
     context: &mut Context,
     arguments: &Bytes,
 ) -> Result<Reply, RpcError> {
-    let mut duty = context.home.membership.lan.duty();
+    let mut answers = context.home.membership.lan.answers_consul_agents();
     tokio::select! {
         biased;
         result = run(method, context, arguments) => match result {
             Err(RpcError::NoLeader { .. }) if context.home.cluster.is_superseded() => {}
             result => return result,
         },
-        true = async { duty.wait_for(|duty| !duty.answers_consul_agents()).await.is_ok() } => {}
+        true = async { answers.wait_for(|answers| !answers).await.is_ok() } => {}
     }
     // An agent does not repeat a call that has waited long, so an error would reach its client.
     // It gets the answer that it already has, and its next call goes to another server.
@@ -182,8 +182,8 @@ async fn wait(
 /// # Errors
 /// If it still does not serve them, or is stopping.
 pub(crate) async fn await_duty(home: &Api) -> Result<(), RpcError> {
-    let mut duty = home.membership.lan.duty();
-    let serves = async { duty.wait_for(|duty| duty.answers_consul_agents()).await.is_ok() };
+    let mut answers = home.membership.lan.answers_consul_agents();
+    let serves = async { answers.wait_for(|answers| *answers).await.is_ok() };
     if home.lifecycle.ending.is_cancelled() || timeout(HOLD_TIME_MAX, serves).await != Ok(true) {
         return Err(NO_LEADER);
     }

@@ -27,7 +27,6 @@ use tribune_gossip_driver::known_agents::LAN;
 use tribune_gossip_driver::{Gossip, GossipSockets, PoolHandle, Stopped, known_agents};
 use tribune_replica::agents::server_address;
 use tribune_replica::clusters::ClusterTag;
-use tribune_replica::consul_members::Duty;
 use tribune_replica::disk_health::{DISK, DiskHealth};
 use tribune_replica::{agents, clusters};
 use tribune_server::Identity;
@@ -63,7 +62,7 @@ pub struct LanPool {
     pub(crate) has_answer: watch::Sender<bool>,
     /// The names of the agents that have answered.
     found: broadcast::Sender<NodeName>,
-    pub(crate) duty: watch::Sender<Duty>,
+    pub(crate) answers_consul_agents: watch::Sender<bool>,
     /// True while this server has replaced Consul's, and sees all other servers of its cluster.
     pub(crate) is_settled: watch::Sender<bool>,
     pub refused: refused_agents::RefusedAgents,
@@ -105,6 +104,7 @@ impl LanPool {
         if config.join.label.is_empty() && sockets.is_some() {
             consul_agents::hide(&mut own_tags, config);
         }
+        let asks_for_standby = own_tags.contains_key(agents::ASKS_FOR_STANDBY);
         let tags = Tags::new(&own_tags)?;
         let (gossip, members) = if let Some((bind, sockets)) = sockets {
             let (keyring, key_file) = keyring(config, "lan")?;
@@ -141,7 +141,7 @@ impl LanPool {
             event_time: AtomicU64::new(EVENT_TIME_FIRST),
             has_answer: watch::Sender::default(),
             found: broadcast::Sender::new(FOUND_WAITING_MAX),
-            duty: watch::Sender::default(),
+            answers_consul_agents: watch::Sender::new(!asks_for_standby),
             is_settled: watch::Sender::default(),
         })
     }
@@ -289,9 +289,9 @@ impl LanPool {
         }
     }
 
-    /// What the cluster of this server does for Consul's agents, and each change of it.
-    pub fn duty(&self) -> watch::Receiver<Duty> {
-        self.duty.subscribe()
+    /// Whether this server may answer the calls of Consul's agents, and each change of that.
+    pub fn answers_consul_agents(&self) -> watch::Receiver<bool> {
+        self.answers_consul_agents.subscribe()
     }
 
     /// Why this agent finds no server, if Consul's are the only other ones.

@@ -1,9 +1,11 @@
 //! A cluster in standby, in a pool that Consul's agents could join.
 
+use std::net::TcpStream;
 use std::process::Stdio;
 use std::slice::from_ref;
 
-use serde_json::Value;
+use serde_json::{Value, json};
+use tribune_testkit::consul_agent::ConsulAgent;
 use tribune_testkit::{Agent, AgentCommand, wait_until_equal};
 
 use super::client_agents::resolve;
@@ -53,6 +55,24 @@ fn start_in_standby_holds_a_new_cluster_back_only_until_it_is_told_to_serve() {
     first.put(&format!("{MODE}?force"), r#"{"Mode":"serving"}"#).expect("a change");
     stop(first);
     stop(start(&command));
+}
+
+#[test]
+fn with_start_in_standby_a_server_answers_no_consul_agent_before_it_has_a_mode() {
+    for starts_in_standby in [false, true] {
+        let dir = temp_dir();
+        // Its peers never start, so no leader can set a mode.
+        let command = AgentCommand::cluster(&program_path(), dir.path(), 3).remove(0);
+        let config = format!("serve_consul_agents = true start_in_standby = {starts_in_standby}");
+        let command = command.config(&config);
+        let _server = command.spawn().expect("the server starts");
+        let is_open = || Ok(TcpStream::connect(command.rpc()).is_ok());
+        wait_until_equal("its port", &true, is_open).expect("in time");
+        let socket = TcpStream::connect(command.rpc()).expect("a connection");
+        let mut agent = ConsulAgent::new(socket).expect("a session");
+        let error = agent.call("Status.Ping", &json!({})).expect("a reply").err();
+        assert_eq!(error.as_deref(), starts_in_standby.then_some("No cluster leader"));
+    }
 }
 
 #[test]
