@@ -11,7 +11,8 @@ use crate::report::{ProblemKind, Severity};
 use crate::viewer::Viewer;
 
 const STREAMS: &str = "its blocking and cached reads of a service's health fail";
-const UNCERTIFIED: &str = "a server has refused its certificate, or refused to sign a new one";
+const UNCERTIFIED: &str =
+    "in the last two minutes, a server has refused its certificate, or refused to sign a new one";
 
 pub(crate) fn find(facts: &Facts, viewer: Viewer<'_>) -> Vec<Finding> {
     let (consul, mode) = (&facts.consul, facts.view.mode());
@@ -35,7 +36,9 @@ pub(crate) fn find(facts: &Facts, viewer: Viewer<'_>) -> Vec<Finding> {
 fn standby(consul: &ConsulFacts, viewer: Viewer<'_>) -> Finding {
     if consul.living_servers.is_empty() {
         return Finding::critical(ProblemKind::Standby, "").because(
-            "a move from Consul or back has begun, and the gossip pool has no living Consul server",
+            "the gossip pool has no living Consul server, so either a move has begun, or the \
+             servers have started empty with start_in_standby: in that case, restore a backup and \
+             run `tribune operator mode -set=serving`",
         );
     }
     naming_servers(Finding::warning(ProblemKind::Standby, ""), consul, viewer, "")

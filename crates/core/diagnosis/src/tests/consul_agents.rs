@@ -15,7 +15,8 @@ fn a_standby_is_critical_once_no_cluster_serves() {
     let for_others = world.diagnose_with(&[]).problems;
     assert_eq!(for_others[0].cause, "the gossip pool has living servers of Consul");
     world.consul.living_servers.clear();
-    world.expect(&["critical: This cluster is in standby, and accepts no writes."]);
+    let problem = world.expect(&["critical: This cluster is in standby, and accepts no writes."]);
+    assert!(problem.cause.ends_with("`tribune operator mode -set=serving`"), "{}", problem.cause);
 }
 
 #[test]
