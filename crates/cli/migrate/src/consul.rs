@@ -98,6 +98,12 @@ impl Member {
         self.tags.get("build").is_some_and(|build| build.ends_with(":tribune"))
     }
 
+    /// In the same list: the id of the cluster, if this is a server with `serve_consul_agents`.
+    pub fn cluster_for_consul_agents(&self) -> Option<&str> {
+        let tag = self.tags.get("tribune_serves").and(self.tags.get("cluster"))?;
+        tag.split(' ').next().filter(|id| *id != "none")
+    }
+
     /// True if agents take it for a server.
     pub fn is_server(&self) -> bool {
         self.tags.get("role").is_some_and(|role| role == "consul")

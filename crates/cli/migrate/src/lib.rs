@@ -14,6 +14,8 @@ pub mod run;
 mod servers;
 pub mod status;
 mod target;
+#[cfg(test)]
+mod testing;
 
 use std::fmt::Display;
 use std::time::Duration;

@@ -5,8 +5,9 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use tokio::time::sleep;
+use tribune_api::operator::RaftConfiguration;
 use tribune_api::operator::backup::RestoreReport;
-use tribune_api::operator::mode::{Mode, ModeChange, ModeReport, PATH};
+use tribune_api::operator::mode::{Mode, ModeChange, ModeReport, ModeServer, PATH};
 use tribune_cli_base::{Console, Failure, Flag, Parsed};
 use tribune_client::{Client, Error, raw};
 
@@ -26,11 +27,12 @@ pub(crate) struct Tribune {
     pub client: Client,
     /// How long a call is repeated during an election or a restart. Every call can be repeated.
     retry_time_max: Duration,
+    offer_time_max: Duration,
 }
 
 impl Tribune {
     pub fn new(client: Client) -> Tribune {
-        Tribune { client, retry_time_max: Duration::ZERO }
+        Tribune { client, retry_time_max: Duration::ZERO, offer_time_max: OFFER_TIME_MAX }
     }
 
     /// For the steps of a move: giving up would leave the datacenter without servers.
@@ -42,7 +44,9 @@ impl Tribune {
         let address = flags.given("tribune-addr").ok_or_else(|| {
             Failure::with_usage("-tribune-addr is missing: name one of Tribune's servers")
         })?;
-        Ok(Tribune::new(console.client(&flags.with("http-addr", address))?))
+        let offer_time_max = crate::timeout(flags, false)?.min(OFFER_TIME_MAX);
+        let client = console.client(&flags.with("http-addr", address))?;
+        Ok(Tribune { offer_time_max, ..Tribune::new(client) })
     }
 
     pub async fn report(&self) -> Result<ModeReport, Failure> {
@@ -91,11 +95,12 @@ impl Tribune {
     pub async fn await_offer(&self) -> Result<(), Failure> {
         let began = Instant::now();
         loop {
-            let report = self.report().await?;
-            if report.consul_clients == 0 || is_offered(&report) {
+            let mut report = self.report().await?;
+            self.take_foreign_servers(&mut report).await?;
+            if !has_unserved_agents(&report) {
                 return Ok(());
             }
-            if began.elapsed() > OFFER_TIME_MAX {
+            if began.elapsed() > self.offer_time_max {
                 return Err(Failure::text(
                     "Tribune has the data, but none of its servers offers itself to Consul's \
                      agents, so their requests fail. `tribune status` says why",
@@ -103,6 +108,37 @@ impl Tribune {
             }
             sleep(RETRY_INTERVAL).await;
         }
+    }
+
+    /// Fails if another Tribune cluster could get Consul's agents instead of this one. A server
+    /// that has only failed keeps its cluster's claim to them.
+    pub async fn refuse_other_clusters(&self) -> Result<(), Failure> {
+        let mut others = self.take_foreign_servers(&mut self.report().await?).await?;
+        others.retain(|server| server.serves_consul_agents);
+        if others.is_empty() {
+            return Ok(());
+        }
+        Err(Failure::text(format!(
+            "These servers in the gossip pool have serve_consul_agents, but are not part of the \
+             cluster at {}: {}. Stop them, and remove them with `tribune force-leave`",
+            consul::address(&self.client),
+            listed(others.iter().map(|server| &server.name))
+        )))
+    }
+
+    /// A report lists all of Tribune's servers in the pool. This removes those outside the Raft of
+    /// this cluster, and returns them.
+    async fn take_foreign_servers(
+        &self,
+        report: &mut ModeReport,
+    ) -> Result<Vec<ModeServer>, Failure> {
+        const PATH: &str = "/v1/operator/raft/configuration?stale";
+        let raft = self.retry(may_pass, async || consul::get(&self.client, PATH).await).await;
+        let raft: RaftConfiguration = raft.map_err(failed("Cannot list Tribune's servers"))?;
+        let is_foreign = |server: &mut ModeServer| {
+            !raft.servers.iter().any(|own| own.node.eq_ignore_ascii_case(&server.name))
+        };
+        Ok(report.servers.extract_if(.., is_foreign).collect())
     }
 
     /// What a restore would do.
@@ -153,6 +189,10 @@ pub(crate) fn is_offered(report: &ModeReport) -> bool {
     report.servers.iter().any(|server| server.alive && server.offered)
 }
 
+fn has_unserved_agents(report: &ModeReport) -> bool {
+    report.consul_clients > 0 && !is_offered(report)
+}
+
 fn may_pass(error: &Error) -> bool {
     error.status().is_none_or(|status| status == 429 || status >= 500)
 }
@@ -200,5 +240,19 @@ mod tests {
     fn a_call_outlasts_an_election_but_not_a_refusal() {
         assert!(can_report(&[500, 500, 200]));
         assert!(!can_report(&[409, 200]));
+    }
+
+    #[test]
+    fn consul_agents_are_served_only_if_a_living_server_offers_itself() {
+        let server = |alive, offered| ModeServer { alive, offered, ..ModeServer::default() };
+        for (consul_clients, servers, expected) in [
+            (1, vec![server(true, false), server(true, true)], false),
+            (1, vec![server(true, false)], true),
+            (1, vec![server(true, false), server(false, true)], true),
+            (0, vec![server(true, false)], false),
+        ] {
+            let report = ModeReport { consul_clients, servers, ..ModeReport::default() };
+            assert_eq!(has_unserved_agents(&report), expected, "{report:?}");
+        }
     }
 }

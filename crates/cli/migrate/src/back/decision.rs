@@ -60,7 +60,10 @@ pub(super) enum Halt {
          Stop them at once, with -undo"
     )]
     JoinedEarly,
-    #[error("Tribune is in standby for another reason, so its data may be out of date")]
+    #[error(
+        "Tribune is in standby, and not for a way back from this directory. To begin or continue a \
+         move, use `migrate run`. To give up an unfinished one, use `migrate run -undo`"
+    )]
     NotServing,
 }
 
@@ -81,6 +84,11 @@ pub(super) fn next(facts: Facts, progress: Progress) -> Step {
         return Step::Copy;
     }
     if facts.mode == Mode::Withdrawn { Step::Join } else { Step::Withdraw }
+}
+
+/// False once the gap has ended. A later run cannot tell how long it was.
+pub(super) fn is_before_join(facts: Facts, progress: Progress) -> bool {
+    facts.is_apart && progress != Progress::Joined
 }
 
 /// A server without a leader may have missed the withdrawal, and Consul may have newer data.
@@ -144,6 +152,18 @@ mod tests {
                 ['a', 'r', 'i'].map(|letter| letters.contains(letter));
             let facts = Facts { mode, is_apart, is_rehearsed, is_copy_intact };
             assert_eq!(next(facts, progress), step, "{facts:?} {progress:?}");
+        }
+    }
+
+    #[test]
+    fn only_the_first_join_ends_the_gap() {
+        for (is_apart, progress, expected) in [
+            (true, Progress::Copied, true),
+            (false, Progress::Copied, false),
+            (true, Progress::Joined, false),
+        ] {
+            let facts = Facts { is_apart, ..Facts::default() };
+            assert_eq!(is_before_join(facts, progress), expected, "{facts:?} {progress:?}");
         }
     }
 

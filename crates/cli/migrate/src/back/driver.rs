@@ -69,12 +69,19 @@ pub(super) async fn run(
     let report = super::report(&tribune, journal.progress).await?;
     if report.mode == Mode::Serving {
         super::refuse_tribune_clients(&report)?;
+        tribune.refuse_other_clusters().await?;
     }
     let time_max = crate::timeout(flags, false)?;
     let tribune = tribune.with_retries(time_max);
     if journal.progress == Progress::Undoing {
         journal.progress = Progress::Copied;
         directory.store(JOURNAL, &journal)?;
+    }
+    if report.mode != Mode::Serving
+        && journal.progress != Progress::Joined
+        && let Some(warning) = fresh::warning_of_absent(&journal.servers).await
+    {
+        console.error(&warning);
     }
     let version = check(&directory, &mut journal, &tribune, &consul, &report, time_max).await;
     let version = version.map_err(|failure| match report.mode {
@@ -154,10 +161,11 @@ fn incomplete(failure: Failure, progress: Progress) -> Failure {
 
 impl Driver {
     async fn step_until_done(&mut self, console: &mut Console) -> Result<(), Failure> {
-        let mut first_join = None;
+        let (mut first_join, mut has_seen_gap) = (None, false);
         loop {
             let facts = self.observe().await?;
             let step = decision::next(facts, self.journal.progress);
+            has_seen_gap |= decision::is_before_join(facts, self.journal.progress);
             if !facts.is_apart && matches!(step, Step::Withdraw | Step::Join) {
                 self.record_join()?;
             }
@@ -182,7 +190,12 @@ impl Driver {
                     });
                     if let Some(joined_ms) = self.join().await {
                         self.record_join()?;
-                        return self.finish(console, joined_ms).await;
+                        if has_seen_gap {
+                            let gap =
+                                since(self.journal.paused_ms).saturating_sub(since(joined_ms));
+                            console.line(&format!("The gap was {}.", seconds(gap)));
+                        }
+                        return self.finish(console).await;
                     }
                     if began.elapsed() > self.time_max {
                         let why = "Consul's servers cannot join any agent. See their log";
@@ -311,9 +324,7 @@ impl Driver {
         join_all(joins).await.into_iter().flatten().max()
     }
 
-    async fn finish(&mut self, console: &mut Console, joined_ms: u64) -> Result<(), Failure> {
-        let gap = since(self.journal.paused_ms).saturating_sub(since(joined_ms));
-        console.line(&format!("The gap was {}.", seconds(gap)));
+    async fn finish(&mut self, console: &mut Console) -> Result<(), Failure> {
         console.line("Cleaning up");
         // Repeating the request waits until Tribune's servers no longer offer themselves.
         if target::is_offered(&self.tribune.report().await?) {

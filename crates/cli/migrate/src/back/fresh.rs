@@ -53,6 +53,19 @@ pub(super) async fn find(
     Ok(found)
 }
 
+/// For a run that continues in the gap, where the wait for a healthy cluster is an outage.
+pub(super) async fn warning_of_absent(new_servers: &Servers) -> Option<String> {
+    let mut probed = servers::probe(new_servers, &[]).await;
+    probed.retain(|_, liveness| *liveness != Liveness::Running);
+    (!probed.is_empty()).then(|| {
+        format!(
+            "Warning: these Consul servers do not run: {}. Writes may fail until they do. Start \
+             them, or stop this command and run it with -undo",
+            listed(probed.keys())
+        )
+    })
+}
+
 /// Waits until the cluster is healthy, and accepts the operator's token.
 pub(super) async fn await_ready(
     consul: &Client,
@@ -141,6 +154,12 @@ pub(super) async fn adopt(
 ) -> Result<ConsulVersion, Failure> {
     let raft: RaftConfiguration = consul::read(consul, "/v1/operator/raft/configuration").await?;
     if !raft.servers.iter().any(|server| journal.server_ids.contains(&server.id)) {
+        if journal.progress.may_be_in_pool() {
+            return Err(Failure::text(
+                "These are not the Consul servers that got Tribune's data. If those are lost, \
+                 return to Tribune with -undo -force, and begin again with -prepare",
+            ));
+        }
         let info: AgentInfo = consul::read(consul, "/v1/agent/self").await?;
         let (theirs, ours) = (&info.config.datacenter, &tribune.config.datacenter);
         if theirs != ours {

@@ -8,6 +8,8 @@ mod decision;
 mod driver;
 mod fresh;
 mod reach;
+#[cfg(test)]
+mod tests;
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
@@ -132,8 +134,12 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
             }
             None if report.mode == Mode::Serving && flags.bool("undo") => {
                 tribune.believable_report(|report| report.has_leader).await?;
+                tribune.await_offer().await?;
                 console.line("Tribune's servers serve the datacenter. There is nothing to undo.");
                 Ok(())
+            }
+            None if report.mode != Mode::Serving => {
+                Err(Failure::text(Halt::NotServing.to_string()))
             }
             None => Err(Failure::text(
                 "No way back is under way in this directory. Begin one with -prepare",
@@ -204,6 +210,7 @@ async fn prepare(
         }));
     }
     refuse_tribune_clients(report)?;
+    tribune.refuse_other_clusters().await?;
     // Gossip needs some seconds to notice a stop.
     let mut alive = servers::probe(&servers::alive_in_pool(report), flags.list("stopped")).await;
     alive.retain(|_, liveness| *liveness != Liveness::Stopped);
@@ -336,6 +343,10 @@ async fn undo(
     if report.mode != Mode::Serving && journal.progress == Progress::Prepared {
         return Err(Failure::text(Halt::NotServing.to_string()));
     }
+    // Until its withdrawal, this cluster keeps the agents, and a refusal would prolong the gap.
+    if report.mode == Mode::Withdrawn {
+        tribune.refuse_other_clusters().await?;
+    }
     let check = |report: &ModeReport, contact, progress| match flags.bool("force")
         || decision::can_undo(report.mode, contact, progress)
     {
@@ -393,18 +404,4 @@ async fn undo(
     tribune.await_offer().await?;
     console.line("Tribune's servers serve the datacenter. Keep all of Consul's servers stopped.");
     Ok(())
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn the_new_gossip_port_is_one_that_no_member_had() {
-        let used = BTreeSet::from([8301, 8311]);
-        let chosen = [None, Some("9000"), Some("8301"), Some("x")]
-            .map(|given| choose_port(given, &used).ok());
-        assert_eq!(chosen, [Some(8312), Some(9000), None, None]);
-        assert_eq!(choose_port(None, &[8301, 8312, 9301].into()).ok(), Some(8313));
-    }
 }

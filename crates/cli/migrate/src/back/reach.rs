@@ -22,6 +22,8 @@ const SETTLE_TIME_MAX: Duration = Duration::from_secs(15);
 const JOIN_TIME_MAX: Duration = Duration::from_secs(5);
 /// A packet can get lost, and an agent may not have heard of the server yet.
 const ROLL_CALLS_MAX: usize = 3;
+/// If an agent is silent, Consul answers only after a time that grows with the pool.
+const ROLL_CALL_TIME_MAX: Duration = Duration::from_secs(60);
 /// Consul asks every member of the pool by gossip, and each replies by UDP to its gossip port.
 const ROLL_CALL_PATH: &str = "/v1/operator/keyring?local-only=true";
 
@@ -43,7 +45,8 @@ pub(super) async fn check_from_here(consul: &Client, port: u16) -> Result<(), Fa
     }
     Err(Failure::text(format!(
         "Cannot connect to port {port} of {}. Let all agents reach it, by TCP and UDP. If they \
-         can, and only this machine cannot, add -force",
+         can, and only this machine cannot, add -force. If they cannot, -force causes an outage, \
+         in which sessions can expire",
         listed(probed.keys())
     )))
 }
@@ -80,11 +83,7 @@ impl JoinedServers<'_> {
     /// Agents remember that servers of these names have left, and may convince the new ones of it.
     /// Returns the members as Tribune's server sees them.
     async fn await_alive(&self) -> Result<Vec<Member>, Failure> {
-        let has_all = |members: &[Member]| {
-            let is_alive =
-                |name: &String| members.iter().any(|known| known.name == *name && known.is_alive());
-            self.servers.keys().all(is_alive)
-        };
+        let has_all = |members: &[Member]| are_all_alive(self.servers, members);
         let began = Instant::now();
         while began.elapsed() < SETTLE_TIME_MAX {
             let members = consul::members(self.witness).await?;
@@ -105,7 +104,7 @@ impl JoinedServers<'_> {
         let (total, clients) = (alive.clone().count(), alive.filter(is_client).count());
         let mut silent = total;
         for _ in 0..ROLL_CALLS_MAX {
-            silent = silent.min(total.saturating_sub(self.count_replies().await?));
+            silent = silent.min(total.saturating_sub(count_replies(self.consul).await?));
             if silent == 0 {
                 return Ok(());
             }
@@ -123,21 +122,28 @@ impl JoinedServers<'_> {
         Ok(())
     }
 
-    async fn count_replies(&self) -> Result<usize, Failure> {
-        match consul::get::<Vec<PoolKeyring>>(self.consul, ROLL_CALL_PATH).await {
-            Ok(pools) => Ok(pools.iter().find(|pool| !pool.wan).map_or(0, |pool| pool.num_nodes)),
-            Err(error) => replies_in(&error.to_string())
-                .ok_or(error)
-                .map_err(failed("Cannot check that agents reach Consul's servers")),
-        }
-    }
-
     fn unreachable(&self, finding: &str) -> Failure {
         Failure::text(format!(
             "Consul's servers have the data and accept writes, but agents may not find them. \
              {finding}. Let all agents and servers reach their port {}, by TCP and UDP",
             self.port
         ))
+    }
+}
+
+fn are_all_alive(servers: &Servers, members: &[Member]) -> bool {
+    let is_alive =
+        |name: &String| members.iter().any(|known| known.name == *name && known.is_alive());
+    servers.keys().all(is_alive)
+}
+
+async fn count_replies(consul: &Client) -> Result<usize, Failure> {
+    let body = consul.get(ROLL_CALL_PATH).timeout(ROLL_CALL_TIME_MAX).await;
+    match body.and_then(|body| consul::decode::<Vec<PoolKeyring>>(ROLL_CALL_PATH, &body)) {
+        Ok(pools) => Ok(pools.iter().find(|pool| !pool.wan).map_or(0, |pool| pool.num_nodes)),
+        Err(error) => replies_in(&error.to_string())
+            .ok_or(error)
+            .map_err(failed("Cannot check that agents reach Consul's servers")),
     }
 }
 
@@ -151,7 +157,46 @@ fn replies_in(error: &str) -> Option<usize> {
 
 #[cfg(test)]
 mod tests {
+    use serde_json::json;
+    use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+    use tokio::net::TcpListener;
+
     use super::*;
+    use crate::testing::{agent, client};
+
+    #[tokio::test]
+    async fn a_roll_call_waits_for_a_large_pool() {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let consul = client(listener.local_addr().unwrap());
+        let answer = async {
+            let (mut stream, _) = listener.accept().await.unwrap();
+            assert!(stream.read(&mut [0; 1024]).await.unwrap() > 0);
+            tokio::time::pause();
+            tokio::time::advance(Duration::from_secs(20)).await;
+            tokio::time::resume();
+            tokio::task::yield_now().await;
+            let answer = "HTTP/1.1 200 OK\r\nContent-Length: 16\r\n\r\n[{\"NumNodes\":7}]";
+            stream.write_all(answer.as_bytes()).await.map(|()| stream)
+        };
+        assert_eq!(tokio::join!(count_replies(&consul), answer).0, Ok(7));
+    }
+
+    #[tokio::test]
+    async fn only_the_servers_that_are_still_in_raft_must_be_alive() {
+        let in_raft = ["s1", "s2"].map(|name| json!({"Node": name, "Address": "127.0.0.1:8300"}));
+        let consul = agent(json!({"/v1/operator/raft/configuration": {"Servers": in_raft}}));
+        let servers = raft_servers(&client(consul)).await.unwrap();
+        let (alive, failed) = (1, 4);
+        for (pool, expected) in [
+            (vec![("s1", alive), ("s2", alive), ("removed", failed)], true),
+            (vec![("s1", alive), ("s2", failed), ("removed", alive)], false),
+            (vec![("s1", alive)], false),
+        ] {
+            let members = pool.iter().map(|(name, status)| json!({"Name": name, "Status": status}));
+            let members: Vec<Member> = serde_json::from_value(members.collect()).unwrap();
+            assert_eq!(are_all_alive(&servers, &members), expected, "{pool:?}");
+        }
+    }
 
     #[test]
     fn an_error_of_the_keyring_counts_the_replies() {

@@ -56,6 +56,7 @@ impl Finding {
 pub(crate) fn of_cluster(survey: &Survey) -> Vec<Finding> {
     let mut found = of_versions(survey);
     found.extend(of_streaming(survey));
+    found.extend(of_tribune_clusters(survey));
     let own = &survey.entry.config.datacenter;
     let others = Vec::from_iter(survey.datacenters.iter().filter(|name| *name != own));
     if !others.is_empty() {
@@ -98,6 +99,24 @@ pub(super) fn of_keyring(survey: &Survey) -> Option<Finding> {
             "The gossip keyring has several keys. Finish the rotation with `consul keyring \
              -remove`, and plan again.",
         )
+    })
+}
+
+/// One cluster may be the one that waits for the move.
+fn of_tribune_clusters(survey: &Survey) -> Option<Finding> {
+    let mut clusters = BTreeMap::<&str, Vec<&str>>::new();
+    for member in survey.members.iter().filter(|member| !member.has_left()) {
+        if let Some(cluster) = member.cluster_for_consul_agents() {
+            clusters.entry(cluster).or_default().push(&member.name);
+        }
+    }
+    let names = Vec::from_iter(clusters.into_values().map(listed));
+    (names.len() > 1).then(|| {
+        Finding::change(format!(
+            "The gossip pool has several Tribune clusters with serve_consul_agents: {}. Stop the \
+             servers of all but one, and remove them with `consul force-leave`.",
+            names.join("; ")
+        ))
     })
 }
 
@@ -380,6 +399,27 @@ mod tests {
             let mut found = of_cluster(&survey);
             found.extend(of_keyring(&survey));
             assert_eq!(severity(&found, words), expected, "{version}: {words}");
+        }
+    }
+
+    #[test]
+    fn a_second_tribune_cluster_is_an_obstacle() {
+        let server = |name: &str, cluster: &str, status: u8| {
+            let tags =
+                json!({ "build": "2.1.0:tribune", "tribune_serves": "1", "cluster": cluster });
+            from_value(json!({ "Name": name, "Status": status, "Tags": tags })).unwrap()
+        };
+        let (alive, left, failed) = (1, 3, 4);
+        for (cluster, status, expected) in [
+            ("a", alive, None),
+            ("none", alive, None),
+            ("b", alive, Some(Severity::Change)),
+            ("b", failed, Some(Severity::Change)),
+            ("b", left, None),
+        ] {
+            let mut survey = survey("1.8.7");
+            survey.members.extend([server("t1", "a new", alive), server("t2", cluster, status)]);
+            assert_eq!(severity(&of_cluster(&survey), "t1; t2"), expected, "{cluster} {status}");
         }
     }
 

@@ -120,7 +120,10 @@ pub(super) enum Halt {
         listed(.0)
     )]
     BothRun(Vec<String>),
-    #[error("Consul's voter {0} is not in Tribune's gossip pool. Start it, or remove it from Raft")]
+    #[error(
+        "Consul's voter {0} is not in Tribune's gossip pool. Start it, or open its gossip port. \
+         Remove it from Raft only if it is gone for good"
+    )]
     UnknownVoter(String),
     #[error(
         "{0} is Consul's only voter, so it goes on accepting writes. A server that leaves \
@@ -128,8 +131,8 @@ pub(super) enum Halt {
     )]
     SoleVoter(String),
     #[error(
-        "{0} did not lead Consul until the other servers stopped, so it may lack acknowledged \
-         writes. Start the other servers again"
+        "Nothing shows that {0} led Consul until the other servers stopped, so it may lack \
+         acknowledged writes. Start the other servers again"
     )]
     NotLastLeader(String),
     #[error("All of Consul's servers are stopped, and there is no verified snapshot. Start them")]
@@ -141,7 +144,7 @@ pub(super) enum Halt {
     UnwatchedSnapshot,
     #[error(
         "Tribune has served since the move began, so Consul's old data may lack writes. Use \
-         `tribune migrate back`"
+         `tribune migrate back`. If you have already gone back, there is nothing to undo"
     )]
     HasServed,
     #[error(

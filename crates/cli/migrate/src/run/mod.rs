@@ -166,6 +166,10 @@ const NOT_IN_POOL: &str = "Tribune sees no running Consul server in its gossip p
 const NO_JOURNAL: &str = "This directory has no unfinished move. If one was interrupted, name its \
     directory with -dir, or start all of Consul's servers again";
 
+const IN_STANDBY: &str = "Tribune has the mode standby, as during a way back, so Consul may have \
+    older data. Continue or undo `migrate back` in its own directory. To replace Tribune's data \
+    anyway, first run `tribune operator mode -set=withdrawn`";
+
 /// Tries all that can be tried while Consul is whole, and returns the journal of a new move.
 async fn check(
     console: &mut Console,
@@ -173,10 +177,14 @@ async fn check(
     tribune: &Tribune,
     routes: &Routes,
 ) -> Result<Journal, Failure> {
+    let report = tribune.report().await?;
+    if report.mode == Mode::Standby {
+        return Err(Failure::text(IN_STANDBY));
+    }
+    tribune.refuse_other_clusters().await?;
     if consul::confirm_leader(&routes.entry).await.is_err_and(|error| error.status() == Some(500)) {
         return Err(Failure::text(format!("Consul has no leader. {NO_JOURNAL}")));
     }
-    let report = tribune.report().await?;
     let servers = servers::alive_in_pool(&report);
     if servers.is_empty() {
         return Err(Failure::text(NOT_IN_POOL));

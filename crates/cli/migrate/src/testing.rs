@@ -1,0 +1,31 @@
+//! An agent for unit tests, whose answers never change.
+
+use std::io::{BufRead, BufReader, Read, Write};
+use std::net::{SocketAddr, TcpListener};
+
+use serde_json::Value;
+use tribune_client::{Client, Config};
+
+/// Answers until the test process ends. `answers` has the JSON for each path; others get 404.
+pub(crate) fn agent(answers: Value) -> SocketAddr {
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let address = listener.local_addr().unwrap();
+    std::thread::spawn(move || {
+        for stream in listener.incoming() {
+            let mut reader = BufReader::new(stream.unwrap());
+            let lines = reader.by_ref().lines().map_while(Result::ok);
+            let head = String::from_iter(lines.take_while(|line| !line.is_empty()));
+            let answer = &answers[head.split([' ', '?']).nth(1).unwrap_or_default()];
+            let (status, body) = (if answer.is_null() { 404 } else { 200 }, answer.to_string());
+            let fields = format!("Connection: close\r\nContent-Length: {}", body.len());
+            // The client may be gone.
+            let _ = write!(reader.get_mut(), "HTTP/1.1 {status} -\r\n{fields}\r\n\r\n{body}");
+            let _ = reader.read_to_end(&mut Vec::new());
+        }
+    });
+    address
+}
+
+pub(crate) fn client(address: SocketAddr) -> Client {
+    Client::new(Config::new(address.to_string())).unwrap()
+}
