@@ -6,7 +6,7 @@ use std::time::Duration;
 use anyhow::{Result, anyhow};
 use serde_json::{Value, json};
 use tokio::time::sleep;
-use tribune_testkit::consul_agent::ConsulAgent;
+use tribune_testkit::consul_agent::{ConsulAgent, pack_call};
 use tribune_testkit::{Agent, AgentCommand};
 
 use super::catalog::instance;
@@ -56,9 +56,13 @@ async fn over_http(server: &Agent, count: usize) -> Result<Duration> {
         watchers.push(watcher);
     }
     measure(server, async || {
+        let mut index = 0;
         for watcher in &mut watchers {
-            let index = watcher.receive().await?.good()?.index;
-            watcher.send("GET", &format!("{path}?index={index}"), b"").await?;
+            index = watcher.receive().await?.good()?.index;
+        }
+        let path = format!("{path}?index={index}");
+        for watcher in &mut watchers {
+            watcher.send("GET", &path, b"").await?;
         }
         Ok(())
     })
@@ -85,10 +89,16 @@ async fn over_rpc(
         agents.push((agent, streams));
     }
     measure(server, async || {
+        let mut index = Value::Null;
         for (agent, streams) in &mut agents {
             for stream in streams {
-                let reply = agent.reply(*stream)?.map_err(|error| anyhow!(error))?;
-                agent.send(*stream, method, &arguments(&reply["Index"]))?;
+                index = agent.reply(*stream)?.map_err(|error| anyhow!(error))?["Index"].take();
+            }
+        }
+        let call = pack_call(method, &arguments(&index))?;
+        for (agent, streams) in &mut agents {
+            for stream in streams {
+                agent.send_bytes(*stream, &call)?;
             }
         }
         Ok(())
@@ -115,7 +125,8 @@ fn arguments(index: &Value) -> Value {
     })
 }
 
-/// The processor time of the server for all changes. `ask_again` reads one answer of each watcher.
+/// The processor time of the server for all changes. `ask_again` reads one answer of each watcher,
+/// and only then sends all requests: a slower client would wake the server once for each.
 async fn measure(
     server: &Agent,
     mut ask_again: impl AsyncFnMut() -> Result<()>,
