@@ -6,5 +6,8 @@
 #![forbid(unsafe_code)]
 #![deny(clippy::indexing_slicing, clippy::string_slice)]
 
+pub mod explain;
 pub mod model;
 pub mod settings;
+pub mod table;
+pub mod tags;

@@ -15,10 +15,10 @@ pub struct Warning {
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, thiserror::Error)]
 pub enum Problem {
-    #[error("the option {0:?} is unknown")]
+    #[error("the option {0:?} is unknown, so correct or remove it")]
     UnknownOption(String),
     /// Fabio or Traefik has it.
-    #[error("the option {0:?} is not supported")]
+    #[error("the option {0:?} is not supported, so remove it if you can do without it")]
     Unsupported(String),
     #[error("the option {option:?} is invalid: {reason}")]
     Invalid { option: String, reason: String },

@@ -55,6 +55,10 @@ pub struct TagSettings {
     pub traefik_prefix: String,
     /// The rule of a router that has none.
     pub traefik_default_rule: String,
+    /// True if any of Traefik's tags gives a service routes, also without `traefik.enable=true`.
+    pub traefik_enable_by_default: bool,
+    /// What `$DC` stands for in Fabio's tags. It is not a key: the agent fills it in.
+    pub datacenter: String,
     /// None lets any service claim any host.
     pub allowed_hosts: Option<AllowedHosts>,
     pub allowed_user_files: Vec<String>,
@@ -190,6 +194,8 @@ impl TagSettings {
             traefik_default_rule: block
                 .text("traefik_default_rule")?
                 .unwrap_or(usual.traefik_default_rule),
+            traefik_enable_by_default: block.flag("traefik_enable_by_default")?,
+            datacenter: usual.datacenter,
             allowed_hosts: AllowedHosts::read(block)?,
             allowed_user_files: block.list("allowed_user_files")?,
             allowed_auth_urls,
@@ -203,6 +209,8 @@ impl Default for TagSettings {
             fabio_prefix: "urlprefix-".to_owned(),
             traefik_prefix: "traefik".to_owned(),
             traefik_default_rule: "Host(`{{ normalize .Name }}`)".to_owned(),
+            traefik_enable_by_default: false,
+            datacenter: String::new(),
             allowed_hosts: None,
             allowed_user_files: Vec::new(),
             allowed_auth_urls: Vec::new(),
@@ -244,14 +252,16 @@ pub const KEYS: &[&str] = &[
     "routes_from_tags",
     "tracing",
     "traefik_default_rule",
+    "traefik_enable_by_default",
     "traefik_prefix",
 ];
 
-const TAG_KEYS: [&str; 6] = [
+const TAG_KEYS: [&str; 7] = [
     "allowed_auth_urls",
     "allowed_hosts",
     "allowed_user_files",
     "fabio_prefix",
     "traefik_default_rule",
+    "traefik_enable_by_default",
     "traefik_prefix",
 ];

@@ -1,0 +1,220 @@
+//! What the recordings cannot show: limits, settings, and that no option is lost in silence.
+
+mod recordings;
+
+use proptest::prelude::*;
+use proptest::sample::select;
+use serde_json::{Value, json};
+
+use super::*;
+use crate::model::{
+    Action, Condition, DeclaredRoute, InstanceProtocol, Part, ProxyProtocol, Share, Target,
+};
+
+fn settings_with(mut block: Value) -> Settings {
+    block["listen"] = json!(":80");
+    block["routes_from_tags"] = json!(true);
+    Settings::split(&block).unwrap().front_door.unwrap()
+}
+
+fn declared(tags: &[&str]) -> Declarations {
+    declared_with(json!({}), tags)
+}
+
+fn declared_with(block: Value, tags: &[&str]) -> Declarations {
+    read("my.web", &Vec::from_iter(tags.iter().map(|tag| tag.to_string())), &settings_with(block))
+}
+
+fn with_rule(rule: &str) -> Declarations {
+    declared(&["traefik.enable=true", &format!("traefik.http.routers.a.rule={rule}")])
+}
+
+fn has_closed_part(parts: &[Part]) -> bool {
+    parts.iter().any(|part| matches!(part, Part::Closed(_)))
+}
+
+fn is_closed(route: &DeclaredRoute) -> bool {
+    has_closed_part(&route.parts) || matches!(route.target, Target::Action(Action::Closed(_)))
+}
+
+fn has_complaint(declared: &Declarations) -> bool {
+    !declared.warnings.is_empty()
+        || declared.routes.iter().any(is_closed)
+        || declared.middlewares.values().any(|parts| has_closed_part(parts))
+        || declared.services.values().any(|action| matches!(action, Action::Closed(_)))
+}
+
+#[test]
+fn a_rule_with_bad_syntax_is_left_out_and_says_where() {
+    let too_deep = format!("{}Host(`a`)", "!(".repeat(2000));
+    for (rule, expected) in [
+        ("Host('a')", "expected a value in backticks at character 6"),
+        ("Host(`a`) Path(`/`)", "expected && or || at character 11"),
+        ("Host(`a`) && (Path(`/`)", "expected a closing parenthesis"),
+        ("Host(`a)", "two backticks"),
+        ("Hots(`a`)", "no matcher Hots"),
+        ("HostSNI(`a`)", "no matcher HostSNI"),
+        ("Path(`/{a`)", "closing brace"),
+        (&too_deep, "at most 16 levels"),
+    ] {
+        let Declarations { routes, warnings, .. } = with_rule(rule);
+        let text = warnings[0].to_string();
+        assert!(routes.is_empty() && text.contains(expected), "{text}");
+        assert!(text.contains("traefik.http.routers.a.rule"), "{text}");
+    }
+}
+
+#[test]
+fn a_matcher_that_cannot_be_tested_closes_all_that_the_rule_may_match() {
+    for rule in [r"Host(`a`) && PathRegexp(`\Q/\E`)", "Host(`a`) && !PathRegexp(`/ü`)"] {
+        let route = with_rule(rule).routes.remove(0);
+        assert!(is_closed(&route));
+        assert_eq!(route.condition, Condition::host("a"));
+    }
+    let everything = with_rule("Host(`a`) || PathRegexp(`(`)");
+    assert!(everything.routes.is_empty() && everything.warnings[0].effect == Effect::Dropped);
+}
+
+#[test]
+fn a_router_can_name_its_syntax() {
+    let condition = |syntax: &str| {
+        let syntax = format!("traefik.http.routers.a.ruleSyntax={syntax}");
+        let rule = "traefik.http.routers.a.rule=HostRegexp(`a.b`) && Path(`/{c}`)";
+        declared(&["traefik.enable=true", rule, &syntax]).routes[0].condition.to_string()
+    };
+    assert_eq!(condition("v2"), r"host matches (?i)^a\.b$ and path matches ^/(?:[^/]+)$");
+    assert_eq!(condition("v3"), "host matches a.b and path is /{c}");
+}
+
+#[test]
+fn the_settings_choose_the_prefixes_and_the_defaults() {
+    let block = json!({
+        "fabio_prefix": "edge-",
+        "traefik_prefix": "dmz",
+        "traefik_default_rule": "Host(`{{ normalize .Name }}.a`) && Path(`/{{.Name}}`)",
+        "traefik_enable_by_default": true,
+    });
+    let tags = ["edge-b/", "urlprefix-c/", "dmz.http.routers.a.priority=1", "traefik.enable=false"];
+    let routes = declared_with(block.clone(), &tags).routes;
+    let conditions = Vec::from_iter(routes.iter().map(|route| route.condition.to_string()));
+    assert_eq!(conditions, ["host is b", "host is my-web.a and path is /my.web"]);
+    assert_eq!(declared_with(block, &["primary", "dmzone.a"]), Declarations::default());
+}
+
+#[test]
+fn a_misspelled_protection_closes_its_fabio_route() {
+    for options in [
+        "Allow=ip:10.0.0.0/8",
+        "whitelist=10.0.0.0/8",
+        "deny=ip:10.0.0.1 ip:10.0.0.2",
+        "deny=ip:10.0.0.1, 10.0.0.2",
+        "allow=",
+        "auht=staff",
+        "proto=htps",
+    ] {
+        let routes = declared(&[&format!("urlprefix-/a {options}"), "urlprefix-/b"]).routes;
+        assert!(is_closed(&routes[0]) && !is_closed(&routes[1]), "{options}");
+    }
+    assert!(is_closed(&declared(&["urlprefix-:22 proto=tcp auth=staff"]).routes[0]));
+    let harmless = declared(&["urlprefix-/a register=b path=/c"]);
+    assert!(!is_closed(&harmless.routes[0]) && harmless.warnings.len() == 2);
+}
+
+#[test]
+fn options_say_how_to_talk_to_instances() {
+    let split = |action: &Action| match action {
+        Action::Forward(forward) => forward.splits[0].clone(),
+        other => panic!("{other}"),
+    };
+    let fabio = |tag| match &declared(&[tag]).routes[0].target {
+        Target::Action(action) => split(action),
+        Target::Service(name) => panic!("{name}"),
+    };
+    assert_eq!(fabio("urlprefix-/ proto=grpc").backend.protocol, InstanceProtocol::H2c);
+    assert_eq!(fabio("urlprefix-/ weight=.05").share, Share::EachInstance(50_000));
+    assert_eq!(fabio("urlprefix-/ weight=-1").share, Share::Even);
+    let version = fabio("urlprefix-:1 proto=tcp pxyproto=true").backend.proxy_protocol;
+    assert_eq!(version, Some(ProxyProtocol::V1));
+    let services = declared(&[
+        "traefik.enable=true",
+        "traefik.consulcatalog.connect=true",
+        "traefik.http.services.a.loadbalancer.server.scheme=h2c",
+        "traefik.tcp.services.a.loadbalancer.proxyProtocol.version=2",
+    ])
+    .services;
+    let (http, tcp) = (split(&services["a"]).backend, split(&services["tcp:a"]).backend);
+    assert!(http.is_mesh && http.protocol == InstanceProtocol::H2c);
+    assert_eq!(tcp.proxy_protocol, Some(ProxyProtocol::V2));
+}
+
+#[test]
+fn what_exceeds_a_limit_never_opens_a_route() {
+    let long = "1".repeat(ROUTING_TAG_BYTES_MAX);
+    assert!(is_closed(&declared(&[&format!("urlprefix-/ x={long} auth=a")]).routes[0]));
+    let middlewares = format!("traefik.http.routers.a.middlewares={long}");
+    assert!(is_closed(&declared(&["traefik.enable=true", &middlewares]).routes[0]));
+    let many = declared(&["urlprefix-/"; ROUTING_TAGS_MAX + 1]);
+    assert!(many.routes.is_empty() && many.warnings.len() == 1);
+    let rule = format!("Host(`a`){}", " && PathRegexp(`a`)".repeat(TAG_PATTERNS_MAX + 1));
+    assert!(is_closed(&with_rule(&rule).routes[0]));
+}
+
+fn any_value() -> impl Strategy<Value = String> {
+    let pieces = Vec::from_iter(PIECES.split(';'));
+    prop::collection::vec(select(pieces), 0..8).prop_map(|pieces| pieces.concat())
+}
+
+fn any_tag() -> impl Strategy<Value = String> {
+    let traefik = (select(&KEYS[..]), any_value());
+    prop_oneof![
+        traefik.prop_map(|(key, value)| format!("traefik.{key}={value}")),
+        any_value().prop_map(|rest| format!("urlprefix-{rest}")),
+    ]
+}
+
+proptest! {
+    #[test]
+    fn a_bad_tag_leaves_the_other_routes_alone(tags in prop::collection::vec(any_tag(), 0..6)) {
+        let good = ["urlprefix-a/", "traefik.enable=true", "traefik.http.routers.good.service=a"];
+        let all = Vec::from_iter(good.into_iter().chain(tags.iter().map(String::as_str)));
+        let routes = declared(&all).routes;
+        prop_assert!(declared(&good).routes.iter().all(|route| routes.contains(route)));
+    }
+
+    #[test]
+    fn an_unknown_option_is_never_silent_and_its_value_never_shows(
+        key in select(&KEYS[..]),
+        position in 0_usize..8,
+    ) {
+        let mut words = Vec::from_iter(key.split('.'));
+        words.insert(position.min(words.len()), "bogus");
+        let tag = format!("traefik.{}=hunter2\n", words.join("."));
+        let declared = declared(&["traefik.enable=true", &tag]);
+        prop_assert!(has_complaint(&declared), "{tag}");
+        let text = format!("{declared:?}");
+        prop_assert!(!text.contains("hunter2"), "{text}");
+    }
+}
+
+const KEYS: [&str; 16] = [
+    "http.routers.a.rule",
+    "http.routers.a.tls",
+    "http.routers.a.tls.domains[0].main",
+    "http.routers.a.priority",
+    "http.routers.a.middlewares",
+    "tcp.routers.a.rule",
+    "http.services.a.loadbalancer.server.port",
+    "http.services.a.loadbalancer.sticky.cookie.name",
+    "tcp.services.a.loadbalancer.proxyprotocol.version",
+    "http.middlewares.a.basicauth.users",
+    "http.middlewares.a.forwardauth.address",
+    "http.middlewares.a.ipallowlist.sourcerange",
+    "http.middlewares.a.ratelimit.period",
+    "http.middlewares.a.ratelimit.sourcecriterion.ipstrategy.depth",
+    "http.middlewares.a.headers.stsseconds",
+    "http.middlewares.a.stripprefixregex.regex",
+];
+
+/// Parts of values, with a semicolon between them.
+const PIECES: &str = "Host(`;HostRegexp(`;Path(`/;Query(\";`);\");`,`;&&;||;!;(;);{a;};:;/;*;\\;ü; \
+                      ;=;,;1;a;true; allow=; weight=; redirect=301,; proto=tcp;$DC";

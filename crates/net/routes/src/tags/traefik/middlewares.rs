@@ -1,0 +1,131 @@
+//! Traefik's middlewares, and those among them that change paths or redirect.
+//!
+//! Source: Traefik 3.7, "HTTP Middlewares" and "TCP Middlewares".
+
+use super::options::Options;
+use super::{Protocol, headers, name_and_provider, protection};
+use crate::model::{
+    Effect, Part, Problem, Redirect, RedirectStatus, RedirectTarget, Reference, Rewrite, Step,
+};
+use crate::tags::{Reader, invalid, shortened};
+
+/// The parts of one middleware. They close its routes if it cannot be used.
+pub(super) fn read(
+    reader: &Reader<'_>,
+    protocol: Protocol,
+    name: &str,
+    options: Options<'_>,
+) -> Vec<Part> {
+    let option = options.name("");
+    let mut kinds = options.into_named().into_iter();
+    let parts = match (kinds.next(), kinds.next()) {
+        (Some((kind, options)), None) => {
+            of_kind(reader, protocol, name, &kind.to_ascii_lowercase(), options)
+        }
+        _ => Err(invalid(&option, "give each kind of middleware a name of its own")),
+    };
+    parts.unwrap_or_else(|problem| vec![Part::Closed(problem)])
+}
+
+pub(super) fn reference(protocol: Protocol, name: &str) -> Part {
+    Part::Middleware(match name_and_provider(name) {
+        (name, None) => Reference::Catalog(protocol.qualified(&shortened(name))),
+        (name, Some(_)) => Reference::Operator(shortened(name)),
+    })
+}
+
+fn of_kind(
+    reader: &Reader<'_>,
+    protocol: Protocol,
+    name: &str,
+    kind: &str,
+    mut options: Options<'_>,
+) -> Result<Vec<Part>, Problem> {
+    let own = &mut options;
+    let steps = match (protocol, kind) {
+        (_, "ipallowlist" | "ipwhitelist") => vec![protection::allow_list(reader, name, own)?],
+        (Protocol::Tcp, "inflightconn") => vec![protection::connection_limit(own)?],
+        (Protocol::Tcp, _) => return Err(Problem::UnknownOption(own.name(""))),
+        (_, "chain") => {
+            let names = own.list("middlewares")?;
+            options.finish()?;
+            return Ok(names.into_iter().map(|name| reference(protocol, name)).collect());
+        }
+        (_, "basicauth") => vec![protection::basic_auth(reader, name, own)?],
+        (_, "forwardauth") => vec![protection::forward_auth(reader, name, own)?],
+        (_, "ratelimit") => Vec::from_iter(protection::rate_limit(reader, name, own)?),
+        (_, "inflightreq") => vec![protection::request_limit(own)?],
+        (_, "buffering") => Vec::from_iter(protection::body_limit(reader, name, own)?),
+        (_, "headers") => headers::read(reader, name, own)?,
+        (_, "redirectscheme" | "redirectregex") => {
+            vec![Step::Redirect(redirect(reader, kind, own)?)]
+        }
+        // These keep nobody out.
+        (_, "circuitbreaker" | "compress" | "contenttype" | "errors" | "grpcweb" | "retry") => {
+            reader.warn(name, Problem::Unsupported(own.name("")), Effect::Served);
+            return Ok(Vec::new());
+        }
+        (_, "digestauth" | "encodedcharacters" | "passtlsclientcert" | "plugin") => {
+            return Err(Problem::Unsupported(own.name("")));
+        }
+        _ => vec![Step::Rewrite(rewrite(reader, name, kind, own)?)],
+    };
+    options.finish()?;
+    Ok(steps.into_iter().map(Part::Step).collect())
+}
+
+fn rewrite(
+    reader: &Reader<'_>,
+    name: &str,
+    kind: &str,
+    options: &mut Options<'_>,
+) -> Result<Rewrite, Problem> {
+    let regex_option = options.name("regex");
+    let pattern = |text: &str| reader.pattern(&regex_option, text.trim());
+    Ok(match kind {
+        "addprefix" => {
+            let prefix = options.required("prefix")?;
+            if prefix.ends_with('/') {
+                let difference = "its last slash is dropped, so remove that slash".to_owned();
+                let problem = Problem::Differs { option: options.name("prefix"), difference };
+                reader.warn(name, problem, Effect::Served);
+            }
+            Rewrite::AddPrefix(prefix.to_owned())
+        }
+        "replacepath" => Rewrite::ReplacePath(options.required("path")?.to_owned()),
+        "replacepathregex" => Rewrite::ReplaceRegex {
+            pattern: pattern(options.required("regex")?)?,
+            replacement: options.text("replacement")?.unwrap_or_default().trim().to_owned(),
+        },
+        "stripprefix" => {
+            // An empty path is sent as a slash either way.
+            options.flag("forceslash")?;
+            Rewrite::StripPrefix(options.list("prefixes")?.into_iter().map(String::from).collect())
+        }
+        "stripprefixregex" => Rewrite::StripRegex(
+            options.list("regex")?.into_iter().map(pattern).collect::<Result<_, _>>()?,
+        ),
+        _ => return Err(Problem::UnknownOption(options.name(""))),
+    })
+}
+
+fn redirect(
+    reader: &Reader<'_>,
+    kind: &str,
+    options: &mut Options<'_>,
+) -> Result<Redirect, Problem> {
+    let target = if kind == "redirectregex" {
+        let pattern = reader.pattern(&options.name("regex"), options.required("regex")?)?;
+        RedirectTarget::Regex { pattern, replacement: options.required("replacement")?.to_owned() }
+    } else {
+        let is_https = match options.required("scheme")? {
+            "https" => true,
+            "http" => false,
+            _ => return Err(options.expected("scheme", "http or https")),
+        };
+        RedirectTarget::Scheme { is_https, port: options.port("port")? }
+    };
+    let is_permanent = options.flag("permanent")?;
+    let status = if is_permanent { RedirectStatus::Permanent } else { RedirectStatus::Temporary };
+    Ok(Redirect { target, status })
+}

@@ -1,0 +1,165 @@
+//! The middlewares that keep clients or requests out: lists of addresses, authentication, limits.
+//!
+//! Source: Traefik 3.7, the pages of these middlewares.
+
+use std::time::Duration;
+
+use tribune_balancer::limits::parse_network;
+
+use super::options::Options;
+use crate::model::{
+    AuthServer, BasicAuth, Effect, ForwardAuth, InFlightLimit, LimitKey, Problem, RateLimit, Step,
+    User,
+};
+use crate::tags::{Reader, invalid};
+
+pub(super) fn allow_list(
+    reader: &Reader<'_>,
+    name: &str,
+    options: &mut Options<'_>,
+) -> Result<Step, Problem> {
+    refuse_forwarded_address(options.take_below("ipstrategy"))?;
+    options.skip(reader, name, &["rejectstatuscode"]);
+    let ranges = options.list("sourcerange")?;
+    match ranges.into_iter().map(|range| parse_network(range).ok()).collect::<Option<Vec<_>>>() {
+        Some(networks) if !networks.is_empty() => Ok(Step::Allow(networks)),
+        _ => Err(options.expected("sourcerange", "addresses or networks, such as 10.0.0.0/8")),
+    }
+}
+
+pub(super) fn basic_auth(
+    reader: &Reader<'_>,
+    name: &str,
+    options: &mut Options<'_>,
+) -> Result<Step, Problem> {
+    let users: Option<Vec<_>> = options.list("users")?.into_iter().map(User::parse).collect();
+    let no_users = options.expected("users", "lines from htpasswd, with commas between them");
+    let is_realm = |text: &str| !text.contains(|letter: char| letter.is_control() || letter == '"');
+    let realm = |text: &str| is_realm(text).then(|| text.to_owned());
+    let auth = BasicAuth {
+        realm: options.parsed("realm", "a name without quotes", realm)?.unwrap_or("traefik".into()),
+        users: users.ok_or_else(|| no_users.clone())?,
+        users_file: options.text("usersfile")?.map(String::from),
+        removes_header: options.flag("removeheader")?,
+        user_header: options.header_name("headerfield")?,
+    };
+    if auth.users.is_empty() && auth.users_file.is_none() {
+        return Err(no_users);
+    }
+    let is_known = |user: &User| HASHES.iter().any(|start| user.hash.expose().starts_with(start));
+    if !auth.users.iter().all(is_known) {
+        let reason = "a user cannot sign in; use a hash from htpasswd, with single dollar signs";
+        reader.warn(name, invalid(&options.name("users"), reason), Effect::Served);
+    }
+    Ok(Step::BasicAuth(auth))
+}
+
+pub(super) fn forward_auth(
+    reader: &Reader<'_>,
+    name: &str,
+    options: &mut Options<'_>,
+) -> Result<Step, Problem> {
+    let url = options.required("address")?;
+    let has_scheme = url.starts_with("http://") || url.starts_with("https://");
+    if !has_scheme || !url.bytes().all(|byte| byte.is_ascii_graphic()) {
+        return Err(options.expected("address", "a URL that starts with http:// or https://"));
+    }
+    // Traefik's entry points drop these headers from untrusted clients before this option applies.
+    options.flag("trustforwardheader")?;
+    let skips_verify = options.flag("tls.insecureskipverify")?;
+    options.refuse(&["tls"])?;
+    for key in ["forwardbody", "preserverequestmethod"] {
+        if options.flag(key)? {
+            return Err(Problem::Unsupported(options.name(key)));
+        }
+    }
+    options.skip(reader, name, &UNSUPPORTED_FOR_AUTH);
+    let regex_option = options.name("authresponseheadersregex");
+    let pattern = |regex| reader.pattern(&regex_option, &format!("(?i){regex}"));
+    Ok(Step::ForwardAuth(ForwardAuth {
+        server: AuthServer::Url(url.to_owned()),
+        request_headers: options.header_names("authrequestheaders")?,
+        response_headers: options.header_names("authresponseheaders")?,
+        response_headers_pattern: options
+            .text("authresponseheadersregex")?
+            .map(pattern)
+            .transpose()?,
+        skips_verify,
+    }))
+}
+
+/// None for an average of zero, which means no limit.
+pub(super) fn rate_limit(
+    reader: &Reader<'_>,
+    name: &str,
+    options: &mut Options<'_>,
+) -> Result<Option<Step>, Problem> {
+    options.skip(reader, name, &["redis"]);
+    let period = options.duration("period")?.filter(|period| !period.is_zero());
+    let limit = RateLimit {
+        requests: options.number("average")?.unwrap_or(0),
+        period: period.unwrap_or(Duration::from_secs(1)),
+        burst: options.number("burst")?.unwrap_or(1_u64).max(1),
+        per: limit_key(options, LimitKey::Client)?,
+    };
+    Ok((limit.requests > 0).then_some(Step::RateLimit(limit)))
+}
+
+pub(super) fn request_limit(options: &mut Options<'_>) -> Result<Step, Problem> {
+    let (requests_max, per) = (amount(options)?, limit_key(options, LimitKey::Host)?);
+    Ok(Step::InFlightLimit(InFlightLimit { requests_max, per }))
+}
+
+pub(super) fn connection_limit(options: &mut Options<'_>) -> Result<Step, Problem> {
+    Ok(Step::InFlightLimit(InFlightLimit { requests_max: amount(options)?, per: LimitKey::Client }))
+}
+
+/// Bodies are streamed, so of `buffering` only the limit remains.
+pub(super) fn body_limit(
+    reader: &Reader<'_>,
+    name: &str,
+    options: &mut Options<'_>,
+) -> Result<Option<Step>, Problem> {
+    let others =
+        ["maxresponsebodybytes", "memrequestbodybytes", "memresponsebodybytes", "retryexpression"];
+    options.skip(reader, name, &others);
+    let bytes_max = options.number("maxrequestbodybytes")?.filter(|bytes| *bytes > 0);
+    Ok(bytes_max.map(|bytes_max| Step::BodyLimit { bytes_max }))
+}
+
+fn amount(options: &mut Options<'_>) -> Result<u64, Problem> {
+    let amount = options.number("amount")?.filter(|amount| *amount > 0);
+    amount.ok_or_else(|| options.expected("amount", "a number above zero"))
+}
+
+fn limit_key(options: &mut Options<'_>, usual: LimitKey) -> Result<LimitKey, Problem> {
+    let mut source = options.take_below("sourcecriterion");
+    let by_client = source.has("ipstrategy").then_some(LimitKey::Client);
+    refuse_forwarded_address(source.take_below("ipstrategy"))?;
+    let by_header = source.header_name("requestheadername")?.map(LimitKey::Header);
+    let by_host = source.flag("requesthost")?.then_some(LimitKey::Host);
+    source.finish()?;
+    Ok(by_client.or(by_header).or(by_host).unwrap_or(usual))
+}
+
+/// Any client can write `X-Forwarded-For`, so a tag cannot make the balancer believe it.
+fn refuse_forwarded_address(mut strategy: Options<'_>) -> Result<(), Problem> {
+    strategy.flag("")?;
+    if strategy.number::<i64>("depth")?.is_some_and(|depth| depth > 0) {
+        let reason = "remove it, and name the proxies in the balancer's trusted_proxies";
+        return Err(invalid(&strategy.name("depth"), reason));
+    }
+    strategy.refuse(&["excludedips", "ipv6subnet"])?;
+    strategy.finish()
+}
+
+/// How the hashes of `htpasswd` start.
+const HASHES: [&str; 5] = ["$apr1$", "$2a$", "$2b$", "$2y$", "{SHA}"];
+const UNSUPPORTED_FOR_AUTH: [&str; 6] = [
+    "addauthcookiestoresponse",
+    "authsigninurl",
+    "headerfield",
+    "maxbodysize",
+    "maxresponsebodysize",
+    "preservelocationheader",
+];

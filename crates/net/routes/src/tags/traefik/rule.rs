@@ -1,0 +1,137 @@
+//! The grammar of a rule: calls such as ``Host(`a`)``, with `!`, `&&`, `||` and parentheses.
+//!
+//! Source: Traefik 3.7, "Rules & Priority".
+
+use crate::tags::shortened;
+
+#[derive(Debug, PartialEq, Eq)]
+pub(super) enum Rule {
+    Call(Call),
+    Not(Box<Rule>),
+    All(Vec<Rule>),
+    Any(Vec<Rule>),
+}
+
+#[derive(Debug, PartialEq, Eq)]
+pub(super) struct Call {
+    pub matcher: String,
+    /// At least one.
+    pub values: Vec<String>,
+}
+
+/// It names no value of the rule, since a rule may compare a header with a secret.
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+pub(super) enum SyntaxError {
+    #[error("expected {what} at character {position}")]
+    Expected { what: &'static str, position: usize },
+    #[error("use at most {RULE_DEPTH_MAX} levels of parentheses and negations")]
+    TooDeep,
+}
+
+struct Parser<'a> {
+    whole: &'a str,
+    rest: &'a str,
+}
+
+impl Rule {
+    pub fn parse(text: &str) -> Result<Rule, SyntaxError> {
+        let mut parser = Parser { whole: text, rest: text };
+        let rule = parser.any(0)?;
+        if parser.rest.trim().is_empty() { Ok(rule) } else { Err(parser.expected("&& or ||")) }
+    }
+}
+
+impl Parser<'_> {
+    fn any(&mut self, depth: usize) -> Result<Rule, SyntaxError> {
+        let mut parts = vec![self.all(depth)?];
+        while self.eat("||") {
+            parts.push(self.all(depth)?);
+        }
+        Ok(Rule::Any(parts))
+    }
+
+    fn all(&mut self, depth: usize) -> Result<Rule, SyntaxError> {
+        let mut parts = vec![self.operand(depth)?];
+        while self.eat("&&") {
+            parts.push(self.operand(depth)?);
+        }
+        Ok(Rule::All(parts))
+    }
+
+    fn operand(&mut self, depth: usize) -> Result<Rule, SyntaxError> {
+        if depth > RULE_DEPTH_MAX {
+            return Err(SyntaxError::TooDeep);
+        }
+        if self.eat("!") {
+            return Ok(Rule::Not(Box::new(self.operand(depth + 1)?)));
+        }
+        if !self.eat("(") {
+            return self.call().map(Rule::Call);
+        }
+        let inner = self.any(depth + 1)?;
+        if self.eat(")") { Ok(inner) } else { Err(self.expected("a closing parenthesis")) }
+    }
+
+    fn call(&mut self) -> Result<Call, SyntaxError> {
+        let end = self.rest.find(|letter: char| !letter.is_ascii_alphabetic());
+        let (matcher, rest) = self.rest.split_at(end.unwrap_or(self.rest.len()));
+        self.rest = rest;
+        if matcher.is_empty() || !self.eat("(") {
+            return Err(self.expected("a matcher such as Host(`example.org`)"));
+        }
+        let mut values = vec![self.value()?];
+        loop {
+            let has_comma = self.eat(",");
+            if self.eat(")") {
+                return Ok(Call { matcher: shortened(matcher), values });
+            }
+            if !has_comma {
+                return Err(self.expected("a comma or a closing parenthesis"));
+            }
+            values.push(self.value()?);
+        }
+    }
+
+    fn value(&mut self) -> Result<String, SyntaxError> {
+        if self.eat("`") {
+            let found = self.rest.split_once('`');
+            let (value, rest) = found.ok_or_else(|| self.expected("a value with two backticks"))?;
+            self.rest = rest;
+            return Ok(value.to_owned());
+        }
+        if !self.eat("\"") {
+            return Err(self.expected("a value in backticks"));
+        }
+        let (mut value, mut letters) = (String::new(), self.rest.chars());
+        while let Some(letter) = letters.next() {
+            match letter {
+                '"' => {
+                    self.rest = letters.as_str();
+                    return Ok(value);
+                }
+                '\\' => match letters.next() {
+                    Some(escaped @ ('\\' | '"')) => value.push(escaped),
+                    _ => break,
+                },
+                _ => value.push(letter),
+            }
+        }
+        Err(self.expected(r#"a closing quote, and no escapes but \\ and \""#))
+    }
+
+    /// Skips spaces, and then the token if it is next.
+    fn eat(&mut self, token: &str) -> bool {
+        self.rest = self.rest.trim_start();
+        let after = self.rest.strip_prefix(token);
+        self.rest = after.unwrap_or(self.rest);
+        after.is_some()
+    }
+
+    fn expected(&self, what: &'static str) -> SyntaxError {
+        let position = self.whole.chars().count() - self.rest.chars().count() + 1;
+        SyntaxError::Expected { what, position }
+    }
+}
+
+/// It bounds the recursion, here and wherever a condition is used.
+const RULE_DEPTH_MAX: usize = 16;
