@@ -44,6 +44,7 @@ pages! {
     datacenters_prepared_queries "datacenters/prepared-queries": "needs curl and dig"
     durable_server "durable-server"
     finding_services "finding-services": "needs curl and dig"
+    front_door_from_fabio_traefik "front-door/from-fabio-traefik"
     getting_started "getting-started": "needs curl and dig"
     grpc "grpc"
     index "README"
