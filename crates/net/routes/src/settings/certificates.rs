@@ -30,6 +30,18 @@ pub struct AcmeSettings {
     pub ca_file: Option<String>,
     /// None for whichever the listeners allow.
     pub challenge: Option<Challenge>,
+    pub external_account: Option<ExternalAccount>,
+    /// Where the balancers share their data. It ends with a slash.
+    pub key_prefix: String,
+    /// How many names may get their first order in a week.
+    pub max_new_certificates: u32,
+}
+
+/// An account that the operator has at the CA. Source: RFC 8555, section 7.3.4.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ExternalAccount {
+    pub key_id: String,
+    pub key_file: String,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -94,7 +106,16 @@ impl AcmeSettings {
             directory: block.text("directory")?.unwrap_or_else(|| LETS_ENCRYPT.to_owned()),
             ca_file: block.text("ca_file")?,
             challenge: block.choice("challenge", &challenges)?,
+            external_account: ExternalAccount::read(&mut block)?,
+            key_prefix: read_key_prefix(&mut block)?,
+            max_new_certificates: block
+                .optional("max_new_certificates")?
+                .unwrap_or(NEW_CERTIFICATES_DEFAULT),
         };
+        if settings.max_new_certificates > NEW_CERTIFICATES_MAX {
+            let reason = format!("must be at most {NEW_CERTIFICATES_MAX}");
+            return Err(block.error("max_new_certificates", reason));
+        }
         block.check_url("directory", &settings.directory)?;
         let refusal = block.error("accept_terms", "must be true, to accept the terms of the CA");
         let accepts = block.flag("accept_terms")?;
@@ -102,6 +123,37 @@ impl AcmeSettings {
         if accepts { Ok(settings) } else { Err(refusal) }
     }
 }
+
+impl ExternalAccount {
+    fn read(block: &mut Block<'_>) -> Result<Option<ExternalAccount>, SettingsError> {
+        match (block.text("eab_key_id")?, block.text("eab_key_file")?) {
+            (Some(key_id), Some(key_file)) => Ok(Some(ExternalAccount { key_id, key_file })),
+            (Some(_), None) => Err(block.error("eab_key_id", "needs eab_key_file")),
+            (None, Some(_)) => Err(block.error("eab_key_file", "needs eab_key_id")),
+            (None, None) => Ok(None),
+        }
+    }
+}
+
+fn read_key_prefix(block: &mut Block<'_>) -> Result<String, SettingsError> {
+    let prefix = block.text("key_prefix")?.unwrap_or_else(|| KEY_PREFIX_DEFAULT.to_owned());
+    let prefix = prefix.strip_suffix('/').unwrap_or(&prefix);
+    let is_plain = |part: &str| {
+        !part.trim_matches('.').is_empty()
+            && part.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte))
+    };
+    if !prefix.split('/').all(is_plain) {
+        let reason = "must be a path of letters, digits and -_., such as \"tribune/acme/\"";
+        return Err(block.error("key_prefix", reason));
+    }
+    Ok(format!("{prefix}/"))
+}
+
+const KEY_PREFIX_DEFAULT: &str = "tribune/acme/";
+/// Source: Let's Encrypt's rate limits (2025), new certificates per registered domain.
+const NEW_CERTIFICATES_DEFAULT: u32 = 50;
+/// The names of one week are stored in one key.
+const NEW_CERTIFICATES_MAX: u32 = 1500;
 
 pub(super) const NEEDS_CERTIFICATE: &str =
     "needs a certificate: set acme, certificates, certificate_dir or cert_file";

@@ -21,7 +21,9 @@ use tribune_api::suggestions::edit_distance;
 pub use self::allowed_hosts::{AllowedHosts, Claim};
 use self::block::Block;
 pub use self::block::SettingsError;
-pub use self::certificates::{AcmeSettings, CertificateFiles, Challenge, TlsSettings};
+pub use self::certificates::{
+    AcmeSettings, CertificateFiles, Challenge, ExternalAccount, TlsSettings,
+};
 pub use self::listeners::Listener;
 pub use self::observation::{AccessLogSettings, LogFormat, TracingSettings};
 use crate::model::{Redirect, RedirectStatus, RedirectTarget, Route, Step};

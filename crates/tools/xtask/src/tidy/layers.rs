@@ -140,6 +140,7 @@ const TOP_CRATES: [&str; 3] = ["client", "os", "tribune"];
 const LAYERS: &[(&str, Layer)] = &[
     ("core/api", Layer::Library),
     ("net/routes", Layer::Core),
+    ("net/acme", Layer::Node),
     ("net/", Layer::Library),
     ("client", Layer::Library),
     ("os", Layer::Library),
@@ -213,7 +214,7 @@ const CORE_LIBRARIES: &[(&str, &[&str])] = &[
     ("mesh/rules", &["serde", "derive_more", "sha2", "thiserror"]),
     ("net/routes", &["imbl", "ipnet", "regex", "serde", "serde_json", "thiserror"]),
     ("mesh/control-core", &["serde", "thiserror"]),
-    ("core/diagnosis", &["serde"]),
+    ("core/diagnosis", &["serde", "serde_json"]),
     ("core/federation", &["serde", "thiserror"]),
     ("mesh/xds", &["bytes", "prost", "regex-syntax", "serde", "serde_json", "sha2", "thiserror"]),
     ("core/storage", &["rand_chacha", "crc32c", "thiserror", "bytes", "serde", "postcard"]),

@@ -1,0 +1,1 @@
+//! Orders certificates by ACME (RFC 8555).
