@@ -119,7 +119,7 @@ impl Sidecar {
             }
         };
         proxies.spawn(tribune_sidecar::run(
-            Options { id: id.clone(), threads: 1, is_in_agent: true },
+            Options { id: id.clone(), threads: 1, is_in_agent: true, public_tls: None },
             updates,
             Box::new(report),
         ));

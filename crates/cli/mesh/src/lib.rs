@@ -7,6 +7,7 @@ pub mod ca;
 pub mod config;
 pub mod envoy;
 pub mod exports;
+mod gateway_certificates;
 pub mod intention;
 mod link;
 pub mod proxy;

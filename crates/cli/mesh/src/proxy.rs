@@ -13,6 +13,7 @@ use tribune_sidecar::stream::ProxyName;
 use tribune_sidecar::{Options, stream};
 use tribune_xds::bootstrap::{BootstrappedProxy, ForeignBootstrap};
 
+use super::gateway_certificates::GatewayCertificates;
 use super::registration::{self, Wanted, find_proxy};
 use super::{Agent, failed, read_text};
 
@@ -29,9 +30,12 @@ agent and the servers are down, until its certificate expires.
 ",
     flags: &[
         Flag::text("c", "A bootstrap from `connect envoy`: take the place of that Envoy."),
+        Flag::list("cert-file", "A certificate for an ingress gateway's clients; may be repeated."),
+        Flag::text("certificate-dir", "A directory with such certificates and their keys."),
         Flag::uint("concurrency", "The number of threads for each listener; 1 by default."),
         Flag::bool("disable-hot-restart", "Accepted as Envoy accepts it; it has no effect."),
         Flag::text("gateway", "ingress or terminating: run a gateway named -service."),
+        Flag::list("key-file", "The key of each -cert-file, in the same order."),
         Flag::text("l", "The log level, as Envoy names it."),
         Flag::text("listen", "With -service: the address for callers, such as :8443."),
         Flag::bool("log-json", "Write the log as JSON."),
@@ -64,6 +68,7 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     };
     let (log, _) = install_log(flags.text_or("log-level", level), flags.bool("log-json"))?;
     rlimit::raise();
+    let certificates = GatewayCertificates::open(flags)?;
     let (agent, (id, described)) = if let Some(path) = flags.given("c") {
         if ["proxy-id", "sidecar-for", "service"].iter().any(|name| flags.given(name).is_some()) {
             return Err(Failure::text("The file of -c names the proxy, so no other flag may"));
@@ -78,7 +83,8 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     let ended = agent.runtime.block_on(async {
         let mut ends = Ends::listen().map_err(failed("Error"))?;
         let (sender, updates) = mpsc::channel(1);
-        let options = Options { id: id.clone(), threads, is_in_agent: false };
+        let public_tls = certificates.map(GatewayCertificates::start);
+        let options = Options { id: id.clone(), threads, is_in_agent: false, public_tls };
         let mut proxy =
             tribune_sidecar::run(options, updates, stream::reporter(agent.client.clone()));
         let refusal = stream::follow(agent.client.clone(), name, sender);

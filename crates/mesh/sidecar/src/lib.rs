@@ -7,12 +7,14 @@
 
 mod access_log;
 mod backends;
+pub mod caller;
 mod counters;
 mod headers;
 mod hygiene;
 mod listener;
 mod monitor;
 mod outcome;
+mod public_tls;
 mod routing;
 mod session;
 pub mod stream;
@@ -28,7 +30,7 @@ use tokio::task::JoinSet;
 use tokio::time::{MissedTickBehavior, interval};
 use tribune_balancer::proxy::{Proxy, Rules};
 use tribune_base::task::{Task, boxed, spawn_blocking};
-use tribune_mesh_model::plan::{self, Plan};
+use tribune_mesh_model::plan::{self, Plan, Role};
 use tribune_mesh_model::stream::{
     ALIVE_INTERVAL_S, Certificate, NOTE_CANNOT_LISTEN, REVOKED_WARNING, Report, Update,
 };
@@ -37,6 +39,7 @@ use self::access_log::AccessLog;
 use self::backends::Backends;
 use self::listener::{Listener, Sites};
 use self::monitor::Monitor;
+pub use self::public_tls::PublicTls;
 use self::tls::Identity;
 
 /// How often the proxy retries a port, and looks for something to report.
@@ -58,6 +61,8 @@ pub struct Options {
     pub threads: usize,
     /// True within an agent, whose files are not for the writers of registrations.
     pub is_in_agent: bool,
+    /// For the listeners of an ingress gateway that have TLS.
+    pub public_tls: Option<PublicTls>,
 }
 
 /// Serves until `updates` ends, and then completes its requests. Within an agent, it also ends
@@ -170,6 +175,15 @@ impl Sidecar {
         for why in plan.warnings.iter().filter(|why| !self.plan.warnings.contains(why)) {
             tracing::warn!(proxy, why, "a part of the proxy's configuration is not in use");
         }
+        let shows_files = |plan: &Plan| plan.listeners.iter().any(|of| of.role == Role::TlsIngress);
+        let is_news = self.plan.version == 0 || shows_files(&self.plan);
+        if self.options.public_tls.is_some() && is_news && !shows_files(&plan) {
+            tracing::warn!(
+                proxy,
+                "the certificate files are not in use: they need an ingress-gateway entry with \
+                 TLS enabled"
+            );
+        }
         if plan.access_log != self.plan.access_log {
             self.access_log = AccessLog::open(&plan.access_log, self.options.is_in_agent);
         }
@@ -214,8 +228,8 @@ impl Sidecar {
         earlier.retain(|port| !port.has_drained());
         for planned in &self.plan.listeners {
             let Plan { http, .. } = &self.plan;
-            let sites =
-                Sites::new(planned, http, &self.identities, &backends, self.access_log.clone());
+            let (public, log) = (self.options.public_tls.as_ref(), self.access_log.clone());
+            let sites = Sites::new(planned, http, &self.identities, public, &backends, log);
             if let Some(why) = &sites.fault {
                 self.monitor.warn("cannot use a route: change its match", &planned.address, why);
                 self.backends.fault.get_or_insert_with(|| why.clone());

@@ -22,6 +22,7 @@ use crate::access_log::AccessLog;
 use crate::backends::Planned;
 use crate::hygiene::Hygiene;
 use crate::monitor::Monitor;
+use crate::public_tls::PublicTls;
 use crate::routing::Route;
 use crate::session::{Connection, Peer};
 use crate::tls::{APPLICATION_PROBE, Identity, identity_of, is_hang_up};
@@ -67,6 +68,7 @@ impl Sites {
         planned: &plan::Listener,
         http: &MeshHttp,
         identities: &BTreeMap<String, Arc<Identity>>,
+        public_tls: Option<&PublicTls>,
         backends: &[Option<Arc<Planned>>],
         access_log: Option<Arc<AccessLog>>,
     ) -> Sites {
@@ -81,6 +83,9 @@ impl Sites {
             let mut tls = identities
                 .get(&site.service)
                 .and_then(|identity| identity.server(is_mutual, needs_tls13).ok());
+            if let (Role::TlsIngress, Some(public), Some(tls)) = (role, public_tls, &mut tls) {
+                public.add_to(tls);
+            }
             if let Some(tls) = tls.as_mut().filter(|_| site.offers_http2(role)) {
                 tls.alpn_protocols = vec![b"h2".to_vec(), b"http/1.1".to_vec()];
             }
@@ -232,7 +237,7 @@ mod tests {
     fn sites(routes: Vec<plan::Route>) -> Sites {
         let sites = vec![plan::Site { routes, ..plan::Site::default() }];
         let planned = plan::Listener { sites, ..plan::Listener::default() };
-        Sites::new(&planned, &MeshHttp::default(), &BTreeMap::new(), &[], None)
+        Sites::new(&planned, &MeshHttp::default(), &BTreeMap::new(), None, &[], None)
     }
 
     #[test]

@@ -10,6 +10,7 @@ use rustls::client::Resumption;
 use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
 use rustls::server::{NoClientAuth, NoServerSessionStorage};
+use rustls::sign::CertifiedKey;
 use rustls::{
     ClientConfig, ClientConnection, Error, RootCertStore, ServerConfig, SupportedProtocolVersion,
 };
@@ -21,6 +22,7 @@ use tribune_client::tls::{certified, provider};
 use tribune_mesh_model::identity::ServiceIdentity;
 use tribune_mesh_model::stream::Certificate;
 use tribune_pki::{CertificateInfo, CheckVerifier, OwnCertificate};
+use tribune_state::Secret;
 
 /// The limit for a trial connection.
 const PROBE_TIME_MAX: Duration = Duration::from_secs(2);
@@ -88,10 +90,7 @@ impl Identity {
         old: Option<&Arc<Identity>>,
         new: &Certificate,
     ) -> Result<Option<Arc<Identity>>, Error> {
-        let chain = CertificateDer::pem_slice_iter(new.chain.as_bytes()).flatten().collect();
-        let key = PrivateKeyDer::from_pem_slice(new.key.expose().as_bytes())
-            .map_err(|why| Error::General(why.to_string()))?;
-        let key = certified(&(chain, key))?;
+        let key = certified_from_pem(&new.chain, &new.key)?;
         let old = old.filter(|old| old.trust_domain == new.trust_domain);
         let identity = old.cloned().unwrap_or_else(|| {
             Identity { service: new.service.clone(), ..Identity::trusting(&new.trust_domain, "") }
@@ -109,14 +108,22 @@ impl Identity {
     /// Verifies a server if a service is expected, and else a client.
     fn verifier(self: &Arc<Self>, expected: Option<Arc<Expected>>) -> Arc<CheckVerifier> {
         let own = self.clone();
-        CheckVerifier::new(Box::new(
-            move |leaf: &CertificateDer<'_>, others: &[CertificateDer<'_>], now: UnixTime| {
-                let role = if expected.is_some() { Role::Server } else { Role::Client };
-                chain::verify(leaf, others, &own.roots.borrow(), role, now)?;
-                let refusal = own.check_peer(leaf, expected.as_deref());
-                refusal.map_err(|why| Error::Other(rustls::OtherError(Arc::new(why))))
-            },
-        ))
+        CheckVerifier::new(Box::new(move |leaf, others, now| {
+            own.verify(leaf, others, expected.as_deref(), now)
+        }))
+    }
+
+    pub(crate) fn verify(
+        &self,
+        leaf: &CertificateDer<'_>,
+        others: &[CertificateDer<'_>],
+        expected: Option<&Expected>,
+        now: UnixTime,
+    ) -> Result<(), Error> {
+        let role = if expected.is_some() { Role::Server } else { Role::Client };
+        chain::verify(leaf, others, &self.roots.borrow(), role, now)?;
+        let refusal = self.check_peer(leaf, expected);
+        refusal.map_err(|why| Error::Other(rustls::OtherError(Arc::new(why))))
     }
 
     fn check_peer(
@@ -161,13 +168,7 @@ impl Identity {
         expected: Arc<Expected>,
         needs_tls13: bool,
     ) -> Result<ClientConfig, Error> {
-        let mut config = ClientConfig::builder_with_provider(provider())
-            .with_protocol_versions(versions(needs_tls13))?
-            .dangerous()
-            .with_custom_certificate_verifier(self.verifier(Some(expected)))
-            .with_client_cert_resolver(self.own.clone());
-        config.resumption = Resumption::disabled();
-        Ok(config)
+        client_config(self.verifier(Some(expected)), self.own.clone(), needs_tls13)
     }
 
     /// Verifies the certificate at an address as a caller of the service would.
@@ -187,6 +188,28 @@ impl Identity {
             Ok(None) | Err(_) => Probe::Unreachable,
         }
     }
+}
+
+pub(crate) fn client_config(
+    verifier: Arc<CheckVerifier>,
+    own: Arc<OwnCertificate>,
+    needs_tls13: bool,
+) -> Result<ClientConfig, Error> {
+    let mut config = ClientConfig::builder_with_provider(provider())
+        .with_protocol_versions(versions(needs_tls13))?
+        .dangerous()
+        .with_custom_certificate_verifier(verifier)
+        .with_client_cert_resolver(own);
+    config.resumption = Resumption::disabled();
+    Ok(config)
+}
+
+pub(crate) fn certified_from_pem(chain: &str, key: &Secret<String>) -> Result<CertifiedKey, Error> {
+    let chain = CertificateDer::pem_slice_iter(chain.as_bytes()).flatten().collect();
+    // The parser's own error may quote a line of the key.
+    let key = PrivateKeyDer::from_pem_slice(key.expose().as_bytes())
+        .map_err(|_| Error::General("the key is not in PEM form".to_owned()))?;
+    certified(&(chain, key))
 }
 
 /// Hangs up once the server is verified. With TLS 1.3, that is before the server learns that this
@@ -238,7 +261,6 @@ fn versions(needs_tls13: bool) -> &'static [&'static SupportedProtocolVersion] {
 #[cfg(test)]
 mod tests {
     use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, IsCa, KeyPair, SanType};
-    use tribune_state::Secret;
 
     use super::*;
 

@@ -141,6 +141,7 @@ const LAYERS: &[(&str, Layer)] = &[
     ("core/api", Layer::Library),
     ("net/routes", Layer::Core),
     ("net/acme", Layer::Node),
+    ("net/cert-store", Layer::Node),
     ("net/", Layer::Library),
     ("client", Layer::Library),
     ("os", Layer::Library),

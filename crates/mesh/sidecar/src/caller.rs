@@ -1,0 +1,221 @@
+//! Calls into the mesh from a program that has no plan: a load balancer with `mesh_service`. Its
+//! owner follows the agent's leaf certificate and roots, and passes on each response.
+//!
+//! Invariant: a new certificate or root changes the next handshake, and no open connection.
+
+use std::sync::Arc;
+
+use rustls::pki_types::pem::PemObject as _;
+use rustls::pki_types::{CertificateDer, ServerName};
+use rustls::{ClientConfig, Error};
+use serde::Deserialize;
+use tokio::sync::watch;
+use tribune_api::connect::CaRoots;
+use tribune_balancer::proxy::router::ServerNameSource;
+use tribune_mesh_model::identity::ServiceIdentity;
+use tribune_pki::{CheckVerifier, OwnCertificate};
+use tribune_state::Secret;
+
+use crate::tls::{Expected, Identity, certified_from_pem, client_config, identity_of};
+
+/// The identity of one service. It lasts across reloads.
+pub struct Caller {
+    service: String,
+    own: Arc<OwnCertificate>,
+    known: watch::Sender<Known>,
+}
+
+#[derive(Default)]
+struct Known {
+    /// What its own certificate says.
+    id: Option<ServiceIdentity>,
+    trust: Option<Arc<Identity>>,
+}
+
+/// None of them quotes the response, which may contain a key.
+#[derive(Debug, thiserror::Error)]
+pub enum CallerError {
+    #[error("the agent's response is malformed")]
+    Malformed,
+    #[error("the mesh has no root certificate yet")]
+    NoRoots,
+    #[error("the certificate is not for the service {0:?}")]
+    OtherService(String),
+    #[error(transparent)]
+    Key(#[from] Error),
+}
+
+/// Source: Consul 2.1 API documentation, "Service Leaf Certificate".
+#[derive(Deserialize)]
+struct Leaf {
+    #[serde(rename = "CertPEM")]
+    chain: String,
+    #[serde(rename = "PrivateKeyPEM")]
+    key: Secret<String>,
+}
+
+impl Caller {
+    pub fn new(service: &str) -> Arc<Caller> {
+        let (service, known) = (service.to_owned(), watch::Sender::default());
+        Arc::new(Caller { service, own: Arc::default(), known })
+    }
+
+    /// Takes a response of `/v1/agent/connect/ca/leaf/SERVICE`.
+    ///
+    /// # Errors
+    /// If it cannot be used. The earlier certificate then stays.
+    pub fn set_leaf(&self, body: &[u8]) -> Result<(), CallerError> {
+        let leaf: Leaf = serde_json::from_slice(body).map_err(|_| CallerError::Malformed)?;
+        let key = certified_from_pem(&leaf.chain, &leaf.key)?;
+        let id = key.cert.first().and_then(identity_of).filter(|id| id.service == self.service);
+        let id = id.ok_or_else(|| CallerError::OtherService(self.service.clone()))?;
+        self.own.0.send_replace(Some(key.into()));
+        self.known.send_modify(|known| known.id = Some(id));
+        Ok(())
+    }
+
+    /// Takes a response of `/v1/agent/connect/ca/roots`.
+    ///
+    /// # Errors
+    /// If it cannot be used. The earlier roots then stay.
+    pub fn set_roots(&self, body: &[u8]) -> Result<(), CallerError> {
+        let roots: CaRoots = serde_json::from_slice(body).map_err(|_| CallerError::Malformed)?;
+        let pem = String::from_iter(roots.roots.iter().flat_map(|root| [&*root.root_cert, "\n"]));
+        CertificateDer::from_pem_slice(pem.as_bytes()).map_err(|_| CallerError::NoRoots)?;
+        let trust = Identity::trusting(&roots.trust_domain.to_lowercase(), &pem);
+        self.known.send_modify(|known| known.trust = Some(trust.into()));
+        Ok(())
+    }
+
+    /// Waits until it has a certificate and roots. Before that, each handshake fails.
+    pub async fn ready(&self) {
+        let mut known = self.known.subscribe();
+        // It fails only without a sender, which `self` has.
+        let _ = known.wait_for(|known| known.id.is_some() && known.trust.is_some()).await;
+    }
+
+    /// How to call a service: only a peer with its certificate is accepted. An empty datacenter
+    /// stands for the caller's own.
+    ///
+    /// # Errors
+    /// If the program's cryptography has no cipher suite.
+    pub fn tls(
+        self: &Arc<Self>,
+        service: &str,
+        datacenter: &str,
+    ) -> Result<(Arc<ClientConfig>, ServerNameSource), Error> {
+        let callee = Arc::new(Callee {
+            caller: self.clone(),
+            service: service.to_owned(),
+            datacenter: datacenter.to_lowercase(),
+        });
+        let checked = callee.clone();
+        let verifier = CheckVerifier::new(Box::new(move |leaf, others, now| {
+            let early =
+                || Error::General("this balancer has no certificate of the mesh yet".into());
+            let (trust, datacenter) = checked.place().ok_or_else(early)?;
+            let service = watch::Sender::new(checked.service.clone());
+            trust.verify(leaf, others, Some(&Expected { service, datacenter }), now)
+        }));
+        let config = client_config(verifier, self.own.clone(), false)?;
+        Ok((config.into(), Arc::new(move || callee.server_name())))
+    }
+}
+
+struct Callee {
+    caller: Arc<Caller>,
+    service: String,
+    datacenter: String,
+}
+
+impl Callee {
+    /// The current roots, and its datacenter.
+    fn place(&self) -> Option<(Arc<Identity>, String)> {
+        let known = self.caller.known.borrow();
+        let own = &known.id.as_ref()?.datacenter;
+        let datacenter = if self.datacenter.is_empty() { own } else { &self.datacenter };
+        Some((known.trust.clone()?, datacenter.clone()))
+    }
+
+    /// Only a terminating gateway needs the name, and not every service has a valid one.
+    fn server_name(&self) -> Option<ServerName<'static>> {
+        let (trust, datacenter) = self.place()?;
+        let (service, domain) = (&self.service, &trust.trust_domain);
+        ServerName::try_from(format!("{service}.default.{datacenter}.internal.{domain}")).ok()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, IsCa, KeyPair, SanType};
+    use serde_json::json;
+    use tokio_rustls::{TlsAcceptor, TlsConnector};
+    use tribune_mesh_model::stream::Certificate;
+
+    use super::*;
+
+    struct Ca(CertifiedIssuer<'static, KeyPair>);
+
+    impl Ca {
+        fn new() -> Ca {
+            let mut params = CertificateParams::default();
+            params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
+            Ca(CertifiedIssuer::self_signed(params, KeyPair::generate().unwrap()).unwrap())
+        }
+
+        fn sign(&self, datacenter: &str, service: &str) -> Certificate {
+            let (mut params, key) = (CertificateParams::default(), KeyPair::generate().unwrap());
+            let uri = format!("spiffe://a.consul/ns/default/dc/{datacenter}/svc/{service}");
+            params.subject_alt_names = vec![SanType::URI(uri.try_into().unwrap())];
+            Certificate {
+                service: service.into(),
+                chain: params.signed_by(&key, &self.0).unwrap().pem(),
+                key: Secret::new(key.serialize_pem()),
+                trust_domain: "a.consul".into(),
+                roots: self.0.pem(),
+            }
+        }
+
+        fn leaf(&self, service: &str) -> Vec<u8> {
+            let Certificate { chain, key, .. } = self.sign("dc1", service);
+            json!({"CertPEM": chain, "PrivateKeyPEM": key.expose()}).to_string().into()
+        }
+
+        fn roots(&self) -> Vec<u8> {
+            let roots = json!({"TrustDomain": "a.consul", "Roots": [{"RootCert": self.0.pem()}]});
+            roots.to_string().into()
+        }
+    }
+
+    /// The caller that a sidecar with this certificate sees, if both ends accept each other.
+    async fn call(config: &Arc<ClientConfig>, callee: Certificate) -> Option<String> {
+        let sidecar = Identity::renew(None, &callee).unwrap().unwrap();
+        let acceptor = TlsAcceptor::from(Arc::new(sidecar.server(true, false).unwrap()));
+        let (near, far) = tokio::io::duplex(1 << 16);
+        let connect = TlsConnector::from(config.clone()).connect("db".try_into().unwrap(), near);
+        let (Ok(_), Ok(far)) = tokio::join!(connect, acceptor.accept(far)) else { return None };
+        Some(identity_of(&far.get_ref().1.peer_certificates()?[0])?.service)
+    }
+
+    #[tokio::test]
+    async fn one_configuration_verifies_its_callee_and_follows_a_change_of_the_root() {
+        let (caller, old, new) = (Caller::new("edge"), Ca::new(), Ca::new());
+        let (config, name) = caller.tls("db", "").unwrap();
+        assert_eq!((call(&config, old.sign("dc1", "db")).await, name()), (None, None));
+        for ca in [&old, &new] {
+            caller.set_roots(&ca.roots()).unwrap();
+            caller.set_leaf(&ca.leaf("edge")).unwrap();
+            caller.ready().await;
+            assert_eq!(call(&config, ca.sign("dc1", "db")).await.as_deref(), Some("edge"));
+        }
+        assert_eq!(name().unwrap().to_str(), "db.default.dc1.internal.a.consul");
+        for wrong in [old.sign("dc1", "db"), new.sign("dc2", "db"), new.sign("dc1", "bank")] {
+            assert_eq!(call(&config, wrong).await, None);
+        }
+        assert!(matches!(caller.set_roots(b"{}"), Err(CallerError::NoRoots)));
+        assert!(matches!(caller.set_leaf(b"null"), Err(CallerError::Malformed)));
+        assert!(matches!(caller.set_leaf(&new.leaf("web")), Err(CallerError::OtherService(_))));
+        let (remote, _) = caller.tls("db", "DC2").unwrap();
+        assert_eq!(call(&remote, new.sign("dc2", "db")).await.as_deref(), Some("edge"));
+    }
+}

@@ -1,0 +1,101 @@
+//! The operator's own certificates on an ingress gateway. Only flags name their files, so whoever
+//! writes a registration or an entry cannot make a proxy read any.
+
+use std::sync::Arc;
+
+use rustls::ServerConfig;
+use rustls::server::{ClientHello, ResolvesServerCert};
+use rustls::sign::CertifiedKey;
+use tribune_cert_store::{CertificateStore, Resumption};
+
+pub struct PublicTls {
+    store: Arc<CertificateStore>,
+    resumption: Resumption,
+}
+
+/// A name that no file covers keeps the certificate from the mesh's CA.
+#[derive(Debug)]
+struct FilesFirst {
+    store: Arc<CertificateStore>,
+    of_mesh: Arc<dyn ResolvesServerCert>,
+}
+
+impl PublicTls {
+    /// # Errors
+    /// If the system gives no random bytes.
+    pub fn new(store: Arc<CertificateStore>) -> Result<PublicTls, rustls::Error> {
+        Ok(PublicTls { store, resumption: Resumption::new()? })
+    }
+
+    /// Only for a listener that does not verify its clients.
+    pub(crate) fn add_to(&self, config: &mut ServerConfig) {
+        let (store, of_mesh) = (self.store.clone(), config.cert_resolver.clone());
+        config.cert_resolver = Arc::new(FilesFirst { store, of_mesh });
+        self.resumption.enable(config);
+    }
+}
+
+impl ResolvesServerCert for FilesFirst {
+    fn resolve(&self, hello: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
+        self.store.named(&hello).or_else(|| self.of_mesh.resolve(hello))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeMap;
+
+    use tokio_rustls::{TlsAcceptor, TlsConnector};
+    use tribune_balancer::proxy::router::Router as _;
+    use tribune_cert_store::Files;
+    use tribune_client::tls::Credentials;
+    use tribune_mesh_model::plan::{self, Role};
+    use tribune_mesh_model::stream::Certificate;
+    use tribune_state::Secret;
+
+    use super::*;
+    use crate::listener::{Listener, Sites};
+    use crate::monitor::Monitor;
+    use crate::tls::Identity;
+
+    #[tokio::test]
+    async fn only_an_ingress_listener_shows_the_files_and_only_for_their_names() {
+        let signed = |name: &str| rcgen::generate_simple_self_signed([name.to_owned()]).unwrap();
+        let (public, of_mesh) = (signed("shop.example.org"), signed("*.ingress.consul"));
+        let directory = tempfile::tempdir().unwrap();
+        let pem = public.cert.pem() + &public.signing_key.serialize_pem();
+        std::fs::write(directory.path().join("shop.pem"), pem).unwrap();
+        let store = Arc::<CertificateStore>::default();
+        let files = Files { pairs: Vec::new(), directory: Some(directory.path().into()) };
+        store.use_files(files.load().unwrap());
+        let public_tls = PublicTls::new(store).unwrap();
+        let certificate = Certificate {
+            service: String::new(),
+            chain: of_mesh.cert.pem(),
+            key: Secret::new(of_mesh.signing_key.serialize_pem()),
+            trust_domain: "a".into(),
+            roots: String::new(),
+        };
+        let identity = Identity::renew(None, &certificate).unwrap().unwrap();
+        let identities = BTreeMap::from([(String::new(), identity)]);
+        for (role, name, expected) in [
+            (Role::TlsIngress, "shop.example.org", &public),
+            (Role::TlsIngress, "shop.ingress.consul", &of_mesh),
+            (Role::Inbound, "shop.example.org", &of_mesh),
+        ] {
+            let planned =
+                plan::Listener { role, sites: vec![Default::default()], ..Default::default() };
+            let http = Default::default();
+            let sites = Sites::new(&planned, &http, &identities, Some(&public_tls), &[], None);
+            let server = Listener::new(sites.into(), Monitor::new("edge").into()).tls(name);
+            let client = Arc::new(Credentials::default().client_config(false).0);
+            let (near, far) = tokio::io::duplex(1 << 16);
+            let (near, _) = tokio::join!(
+                TlsConnector::from(client).connect(name.try_into().unwrap(), near),
+                TlsAcceptor::from(server.unwrap()).accept(far)
+            );
+            let shown = near.unwrap().get_ref().1.peer_certificates().unwrap()[0].clone();
+            assert_eq!(&shown, expected.cert.der(), "{role:?} {name}");
+        }
+    }
+}

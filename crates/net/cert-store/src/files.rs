@@ -1,0 +1,250 @@
+//! Reads certificate files, and reads them again when they change.
+//!
+//! Invariant: a change counts once two checks in a row have seen the same files. A program can
+//! therefore replace a certificate and its key one after the other.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::SystemTime;
+
+use tribune_client::tls::TlsError;
+use tribune_pki::CertificateInfo;
+
+use crate::certificate::Certificate;
+use crate::layout;
+
+/// Where the certificates are. The first one is the default.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Files {
+    pub pairs: Vec<FilePair>,
+    pub directory: Option<PathBuf>,
+}
+
+/// Both may be the same file.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct FilePair {
+    pub cert_file: PathBuf,
+    pub key_file: PathBuf,
+}
+
+#[derive(Debug, thiserror::Error)]
+pub enum StoreError {
+    #[error(transparent)]
+    File(#[from] TlsError),
+    #[error("{0:?} contains a malformed certificate")]
+    Malformed(PathBuf),
+    #[error("cannot read the certificates in {0:?}: {1}")]
+    Directory(PathBuf, io::Error),
+}
+
+/// What has become of one certificate file, or of a directory that cannot be read.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct FileStatus {
+    pub path: PathBuf,
+    /// This and `info` describe the certificate in use, if there is one.
+    pub names: Vec<String>,
+    pub info: Option<CertificateInfo>,
+    /// Why the current content is not in use.
+    pub error: Option<String>,
+}
+
+/// The content of [`Files`].
+#[derive(Default)]
+pub struct LoadedFiles {
+    named: Vec<WatchedPair>,
+    directory: Option<PathBuf>,
+    directory_error: Option<String>,
+    /// Those of the directory, by their certificate file.
+    found: BTreeMap<PathBuf, WatchedPair>,
+}
+
+struct WatchedPair {
+    pair: FilePair,
+    certificate: Option<Arc<Certificate>>,
+    error: Option<String>,
+    /// At the last check.
+    seen: Stamps,
+    /// Just before the last read.
+    read: Option<Stamps>,
+}
+
+/// None stands for a file that is missing, or for a pipe.
+#[derive(Clone, Copy, PartialEq, Eq)]
+struct Stamps {
+    certificate: Option<Stamp>,
+    key: Option<Stamp>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+struct Stamp {
+    /// Some tools give each version of a file the same time of modification.
+    created: Option<SystemTime>,
+    modified: Option<SystemTime>,
+    bytes: u64,
+}
+
+impl Files {
+    /// # Errors
+    /// If one of `pairs` cannot be used, or the directory cannot be read. A bad file in the
+    /// directory only gets a warning, once the files are in use.
+    pub fn load(&self) -> Result<LoadedFiles, StoreError> {
+        let mut loaded = LoadedFiles { directory: self.directory.clone(), ..Default::default() };
+        for pair in &self.pairs {
+            let mut watched = WatchedPair::new(pair.clone());
+            watched.read()?;
+            loaded.named.push(watched);
+        }
+        for (cert_file, key_file) in loaded.list()? {
+            let mut watched = WatchedPair::new(FilePair { cert_file: cert_file.clone(), key_file });
+            watched.error = watched.read().err().map(|error| error.to_string());
+            loaded.found.insert(cert_file, watched);
+        }
+        Ok(loaded)
+    }
+}
+
+impl LoadedFiles {
+    pub(crate) fn has_paths(&self) -> bool {
+        !self.named.is_empty() || self.directory.is_some()
+    }
+
+    /// Keeps the earlier certificates of files that cannot be used, and warns of new faults.
+    pub(crate) fn take_over(&mut self, earlier: &LoadedFiles) {
+        for (path, watched) in self.found.iter_mut().filter(|(_, new)| new.error.is_some()) {
+            let before = earlier.found.get(path);
+            watched.certificate = before.and_then(|before| before.certificate.clone());
+            if before.is_none_or(|before| before.error != watched.error) {
+                watched.warn();
+            }
+        }
+    }
+
+    /// Reads what has changed. Returns true if a certificate or an error has.
+    pub(crate) fn check(&mut self) -> bool {
+        let mut has_changed = self.check_directory();
+        for watched in self.named.iter_mut().chain(self.found.values_mut()) {
+            has_changed |= watched.check();
+        }
+        has_changed
+    }
+
+    pub(crate) fn certificates(&self) -> Vec<Arc<Certificate>> {
+        self.all().filter_map(|watched| watched.certificate.clone()).collect()
+    }
+
+    pub(crate) fn statuses(&self) -> Vec<FileStatus> {
+        let unreadable = self.directory.iter().filter(|_| self.directory_error.is_some());
+        let of_directory = unreadable.map(|path| FileStatus {
+            path: path.clone(),
+            names: Vec::new(),
+            info: None,
+            error: self.directory_error.clone(),
+        });
+        self.all().filter_map(WatchedPair::status).chain(of_directory).collect()
+    }
+
+    fn all(&self) -> impl Iterator<Item = &WatchedPair> {
+        self.named.iter().chain(self.found.values())
+    }
+
+    fn list(&self) -> Result<BTreeMap<PathBuf, PathBuf>, StoreError> {
+        let Some(directory) = &self.directory else { return Ok(BTreeMap::new()) };
+        layout::pairs(directory).map_err(|error| StoreError::Directory(directory.clone(), error))
+    }
+
+    fn check_directory(&mut self) -> bool {
+        let listed = self.list();
+        let error = listed.as_ref().err().map(StoreError::to_string);
+        let mut has_changed = error != self.directory_error;
+        if let Some(error) = error.as_ref().filter(|_| has_changed) {
+            tracing::warn!(error, "the certificates that were found earlier stay in use");
+        }
+        self.directory_error = error;
+        let Ok(listed) = listed else { return has_changed };
+        self.found.retain(|path, watched| {
+            // The check that first misses a file only notes that.
+            let is_gone = !listed.contains_key(path)
+                && (watched.seen.certificate.is_none() || path.is_file());
+            if is_gone && watched.certificate.is_some() {
+                tracing::info!(file = ?path, "a certificate was removed");
+            }
+            has_changed |= is_gone;
+            !is_gone
+        });
+        for (cert_file, key_file) in listed {
+            let pair = FilePair { cert_file: cert_file.clone(), key_file };
+            let new = || WatchedPair { seen: Stamps::MISSING, ..WatchedPair::new(pair.clone()) };
+            let watched = self.found.entry(cert_file).or_insert_with(new);
+            watched.pair = pair;
+        }
+        has_changed
+    }
+}
+
+impl WatchedPair {
+    fn new(pair: FilePair) -> WatchedPair {
+        WatchedPair { seen: Stamps::of(&pair), pair, certificate: None, error: None, read: None }
+    }
+
+    fn read(&mut self) -> Result<(), StoreError> {
+        self.read = Some(self.seen);
+        self.certificate = Some(Certificate::read(&self.pair)?.into());
+        Ok(())
+    }
+
+    fn check(&mut self) -> bool {
+        let earlier = self.seen;
+        self.seen = Stamps::of(&self.pair);
+        let is_known = self.read == Some(self.seen);
+        // After an error it tries again, because a change of permissions shows in no stamp.
+        if self.seen != earlier || is_known && self.error.is_none() {
+            return false;
+        }
+        let error = self.read().err().map(|error| error.to_string());
+        let is_repeated = error.is_some() && error == self.error;
+        self.error = error;
+        match &self.error {
+            Some(_) if is_repeated => return false,
+            Some(_) => self.warn(),
+            None => tracing::info!(file = ?self.pair.cert_file, "loaded a certificate"),
+        }
+        true
+    }
+
+    fn warn(&self) {
+        let error = self.error.as_deref();
+        match self.certificate {
+            Some(_) => tracing::warn!(error, "cannot load a certificate: the old one stays in use"),
+            None => tracing::warn!(error, "cannot load a certificate: fix or remove its file"),
+        }
+    }
+
+    /// None until it has been read.
+    fn status(&self) -> Option<FileStatus> {
+        let in_use = self.certificate.as_deref();
+        self.read.is_some().then(|| FileStatus {
+            path: self.pair.cert_file.clone(),
+            names: in_use.map(|certificate| certificate.names.clone()).unwrap_or_default(),
+            info: in_use.map(|certificate| certificate.info.clone()),
+            error: self.error.clone(),
+        })
+    }
+}
+
+impl Stamps {
+    const MISSING: Stamps = Stamps { certificate: None, key: None };
+
+    fn of(pair: &FilePair) -> Stamps {
+        Stamps { certificate: Stamp::of(&pair.cert_file), key: Stamp::of(&pair.key_file) }
+    }
+}
+
+impl Stamp {
+    fn of(path: &Path) -> Option<Stamp> {
+        let metadata = path.metadata().ok().filter(|metadata| metadata.is_file())?;
+        let (created, modified) = (metadata.created().ok(), metadata.modified().ok());
+        Some(Stamp { created, modified, bytes: metadata.len() })
+    }
+}

@@ -1,0 +1,103 @@
+//! Finds the certificates in a directory, and the key of each, by the names of the files.
+//!
+//! Source: Fabio 1.6, "Certificate Stores"; Certbot 4 user guide, "Where are my certificates?".
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::{Path, PathBuf};
+use std::{fs, io};
+
+/// The key file of each certificate file in a directory and directly below it.
+///
+/// # Errors
+/// If one of these directories cannot be read, or there are too many files.
+pub(crate) fn pairs(directory: &Path) -> io::Result<BTreeMap<PathBuf, PathBuf>> {
+    let (mut pairs, mut entries_left) = (BTreeMap::new(), ENTRIES_MAX);
+    for below in add_pairs(directory, &mut pairs, &mut entries_left)? {
+        add_pairs(&below, &mut pairs, &mut entries_left)
+            .map_err(|error| io::Error::other(format!("{below:?}: {error}")))?;
+    }
+    Ok(pairs)
+}
+
+/// Returns the directories in this one.
+fn add_pairs(
+    directory: &Path,
+    pairs: &mut BTreeMap<PathBuf, PathBuf>,
+    entries_left: &mut usize,
+) -> io::Result<Vec<PathBuf>> {
+    let (mut files, mut directories) = (BTreeSet::new(), Vec::new());
+    for entry in fs::read_dir(directory)? {
+        let too_many = || io::Error::other(format!("it has more than {ENTRIES_MAX} files"));
+        *entries_left = entries_left.checked_sub(1).ok_or_else(too_many)?;
+        let entry = entry?;
+        let Ok(name) = entry.file_name().into_string() else { continue };
+        // Editors and Kubernetes keep their own files under hidden names. Only root may read the
+        // other directory, which is at the top of many file systems.
+        if name.starts_with('.') || name == "lost+found" {
+            continue;
+        }
+        if entry.path().is_dir() {
+            directories.push(entry.path());
+        } else {
+            files.insert(name);
+        }
+    }
+    for name in &files {
+        pairs.extend(key_of(name, &files).map(|key| (directory.join(name), directory.join(key))));
+    }
+    Ok(directories)
+}
+
+/// The name of the key file, which may be missing. None if this is not a server's certificate.
+fn key_of(name: &str, neighbours: &BTreeSet<String>) -> Option<String> {
+    let (stem, extension) = name.rsplit_once('.')?;
+    let is_ca = ["ca", "chain"].contains(&stem) || stem.ends_with(".issuer");
+    let is_key = ["key", "privkey"].contains(&stem) || stem.ends_with("-key");
+    if is_ca || is_key {
+        return None;
+    }
+    match (stem, extension) {
+        ("fullchain", "pem") => Some("privkey.pem".to_owned()),
+        // Certbot's has no intermediate certificates.
+        ("cert", "pem") if neighbours.contains("privkey.pem") => None,
+        ("cert", "pem") if neighbours.contains("key.pem") => Some("key.pem".to_owned()),
+        (_, "crt") => Some(format!("{stem}.key")),
+        (_, "pem") => {
+            let base = stem.strip_suffix("-cert").unwrap_or(stem);
+            let mut keys = [format!("{base}-key.pem"), format!("{stem}.key")].into_iter();
+            Some(keys.find(|key| neighbours.contains(key)).unwrap_or_else(|| name.to_owned()))
+        }
+        _ => None,
+    }
+}
+
+/// Enough for Certbot's directory with 10,000 certificates.
+const ENTRIES_MAX: usize = 65_536;
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_usual_layouts_are_paired() {
+        let directory = tempfile::tempdir().unwrap();
+        let expected = [
+            ("a-cert.pem", "a-key.pem"),
+            ("b.pem", "b.pem"),
+            ("c.crt", "c.key"),
+            ("certbot/fullchain.pem", "certbot/privkey.pem"),
+            ("d.pem", "d-key.pem"),
+            ("plain/cert.pem", "plain/key.pem"),
+            ("secret/tls.crt", "secret/tls.key"),
+        ];
+        let others = ["certbot/cert.pem", "certbot/chain.pem", "certbot/README", "secret/ca.crt"];
+        let hidden = ["..data/tls.crt", ".a.pem", "too/deep/e.pem"];
+        let path = |name: &str| directory.path().join(name);
+        for name in expected.iter().flat_map(|pair| [pair.0, pair.1]).chain(others).chain(hidden) {
+            fs::create_dir_all(path(name).parent().unwrap()).unwrap();
+            fs::write(path(name), "").unwrap();
+        }
+        let expected = expected.map(|(certificate, key)| (path(certificate), path(key)));
+        assert_eq!(pairs(directory.path()).unwrap(), expected.into());
+    }
+}

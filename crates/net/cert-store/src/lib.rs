@@ -1,0 +1,191 @@
+//! The certificates that a front door or an ingress gateway shows to the public. It chooses one for
+//! each handshake, and reads their files again when they change.
+//!
+//! Invariants: a handshake takes no lock and reads no file. A file that cannot be used never
+//! replaces one that could.
+
+#![deny(clippy::indexing_slicing, clippy::string_slice)]
+
+mod certificate;
+mod files;
+mod index;
+mod layout;
+#[cfg(test)]
+mod tests;
+
+use std::sync::mpsc::{self, RecvTimeoutError};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, Weak};
+use std::time::{Duration, Instant};
+
+use arc_swap::ArcSwap;
+use rustls::crypto::ring::Ticketer;
+use rustls::server::{
+    ClientHello, ProducesTickets, ResolvesServerCert, ServerSessionMemoryCache,
+    StoresServerSessions,
+};
+use rustls::sign::CertifiedKey;
+use rustls::{ServerConfig, SignatureScheme};
+use tokio::sync::watch;
+use tribune_base::clock::wall_ms;
+
+pub use self::files::{FilePair, FileStatus, Files, LoadedFiles, StoreError};
+use self::index::{Index, Wanted};
+
+/// It starts without certificates, and lasts across reloads.
+#[derive(Default, derive_more::Debug)]
+#[debug("CertificateStore")]
+pub struct CertificateStore {
+    index: ArcSwap<Index>,
+    issuer: OnceLock<Arc<dyn Issuer>>,
+    /// Held while the disk is read.
+    files: Mutex<LoadedFiles>,
+    statuses: ArcSwap<Vec<FileStatus>>,
+    changes: watch::Sender<()>,
+    /// The thread that checks the files ends when this is dropped.
+    watcher: Mutex<Option<mpsc::Sender<()>>>,
+}
+
+/// Has certificates that come from a CA instead of from files. Names may be in any case.
+pub trait Issuer: Send + Sync {
+    fn certificate(&self, server_name: &str) -> Option<Arc<CertifiedKey>>;
+
+    /// The answer to a TLS-ALPN-01 challenge that is under way.
+    fn challenge_certificate(&self, server_name: &str) -> Option<Arc<CertifiedKey>>;
+}
+
+/// Lets clients resume their sessions, which saves the signature of a handshake. A session can be
+/// resumed with each configuration that shares this, without another look at a client certificate.
+#[derive(Clone, Debug)]
+pub struct Resumption {
+    /// Its keys stay in memory, and change every six hours.
+    tickets: Arc<dyn ProducesTickets>,
+    /// For clients with TLS 1.2 that take no tickets.
+    sessions: Arc<dyn StoresServerSessions>,
+}
+
+impl CertificateStore {
+    /// Serves these files instead of the earlier ones, and checks them for changes from now on.
+    pub fn use_files(self: &Arc<Self>, mut files: LoadedFiles) {
+        let has_files = files.has_paths();
+        let mut current = lock(&self.files);
+        files.take_over(&current);
+        *current = files;
+        self.publish(&current);
+        let mut watcher = lock(&self.watcher);
+        *watcher = has_files.then(|| watcher.take().or_else(|| self.start_watcher())).flatten();
+    }
+
+    /// Only the first one counts.
+    pub fn set_issuer(&self, issuer: Arc<dyn Issuer>) {
+        self.issuer.get_or_init(|| issuer);
+    }
+
+    /// The certificate for the name that a client asks for. A valid file comes first, then the
+    /// issuer, and then a file that has expired.
+    pub fn named(&self, hello: &ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
+        self.find(hello.server_name()?, hello.signature_schemes())
+    }
+
+    pub fn challenge_certificate(&self, server_name: &str) -> Option<Arc<CertifiedKey>> {
+        self.issuer.get()?.challenge_certificate(server_name)
+    }
+
+    /// True if a file has a certificate for the name that is valid now.
+    pub fn has_file_for(&self, name: &str) -> bool {
+        let now_s = now_s();
+        self.index.load().covering(name).any(|certificate| certificate.is_valid_at(now_s))
+    }
+
+    pub fn files(&self) -> Vec<FileStatus> {
+        self.statuses.load().to_vec()
+    }
+
+    /// Tells when [`CertificateStore::files`] has changed.
+    pub fn changes(&self) -> watch::Receiver<()> {
+        self.changes.subscribe()
+    }
+
+    fn find(&self, name: &str, schemes: &[SignatureScheme]) -> Option<Arc<CertifiedKey>> {
+        let (index, wanted) = (self.index.load(), Wanted { schemes, now_s: now_s() });
+        let issued = || self.issuer.get()?.certificate(name);
+        let invalid = || index.covering(name).next().map(|certificate| certificate.key.clone());
+        index.valid(name, wanted).or_else(issued).or_else(invalid)
+    }
+
+    fn check_files(&self) {
+        let mut files = lock(&self.files);
+        if files.check() {
+            self.publish(&files);
+        }
+    }
+
+    fn publish(&self, files: &LoadedFiles) {
+        self.index.store(Index::new(files.certificates()).into());
+        self.statuses.store(files.statuses().into());
+        self.changes.send_replace(());
+    }
+
+    fn start_watcher(self: &Arc<Self>) -> Option<mpsc::Sender<()>> {
+        let ((running, ended), store) = (mpsc::channel(), Arc::downgrade(self));
+        let thread = std::thread::Builder::new().name("certificates".to_owned());
+        match thread.spawn(move || watch_files(&store, &ended)) {
+            Ok(_) => Some(running),
+            Err(error) => {
+                tracing::warn!(%error, "cannot watch the certificate files: reload after a change");
+                None
+            }
+        }
+    }
+}
+
+/// A client that names no server, or an unknown one, gets the default certificate.
+impl ResolvesServerCert for CertificateStore {
+    fn resolve(&self, hello: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
+        let wanted = || Wanted { schemes: hello.signature_schemes(), now_s: now_s() };
+        self.named(&hello).or_else(|| self.index.load().fallback(wanted()))
+    }
+}
+
+impl Resumption {
+    /// # Errors
+    /// If the system gives no random bytes.
+    pub fn new() -> Result<Resumption, rustls::Error> {
+        let sessions = ServerSessionMemoryCache::new(TLS12_SESSIONS_MAX);
+        Ok(Resumption { tickets: Ticketer::new()?, sessions })
+    }
+
+    pub fn enable(&self, config: &mut ServerConfig) {
+        config.ticketer = self.tickets.clone();
+        config.session_storage = self.sessions.clone();
+        config.send_tls13_tickets = TICKETS_PER_HANDSHAKE;
+    }
+}
+
+/// Polling also sees swapped links and network file systems, which notifications would miss.
+fn watch_files(store: &Weak<CertificateStore>, ended: &mpsc::Receiver<()>) {
+    let mut pause = CHECK_INTERVAL_MIN;
+    while ended.recv_timeout(pause) == Err(RecvTimeoutError::Timeout)
+        && let Some(store) = store.upgrade()
+    {
+        let began = Instant::now();
+        store.check_files();
+        pause = (began.elapsed() * PAUSE_FACTOR).clamp(CHECK_INTERVAL_MIN, CHECK_INTERVAL_MAX);
+    }
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+/// In seconds since 1970.
+pub fn now_s() -> i64 {
+    i64::try_from(wall_ms() / 1000).unwrap_or(i64::MAX)
+}
+
+const CHECK_INTERVAL_MIN: Duration = Duration::from_secs(1);
+const CHECK_INTERVAL_MAX: Duration = Duration::from_secs(30);
+/// With thousands of files, the checks take at most about 1 % of a core.
+const PAUSE_FACTOR: u32 = 100;
+const TLS12_SESSIONS_MAX: usize = 1024;
+/// A ticket is used once, and a browser opens several connections.
+const TICKETS_PER_HANDSHAKE: usize = 2;
