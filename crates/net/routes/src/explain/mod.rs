@@ -91,12 +91,15 @@ pub fn explain(table: &Table, question: &Question) -> Result<Explanation, Questi
     let server_name = request.is_tls.then(|| host::name(request.host));
     let connection = Connection { listener: request.listener, server_name, client: request.client };
     let https_redirect = table.settings().https_redirect(request.listener);
+    let needs_certificate = table.settings().tls.requires_client_certificate;
     let (entry, end) = if let Some(entry) = table.lookup_tcp(connection) {
         (Some(entry), walk.through(&entry.route))
     } else if listener.is_tcp {
         (None, End::new(Outcome::NoRoute, None, "no route matches the connection"))
     } else if let Some(end) = https_redirect.and_then(|redirect| walk.redirect(&redirect)) {
         (None, end)
+    } else if needs_certificate && !request.is_tls {
+        (None, End::new(Outcome::Refused, Some(403), "every request needs a client certificate"))
     } else {
         match table.lookup(&request) {
             Ok(found) => {

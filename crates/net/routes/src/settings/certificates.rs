@@ -11,6 +11,8 @@ pub struct TlsSettings {
     pub client_ca_file: Option<String>,
     /// True if every client needs a certificate. Otherwise only routes that ask for one do.
     pub requires_client_certificate: bool,
+    /// True if every handshake asks for one, whatever the routes of its host need.
+    pub asks_every_client: bool,
     pub acme: Option<AcmeSettings>,
 }
 
@@ -75,6 +77,7 @@ impl TlsSettings {
             certificate_dir: top.text("certificate_dir")?,
             client_ca_file: top.text("client_ca_file")?,
             requires_client_certificate: is_required.unwrap_or(false),
+            asks_every_client: is_required.is_some(),
             acme: top.block("acme")?.map(AcmeSettings::read).transpose()?,
         };
         if is_required.is_some() && settings.client_ca_file.is_none() {

@@ -205,6 +205,12 @@ impl Table {
         self.usage.tls_host(name)
     }
 
+    /// True if the handshake for a name must ask for a certificate, since a route may need one.
+    pub fn asks_client_certificate(&self, server_name: &str) -> bool {
+        self.settings.tls.asks_every_client
+            || self.usage.asks_client_certificate(&host::name(server_name).to_ascii_lowercase())
+    }
+
     pub fn tls_hosts(&self) -> impl Iterator<Item = TlsHost> {
         self.usage.tls_hosts()
     }

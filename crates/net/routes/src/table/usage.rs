@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use imbl::OrdMap;
 
 use super::{Changes, Entry, TlsHost};
-use crate::model::{BackendKey, Step, Transport};
+use crate::model::{BackendKey, Condition, Step, Transport};
 
 #[derive(Clone, Default)]
 pub(super) struct Usage {
@@ -14,6 +14,8 @@ pub(super) struct Usage {
     hosts: OrdMap<String, HostUsage>,
     /// The TCP routes for TLS, by listener. Those for all listeners have an empty name.
     tls_routes: OrdMap<String, isize>,
+    /// The routes that need a client certificate, and whose hosts `hosts` cannot tell.
+    hostless_certificate_routes: isize,
 }
 
 /// Numbers of routes.
@@ -52,6 +54,9 @@ impl Usage {
                 hosts_before.entry(&host.name).or_insert_with(|| self.tls_host(&host.name));
                 self.count_host(entry, host, step);
             }
+            if route.tls.needs_client_certificate && !has_simple_hosts(&route.condition) {
+                self.hostless_certificate_routes += step;
+            }
             if matches!(route.transport, Transport::TlsTerminated | Transport::TlsPassthrough) {
                 let everywhere = route.listeners.is_empty().then(String::new);
                 for listener in route.listeners.iter().chain(&everywhere) {
@@ -85,6 +90,16 @@ impl Usage {
         self.hosts.keys().filter_map(|name| self.tls_host(name))
     }
 
+    /// The name is in lower case.
+    pub fn asks_client_certificate(&self, name: &str) -> bool {
+        let asks =
+            |key: &str| self.hosts.get(key).is_some_and(|usage| usage.with_client_certificate > 0);
+        let mut parents = name.match_indices('.').filter_map(|(dot, _)| name.get(dot..));
+        self.hostless_certificate_routes > 0
+            || asks(name)
+            || parents.any(|parent| asks(&format!("*{parent}")))
+    }
+
     pub fn https_routes(&self, name: &str) -> HttpsRoutes {
         self.hosts.get(name).map(|usage| usage.https).unwrap_or_default()
     }
@@ -106,6 +121,12 @@ impl Usage {
             self.hosts.remove(&host.name);
         }
     }
+}
+
+/// True if it matches only whole names, and patterns such as `*.example.org`.
+fn has_simple_hosts(condition: &Condition) -> bool {
+    let is_simple = |host: &&str| !host.strip_prefix("*.").unwrap_or(host).contains('*');
+    condition.is_bound_to_hosts() && condition.named_hosts().iter().all(is_simple)
 }
 
 /// Returns the new count.
