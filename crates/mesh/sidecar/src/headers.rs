@@ -6,20 +6,19 @@ use hyper::HeaderMap;
 use hyper::header::{HOST, HeaderName, HeaderValue};
 use hyper::http::request::Parts;
 use tribune_api::time::GoTime;
-use tribune_balancer::proxy::router::Addresses;
+use tribune_balancer::proxy::router::{Addresses, HeaderChange};
 use tribune_base::clock::wall_ms;
 use tribune_mesh_model::entry::HeaderEdits;
 use tribune_mesh_rules::request::template::{self, AddressPart, Endpoint, Part, Variable};
 
 /// In the order in which they apply.
 #[derive(Clone)]
-pub(crate) struct HeaderChanges(Vec<(HeaderName, Change)>);
+pub(crate) struct HeaderChanges(Vec<Change>);
 
 #[derive(Clone)]
 enum Change {
-    Remove,
-    Add(HeaderValue),
-    Fill(Vec<Part>),
+    Fixed(HeaderChange),
+    Fill(HeaderName, Vec<Part>),
 }
 
 /// Where a request comes from.
@@ -35,48 +34,44 @@ impl HeaderChanges {
         let mut all = Vec::new();
         for edits in layers {
             let removed = edits.remove.iter().chain(edits.set.keys());
-            all.extend(removed.filter_map(|name| Some((name.parse().ok()?, Change::Remove))));
+            let removed = removed.filter_map(|name| name.parse().ok());
+            all.extend(removed.map(HeaderChange::Remove).map(Change::Fixed));
             let added = edits.set.iter().chain(&edits.add);
-            all.extend(
-                added
-                    .filter_map(|(name, value)| Some((name.parse().ok()?, Change::adding(value)?))),
-            );
+            all.extend(added.filter_map(|(name, value)| Change::adding(name.parse().ok()?, value)));
         }
         HeaderChanges(all)
     }
 
     /// The changes with their variables filled in; none if they have no variable.
     pub fn filled(&self, head: &Parts, sender: Sender) -> Option<HeaderChanges> {
-        self.0.iter().find(|(_, change)| matches!(change, Change::Fill(_)))?;
-        let fill = |(name, change): &(HeaderName, Change)| {
-            let Change::Fill(parts) = change else { return Some((name.clone(), change.clone())) };
+        self.0.iter().find(|change| matches!(change, Change::Fill(..)))?;
+        let fill = |change: &Change| {
+            let Change::Fill(name, parts) = change else { return Some(change.clone()) };
             let bytes = parts.iter().flat_map(|part| match part {
                 Part::Variable(variable, _) => value_of(variable, head, sender),
                 Part::Text(text) | Part::OfEnvoy(text) | Part::Unknown(text) => text.clone().into(),
             });
-            Some((name.clone(), Change::Add(Vec::from_iter(bytes).try_into().ok()?)))
+            let value = Vec::from_iter(bytes).try_into().ok()?;
+            Some(Change::Fixed(HeaderChange::Append(name.clone(), value)))
         };
         Some(HeaderChanges(self.0.iter().filter_map(fill).collect()))
     }
 
     pub fn apply(&self, headers: &mut HeaderMap) {
-        for (name, change) in &self.0 {
-            match change {
-                Change::Remove => drop(headers.remove(name)),
-                // This fails only beyond many thousands of headers.
-                Change::Add(value) => drop(headers.try_append(name, value.clone())),
-                Change::Fill(_) => {}
+        for change in &self.0 {
+            if let Change::Fixed(change) = change {
+                change.apply(headers);
             }
         }
     }
 }
 
 impl Change {
-    fn adding(value: &str) -> Option<Change> {
-        match &*template::parse(value) {
-            [Part::Text(text)] => text.parse().ok().map(Change::Add),
-            parts => Some(Change::Fill(parts.to_vec())),
-        }
+    fn adding(name: HeaderName, value: &str) -> Option<Change> {
+        Some(match &*template::parse(value) {
+            [Part::Text(text)] => Change::Fixed(HeaderChange::Append(name, text.parse().ok()?)),
+            parts => Change::Fill(name, parts.to_vec()),
+        })
     }
 }
 

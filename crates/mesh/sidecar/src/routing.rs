@@ -9,7 +9,7 @@ use hyper::{HeaderMap, StatusCode};
 use tribune_balancer::matcher::{host, path};
 use tribune_balancer::proxy::router::RetryPolicy;
 use tribune_balancer::proxy::{Refusal, random, set_path};
-use tribune_balancer::selection::hash_of;
+use tribune_balancer::selection::{by_weight, hash_of};
 use tribune_mesh_model::entry::{HashField, HashPolicy};
 use tribune_mesh_model::plan;
 use tribune_mesh_rules::request::{Request, RequestMatch};
@@ -90,10 +90,7 @@ impl Route {
     }
 
     fn split(&self) -> Option<&Split> {
-        let mut point = random().checked_rem(self.splits.iter().map(|split| split.weight).sum())?;
-        self.splits
-            .iter()
-            .find(|split| point.checked_sub(split.weight).map(|rest| point = rest).is_none())
+        self.splits.get(by_weight(random(), || self.splits.iter().map(|split| split.weight))?)
     }
 }
 

@@ -14,6 +14,7 @@ use tribune_api::messages::SERVICE_DRAIN_CHECK;
 use tribune_api::service::Weights;
 
 use crate::latency::Latencies;
+use crate::selection::hash_of;
 
 /// The check that the agent of a node answers.
 const AGENT_CHECK: &str = "serfHealth";
@@ -41,6 +42,11 @@ impl Instance {
     pub fn of(row: &CheckServiceNode) -> Option<Instance> {
         let is_critical = row.checks.iter().any(|check| check.status == STATUS_CRITICAL);
         (!is_critical).then(|| Instance::of_any(row))
+    }
+
+    /// A number that stands for it on every balancer, and does not show its name or its address.
+    pub fn pin(&self) -> u64 {
+        hash_of(self.id.as_bytes(), 0)
     }
 
     /// True if a row is about this instance.
@@ -159,6 +165,13 @@ impl Target {
             self.mark_out(now);
         }
         Target { instance, outcomes: self.outcomes.clone() }
+    }
+
+    /// Shares what is known of another target from now on, if that has the same address.
+    pub(crate) fn join(&mut self, other: &Target) {
+        if self.instance.address == other.instance.address {
+            self.outcomes = other.outcomes.clone();
+        }
     }
 
     /// It gets requests again, and warms up first.

@@ -1,5 +1,6 @@
 //! The body of an answer, which passes the balancer piece by piece.
 
+use std::future::poll_fn;
 use std::pin::Pin;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -58,8 +59,20 @@ pub enum Owner {
 }
 
 impl AnswerBody {
-    pub fn text(text: String) -> AnswerBody {
-        AnswerBody::Text((!text.is_empty()).then(|| text.into()))
+    pub fn text(text: impl Into<Bytes>) -> AnswerBody {
+        AnswerBody::Text(Some(text.into()).filter(|text| !text.is_empty()))
+    }
+
+    /// The whole body; none if it is longer than the limit.
+    pub async fn collect(mut self, bytes_max: usize) -> Result<Option<Bytes>, BoxError> {
+        let mut all = Vec::new();
+        while let Some(frame) = poll_fn(|context| Pin::new(&mut self).poll_frame(context)).await {
+            all.extend_from_slice(&frame?.into_data().unwrap_or_default());
+            if all.len() > bytes_max {
+                return Ok(None);
+            }
+        }
+        Ok(Some(all.into()))
     }
 
     pub fn of_instance(body: InstanceBody, headers: &HeaderMap, lease: Lease) -> AnswerBody {
@@ -110,6 +123,8 @@ impl Default for AnswerBody {
 pub struct WatchedBody<'a> {
     pub body: &'a mut AnswerBody,
     pub exchange: Option<&'a dyn Exchange>,
+    /// An instance may break off its answer to a client that has closed its side.
+    pub has_client_closed: bool,
 }
 
 impl Body for WatchedBody<'_> {
@@ -122,10 +137,12 @@ impl Body for WatchedBody<'_> {
     ) -> Poll<Option<Result<Frame<Bytes>, BoxError>>> {
         let polled = Pin::new(&mut *self.body).poll_frame(context);
         if let (Some(exchange), Poll::Ready(Some(frame))) = (self.exchange, &polled) {
-            match frame.as_ref().map(Frame::trailers_ref) {
-                Ok(Some(trailers)) => exchange.note_trailers(trailers),
+            match frame.as_ref().map(|frame| (frame.data_ref(), frame.trailers_ref())) {
+                Ok((Some(data), _)) => exchange.note_sent(data.len()),
+                _ if self.has_client_closed => {}
+                Ok((_, Some(trailers))) => exchange.note_trailers(trailers),
                 Err(error) if !is_cancellation(error) => exchange.fail(Failure::Broken),
-                Ok(None) | Err(_) => {}
+                Ok(_) | Err(_) => {}
             }
         }
         polled

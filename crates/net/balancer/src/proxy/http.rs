@@ -8,8 +8,10 @@ use std::sync::{Arc, Weak};
 use std::task::Poll;
 use std::time::Duration;
 
+use bytes::Bytes;
 use hyper::body::Body as _;
-use hyper::header::{CONTENT_LENGTH, HeaderMap};
+use hyper::header::{CONTENT_ENCODING, CONTENT_LENGTH, HeaderMap};
+use hyper::http::request::Parts;
 use hyper::{Request, Response, StatusCode, Version};
 use hyper_util::rt::TokioIo;
 use tokio::sync::watch;
@@ -18,14 +20,15 @@ use tokio_util::task::TaskTracker;
 
 use super::Shared;
 use super::body::{AnswerBody, Lease};
-use super::connection::{Client, Clients, Interim, Way};
+use super::connection::{Client, Clients, Decider, Interim, Way};
 use super::head::headers::{has_other_coding, prepare_answer};
 use super::head::hops::answer_as_last;
 use super::head::prepare::{Route, prepare};
 use super::instance::retries::Delivery;
 use super::instance::upstream::{InstanceBody, Upstreams};
 use super::refusal::{Failure, Refusal};
-use super::router::{Addresses, Backend, Exchange, requests};
+use super::router::metered::MeteredClient;
+use super::router::{Addresses, Backend, Dispatch, Exchange, Family, director, requests};
 use super::rules::Rules;
 use super::upload::{Deadline, RequestBody};
 
@@ -37,7 +40,7 @@ pub(super) struct Worker {
     pub connections: TaskTracker,
     changes: RefCell<watch::Receiver<Arc<Rules>>>,
     current: RefCell<Rc<Current>>,
-    /// For the backends of a router, by their addresses in memory.
+    /// For the families of a router's backends, by their addresses in memory.
     routed: RefCell<BTreeMap<usize, Routed>>,
 }
 
@@ -47,7 +50,7 @@ struct Current {
     upstreams: Rc<Upstreams>,
 }
 
-type Routed = (Weak<Backend>, Rc<Current>);
+type Routed = (Weak<Family>, Rc<Current>);
 
 /// One client's connections to the backends with a preamble. They end with the client's.
 pub(super) struct OwnUpstreams {
@@ -90,6 +93,15 @@ impl Current {
         let upstreams = Rc::new(Upstreams::new(rules.dialer()));
         Rc::new(Current { rules, upstreams })
     }
+
+    /// Forgets unused services, and closes the idle connections to instances that are gone.
+    fn close_unused(&self, family: Option<&Family>) {
+        self.rules.services.forget_unused();
+        let addresses = self.rules.services.addresses();
+        self.upstreams.retain(|address| {
+            addresses.contains(address) || family.is_some_and(|family| family.has_address(address))
+        });
+    }
 }
 
 impl OwnUpstreams {
@@ -104,9 +116,10 @@ impl OwnUpstreams {
 
 /// Closes the idle connections to instances that are gone, and forgets backends that are gone.
 fn close_unused_of(routed: &mut BTreeMap<usize, Routed>) {
-    routed.retain(|_, (backend, current)| {
-        current.upstreams.retain(&current.rules.services.addresses());
-        backend.strong_count() > 0
+    routed.retain(|_, (family, current)| {
+        let family = family.upgrade();
+        current.close_unused(family.as_deref());
+        family.is_some()
     });
 }
 
@@ -126,23 +139,21 @@ impl Worker {
         self.current.borrow().clone()
     }
 
-    fn of_backend(&self, backend: &Arc<Backend>, client: &Client) -> Rc<Current> {
-        let own = &client.own_upstreams;
+    fn of_backend(&self, backend: &Backend, client: &Client) -> Rc<Current> {
+        let (own, family) = (&client.own_upstreams, backend.family());
         let new = || {
             let upstreams = Rc::new(Upstreams::new(backend.dialer(own.addresses)));
-            (Arc::downgrade(backend), Rc::new(Current { rules: backend.rules.clone(), upstreams }))
+            (Arc::downgrade(family), Rc::new(Current { rules: backend.rules.clone(), upstreams }))
         };
         let routed = if backend.preamble.is_some() { &own.routed } else { &self.routed };
-        routed.borrow_mut().entry(Arc::as_ptr(backend).addr()).or_insert_with(new).1.clone()
+        routed.borrow_mut().entry(Arc::as_ptr(family).addr()).or_insert_with(new).1.clone()
     }
 
     /// Closes the idle connections to instances that are gone, and forgets unused services.
     pub async fn close_unused(self: Rc<Self>) {
         loop {
             sleep(CLOSE_UNUSED_INTERVAL).await;
-            let current = self.current();
-            current.rules.services.forget_unused();
-            current.upstreams.retain(&current.rules.services.addresses());
+            self.current().close_unused(None);
             close_unused_of(&mut self.routed.borrow_mut());
             self.clients.close_unused();
         }
@@ -193,6 +204,7 @@ impl Worker {
                 (Answer { deadline, ends_connection, ..Answer::new(response) }, String::new())
             }
             Err(refusal) => {
+                let refusal = if body.is_too_long() { Refusal::body_too_long() } else { refusal };
                 if let Some((exchange, failure)) = exchange.as_ref().zip(refusal.failure) {
                     exchange.fail(failure);
                 }
@@ -217,20 +229,30 @@ impl Worker {
     ) -> Result<Response<AnswerBody>, Refusal> {
         let (mut parts, body) = request.into_parts();
         let mut current = self.current();
-        let route = match client.session.clone() {
-            Some(session) => {
-                let (backend, route) =
-                    requests::prepare(session, &current.rules.settings, &mut parts, client)?;
-                current = self.of_backend(&backend, client);
-                route
-            }
-            None => match answer_as_last(&mut parts) {
+        let route = match &client.decider {
+            Decider::Rules => match answer_as_last(&mut parts) {
                 Some(answer) => return Ok(answer.map(AnswerBody::text)),
                 None => prepare(&current.rules, &mut parts, client)?,
             },
+            Decider::Session(session) => {
+                let settings = &current.rules.settings;
+                let (backend, route) =
+                    requests::prepare(session.clone(), settings, &mut parts, client)?;
+                current = self.of_backend(&backend, client);
+                route
+            }
+            Decider::Director(_, decides) => {
+                let (settings, request) = (&current.rules.settings, (&mut parts, &body));
+                let dispatch = Dispatch { worker: self, client, interim, exchange };
+                let (backend, route) =
+                    director::prepare(decides, settings, request, dispatch).await?;
+                current = self.of_backend(&backend, client);
+                route
+            }
         };
         if let Some(routed) = &route.exchange {
             exchange.get_or_init(|| routed.clone());
+            body.report_to(routed);
         }
         route.service.retries.earn();
         if parts.version != Version::HTTP_2 && body.size_hint().exact().is_none() {
@@ -259,6 +281,39 @@ impl Worker {
         pass_on(answer, lease)
     }
 
+    /// Sends a request without a body on behalf of a client, and reads the whole response.
+    pub async fn call(
+        &self,
+        (backend, route): (&Backend, &Route),
+        head: Parts,
+        (client, interim): (&Client, &Interim<'_>),
+        body_bytes_max: usize,
+    ) -> Result<Response<Bytes>, Refusal> {
+        let current = self.of_backend(backend, client);
+        route.service.retries.earn();
+        let delivery = Delivery {
+            settings: &current.rules.settings,
+            upstreams: &current.upstreams,
+            route,
+            // A connection that it logs in ends with the call.
+            logins: &Rc::default(),
+            interim,
+            deadline: None,
+        };
+        let mut request = Request::from_parts(head, RequestBody::default());
+        let (answer, lease) = delivery.run(&mut request).await?;
+        let broken = |text| Refusal::failed(StatusCode::BAD_GATEWAY, text, Failure::Broken);
+        if answer.status() == StatusCode::SWITCHING_PROTOCOLS {
+            return Err(broken("the instance switched protocols without being asked".to_owned()));
+        }
+        let (mut head, body) = pass_on(answer, lease)?.into_parts();
+        let body = body.collect(body_bytes_max).await.map_err(|why| broken(why.to_string()))?;
+        if body.is_none() {
+            head.headers.remove(CONTENT_ENCODING);
+        }
+        Ok(Response::from_parts(head, body.unwrap_or_default()))
+    }
+
     /// Connects a client to an instance for another protocol.
     fn switch(
         &self,
@@ -273,16 +328,17 @@ impl Worker {
                 format!("an instance of {} switched protocols without being asked", service.name);
             return Err(Refusal::failed(StatusCode::BAD_GATEWAY, text, Failure::Broken));
         };
-        let open = (lease.open, exchange);
+        let open = lease.open;
         self.connections.spawn_local(async move {
             let (revoked, probe) = (client.revoked(), client.probe.clone());
             if let Ok(client) = of_client.await {
+                let (stream, exchange) = (TokioIo::new(client), exchange.as_deref());
                 tokio::select! {
-                    () = instance.tunnel((TokioIo::new(client), probe)) => {}
+                    () = instance.tunnel((MeteredClient { stream, exchange }, probe)) => {}
                     () = revoked => {}
                 }
             }
-            drop(open);
+            drop((open, exchange));
         });
         Ok(Response::from_parts(head, AnswerBody::default()))
     }

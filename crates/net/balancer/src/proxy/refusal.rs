@@ -1,6 +1,7 @@
 //! The answers of the balancer itself: why no instance answers a request.
 
-use hyper::header::{CONTENT_TYPE, HeaderValue, RETRY_AFTER};
+use bytes::Bytes;
+use hyper::header::{CONTENT_LENGTH, CONTENT_TYPE, HeaderName, HeaderValue, RETRY_AFTER};
 use hyper::{Response, StatusCode};
 
 use crate::selection::Selection;
@@ -14,6 +15,8 @@ pub struct Refusal {
     pub(in crate::proxy) is_cancelled: bool,
     /// None if the instances have no part in it.
     pub(in crate::proxy) failure: Option<Failure>,
+    /// What the client gets, if that is more than the status and the text.
+    pub(in crate::proxy) response: Option<Box<Response<Bytes>>>,
 }
 
 /// Why the instances of a service have left a request or a connection without a whole answer.
@@ -33,7 +36,33 @@ pub enum Failure {
 
 impl Refusal {
     pub fn new(status: StatusCode, text: impl Into<String>) -> Refusal {
-        Refusal { status, text: text.into(), is_cancelled: false, failure: None }
+        Refusal { status, text: text.into(), is_cancelled: false, failure: None, response: None }
+    }
+
+    /// The client gets this response, with the length that its body has.
+    pub fn of_response(mut response: Response<Bytes>) -> Refusal {
+        let status = response.status();
+        response.headers_mut().remove(CONTENT_LENGTH);
+        if matches!(status, StatusCode::NO_CONTENT | StatusCode::NOT_MODIFIED) {
+            response.body_mut().clear();
+        }
+        Refusal { response: Some(Box::new(response)), ..Refusal::new(status, "") }
+    }
+
+    #[must_use]
+    pub fn with_header(mut self, name: HeaderName, value: HeaderValue) -> Refusal {
+        let mut response = self.response.take().unwrap_or_else(|| Box::new(self.as_text()));
+        response.headers_mut().insert(name, value);
+        Refusal { response: Some(response), ..self }
+    }
+
+    pub fn text(&self) -> &str {
+        &self.text
+    }
+
+    pub fn body_too_long() -> Refusal {
+        let text = "the body of the request is longer than this route allows";
+        Refusal::new(StatusCode::PAYLOAD_TOO_LARGE, text)
     }
 
     pub(in crate::proxy) fn failed(status: StatusCode, text: String, failure: Failure) -> Refusal {
@@ -78,8 +107,12 @@ impl Refusal {
         Refusal::failed(StatusCode::SERVICE_UNAVAILABLE, text, failure)
     }
 
-    pub(in crate::proxy) fn into_response(self) -> Response<String> {
-        let mut response = Response::new(self.text + "\n");
+    pub(in crate::proxy) fn into_response(mut self) -> Response<Bytes> {
+        self.response.take().map_or_else(|| self.as_text(), |response| *response)
+    }
+
+    fn as_text(&self) -> Response<Bytes> {
+        let mut response = Response::new(Bytes::from([&self.text, "\n"].concat()));
         *response.status_mut() = self.status;
         let kind = HeaderValue::from_static("text/plain; charset=utf-8");
         response.headers_mut().insert(CONTENT_TYPE, kind);

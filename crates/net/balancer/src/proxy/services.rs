@@ -100,18 +100,26 @@ impl Services {
                 let oldest = oldest.map(|(name, _)| name.clone()).filter(|_| self.by_host)?;
                 known.remove(&oldest);
             }
-            let selection = watch::Sender::new(Arc::new(Selection::new(self.settings.clone())));
-            let (retries, via) = (RetryBudget::default(), OwnVia::new(self.balancer, name));
-            let (name, used_at_ms) = (name.to_owned(), AtomicU64::new(now_ms));
-            let made_at_ms = now_ms;
-            let service = Service { name, retries, via, selection, used_at_ms, made_at_ms };
-            let service = Arc::new(service);
+            let service = self.create(name);
             let instances = Instances::of(&service, self.by_host);
             // The owner reads them soon. If there is no room, requests come too fast.
             self.new.try_send(instances).ok()?;
             known.insert(service.name.clone(), service);
         }
         known.get(name).cloned()
+    }
+
+    /// A service without instances, which only the caller has.
+    pub fn create(&self, name: &str) -> Arc<Service> {
+        let made_at_ms = now_ms();
+        Arc::new(Service {
+            name: name.to_owned(),
+            retries: RetryBudget::default(),
+            via: OwnVia::new(self.balancer, name),
+            selection: watch::Sender::new(Arc::new(Selection::new(self.settings.clone()))),
+            used_at_ms: AtomicU64::new(made_at_ms),
+            made_at_ms,
+        })
     }
 
     /// Takes over the instances that others know, if the same ones are selected.
@@ -155,7 +163,7 @@ impl Services {
 }
 
 /// The time that all balancers of the process have.
-pub(super) fn now() -> Duration {
+pub fn now() -> Duration {
     static BEGAN: LazyLock<Instant> = LazyLock::new(Instant::now);
     BEGAN.elapsed()
 }
@@ -183,7 +191,7 @@ impl Service {
 }
 
 impl Instances {
-    fn of(service: &Arc<Service>, by_host: bool) -> Instances {
+    pub(super) fn of(service: &Arc<Service>, by_host: bool) -> Instances {
         let (target, changes) = (Arc::downgrade(service), service.selection.subscribe());
         Instances { service: service.name.clone(), target, changes, by_host }
     }
@@ -253,8 +261,12 @@ impl Instances {
         service.selection.send_replace(Arc::new(selection));
         // Nobody knows whether there will ever be such a service. A later request asks again.
         let is_needed = !(self.by_host && is_unknown);
-        is_needed
-            .then(|| (began.elapsed() * UPDATE_PAUSE).clamp(UPDATE_PAUSE_MIN, UPDATE_PAUSE_MAX))
+        is_needed.then(|| Instances::pause_after(began.elapsed()))
+    }
+
+    /// The time to wait after an update that took so long.
+    pub fn pause_after(update_time: Duration) -> Duration {
+        (update_time * UPDATE_PAUSE).clamp(UPDATE_PAUSE_MIN, UPDATE_PAUSE_MAX)
     }
 }
 

@@ -8,7 +8,9 @@ use hyper::StatusCode;
 use super::instance::dialer::Dialer;
 use super::instance::errors::ConnectError;
 use super::refusal::{Failure, Refusal};
+use super::router::Exchange;
 use super::rules::Rules;
+use super::services::Service;
 use super::tls::{ClientStream, InstanceStream, instance_probe, socket_of};
 use super::{services, tunnel};
 use crate::selection::Request;
@@ -16,9 +18,10 @@ use crate::target::{OpenRequest, RequestResult};
 
 /// Serves a client by one instance until either side ends the connection.
 pub(super) async fn serve(rules: Arc<Rules>, client: ClientStream, address: SocketAddr) {
-    let connected = connect(&rules, rules.dialer(), address.ip()).await;
+    let Some(service) = rules.services.get(&rules.settings.service) else { return };
+    let connected = connect((&rules, &service), rules.dialer(), address.ip(), None).await;
     // As long as somebody has them, their services are followed.
-    drop(rules);
+    drop((rules, service));
     if let Ok((instance, _open)) = connected {
         let (of_client, of_instance) = (socket_of(&client).probe(), instance_probe(&instance));
         tunnel::carry((client, of_client), (instance, of_instance)).await;
@@ -27,15 +30,15 @@ pub(super) async fn serve(rules: Arc<Rules>, client: ClientStream, address: Sock
 
 /// Connects to an instance for a client. If one cannot be reached, others are tried.
 pub(super) async fn connect(
-    rules: &Rules,
+    (rules, service): (&Rules, &Service),
     dialer: Dialer,
     client: IpAddr,
+    exchange: Option<&dyn Exchange>,
 ) -> Result<(InstanceStream, OpenRequest), Refusal> {
     let failed = |text, failure| Refusal::failed(StatusCode::SERVICE_UNAVAILABLE, text, failure);
     let unknown = || failed("the service is not followed".to_owned(), Failure::NoInstance);
     let settings = &rules.settings;
     let key = settings.hash_on.hash(client, |_| None);
-    let service = rules.services.get(&settings.service).ok_or_else(unknown)?;
     let (mut tried, mut why) = (Vec::new(), None);
     for attempt in 0..=settings.retries {
         let selection = service.selection().await;
@@ -47,6 +50,7 @@ pub(super) async fn connect(
             break;
         };
         let open = target.begin();
+        exchange.inspect(|exchange| exchange.note_instance(&target.instance));
         match dialer.connect(&target.instance.address, false).await {
             Ok(instance) => {
                 let connected_at = services::now();
@@ -66,7 +70,7 @@ pub(super) async fn connect(
             }
         }
     }
-    let service = &*settings.service;
+    let service = &*service.name;
     tracing::debug!(service, "no instance accepts a connection");
     Err(why.unwrap_or_else(unknown))
 }

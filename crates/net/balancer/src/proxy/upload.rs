@@ -4,10 +4,10 @@
 //! its answer before all of it came, the rest is read and thrown away: many clients read the answer
 //! only after they have sent everything, or take a reset of HTTP/2 for a failure.
 
-use std::cell::{Cell, RefCell};
+use std::cell::{Cell, OnceCell, RefCell};
 use std::future::poll_fn;
 use std::pin::Pin;
-use std::rc::Rc;
+use std::rc::{Rc, Weak};
 use std::task::{Context, Poll, ready};
 use std::time::{Duration, Instant};
 
@@ -21,6 +21,7 @@ use tokio::time::{sleep, timeout};
 use super::head::headers::clean_trailers;
 use super::http2::Inflow;
 use super::instance::errors::BoxError;
+use super::router::Exchange;
 use crate::limits::Limits;
 
 /// The body of a request to an instance. A copy of it belongs to the same request.
@@ -69,6 +70,9 @@ struct Upload {
     /// The newest. Others read nothing any more.
     attempt: Cell<u32>,
     discard_timeout: Duration,
+    /// How much more the client may send. None once it has sent too much.
+    allowed_bytes: Cell<Option<u64>>,
+    exchange: OnceCell<Weak<dyn Exchange>>,
 }
 
 impl RequestBody {
@@ -90,8 +94,26 @@ impl RequestBody {
             waits_for_client: Cell::new(false),
             attempt: Cell::new(0),
             discard_timeout: limits.discard_timeout,
+            allowed_bytes: Cell::new(Some(u64::MAX)),
+            exchange: OnceCell::new(),
         };
         RequestBody { upload: Some(Rc::new(upload)), ..RequestBody::default() }
+    }
+
+    /// Makes it fail, instead of passing on a part that exceeds this length.
+    pub fn limit(&self, bytes_max: u64) {
+        self.upload.iter().for_each(|upload| upload.allowed_bytes.set(Some(bytes_max)));
+    }
+
+    pub fn is_too_long(&self) -> bool {
+        self.upload.as_ref().is_some_and(|upload| upload.allowed_bytes.get().is_none())
+    }
+
+    /// Tells an exchange about each part that comes.
+    pub fn report_to(&self, exchange: &Rc<dyn Exchange>) {
+        if let Some(upload) = &self.upload {
+            upload.exchange.get_or_init(|| Rc::downgrade(exchange));
+        }
     }
 
     /// Waits a moment for the end of a body without a length. Old servers need one.
@@ -185,6 +207,7 @@ impl Deadline {
 impl Upload {
     /// The next data from the client; none at the end. Trailers are kept.
     fn poll_data(&self, context: &mut Context<'_>) -> Poll<Result<Option<Bytes>, BoxError>> {
+        let allowed_bytes = self.allowed_bytes.get().ok_or(TOO_LONG)?;
         let mut rest = self.rest.borrow_mut();
         let Some(source) = rest.as_mut() else { return Poll::Ready(Ok(None)) };
         let frame = source.poll_frame(context);
@@ -198,6 +221,12 @@ impl Upload {
             }
             None => None,
         };
+        let bytes = data.as_ref().map_or(0, Bytes::len);
+        if let Some(exchange) = self.exchange.get().and_then(Weak::upgrade) {
+            exchange.note_received(bytes);
+        }
+        self.allowed_bytes.set(allowed_bytes.checked_sub(bytes as u64));
+        self.allowed_bytes.get().ok_or(TOO_LONG)?;
         self.has_begun.set(true);
         self.last_at.set(Instant::now());
         self.active_at.set(self.last_at.get());
@@ -319,6 +348,7 @@ pub(super) fn head_of<B>(request: &Request<B>) -> Request<()> {
     head
 }
 
+const TOO_LONG: &str = "the body is longer than its limit";
 const GATHER_BYTES_MAX: usize = 16 << 10;
 /// Clients that talk with an instance wait for it so much longer, once.
 const GATHER_TIME_MAX: Duration = Duration::from_millis(50);

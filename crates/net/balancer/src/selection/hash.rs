@@ -10,6 +10,16 @@ pub fn hash_of(bytes: &[u8], seed: u64) -> u64 {
     next(&mut hash)
 }
 
+/// The position that a random number or a hash chooses, in proportion to the weights. None if all
+/// are zero.
+pub fn by_weight<I: Iterator<Item = u64>>(random: u64, weights: impl Fn() -> I) -> Option<usize> {
+    let (point, mut end) = (random.checked_rem(weights().sum())?, 0);
+    weights().position(|weight| {
+        end += weight;
+        point < end
+    })
+}
+
 /// The next number of a sequence (SplitMix64).
 pub(super) fn next(state: &mut u64) -> u64 {
     *state = state.wrapping_add(GOLDEN_RATIO);

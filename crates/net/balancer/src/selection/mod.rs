@@ -22,8 +22,8 @@ use tribune_api::health::{CheckServiceNode, STATUS_CRITICAL};
 use tribune_api::service::panic_threshold::{MassFailure, PANIC_THRESHOLD, is_maintenance};
 
 use self::group::Group;
-pub use self::hash::hash_of;
 use self::hash::next;
+pub use self::hash::{by_weight, hash_of};
 pub use self::settings::{Policy, Prefer, SelectionSettings};
 use crate::target::{Instance, Target};
 
@@ -175,6 +175,21 @@ impl Selection {
         Selection { away_until: earlier.away_until, ..known.update(instances, now) }
     }
 
+    /// Makes the selections of one service count requests and failures together. `known` has the
+    /// targets of the others by id, and gets the new ones of this selection.
+    pub fn share(&mut self, known: &mut BTreeMap<String, Target>) {
+        let used = self.groups.iter_mut().flat_map(|group| &mut group.targets);
+        for target in used.chain(self.out.iter_mut().map(|(target, _)| target)) {
+            known.get(&target.instance.id).inspect(|other| target.join(other));
+            known.insert(target.instance.id.clone(), target.clone());
+        }
+    }
+
+    /// Also those that get no requests because of their checks.
+    pub fn all_targets(&self) -> impl Iterator<Item = &Target> {
+        self.targets().chain(self.out.iter().map(|(target, _)| target))
+    }
+
     /// True if its instances have left the catalog.
     pub fn is_away(&self) -> bool {
         self.away_until.is_some()
@@ -225,17 +240,30 @@ impl Selection {
         self.select_by(self.settings.policy, request)
     }
 
+    /// The instance with this [pin](Instance::pin), however far it is, if it can take the request.
+    pub fn select_pinned(&self, pin: u64, request: &Request<'_>) -> Option<&Target> {
+        let has_expired = self.away_until.is_some_and(|until| request.now >= until);
+        let found = self.targets().find(|target| target.instance.pin() == pin)?;
+        (!has_expired && !found.instance.is_drained && self.can_take(found, request))
+            .then_some(found)
+    }
+
+    #[inline]
+    fn can_take(&self, target: &Target, request: &Request<'_>) -> bool {
+        // After a failure, one request shows whether it works again.
+        let open_max = if target.is_on_trial() { 1 } else { self.settings.open_max };
+        !request.tried.contains(&target.instance.id)
+            && !target.is_ejected(request.now)
+            && target.open() < open_max
+    }
+
     /// As [`Selection::select`], with another policy for this request.
     pub fn select_by(&self, policy: Policy, request: &Request<'_>) -> Option<&Target> {
         if self.away_until.is_some_and(|until| request.now >= until) {
             return None;
         }
         let is_new = |target: &&Target| !request.tried.contains(&target.instance.id);
-        let can_take = |target: &&Target| {
-            // After a failure, one request shows whether it works again.
-            let open_max = if target.is_on_trial() { 1 } else { self.settings.open_max };
-            is_new(target) && !target.is_ejected(request.now) && target.open() < open_max
-        };
+        let can_take = |target: &&Target| self.can_take(target, request);
         for group in &self.groups {
             if policy == Policy::Hash {
                 match group.by_key(request.key, can_take) {

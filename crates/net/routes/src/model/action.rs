@@ -3,6 +3,8 @@
 use std::fmt;
 use std::time::Duration;
 
+use tribune_balancer::selection::by_weight;
+
 use super::{Problem, Redirect, Rewrite, joined};
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -169,13 +171,7 @@ impl Forward {
         if self.splits.len() == 1 {
             return 0;
         }
-        let point = random % self.weights(&healthy).sum::<u64>().max(1);
-        let mut end = 0;
-        let found = self.weights(&healthy).position(|weight| {
-            end += weight;
-            point < end
-        });
-        found.unwrap_or(0)
+        by_weight(random, || self.weights(&healthy)).unwrap_or(0)
     }
 }
 

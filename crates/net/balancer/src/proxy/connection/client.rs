@@ -16,7 +16,7 @@ use crate::proxy::head::forwarded::{ClientInfo, LastForwarded};
 use crate::proxy::http::OwnUpstreams;
 use crate::proxy::instance::login::Logins;
 use crate::proxy::room::{PauseLimit, Permit};
-use crate::proxy::router::{Addresses, Session};
+use crate::proxy::router::{Addresses, Director, Session};
 use crate::proxy::services::random;
 use crate::proxy::socket::Probe;
 use crate::proxy::tls::{ClientStream, socket_of};
@@ -26,8 +26,7 @@ pub struct Client {
     pub address: SocketAddr,
     pub has_tls: bool,
     pub probe: Probe,
-    /// None without a router.
-    pub session: Option<Rc<dyn Session>>,
+    pub decider: Decider,
     pub forwarded: LastForwarded,
     pub logins: Rc<Logins>,
     pub own_upstreams: OwnUpstreams,
@@ -45,6 +44,13 @@ pub struct Client {
     gives_way: Notify,
     /// Tells it to end at once.
     pub(super) cut: Notify,
+}
+
+/// Who says where the requests of a connection go.
+pub enum Decider {
+    Rules,
+    Session(Rc<dyn Session>),
+    Director(Rc<dyn Session>, Rc<dyn Director>),
 }
 
 /// The connections of one thread.
@@ -94,7 +100,11 @@ impl Client {
             address: addresses.client,
             has_tls: matches!(stream, Either::Right(_)),
             probe: socket_of(stream).probe(),
-            session,
+            decider: match session.map(|session| (session.clone().director(), session)) {
+                None => Decider::Rules,
+                Some((None, session)) => Decider::Session(session),
+                Some((Some(director), session)) => Decider::Director(session, director),
+            },
             forwarded: LastForwarded::default(),
             logins: Rc::default(),
             own_upstreams: OwnUpstreams::new(addresses),
@@ -118,9 +128,9 @@ impl Client {
 
     /// Completes when the router denies this connection.
     pub async fn revoked(&self) {
-        match &self.session {
-            Some(session) => session.revoked().await,
-            None => std::future::pending().await,
+        match &self.decider {
+            Decider::Session(session) | Decider::Director(session, _) => session.revoked().await,
+            Decider::Rules => std::future::pending().await,
         }
     }
 

@@ -118,9 +118,9 @@ impl Body for ClientBody {
         context: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, BoxError>>> {
         let ClientBody { body, request, exchange, .. } = &mut *self;
-        // An instance may break off its answer to a client that has closed its side.
-        let exchange = exchange.as_deref().filter(|_| !request.link.has_ended());
-        Pin::new(&mut WatchedBody { body, exchange }).poll_frame(context)
+        let has_client_closed = exchange.is_some() && request.link.has_ended();
+        let mut watched = WatchedBody { body, exchange: exchange.as_deref(), has_client_closed };
+        Pin::new(&mut watched).poll_frame(context)
     }
 
     fn is_end_stream(&self) -> bool {

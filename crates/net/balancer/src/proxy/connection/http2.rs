@@ -19,7 +19,7 @@ use tokio::time::sleep;
 use tokio_util::task::AbortOnDropHandle;
 
 use super::client::ClientRequest;
-use super::{Client, ending, until_end};
+use super::{Client, Decider, ending, until_end};
 use crate::proxy::body::{AnswerBody, WatchedBody};
 use crate::proxy::connection::Way;
 use crate::proxy::head::headers::prepare_for_http2;
@@ -53,7 +53,8 @@ pub async fn serve(
     let (mut builder, frames) = (Builder::new(), PacedFrames::of_client(stream, begun));
     let peer = frames.peer();
     // The limit counts for a connection's whole life, and one of the mesh carries many clients.
-    let is_of_mesh = client.session.as_ref().is_some_and(|session| !session.names_client());
+    let is_of_mesh =
+        matches!(&client.decider, Decider::Session(session) if !session.names_client());
     with_limits!(builder, &client.limits)
         .max_concurrent_streams(client.limits.streams_max())
         .max_local_error_reset_streams((!is_of_mesh).then_some(RESETS_MAX));
@@ -153,7 +154,8 @@ async fn serve_stream(
         deadline.reached().await;
     };
     let on_pause = || stalled(&client.pause_limit, peer);
-    let mut watched = WatchedBody { body: &mut body, exchange: exchange.as_deref() };
+    let mut watched =
+        WatchedBody { body: &mut body, exchange: exchange.as_deref(), has_client_closed: false };
     tokio::select! {
         () = send_body(&mut stream, peer, &mut watched, on_pause) => return,
         () = overdue => {}

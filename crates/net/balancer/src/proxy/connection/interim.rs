@@ -47,6 +47,12 @@ impl<'a> Interim<'a> {
         Interim { way, is_understood, awaits_continue, sent_count: Cell::new(0) }
     }
 
+    /// For another request on behalf of this client, whose interim answers it does not get.
+    pub fn silent(&self) -> Interim<'a> {
+        let (awaits_continue, sent_count) = (Cell::new(false), Cell::new(0));
+        Interim { way: self.way, is_understood: false, awaits_continue, sent_count }
+    }
+
     /// True until a client that has asked may send its body.
     pub fn awaits_continue(&self) -> bool {
         self.awaits_continue.get()

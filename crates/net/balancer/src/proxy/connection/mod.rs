@@ -20,7 +20,7 @@ use tokio::task::spawn_local;
 use tokio::time::sleep;
 use tokio_util::task::AbortOnDropHandle;
 
-pub use self::client::{Client, Clients};
+pub use self::client::{Client, Clients, Decider};
 pub use self::interim::{Interim, Way};
 pub use self::link::Http1Link;
 use super::http::Worker;

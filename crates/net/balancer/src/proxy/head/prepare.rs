@@ -12,7 +12,7 @@ use super::forwarded::{ClientInfo, origin};
 use super::headers::prepare_request;
 use crate::proxy::connection::Client;
 use crate::proxy::refusal::Refusal;
-use crate::proxy::router::{Exchange, RetryPolicy};
+use crate::proxy::router::{Backend, Exchange, RetryPolicy};
 use crate::proxy::rules::Rules;
 use crate::proxy::services::Service;
 use crate::selection::Policy;
@@ -27,7 +27,46 @@ pub struct Route {
     /// None without a router.
     pub exchange: Option<Rc<dyn Exchange>>,
     pub retries: Option<Arc<RetryPolicy>>,
-    pub rewrites_host: bool,
+    pub host: InstanceHost,
+    /// The instance that gets the request if it can take one.
+    pub pin: Option<u64>,
+    /// True if failures get the statuses that Envoy gives.
+    pub is_mesh: bool,
+}
+
+/// What an instance gets as `Host`.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum InstanceHost {
+    OfRequest,
+    /// Its own host name, if it has one.
+    Name,
+    /// Its address and port.
+    Address,
+}
+
+impl Route {
+    pub fn to(service: Arc<Service>) -> Route {
+        Route {
+            service,
+            key: 0,
+            upgrade: None,
+            exchange: None,
+            retries: None,
+            host: InstanceHost::OfRequest,
+            pin: None,
+            is_mesh: false,
+        }
+    }
+}
+
+impl InstanceHost {
+    pub fn of(backend: &Backend) -> InstanceHost {
+        match (backend.sends_address_as_host, backend.rewrites_host) {
+            (true, _) => InstanceHost::Address,
+            (false, true) => InstanceHost::Name,
+            (false, false) => InstanceHost::OfRequest,
+        }
+    }
 }
 
 /// For a balancer without a router.
@@ -44,7 +83,17 @@ pub fn prepare(rules: &Rules, parts: &mut Parts, client: &Client) -> Result<Rout
         _ => 0,
     };
     let service = rules.service_of(parts)?;
-    if !service.via.add(&mut parts.headers, version) {
+    add_hop(&service, parts)?;
+    if version == Version::HTTP_2 && is_grpc(&parts.headers) {
+        prepare_http2(parts, rules.instance_tls.is_some())?;
+    }
+    Ok(Route { key, upgrade, ..Route::to(service) })
+}
+
+/// Names this balancer in `Via`, and makes the request one of HTTP/1.1.
+#[inline]
+pub fn add_hop(service: &Service, parts: &mut Parts) -> Result<(), Refusal> {
+    if !service.via.add(&mut parts.headers, parts.version) {
         let text = format!(
             "request loop detected: an instance of {} sent it back, \
                             or is this load balancer",
@@ -59,10 +108,7 @@ pub fn prepare(rules: &Rules, parts: &mut Parts, client: &Client) -> Result<Rout
         }
     }
     parts.version = Version::HTTP_11;
-    if version == Version::HTTP_2 && is_grpc(&parts.headers) {
-        prepare_http2(parts, rules.instance_tls.is_some())?;
-    }
-    Ok(Route { service, key, upgrade, exchange: None, retries: None, rewrites_host: false })
+    Ok(())
 }
 
 /// Cleans the head of a request. Returns its upgrade, if the client wants another protocol.

@@ -15,7 +15,7 @@ use super::upstream::{Connection, InstanceBody, Upstreams};
 use crate::LoadBalancer;
 use crate::proxy::body::{GRPC_STATUS, GRPC_UNAVAILABLE, Lease, Owner};
 use crate::proxy::connection::Interim;
-use crate::proxy::head::prepare::{Route, is_grpc};
+use crate::proxy::head::prepare::{InstanceHost, Route, is_grpc};
 use crate::proxy::refusal::Refusal;
 use crate::proxy::router::RetryPolicy;
 use crate::proxy::router::requests::rewrite_host;
@@ -87,7 +87,7 @@ impl Delivery<'_> {
         };
         request.body().stop_keeping();
         result.map_err(|Failed { cause, reason, .. }| {
-            let status = cause.status(self.route.exchange.is_some());
+            let status = cause.status(self.route.is_mesh);
             let refusal =
                 Refusal::new(status, format!("an instance of {}: {reason}", service.name));
             Refusal { is_cancelled: cause == Cause::Cancelled, failure: cause.failure(), ..refusal }
@@ -102,6 +102,9 @@ impl Delivery<'_> {
     ) -> Option<&'a Target> {
         let (now, key) = (services::now(), self.route.key);
         let choice = selection::Request { now, random: random(), key, tried };
+        if let Some(pinned) = self.route.pin.and_then(|pin| selection.select_pinned(pin, &choice)) {
+            return Some(pinned);
+        }
         let may_return = self.route.retries.is_some() && last.is_some()
             || matches!(last, Some(Err(Failed { cause: Cause::Refused, .. })));
         let any =
@@ -125,8 +128,11 @@ impl Delivery<'_> {
             true => Owner::Client(self.logins.clone(), self.route.service.clone()),
         };
         let is_grpc = is_http2 && is_grpc(request.headers());
-        if self.route.rewrites_host {
-            rewrite_host(request, address);
+        if self.route.host != InstanceHost::OfRequest {
+            rewrite_host(request, self.route.host, address);
+        }
+        if let Some(exchange) = &self.route.exchange {
+            exchange.note_instance(&target.instance);
         }
         let attempt = Attempt { upstreams, settings, address, interim };
         let overdue = async {

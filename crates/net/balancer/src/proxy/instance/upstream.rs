@@ -2,7 +2,7 @@
 //! at a time and is kept for the next one; one with HTTP/2 carries many.
 
 use std::cell::RefCell;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Instant;
 
@@ -94,15 +94,15 @@ impl Upstreams {
 
     /// Closes the idle connections to all other addresses, and old ones. Requests under way end as
     /// usual.
-    pub fn retain(&self, addresses: &BTreeSet<String>) {
+    pub fn retain(&self, is_known: impl Fn(&str) -> bool) {
         let time_max = self.dialer.limits.instance_idle_timeout;
         self.idle.borrow_mut().retain(|address, idle| {
             idle.retain_mut(|idle| idle.connection.is_open() && idle.since.elapsed() < time_max);
-            addresses.contains(address)
+            !idle.is_empty() && is_known(address)
         });
         self.http2.borrow_mut().retain(|address, pool| {
             pool.close_unused();
-            addresses.contains(address)
+            is_known(address)
         });
     }
 }

@@ -3,6 +3,10 @@
 
 mod acceptance;
 pub(super) mod admission;
+mod backend;
+pub(super) mod director;
+mod edits;
+pub(super) mod metered;
 pub(super) mod requests;
 
 use std::io;
@@ -14,21 +18,22 @@ use std::time::Duration;
 
 use hyper::http::request::Parts;
 use hyper::{HeaderMap, StatusCode};
-use rustls::pki_types::ServerName;
-use rustls::{ClientConfig, ServerConfig, ServerConnection};
+use rustls::{ServerConfig, ServerConnection};
 use tokio::io::AsyncWriteExt as _;
 use tokio::time::timeout;
-use tribune_api::balancing::BalancedInstance;
 
 use self::acceptance::WatchedInstance;
 pub use self::admission::{Admission, Admitted, Arrival};
-use super::instance::dialer::Dialer;
+pub use self::backend::{Backend, Family, ServerNameSource};
+pub use self::director::{Direction, Director, Dispatch, Forwarding};
+pub use self::edits::HeaderChange;
+use self::metered::MeteredClient;
 use super::refusal::{Failure, Refusal};
-use super::services::{Service, now};
+pub use super::services::now;
 pub use super::socket::Socket;
 use super::tls::{ClientStream, instance_probe, socket_of};
-use super::{Instances, Rules, TlsConfigs, tcp, tunnel};
-use crate::{Instance, LoadBalancer};
+use super::{tcp, tunnel};
+use crate::Instance;
 
 /// Decides for one listener.
 pub trait Router: Send + Sync {
@@ -77,6 +82,11 @@ pub trait Session {
 
     /// Ends when the connection must be closed.
     fn revoked(&self) -> Pin<Box<dyn Future<Output = ()> + '_>>;
+
+    /// With one, `route` gets no requests. It is asked for once.
+    fn director(self: Rc<Self>) -> Option<Rc<dyn Director>> {
+        None
+    }
 }
 
 /// A request or a connection under way, until it is dropped.
@@ -93,6 +103,15 @@ pub trait Exchange {
     fn note_departure(&self, _since_upload: Option<Duration>) {}
 
     fn note_trailers(&self, _trailers: &HeaderMap) {}
+
+    /// An attempt at this instance begins.
+    fn note_instance(&self, _instance: &Instance) {}
+
+    /// The client has sent a part of its body, or of its data in a tunnel.
+    fn note_received(&self, _bytes: usize) {}
+
+    /// The same for a part that the client gets.
+    fn note_sent(&self, _bytes: usize) {}
 
     /// For a whole connection, after `answer`. The instance accepts it with its first bytes or an
     /// orderly close. It refuses it with a reset, a TLS alert, or an end without `close_notify`.
@@ -117,73 +136,6 @@ pub struct RetryPolicy {
     pub on_reset: bool,
 }
 
-/// One set of instances. Its connections are its own, so each has the certificate that it expects.
-pub struct Backend {
-    pub(super) rules: Arc<Rules>,
-    service: Arc<Service>,
-    pub instances: Instances,
-    pub is_http2: bool,
-    /// True to send the instance's own host name as `Host`, if it has one.
-    pub rewrites_host: bool,
-    /// Writes what each connection to an instance starts with, such as a header of the PROXY
-    /// protocol. Such a connection then serves only that client.
-    pub preamble: Option<fn(Addresses) -> Vec<u8>>,
-    /// In place of `instance_server_name`, for a name that can change.
-    pub server_name: Option<ServerNameSource>,
-}
-
-/// Gives the server name for the next handshake, if it knows one.
-pub type ServerNameSource = Arc<dyn Fn() -> Option<ServerName<'static>> + Send + Sync>;
-
-impl Backend {
-    /// # Errors
-    /// If the settings name no service, or an invalid `instance_server_name`.
-    pub fn new(settings: LoadBalancer, tls: Option<Arc<ClientConfig>>) -> io::Result<Backend> {
-        let (rules, mut followed) = Rules::new(
-            settings,
-            &TlsConfigs { of_clients: None, of_instances: tls },
-            Instance::default(),
-        )?;
-        let found = followed.try_recv().ok().zip(rules.services.get(&rules.settings.service));
-        let (instances, service) =
-            found.ok_or_else(|| io::Error::other("this is not the name of a service"))?;
-        Ok(Backend {
-            rules: Arc::new(rules),
-            service,
-            instances,
-            is_http2: false,
-            rewrites_host: false,
-            preamble: None,
-            server_name: None,
-        })
-    }
-
-    /// How it connects to instances for a client.
-    pub(super) fn dialer(&self, client: Addresses) -> Dialer {
-        let mut dialer = self.rules.dialer();
-        dialer.preamble = self.preamble.map(|write| write(client).into());
-        if let Some(tls) = &mut dialer.tls {
-            tls.name_source = self.server_name.clone();
-        }
-        dialer
-    }
-
-    /// For failover: 0 if it may have a working instance, 1 if it has doubtful ones, 2 if none.
-    pub fn rank(&self) -> u8 {
-        let (selection, now) = (self.service.selection.borrow(), now());
-        let works = !selection.is_away() && selection.targets().any(|it| !it.is_ejected(now));
-        if works || !selection.is_known {
-            0
-        } else {
-            1 + u8::from(selection.targets().next().is_none())
-        }
-    }
-
-    pub fn status(&self) -> Vec<BalancedInstance> {
-        self.service.selection.borrow().status(now())
-    }
-}
-
 /// Passes a whole connection on.
 pub(super) async fn serve_tcp(
     session: Rc<dyn Session>,
@@ -197,13 +149,15 @@ pub(super) async fn serve_tcp(
         return;
     };
     let carry = async {
-        match Box::pin(tcp::connect(&backend.rules, backend.dialer(addresses), ip)).await {
+        let (service, dialer) = ((&*backend.rules, &*backend.service), backend.dialer(addresses));
+        match Box::pin(tcp::connect(service, dialer, ip, Some(&*exchange))).await {
             Ok((instance, _open)) => {
                 drop(backend);
                 exchange.answer(StatusCode::OK, &mut HeaderMap::new(), "");
                 let (of_client, of_instance) =
                     (socket_of(&client).probe(), instance_probe(&instance));
                 let instance = WatchedInstance { stream: instance, exchange: Some(&*exchange) };
+                let client = MeteredClient { stream: client, exchange: Some(&*exchange) };
                 tunnel::carry((client, of_client), (instance, of_instance)).await;
             }
             Err(refusal) => {

@@ -12,7 +12,7 @@ use super::{Backend, Choice, Session};
 use crate::LoadBalancer;
 use crate::proxy::connection::Client;
 use crate::proxy::head::forwarded::origin;
-use crate::proxy::head::prepare::{Route, is_grpc, prepare_head, prepare_http2};
+use crate::proxy::head::prepare::{InstanceHost, Route, is_grpc, prepare_head, prepare_http2};
 use crate::proxy::refusal::Refusal;
 use crate::proxy::upload::RequestBody;
 
@@ -35,18 +35,31 @@ pub(in crate::proxy) fn prepare(
     if (is_grpc || backend.is_http2) && upgrade.is_none() {
         prepare_http2(parts, backend.rules.instance_tls.is_some())?;
     }
-    let (service, rewrites_host) = (backend.service.clone(), backend.rewrites_host);
-    Ok((backend, Route { service, key, upgrade, exchange: Some(exchange), retries, rewrites_host }))
+    let route = Route {
+        service: backend.service.clone(),
+        key,
+        upgrade,
+        exchange: Some(exchange),
+        retries,
+        host: InstanceHost::of(&backend),
+        pin: None,
+        is_mesh: true,
+    };
+    Ok((backend, route))
 }
 
-/// Addresses a request to the host name of its instance; none if that has no name.
+/// Addresses a request to its instance; none if the host stays as it is.
 pub(in crate::proxy) fn rewrite_host(
     request: &mut Request<RequestBody>,
+    wanted: InstanceHost,
     address: &str,
 ) -> Option<()> {
-    let (host, _) = address
-        .rsplit_once(':')
-        .filter(|(host, _)| !host.starts_with('[') && host.parse::<IpAddr>().is_err())?;
+    let is_name = |host: &&str| !host.starts_with('[') && host.parse::<IpAddr>().is_err();
+    let host = match wanted {
+        InstanceHost::OfRequest => return None,
+        InstanceHost::Name => address.rsplit_once(':').map(|(host, _)| host).filter(is_name)?,
+        InstanceHost::Address => address,
+    };
     let mut uri = request.uri().clone().into_parts();
     match &mut uri.authority {
         Some(authority) => *authority = host.parse().ok()?,

@@ -1,0 +1,137 @@
+//! Lets a front door decide on requests. It may wait for its decision, and the requests pass as at
+//! a balancer without a router: with `Via`, `Max-Forwards` and the same statuses for failures.
+
+use std::cell::OnceCell;
+use std::net::IpAddr;
+use std::pin::Pin;
+use std::rc::Rc;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use hyper::http::request::Parts;
+use hyper::{Response, Version};
+
+use super::{Backend, Exchange};
+use crate::LoadBalancer;
+use crate::proxy::connection::{Client, Interim};
+use crate::proxy::head::forwarded::origin;
+use crate::proxy::head::hops::answer_as_last;
+use crate::proxy::head::prepare::{
+    InstanceHost, Route, add_hop, is_grpc, prepare_head, prepare_http2,
+};
+use crate::proxy::http::Worker;
+use crate::proxy::refusal::Refusal;
+use crate::proxy::services::random;
+use crate::proxy::upload::RequestBody;
+use crate::route::BY_HOST;
+
+/// Decides on the requests of one connection, in place of [`Session::route`](super::Session::route).
+pub trait Director {
+    /// `origin` is the address of the client, or the one that a trusted proxy names.
+    fn direct<'a>(
+        self: Rc<Self>,
+        head: &'a mut Parts,
+        origin: IpAddr,
+        dispatch: Dispatch<'a>,
+    ) -> Direction<'a>;
+
+    /// The balancer answers this request without asking, such as one with an invalid host.
+    fn observe(self: Rc<Self>, head: &mut Parts) -> Option<Rc<dyn Exchange>>;
+}
+
+/// Where a request goes, or the response for its client.
+pub enum Direction<'a> {
+    Now(Result<Forwarding, Refusal>),
+    /// It is dropped if the client leaves.
+    Later(Pin<Box<dyn Future<Output = Result<Forwarding, Refusal>> + 'a>>),
+}
+
+#[non_exhaustive]
+pub struct Forwarding {
+    pub backend: Arc<Backend>,
+    /// Requests with the same one go to the same instance, if the policy is to hash.
+    pub key: u64,
+    /// The [pin](crate::Instance::pin) of the instance that gets the request if it can take one.
+    pub pin: Option<u64>,
+    /// The client gets 413 as soon as its body is longer.
+    pub body_bytes_max: Option<u64>,
+}
+
+/// What a director can do while it decides on one request.
+#[derive(Clone, Copy)]
+pub struct Dispatch<'a> {
+    pub(in crate::proxy) worker: &'a Worker,
+    pub(in crate::proxy) client: &'a Client,
+    pub(in crate::proxy) interim: &'a Interim<'a>,
+    pub(in crate::proxy) exchange: &'a OnceCell<Rc<dyn Exchange>>,
+}
+
+impl Forwarding {
+    pub fn to(backend: Arc<Backend>) -> Forwarding {
+        Forwarding { backend, key: 0, pin: None, body_bytes_max: None }
+    }
+}
+
+impl Dispatch<'_> {
+    /// The exchange learns all that happens to the request from now on. Only the first one counts.
+    pub fn watch(self, exchange: Rc<dyn Exchange>) {
+        self.exchange.get_or_init(|| exchange);
+    }
+
+    /// Sends a request of the director's own, without a body. A response loses its body if that is
+    /// longer than the limit.
+    ///
+    /// # Errors
+    /// If no instance gives a complete response, or the request has been here before.
+    pub async fn call(
+        self,
+        backend: &Backend,
+        mut head: Parts,
+        body_bytes_max: usize,
+    ) -> Result<Response<Bytes>, Refusal> {
+        let route = Route { key: random(), ..route_to(backend, &mut head, false)? };
+        let interim = self.interim.silent();
+        self.worker.call((backend, &route), head, (self.client, &interim), body_bytes_max).await
+    }
+}
+
+/// Makes a request ready for the backend that the director chooses. `settings` belong to the
+/// listener.
+pub(in crate::proxy) async fn prepare(
+    director: &Rc<dyn Director>,
+    settings: &LoadBalancer,
+    (parts, body): (&mut Parts, &RequestBody),
+    dispatch: Dispatch<'_>,
+) -> Result<(Arc<Backend>, Route), Refusal> {
+    let info = dispatch.client.info(settings);
+    let prepared = match answer_as_last(parts) {
+        Some(answer) => Err(Refusal::of_response(answer.map(Bytes::from))),
+        None => prepare_head(parts, Some(&info)),
+    };
+    let upgrade = prepared.inspect_err(|_| {
+        director.clone().observe(parts).into_iter().for_each(|exchange| dispatch.watch(exchange));
+    })?;
+    let origin = origin(&parts.headers, info.address, |proxy| settings.trusts(proxy));
+    let Forwarding { backend, key, pin, body_bytes_max } =
+        match director.clone().direct(parts, origin, dispatch) {
+            Direction::Now(decided) => decided?,
+            Direction::Later(deciding) => deciding.await?,
+        };
+    body_bytes_max.into_iter().for_each(|bytes_max| body.limit(bytes_max));
+    let route = route_to(&backend, parts, upgrade.is_some())?;
+    let exchange = dispatch.exchange.get().cloned();
+    Ok((backend, Route { key, pin, upgrade, exchange, ..route }))
+}
+
+fn route_to(backend: &Backend, parts: &mut Parts, is_upgrade: bool) -> Result<Route, Refusal> {
+    let service = match backend.rules.settings.service == BY_HOST {
+        true => backend.rules.service_of(parts)?,
+        false => backend.service.clone(),
+    };
+    let is_grpc = parts.version == Version::HTTP_2 && is_grpc(&parts.headers);
+    add_hop(&service, parts)?;
+    if (is_grpc || backend.is_http2) && !is_upgrade {
+        prepare_http2(parts, backend.rules.instance_tls.is_some())?;
+    }
+    Ok(Route { host: InstanceHost::of(backend), ..Route::to(service) })
+}
