@@ -17,6 +17,7 @@ export const wordingOf = (problem) =>
   ofServices(problem) ??
   ofMesh(problem) ??
   ofConfiguration(problem) ??
+  ofBalancers(problem) ??
   ofUpkeep(problem) ?? { what: user(problem.Summary, 600), next: user(problem.NextStep, 600) };
 
 /** @param {SomeNames} some @param {(name: string) => View} show */
@@ -359,6 +360,21 @@ function ofConfiguration({ Kind, Node = '', Prefix = '', Nodes }) {
         href,
       };
   }
+}
+
+/** @param {Problem} problem @returns {Wording | undefined} */
+function ofBalancers({ Kind, Severity, Certificate = '', Expires = '', Nodes }) {
+  if (Kind !== 'balancer-certificate') return;
+  const [name, day, names] = [bold(Certificate), user(Expires), Nodes && nameList(Nodes, bold)];
+  const values = { name, day, names };
+  const ending =
+    Severity === 'critical'
+      ? rich('The certificate {name} on {names} has expired or expires today: {day}.', values)
+      : rich('The certificate {name} on {names} is valid until {day}.', values);
+  return {
+    what: Expires ? ending : rich('The certificate {name} on {names} is not available.', values),
+    next: t('Fix the cause. The balancer tries again by itself.'),
+  };
 }
 
 /** @param {Problem} problem @returns {Wording | undefined} */

@@ -25,6 +25,7 @@ interface Problem {
   Check?: string;
   Datacenter?: string;
   Prefix?: string;
+  Certificate?: string;
   Expires?: string;
   Count?: number;
   Total?: number;

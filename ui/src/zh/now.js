@@ -98,6 +98,12 @@ export default {
     '{names} 的证书已过期或今天到期：{day}。',
   'The root of the built-in CA has expired or expires today: {day}.':
     '内置 CA 的根证书已过期或今天到期：{day}。',
+  'The certificate {name} on {names} has expired or expires today: {day}.':
+    '{names} 上的证书 {name} 已过期或今天到期：{day}。',
+  'The certificate {name} on {names} is valid until {day}.':
+    '{names} 上的证书 {name} 有效期至 {day}。',
+  'The certificate {name} on {names} is not available.': '{names} 上的证书 {name} 不可用。',
+  'Fix the cause. The balancer tries again by itself.': '请排除原因，负载均衡器会自动重试。',
   'It has not been renewed or replaced.': '它尚未续期或更换。',
   'Find its file on that node, replace it, and send the agent SIGHUP.':
     '请在该节点上找到并更换证书文件，然后向 agent 发送 SIGHUP。',

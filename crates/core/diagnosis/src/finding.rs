@@ -92,6 +92,7 @@ impl Finding {
                 caller: cut_name(&self.subject.caller),
                 datacenter: cut_name(&self.subject.datacenter),
                 prefix: cut_name(&self.subject.prefix),
+                certificate: cut_name(&self.subject.certificate),
                 expires: cut_name(&self.subject.expires),
             },
             count: self.count,

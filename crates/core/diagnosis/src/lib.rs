@@ -7,6 +7,7 @@
 #![forbid(unsafe_code)]
 #![deny(clippy::indexing_slicing, clippy::string_slice)]
 
+pub mod balancers;
 mod calls;
 mod catalog;
 mod configuration;
@@ -78,6 +79,7 @@ fn find(facts: &Facts, history: &History, viewer: Viewer<'_>) -> Vec<Finding> {
     findings.extend(consul_agents::find(facts, viewer));
     findings.extend(denials::find(facts, viewer));
     findings.extend(configuration::find(facts, viewer));
+    findings.extend(balancers::find(facts, viewer));
     findings.extend(upkeep::find(facts, viewer));
     findings.sort_by(|one, other| one.order().cmp(&other.order()));
     findings

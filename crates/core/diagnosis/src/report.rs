@@ -139,6 +139,9 @@ pub struct Subject {
     pub datacenter: String,
     #[serde(skip_serializing_if = "is_default")]
     pub prefix: String,
+    /// The host or the file of a load balancer's certificate.
+    #[serde(skip_serializing_if = "is_default")]
+    pub certificate: String,
     /// The day on which a certificate expires, in UTC.
     #[serde(skip_serializing_if = "is_default")]
     pub expires: String,
@@ -242,6 +245,7 @@ problem_kinds! {
     CopyFailing "copy-failing"
     CopyDiffers "copy-differs"
     CertificateExpiring "certificate-expiring"
+    BalancerCertificate "balancer-certificate"
     CaExpiring "ca-expiring"
     BackupFailed "backup-failed"
     BackupLate "backup-late"

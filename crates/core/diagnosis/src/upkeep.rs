@@ -55,14 +55,14 @@ fn root(facts: &Facts) -> Option<Finding> {
 }
 
 /// Agents name only the day, so it is critical from the start of that.
-fn expiring(kind: ProblemKind, day: &str, now_ms: u64) -> Finding {
+pub(crate) fn expiring(kind: ProblemKind, day: &str, now_ms: u64) -> Finding {
     let mut finding = Finding::warning(kind, day);
     finding.severity = Severity::critical_if(*day <= *day_of(GoTime::from_unix_ms(now_ms)));
     day.clone_into(&mut finding.subject.expires);
     finding
 }
 
-fn day_of(time: GoTime) -> String {
+pub(crate) fn day_of(time: GoTime) -> String {
     time.to_string().split('T').next().unwrap_or_default().to_owned()
 }
 

@@ -9,7 +9,7 @@ use crate::report::{Area, Problem, Severity, Subject, UncheckedReason};
 
 pub(crate) fn summary(problem: &Problem) -> String {
     let Subject { service, node, check, datacenter, prefix, expires, .. } = &problem.subject;
-    let (count, total) = (problem.count, problem.total);
+    let (count, total, nodes) = (problem.count, problem.total, &problem.nodes);
     let share = format!("{service}: {count} of {}", counted(total, "instance"));
     let verb = |one: &'static str, many: &'static str| if count == 1 { one } else { many };
     let is_unavailable = problem.unavailable.count > 0;
@@ -65,9 +65,8 @@ pub(crate) fn summary(problem: &Problem) -> String {
         CaExpiring if problem.severity == Severity::Critical => {
             format!("The root of the built-in CA has expired or expires today: {expires}.")
         }
-        CertificateExpiring => {
-            format!("A certificate of {} is valid until {expires}.", problem.nodes)
-        }
+        CertificateExpiring => format!("A certificate of {nodes} is valid until {expires}."),
+        BalancerCertificate => of_balancer_certificate(problem),
         CaExpiring => format!("The root of the built-in CA is valid until {expires}."),
         BackupFailed => "The last backup failed.".to_owned(),
         BackupLate => "Backups are late.".to_owned(),
@@ -78,6 +77,16 @@ pub(crate) fn summary(problem: &Problem) -> String {
         ServiceDrained => format!("{share} {} drained.", verb("is", "are")),
         Other => String::new(),
     }
+}
+
+fn of_balancer_certificate(Problem { subject, nodes, severity, .. }: &Problem) -> String {
+    let Subject { certificate, expires, .. } = subject;
+    let state = match severity {
+        _ if expires.is_empty() => "is not available".to_owned(),
+        Severity::Critical => format!("has expired or expires today: {expires}"),
+        Severity::Warning => format!("is valid until {expires}"),
+    };
+    format!("The certificate {certificate} of a load balancer on {nodes} {state}.")
 }
 
 /// It leads to the command, if the kind has one.
@@ -114,6 +123,7 @@ pub(crate) fn next_step(kind: ProblemKind) -> &'static str {
         CopyFailing => "Test the links and the replication token.",
         CopyDiffers => "See the rows, and choose which version to keep.",
         CertificateExpiring => "Find its file on that node, replace it, and send the agent SIGHUP.",
+        BalancerCertificate => "Fix the cause. The balancer tries again by itself.",
         CaExpiring => "Replace the root. If that fails, the error says why.",
         BackupFailed => "Repair the destination. The leader tries again within a minute.",
         BackupLate => "Give every server the same backup block, and read the leader's log.",

@@ -1,1 +1,92 @@
-//! Orders certificates by ACME (RFC 8555).
+//! Orders and renews the certificates of load balancers by ACME (RFC 8555). See ADR 39.
+//!
+//! Balancers share the account, the certificates, the challenges and the back-off as keys of the
+//! cluster. Each runs the same tasks, and a lock for each name decides which of them orders.
+//!
+//! Invariants: a certificate is served until a newer one replaces it or its name is no longer
+//! wanted, whatever happens to the cluster or the CA. A private key is written only where the
+//! history is off, and is part of no error, log line or status.
+
+#![forbid(unsafe_code)]
+
+mod attempt;
+mod ca;
+mod challenges;
+mod cluster;
+mod config;
+mod error;
+mod files;
+mod follower;
+mod loader;
+mod orders;
+mod records;
+mod schedule;
+mod shared;
+mod status;
+mod store;
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use tokio::task::JoinSet;
+use tribune_base::task::boxed;
+use tribune_routes::settings::Settings;
+
+pub use self::cluster::{Cluster, ClusterRequest};
+use self::config::Config;
+pub use self::error::AcmeError;
+pub use self::files::{CertificateFile, FileReporter};
+use self::shared::Shared;
+pub use self::status::CertificateStatus;
+pub use self::store::Store;
+
+/// The ACME client of one load balancer. It works until it is dropped.
+pub struct Acme {
+    shared: Arc<Shared>,
+    tasks: JoinSet<()>,
+}
+
+impl Acme {
+    /// Starts on the current runtime; none if the settings have no `acme` block.
+    ///
+    /// # Errors
+    /// As [`Acme::check`].
+    pub fn start(
+        settings: &Settings,
+        store: Arc<Store>,
+        cluster: Cluster,
+    ) -> Result<Option<Acme>, AcmeError> {
+        let Some(config) = Config::read(settings)? else { return Ok(None) };
+        let shared = Arc::new(Shared::start(config, store, cluster));
+        let mut tasks = JoinSet::new();
+        tasks.spawn(boxed(follower::run(shared.clone())));
+        tasks.spawn(boxed(loader::run(shared.clone())));
+        tasks.spawn(boxed(orders::run(shared.clone())));
+        tasks.spawn(boxed(status::keep_reporting(shared.clone())));
+        Ok(Some(Acme { shared, tasks }))
+    }
+
+    /// # Errors
+    /// If a file of the `acme` block cannot be used, or no listener can answer a challenge.
+    pub fn check(settings: &Settings) -> Result<(), AcmeError> {
+        Config::read(settings).map(drop)
+    }
+
+    /// Sets the hosts that need a certificate. Those that a file covers are not ordered. Before
+    /// the first call, nothing is ordered, and nothing is removed from the store.
+    pub fn set_names(&self, mut names: BTreeSet<String>) {
+        names.retain(|name| schedule::is_dns_name(name));
+        self.shared.names.send_replace(Some(Arc::new(names)));
+    }
+
+    /// One row for each name that needs a certificate from the CA.
+    pub fn status(&self) -> Vec<CertificateStatus> {
+        status::of_all(&self.shared)
+    }
+
+    /// Gives up the locks, so that another balancer continues an order at once.
+    pub async fn stop(mut self) {
+        self.tasks.shutdown().await;
+        tokio::join!(self.shared.presence.release(), self.shared.report.release());
+    }
+}

@@ -1,5 +1,6 @@
 //! A datacenter whose state is written by hand, and whose other facts are set by hand.
 
+mod balancers;
 mod catalog;
 mod cluster;
 mod consul_agents;

@@ -1,0 +1,207 @@
+//! One attempt to get a certificate, from the lock on its name to the write of the outcome.
+//!
+//! Invariants: every write depends on the lock, so a balancer that has lost it changes nothing.
+//! An order is stored with its private key before the CA validates or signs anything, so that
+//! another balancer can complete it.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use hyper::StatusCode;
+use instant_acme::{Account, Order, OrderStatus};
+use rcgen::KeyPair;
+use tokio::time::timeout;
+use tribune_api::time::GoTime;
+use tribune_api::txn::TxnOp;
+use tribune_base::clock::wall_ms;
+use tribune_client::txn;
+
+use crate::ca::{self, Transport, order};
+use crate::cluster::{Consistency, lock, read_secret, to_json};
+use crate::error::AcmeError;
+use crate::records::{
+    CertificateSecret, ChallengeKind, Issued, Ledger, NameRecord, OpenChallenge, OrderSecret,
+    Snapshot, Versioned,
+};
+use crate::shared::Shared;
+
+/// After this time, a later attempt continues the order.
+const ATTEMPT_TIME_MAX: Duration = Duration::from_secs(180);
+/// The session of a balancer that was killed has ended by then.
+const ANSWERS_TIME_MAX: Duration = Duration::from_secs(25);
+
+/// A failure of the order itself goes into the record, and is not an error.
+pub(crate) async fn run(
+    shared: &Shared,
+    name: &str,
+    Versioned { value: mut record, index }: Versioned<NameRecord>,
+    session: &str,
+) -> Result<(), AcmeError> {
+    let keys = &shared.config.keys;
+    // A fault of the setup must not lengthen the pauses.
+    shared.require_no_history(&keys.certificate(name)).await?;
+    if index == 0 {
+        let names_max = shared.config.new_names_max;
+        shared.change_ledger(&|ledger| ledger.add_name(name, names_max, wall_ms())).await?;
+    }
+    record.begin(wall_ms());
+    let begin = [
+        txn::cas(keys.name(name), to_json(&record), index),
+        lock(&keys.order(name), b"null".to_vec(), session),
+    ];
+    shared.cluster.commit(&begin).await?;
+
+    let transport = Transport::new(shared.config.trusted.clone());
+    let mut attempt = Attempt {
+        shared,
+        name,
+        session,
+        transport,
+        record,
+        account_index: 0,
+        is_order_spent: false,
+    };
+    let late = || Err(AcmeError::Outage("it has not completed the order in time".to_owned()));
+    match timeout(ATTEMPT_TIME_MAX, attempt.obtain()).await.unwrap_or_else(|_| late()) {
+        Ok((secret, issued)) => attempt.succeed(&secret, issued).await,
+        Err(AcmeError::NoAccount) => {
+            ca::account::forget(shared, attempt.account_index).await?;
+            attempt.fail(&AcmeError::NoAccount).await
+        }
+        Err(error) => attempt.fail(&error).await,
+    }
+}
+
+struct Attempt<'a> {
+    shared: &'a Shared,
+    name: &'a str,
+    session: &'a str,
+    transport: Transport,
+    record: NameRecord,
+    /// That of the key from which the account was read.
+    account_index: u64,
+    /// True if the CA has ended the order without a certificate.
+    is_order_spent: bool,
+}
+
+impl Attempt<'_> {
+    async fn obtain(&mut self) -> Result<(CertificateSecret, Issued), AcmeError> {
+        let Versioned { value: account, index } =
+            ca::account::open(self.shared, &self.transport, self.session).await?;
+        self.account_index = index;
+        let (mut order, key) = match self.resume(&account).await? {
+            Some(resumed) => resumed,
+            None => self.place(&account).await?,
+        };
+        let kinds = self.record.order_challenges(&self.shared.config.challenges);
+        if let Some(challenge) = order::challenge(&mut order, &self.transport, &kinds).await? {
+            self.record.challenge = Some(challenge.kind);
+            self.share(&challenge).await?;
+            order::request_validation(&mut order, &self.transport, challenge.kind).await?;
+        }
+        if order::wait(&mut order, &self.transport).await? == OrderStatus::Ready {
+            order::finalize(&mut order, &self.transport, self.name, &key).await?;
+        }
+        let used = self.record.challenge.unwrap_or(ChallengeKind::Http01);
+        let chain = order::certificate(&mut order, &self.transport, used).await;
+        self.is_order_spent = order.state().status == OrderStatus::Invalid;
+        let secret = CertificateSecret { chain: chain?, key: key.serialize_pem() };
+        // An unusable certificate stays with its order, so that no second one is ordered for it.
+        let issued = order::describe(&secret, wall_ms())?;
+        Ok((secret, issued))
+    }
+
+    /// The order of an earlier attempt, unless the CA has forgotten it.
+    async fn resume(&self, account: &Account) -> Result<Option<(Order, KeyPair)>, AcmeError> {
+        let key = self.shared.config.keys.open_order(self.name);
+        let secret: OrderSecret =
+            match read_secret(&self.shared.cluster, &key, Consistency::Newest).await {
+                Ok(Some(found)) => found.value,
+                Ok(None) | Err(AcmeError::Damaged(_)) => return Ok(None),
+                Err(error) => return Err(error),
+            };
+        let Ok(key) = KeyPair::from_pem(&secret.key) else { return Ok(None) };
+        let order = order::find(account, &self.transport, secret.url).await?;
+        Ok(order.map(|order| {
+            tracing::info!(name = self.name, "continuing the order of a certificate");
+            (order, key)
+        }))
+    }
+
+    async fn place(&self, account: &Account) -> Result<(Order, KeyPair), AcmeError> {
+        let key = KeyPair::generate().map_err(|error| AcmeError::Outage(error.to_string()))?;
+        self.shared.change_ledger(&|ledger| ledger.add_order(wall_ms())).await?;
+        tracing::info!(name = self.name, "ordering a certificate");
+        let replaced = self.record.certificate.as_ref().and_then(|old| old.renewal_id.as_deref());
+        let order = order::place(account, &self.transport, self.name, replaced).await?;
+        let secret = OrderSecret { url: order.url().to_owned(), key: key.serialize_pem() };
+        let stored_at = self.shared.config.keys.open_order(self.name);
+        self.shared.require_no_history(&stored_at).await?;
+        self.commit(vec![txn::set(stored_at, to_json(&secret))]).await?;
+        Ok((order, key))
+    }
+
+    /// Returns when every running balancer answers the challenge.
+    async fn share(&self, challenge: &OpenChallenge) -> Result<(), AcmeError> {
+        let key = self.shared.config.keys.order(self.name);
+        self.commit(vec![lock(&key, to_json(challenge), self.session)]).await?;
+        let is_answered = |snapshot: &Option<Arc<Snapshot>>| {
+            snapshot.as_ref().is_some_and(|snapshot| snapshot.is_answered_by_all(&challenge.token))
+        };
+        let mut snapshots = self.shared.snapshot.subscribe();
+        // One balancer that is stuck must not let the certificates of all expire.
+        if timeout(ANSWERS_TIME_MAX, snapshots.wait_for(is_answered)).await.is_err() {
+            tracing::warn!(name = self.name, "not every load balancer has confirmed a challenge");
+        }
+        Ok(())
+    }
+
+    async fn succeed(
+        mut self,
+        secret: &CertificateSecret,
+        issued: Issued,
+    ) -> Result<(), AcmeError> {
+        let (keys, expires) = (&self.shared.config.keys, GoTime::from_unix_ms(issued.not_after_ms));
+        let (certificate, open_order) = (keys.certificate(self.name), keys.open_order(self.name));
+        self.shared.require_no_history(&certificate).await?;
+        self.shared.require_no_history(&open_order).await?;
+        self.record.succeed(issued);
+        self.finish(vec![txn::set(certificate, to_json(secret)), txn::delete(open_order)]).await?;
+        tracing::info!(name = self.name, %expires, "the CA has issued a certificate");
+        Ok(())
+    }
+
+    async fn fail(mut self, error: &AcmeError) -> Result<(), AcmeError> {
+        let (last, mut ops) = (self.transport.last_response(), Vec::new());
+        let retry_after_ms = last.retry_after_ms.unwrap_or_default();
+        self.record.fail(error, retry_after_ms, wall_ms());
+        let next_attempt = GoTime::from_unix_ms(self.record.retry_ms);
+        tracing::warn!(name = self.name, %error, %next_attempt, "cannot get a certificate");
+        if last.status == StatusCode::SERVICE_UNAVAILABLE && retry_after_ms > 0 {
+            let pause = |ledger: &mut Ledger| {
+                ledger.pause(retry_after_ms, wall_ms());
+                Ok(())
+            };
+            self.shared.change_ledger(&pause).await?;
+        }
+        if self.is_order_spent {
+            let open_order = self.shared.config.keys.open_order(self.name);
+            self.shared.require_no_history(&open_order).await?;
+            ops.push(txn::delete(open_order));
+        }
+        self.finish(ops).await
+    }
+
+    /// Writes the record too, and releases the lock.
+    async fn finish(&self, mut ops: Vec<TxnOp>) -> Result<(), AcmeError> {
+        let keys = &self.shared.config.keys;
+        ops.push(txn::set(keys.name(self.name), to_json(&self.record)));
+        ops.push(txn::delete(keys.order(self.name)));
+        self.commit(ops).await
+    }
+
+    async fn commit(&self, mut ops: Vec<TxnOp>) -> Result<(), AcmeError> {
+        ops.insert(0, txn::check_session(self.shared.config.keys.order(self.name), self.session));
+        self.shared.cluster.commit(&ops).await
+    }
+}

@@ -1,0 +1,118 @@
+//! The one account that all balancers have at a CA.
+
+use std::time::Duration;
+
+use instant_acme::{Account, NewAccount};
+use rcgen::KeyPair;
+use tokio::time::sleep;
+use tribune_client::txn;
+
+use super::Transport;
+use crate::cluster::{Consistency, lock, read_secret, to_json};
+use crate::error::AcmeError;
+use crate::records::{AccountSecret, Versioned};
+use crate::shared::Shared;
+
+/// Between looks at the account while another balancer creates it.
+const LOCK_PAUSE: Duration = Duration::from_millis(250);
+
+/// Reads the account, or creates it. The caller limits the time.
+pub(crate) async fn open(
+    shared: &Shared,
+    transport: &Transport,
+    session: &str,
+) -> Result<Versioned<Account>, AcmeError> {
+    let (config, key) = (&shared.config, shared.config.keys.account());
+    let Versioned { value: mut secret, index } = {
+        let _turn = shared.account_turn.lock().await;
+        loop {
+            match read_secret::<AccountSecret>(&shared.cluster, &key, Consistency::Newest).await? {
+                Some(found) => break found,
+                None => create_alone(shared, transport, session).await?,
+            }
+        }
+    };
+    let damaged = |_| AcmeError::Damaged(key.clone());
+    let private_key = KeyPair::from_pem(&secret.key).map_err(damaged)?.serialize_der();
+    let (url, directory) = (secret.url.clone(), config.directory.clone());
+    let account = transport.builder().from_parts(url, private_key.into(), directory).await;
+    let account = account.map_err(|error| transport.explain(error))?;
+    if secret.email != config.email {
+        let contact = contact(shared);
+        match account.update_contacts(contact.as_deref().as_slice()).await {
+            Ok(()) => {
+                secret.email.clone_from(&config.email);
+                shared.require_no_history(&key).await?;
+                // Another order may have done the same.
+                drop(shared.cluster.commit(&[txn::cas(&key, to_json(&secret), index)]).await);
+            }
+            // That is no reason to let a certificate expire.
+            Err(error) => {
+                tracing::warn!(error = %transport.explain(error), "cannot change acme.email");
+            }
+        }
+    }
+    Ok(Versioned { value: account, index })
+}
+
+/// Deletes the account that was read at this index, unless it has been replaced.
+pub(crate) async fn forget(shared: &Shared, index: u64) -> Result<(), AcmeError> {
+    let key = shared.config.keys.account();
+    shared.require_no_history(&key).await?;
+    match shared.cluster.commit(&[txn::check_index(&key, index), txn::delete(&key)]).await {
+        Err(AcmeError::Conflict(_)) => Ok(()),
+        outcome => outcome,
+    }
+}
+
+/// Creates the account, or waits a moment for the balancer that does. A lock is needed, because
+/// the key of an external account may work only once.
+async fn create_alone(
+    shared: &Shared,
+    transport: &Transport,
+    session: &str,
+) -> Result<(), AcmeError> {
+    let (keys, cluster) = (&shared.config.keys, &shared.cluster);
+    shared.require_no_history(&keys.account()).await?;
+    match cluster.commit(&[lock(&keys.account_lock(), Vec::new(), session)]).await {
+        Err(AcmeError::Conflict(_)) => {
+            sleep(LOCK_PAUSE).await;
+            return Ok(());
+        }
+        outcome => outcome?,
+    }
+    let created = async {
+        if cluster.read(&keys.account(), Consistency::Newest).await?.is_none() {
+            let secret = create(shared, transport).await?;
+            cluster.commit(&[txn::cas(keys.account(), to_json(&secret), 0)]).await?;
+            tracing::info!(account = secret.url, "created an account at the CA");
+        }
+        Ok(())
+    }
+    .await;
+    let unlock =
+        [txn::check_session(keys.account_lock(), session), txn::delete(keys.account_lock())];
+    let unlocked = cluster.commit(&unlock).await;
+    created.and(unlocked)
+}
+
+async fn create(shared: &Shared, transport: &Transport) -> Result<AccountSecret, AcmeError> {
+    let (config, contact) = (&shared.config, contact(shared));
+    let contact = contact.as_deref();
+    let new = NewAccount {
+        contact: contact.as_slice(),
+        terms_of_service_agreed: true,
+        only_return_existing: false,
+    };
+    let external = config.external_account.as_ref();
+    let created = transport.builder().create(&new, config.directory.clone(), external).await;
+    let (account, credentials) = created.map_err(|error| transport.explain(error))?;
+    let key = KeyPair::try_from(credentials.private_key())
+        .map_err(|error| AcmeError::Outage(error.to_string()))?;
+    let (url, email) = (account.id().to_owned(), config.email.clone());
+    Ok(AccountSecret { url, email, key: key.serialize_pem() })
+}
+
+fn contact(shared: &Shared) -> Option<String> {
+    shared.config.email.as_ref().map(|email| format!("mailto:{email}"))
+}

@@ -1,0 +1,185 @@
+//! The steps of an order for one name. Each does nothing if the order is past it, so that they
+//! also continue an order that was interrupted. Source: RFC 8555, sections 7.4 and 7.5.
+
+use std::time::Duration;
+
+use hyper::StatusCode;
+use instant_acme::{
+    Account, AuthorizationStatus, CertificateIdentifier, ChallengeStatus, ChallengeType, Error,
+    Identifier, NewOrder, Order, OrderStatus,
+};
+use rcgen::{CertificateParams, DistinguishedName, KeyPair};
+use tokio::time::sleep;
+
+use super::Transport;
+use super::transport::detail;
+use crate::error::AcmeError;
+use crate::records::{CertificateSecret, ChallengeKind, Issued, OpenChallenge};
+use crate::store::Certificate;
+
+const POLL_PAUSE_MIN: Duration = Duration::from_millis(200);
+const POLL_PAUSE_MAX: Duration = Duration::from_secs(3);
+
+/// `replaced` is the renewal identifier of the old certificate. With it, a renewal is exempt from
+/// the CA's limits.
+pub(crate) async fn place(
+    account: &Account,
+    transport: &Transport,
+    name: &str,
+    replaced: Option<&str>,
+) -> Result<Order, AcmeError> {
+    let identifiers = [Identifier::Dns(name.to_owned())];
+    if let Some((authority, serial)) = replaced.and_then(|id| id.split_once('.')) {
+        let (authority_key_identifier, serial) = (authority.into(), serial.into());
+        let replaced = CertificateIdentifier { authority_key_identifier, serial };
+        let error = match account.new_order(&NewOrder::new(&identifiers).replaces(replaced)).await {
+            Ok(order) => return Ok(order),
+            Err(error) => error,
+        };
+        // The CA may lack the feature, ignore the field, or know of another replacement.
+        let status = transport.last_response().status;
+        let is_about_field = matches!(error, Error::Unsupported(_))
+            || status == StatusCode::CREATED
+            || is_verdict(status);
+        if !is_about_field {
+            return Err(transport.explain(error));
+        }
+    }
+    account.new_order(&NewOrder::new(&identifiers)).await.map_err(|error| transport.explain(error))
+}
+
+/// None if the CA no longer has the order, or it belongs to an earlier account.
+pub(crate) async fn find(
+    account: &Account,
+    transport: &Transport,
+    url: String,
+) -> Result<Option<Order>, AcmeError> {
+    match account.order(url).await.map_err(|error| transport.explain(error)) {
+        Ok(order) => Ok(Some(order)),
+        Err(AcmeError::Refusal(_)) if is_verdict(transport.last_response().status) => Ok(None),
+        Err(error) => Err(error),
+    }
+}
+
+/// The challenge to answer: the one that the CA is validating, or the first of `kinds` that it
+/// offers. None if the name needs no proof.
+pub(crate) async fn challenge(
+    order: &mut Order,
+    transport: &Transport,
+    kinds: &[ChallengeKind],
+) -> Result<Option<OpenChallenge>, AcmeError> {
+    if order.state().status != OrderStatus::Pending {
+        return Ok(None);
+    }
+    let mut authorizations = order.authorizations();
+    let Some(authorization) = authorizations.next().await else { return Ok(None) };
+    let mut authorization = authorization.map_err(|error| transport.explain(error))?;
+    if authorization.status != AuthorizationStatus::Pending {
+        return Ok(None);
+    }
+    let offered = |kind: ChallengeKind| {
+        let found = authorization.challenges.iter().find(|it| it.r#type == type_of(kind));
+        found.map(|challenge| (kind, challenge.status))
+    };
+    let offers = kinds.iter().filter_map(|kind| offered(*kind));
+    let chosen = offers.min_by_key(|(_, status)| *status != ChallengeStatus::Processing);
+    let none = || AcmeError::Refusal("it offers no challenge that a listener answers".to_owned());
+    let (kind, _) = chosen.ok_or_else(none)?;
+    let challenge = authorization.challenge(type_of(kind)).ok_or_else(none)?;
+    let answer = challenge.key_authorization().as_str().to_owned();
+    Ok(Some(OpenChallenge { kind, token: challenge.token.clone(), answer }))
+}
+
+pub(crate) async fn request_validation(
+    order: &mut Order,
+    transport: &Transport,
+    kind: ChallengeKind,
+) -> Result<(), AcmeError> {
+    let mut authorizations = order.authorizations();
+    let Some(Ok(mut authorization)) = authorizations.next().await else { return Ok(()) };
+    let challenge = authorization.challenge(type_of(kind));
+    let Some(mut challenge) = challenge.filter(|it| it.status == ChallengeStatus::Pending) else {
+        return Ok(());
+    };
+    match challenge.set_ready().await {
+        // The CA has validated at once, and the order has the verdict.
+        Err(Error::Api(_)) if transport.last_response().status.is_success() => Ok(()),
+        outcome => outcome.map_err(|error| transport.explain(error)),
+    }
+}
+
+/// Waits while the CA validates or signs. The caller limits the time.
+pub(crate) async fn wait(
+    order: &mut Order,
+    transport: &Transport,
+) -> Result<OrderStatus, AcmeError> {
+    let mut pause = POLL_PAUSE_MIN;
+    while matches!(order.state().status, OrderStatus::Pending | OrderStatus::Processing) {
+        let asked = transport.last_response().retry_after_ms.map(Duration::from_millis);
+        sleep(pause.max(asked.unwrap_or_default())).await;
+        pause = POLL_PAUSE_MAX.min(pause * 3 / 2);
+        order.refresh().await.map_err(|error| transport.explain(error))?;
+    }
+    Ok(order.state().status)
+}
+
+pub(crate) async fn finalize(
+    order: &mut Order,
+    transport: &Transport,
+    name: &str,
+    key: &KeyPair,
+) -> Result<(), AcmeError> {
+    let request = CertificateParams::new([name.to_owned()]).and_then(|mut params| {
+        params.distinguished_name = DistinguishedName::new();
+        params.serialize_request(key)
+    });
+    let request = request.map_err(|error| AcmeError::Outage(error.to_string()))?;
+    order.finalize_csr(request.der()).await.map_err(|error| transport.explain(error))?;
+    wait(order, transport).await.map(drop)
+}
+
+/// The chain of an order that has ended, or why it has none.
+pub(crate) async fn certificate(
+    order: &mut Order,
+    transport: &Transport,
+    challenge: ChallengeKind,
+) -> Result<String, AcmeError> {
+    if order.state().status == OrderStatus::Invalid {
+        let of_order = order.state().error.as_ref().map(detail);
+        return Err(match validation_error(order).await {
+            Some(reason) => AcmeError::Validation { challenge, reason },
+            None => AcmeError::Refusal(of_order.unwrap_or_else(|| "the order has expired".into())),
+        });
+    }
+    let chain = order.certificate().await.map_err(|error| transport.explain(error))?;
+    chain.ok_or_else(|| AcmeError::Outage("it has not signed the certificate".to_owned()))
+}
+
+/// Makes sure that a new certificate can replace the old one.
+pub(crate) fn describe(secret: &CertificateSecret, now_ms: u64) -> Result<Issued, AcmeError> {
+    let unusable = || AcmeError::Refusal("its certificate is damaged, or for another key".into());
+    let Certificate { key, info } = Certificate::parse(secret).ok_or_else(unusable)?;
+    let id = key.cert.first().and_then(|leaf| CertificateIdentifier::try_from(leaf).ok());
+    let to_ms = |time_s: i64| u64::try_from(time_s).unwrap_or_default().saturating_mul(1000);
+    let validity_ms = to_ms(info.not_before_s)..to_ms(info.not_after_s);
+    Ok(Issued::new(info.serial, validity_ms, id.map(|id| id.to_string()), now_ms))
+}
+
+async fn validation_error(order: &mut Order) -> Option<String> {
+    let mut authorizations = order.authorizations();
+    let mut authorization = authorizations.next().await?.ok()?;
+    let challenges = &authorization.refresh().await.ok()?.challenges;
+    challenges.iter().find_map(|challenge| challenge.error.as_ref()).map(detail)
+}
+
+/// True if the same request would be refused later too.
+fn is_verdict(status: StatusCode) -> bool {
+    status.is_client_error() && status != StatusCode::TOO_MANY_REQUESTS
+}
+
+fn type_of(kind: ChallengeKind) -> ChallengeType {
+    match kind {
+        ChallengeKind::Http01 => ChallengeType::Http01,
+        ChallengeKind::TlsAlpn01 => ChallengeType::TlsAlpn01,
+    }
+}

@@ -1,0 +1,53 @@
+//! Asks the CA when a certificate should be renewed, which is early if it is about to revoke it.
+//! The request needs no account. Source: RFC 9773, section 4.
+
+use std::ops::Range;
+
+use bytes::Bytes;
+use hyper::Request;
+use serde::Deserialize;
+use serde::de::DeserializeOwned;
+use tribune_api::time::GoTime;
+
+use super::Transport;
+use crate::error::AcmeError;
+
+#[derive(Deserialize)]
+#[serde(rename_all = "camelCase")]
+struct Directory {
+    renewal_info: Option<String>,
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "camelCase")]
+struct RenewalInfo {
+    suggested_window: Window,
+}
+
+#[derive(Deserialize)]
+struct Window {
+    start: GoTime,
+    end: GoTime,
+}
+
+/// In milliseconds since 1970. None if the CA has no such information.
+pub(crate) async fn renewal_window(
+    transport: &Transport,
+    directory: &str,
+    renewal_id: &str,
+) -> Result<Option<Range<u64>>, AcmeError> {
+    let Directory { renewal_info: Some(url) } = get(transport, directory).await? else {
+        return Ok(None);
+    };
+    let url = format!("{}/{renewal_id}", url.trim_end_matches('/'));
+    let Window { start, end } = get::<RenewalInfo>(transport, &url).await?.suggested_window;
+    Ok(start.unix_ms().zip(end.unix_ms()).map(|(start_ms, end_ms)| start_ms..end_ms))
+}
+
+async fn get<T: DeserializeOwned>(transport: &Transport, url: &str) -> Result<T, AcmeError> {
+    let exchange = async {
+        let response = transport.send(Request::get(url).body(Bytes::new())?).await?;
+        Ok::<T, instant_acme::Error>(serde_json::from_slice(response.body())?)
+    };
+    exchange.await.map_err(|error| transport.explain(error))
+}

@@ -1,0 +1,155 @@
+//! Sends the requests of one attempt with the client for outside servers, so that proxies and
+//! `ca_file` apply. It notes `Retry-After`, which the library leaves out of its errors.
+
+use std::pin::Pin;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::{Duration, SystemTime};
+
+use bytes::Bytes;
+use http_body_util::BodyExt as _;
+use hyper::header::{RETRY_AFTER, USER_AGENT};
+use hyper::{Request, Response, StatusCode};
+use instant_acme::{
+    Account, AccountBuilder, BodyWrapper, BytesResponse, Error, HttpClient, Problem,
+};
+use tribune_base::clock::whole_ms;
+use tribune_client::outside::{self, Limits, OWN_USER_AGENT};
+use tribune_client::tls::Credentials;
+
+use crate::error::AcmeError;
+
+/// A chain of certificates has a few kilobytes.
+const LIMITS: Limits = Limits { time: Duration::from_secs(30), bytes: 64 << 10 };
+/// The CA's texts go into shared keys and logs.
+const DETAIL_CHARS_MAX: usize = 500;
+
+#[derive(Clone)]
+pub(crate) struct Transport {
+    trusted: Arc<Credentials>,
+    last: Arc<Mutex<LastResponse>>,
+}
+
+/// The default stands for no response.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct LastResponse {
+    pub status: StatusCode,
+    pub retry_after_ms: Option<u64>,
+}
+
+impl Transport {
+    pub fn new(trusted: Arc<Credentials>) -> Transport {
+        Transport { trusted, last: Arc::default() }
+    }
+
+    pub fn builder(&self) -> AccountBuilder {
+        Account::builder_with_http(Box::new(self.clone()))
+    }
+
+    pub fn last_response(&self) -> LastResponse {
+        *self.last.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub async fn send(&self, request: Request<Bytes>) -> Result<Response<Bytes>, Error> {
+        let response = outside::send(request, &self.trusted, LIMITS).await;
+        let last = response.as_ref().map(|response| {
+            let text = response.headers().get(RETRY_AFTER).and_then(|value| value.to_str().ok());
+            let retry_after_ms = text.and_then(|text| pause_ms(text, SystemTime::now()));
+            LastResponse { status: response.status(), retry_after_ms }
+        });
+        *self.last.lock().unwrap_or_else(PoisonError::into_inner) = last.unwrap_or_default();
+        response.map_err(Error::Other)
+    }
+
+    /// For an error of the last request.
+    pub fn explain(&self, error: Error) -> AcmeError {
+        classify(&error, self.last_response().status)
+    }
+}
+
+impl HttpClient for Transport {
+    fn request(
+        &self,
+        request: Request<BodyWrapper<Bytes>>,
+    ) -> Pin<Box<dyn Future<Output = Result<BytesResponse, Error>> + Send>> {
+        let transport = self.clone();
+        Box::pin(async move {
+            let (mut head, body) = request.into_parts();
+            let Ok(body) = body.collect().await;
+            // RFC 8555 asks for the name of the program, and that of its library.
+            let library = head.headers.get(USER_AGENT).and_then(|value| value.to_str().ok());
+            if let Ok(both) = format!("{} {}", *OWN_USER_AGENT, library.unwrap_or_default()).parse()
+            {
+                head.headers.insert(USER_AGENT, both);
+            }
+            let response = transport.send(Request::from_parts(head, body.to_bytes())).await?;
+            let (parts, body) = response.into_parts();
+            Ok(BytesResponse { parts, body: Box::new(body) })
+        })
+    }
+}
+
+/// Source: RFC 8555, section 6.7.
+fn classify(error: &Error, status: StatusCode) -> AcmeError {
+    let is_refusal = status.is_client_error();
+    match error {
+        Error::Api(problem) => match kind(problem) {
+            "accountDoesNotExist" => AcmeError::NoAccount,
+            "badNonce" | "serverInternal" => AcmeError::Outage(detail(problem)),
+            _ if status.is_server_error() => AcmeError::Outage(detail(problem)),
+            _ => AcmeError::Refusal(detail(problem)),
+        },
+        Error::Json(_) if is_refusal => AcmeError::Refusal(format!("status {status}")),
+        Error::Json(_) => AcmeError::Outage(format!("its response is not ACME, with {status}")),
+        other => AcmeError::Outage(shorten(&other.to_string())),
+    }
+}
+
+fn kind(problem: &Problem) -> &str {
+    problem.r#type.as_deref().and_then(|name| name.rsplit(':').next()).unwrap_or_default()
+}
+
+pub(super) fn detail(problem: &Problem) -> String {
+    let parts = problem.subproblems.iter().map(|part| &part.detail);
+    let details = Vec::from_iter([&problem.detail].into_iter().chain(parts).flatten().cloned());
+    shorten(&format!("{} ({})", details.join(": "), kind(problem)))
+}
+
+fn shorten(text: &str) -> String {
+    let plain = |letter: char| if letter.is_control() { ' ' } else { letter };
+    text.chars().take(DETAIL_CHARS_MAX).map(plain).collect()
+}
+
+/// `Retry-After` has seconds or a date.
+fn pause_ms(text: &str, now: SystemTime) -> Option<u64> {
+    match text.trim().parse::<u64>() {
+        Ok(seconds) => Some(seconds.saturating_mul(1000)),
+        Err(_) => httpdate::parse_http_date(text).ok()?.duration_since(now).ok().map(whole_ms),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn retry_after_has_seconds_or_a_date() {
+        let pause_ms = |text| pause_ms(text, SystemTime::UNIX_EPOCH + Duration::from_secs(30));
+        assert_eq!(pause_ms("122400"), Some(122_400_000));
+        assert_eq!(pause_ms("Thu, 01 Jan 1970 00:01:00 GMT"), Some(30_000));
+        assert_eq!([pause_ms("Thu, 01 Jan 1970 00:00:00 GMT"), pause_ms("-1")], [None, None]);
+    }
+
+    #[test]
+    fn only_a_verdict_of_the_ca_is_a_refusal() {
+        let text = |name: &str, status: u16| {
+            let r#type = Some(format!("urn:ietf:params:acme:error:{name}"));
+            let detail = Some("a\nb".to_owned());
+            let problem = Problem { r#type, detail, status: None, subproblems: Vec::new() };
+            classify(&problem.into(), status.try_into().unwrap()).to_string()
+        };
+        assert_eq!(text("rateLimited", 429), "the CA refuses: a b (rateLimited)");
+        assert_eq!(text("rateLimited", 503), "the CA is not available: a b (rateLimited)");
+        assert_eq!(text("badNonce", 400), "the CA is not available: a b (badNonce)");
+        assert_eq!(text("accountDoesNotExist", 400), AcmeError::NoAccount.to_string());
+    }
+}

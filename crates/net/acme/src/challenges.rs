@@ -1,0 +1,68 @@
+//! Answers the challenges of all balancers' orders, since the CA may reach any of them.
+
+use std::sync::Arc;
+
+use rcgen::{CertificateParams, CustomExtension, KeyPair};
+use ring::digest::{SHA256, digest};
+use rustls::pki_types::PrivatePkcs8KeyDer;
+use rustls::sign::CertifiedKey;
+
+use crate::records::{ChallengeKind, OpenChallenge, Presence, Snapshot};
+use crate::store::{Answers, Store};
+
+pub(crate) struct Responder {
+    store: Arc<Store>,
+    /// Each with its name.
+    open: Vec<(String, OpenChallenge)>,
+}
+
+impl Responder {
+    pub fn new(store: Arc<Store>) -> Responder {
+        Responder { store, open: Vec::new() }
+    }
+
+    /// Answers exactly the challenges of the snapshot from now on.
+    pub fn follow(&mut self, snapshot: &Snapshot) -> Presence {
+        let locks = snapshot.orders.iter();
+        let open = locks.filter_map(|(name, lock)| Some((name.clone(), lock.challenge.clone()?)));
+        let open = Vec::from_iter(open);
+        if open != self.open {
+            self.store.answers.store(Arc::new(answers(&open)));
+            self.open = open;
+        }
+        Presence {
+            tokens: self.open.iter().map(|(_, challenge)| challenge.token.clone()).collect(),
+        }
+    }
+}
+
+impl Drop for Responder {
+    fn drop(&mut self) {
+        self.follow(&Snapshot::default());
+    }
+}
+
+fn answers(open: &[(String, OpenChallenge)]) -> Answers {
+    let mut answers = Answers::default();
+    for (name, OpenChallenge { kind, token, answer }) in open.iter().cloned() {
+        match kind {
+            ChallengeKind::Http01 => answers.by_token.extend([(token, answer)]),
+            ChallengeKind::TlsAlpn01 => {
+                answers.by_name.extend(certificate(&name, &answer).map(|key| (name, key)));
+            }
+        }
+    }
+    answers
+}
+
+/// Any key will do, so each balancer makes its own. Source: RFC 8737, section 3.
+fn certificate(name: &str, answer: &str) -> Option<Arc<CertifiedKey>> {
+    let mut params = CertificateParams::new([name.to_owned()]).ok()?;
+    let hash = digest(&SHA256, answer.as_bytes());
+    params.custom_extensions.push(CustomExtension::new_acme_identifier(hash.as_ref()));
+    let key = KeyPair::generate().ok()?;
+    let certificate = params.self_signed(&key).ok()?;
+    let key = PrivatePkcs8KeyDer::from(key.serialize_der()).into();
+    let key = tribune_client::tls::provider().key_provider.load_private_key(key).ok()?;
+    Some(Arc::new(CertifiedKey::new(vec![certificate.der().clone()], key)))
+}

@@ -1,0 +1,179 @@
+//! Keys and transactions by the HTTP API, either of the own agent in this process or of another.
+
+mod held_key;
+mod secrets;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use hyper::Method;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use tokio::time::timeout;
+use tribune_api::kv::KvPair;
+use tribune_api::txn::{TxnAnswer, TxnOp};
+use tribune_base::task::{Task, boxed};
+use tribune_client::raw::{self, Fetched};
+use tribune_client::{Client, Error, txn};
+
+pub(crate) use self::held_key::HeldKey;
+pub(crate) use self::secrets::{read_secret, require_no_history};
+use crate::error::AcmeError;
+
+/// An agent fails a request sooner by itself.
+const ANSWER_TIME_MAX: Duration = Duration::from_secs(20);
+const WAIT: Duration = Duration::from_secs(60);
+/// Between attempts while the cluster does not answer, or refuses the token.
+pub(crate) const RETRY_PAUSE: Duration = Duration::from_secs(2);
+
+/// A request to the HTTP API.
+pub struct ClusterRequest {
+    /// `GET` or `PUT`.
+    pub method: Method,
+    /// The path with its query.
+    pub target: String,
+    pub body: Bytes,
+}
+
+type Exchange = dyn Fn(ClusterRequest) -> Task<Result<Fetched, Error>> + Send + Sync;
+
+#[derive(Clone)]
+pub struct Cluster(Arc<Exchange>);
+
+impl Cluster {
+    /// `send` adds the token. It must not answer from a cache.
+    pub fn new<F>(send: impl Fn(ClusterRequest) -> F + Send + Sync + 'static) -> Cluster
+    where
+        F: Future<Output = Result<Fetched, Error>> + Send + 'static,
+    {
+        Cluster(Arc::new(move |request| boxed(send(request))))
+    }
+
+    pub fn of_client(client: Client) -> Cluster {
+        Cluster::new(move |ClusterRequest { method, target, body }| {
+            let client = client.clone();
+            async move {
+                if method == Method::GET {
+                    return raw::fetch(&client, target).await;
+                }
+                let (status, body) = match client.put(&target, body).await {
+                    Ok(body) => (200, body),
+                    Err(Error::Status { status, body }) => (status, body.into()),
+                    Err(error) => return Err(error),
+                };
+                Ok(Fetched { status, index: 0, is_filtered: false, body })
+            }
+        })
+    }
+
+    async fn send(&self, request: ClusterRequest, wait: Duration) -> Result<Fetched, AcmeError> {
+        match timeout(wait + ANSWER_TIME_MAX, self.0(request)).await {
+            Ok(answer) => answer.map_err(|error| AcmeError::Cluster(error.to_string())),
+            Err(_) => Err(AcmeError::Cluster("the request has timed out".to_owned())),
+        }
+    }
+
+    async fn get(&self, target: String, wait: Duration) -> Result<Fetched, AcmeError> {
+        self.send(ClusterRequest { method: Method::GET, target, body: Bytes::new() }, wait).await
+    }
+
+    async fn put(&self, target: String, body: Vec<u8>) -> Result<Fetched, AcmeError> {
+        let request = ClusterRequest { method: Method::PUT, target, body: body.into() };
+        self.send(request, Duration::ZERO).await
+    }
+
+    pub(crate) async fn read(
+        &self,
+        key: &str,
+        consistency: Consistency,
+    ) -> Result<Option<KvPair>, AcmeError> {
+        let answer = self.get(format!("/v1/kv/{key}?{consistency}"), Duration::ZERO).await?;
+        Ok(pairs(&answer, key)?.pop())
+    }
+
+    /// The keys of a folder with their index, once that is higher than `index` or after a while.
+    pub(crate) async fn list(
+        &self,
+        folder: &str,
+        index: u64,
+        consistency: Consistency,
+    ) -> Result<(Vec<KvPair>, u64), AcmeError> {
+        let wait_s = WAIT.as_secs();
+        let target = format!("/v1/kv/{folder}?recurse&{consistency}&index={index}&wait={wait_s}s");
+        let answer = self.get(target, WAIT).await?;
+        Ok((pairs(&answer, folder)?, answer.index))
+    }
+
+    /// Applies all operations or none.
+    pub(crate) async fn commit(&self, ops: &[TxnOp]) -> Result<(), AcmeError> {
+        let answer = self.put("/v1/txn".to_owned(), to_json(&ops)).await?;
+        let denied = |place: usize| {
+            let op = ops.get(place).and_then(|op| op.kv.as_ref());
+            denied_key(op.map_or("", |op| &op.key))
+        };
+        match answer.status {
+            200 => Ok(()),
+            403 => Err(denied(0)),
+            409 => {
+                let refusal = decode::<TxnAnswer>(&answer).ok().and_then(|it| it.errors?.pop());
+                Err(match refusal {
+                    Some(error) if error.what.contains("Permission denied") => {
+                        denied(error.op_index.try_into().unwrap_or_default())
+                    }
+                    Some(error) => AcmeError::Conflict(error.what),
+                    None => unexpected(&answer),
+                })
+            }
+            _ => Err(unexpected(&answer)),
+        }
+    }
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, derive_more::Display)]
+pub(crate) enum Consistency {
+    #[display("consistent")]
+    Newest,
+    /// Also without a leader.
+    #[display("stale")]
+    Any,
+}
+
+/// Writes a key, and takes or keeps its lock.
+pub(crate) fn lock(key: &str, value: Vec<u8>, session: &str) -> TxnOp {
+    let mut op = txn::set(key, value);
+    if let Some(kv) = &mut op.kv {
+        (kv.verb, kv.session) = ("lock".to_owned(), session.to_owned());
+    }
+    op
+}
+
+pub(crate) fn to_json(value: &impl Serialize) -> Vec<u8> {
+    serde_json::to_vec(value).unwrap_or_default()
+}
+
+fn pairs(answer: &Fetched, key: &str) -> Result<Vec<KvPair>, AcmeError> {
+    match answer.status {
+        200 => decode(answer),
+        404 => Ok(Vec::new()),
+        403 => Err(denied_key(key)),
+        _ => Err(unexpected(answer)),
+    }
+}
+
+/// The error leaves out the body, which may contain a private key.
+fn decode<T: DeserializeOwned>(answer: &Fetched) -> Result<T, AcmeError> {
+    serde_json::from_slice(&answer.body)
+        .map_err(|_| AcmeError::Cluster("its response cannot be decoded".to_owned()))
+}
+
+fn denied_key(key: &str) -> AcmeError {
+    let folder = key.rsplit_once('/').map_or(key, |(folder, _)| folder);
+    AcmeError::Denied(format!("write permission for a key_prefix that covers \"{folder}/\""))
+}
+
+/// Only for a status other than 200.
+fn unexpected(answer: &Fetched) -> AcmeError {
+    let text = String::from_utf8_lossy(&answer.body);
+    AcmeError::Cluster(format!("status {}: {}", answer.status, text.trim()))
+}

@@ -1,0 +1,104 @@
+//! The settings of a balancer as the orders need them, with the content of their files.
+
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use base64::Engine as _;
+use base64::prelude::BASE64_URL_SAFE_NO_PAD;
+use instant_acme::ExternalAccountKey;
+use tribune_client::outside::read_text;
+use tribune_client::tls::{Credentials, TlsFiles};
+use tribune_routes::settings::{Challenge, ExternalAccount, Listener, Settings};
+
+use crate::error::AcmeError;
+use crate::records::{ChallengeKind, Keys};
+
+pub(crate) struct Config {
+    pub directory: String,
+    pub email: Option<String>,
+    pub trusted: Arc<Credentials>,
+    pub external_account: Option<ExternalAccountKey>,
+    /// The preferred one is first. It is never empty.
+    pub challenges: Vec<ChallengeKind>,
+    pub keys: Keys,
+    pub new_names_max: usize,
+}
+
+impl Config {
+    pub fn read(settings: &Settings) -> Result<Option<Config>, AcmeError> {
+        let Some(acme) = &settings.tls.acme else { return Ok(None) };
+        let ca_file = acme.ca_file.as_ref().map(PathBuf::from);
+        let trusted = Credentials::load(&TlsFiles { ca_file, ..TlsFiles::default() })
+            .map_err(|error| invalid("ca_file", format!("cannot be used: {error}")))?;
+        Ok(Some(Config {
+            directory: acme.directory.clone(),
+            email: acme.email.clone(),
+            trusted: Arc::new(trusted),
+            external_account: acme.external_account.as_ref().map(read_account).transpose()?,
+            challenges: challenges(acme.challenge, &settings.listeners)?,
+            keys: Keys::new(&acme.key_prefix, &acme.directory),
+            new_names_max: acme.max_new_certificates as usize,
+        }))
+    }
+}
+
+/// The ports do not count, since a router may map 80 and 443 to any others.
+fn challenges(
+    chosen: Option<Challenge>,
+    listeners: &[Listener],
+) -> Result<Vec<ChallengeKind>, AcmeError> {
+    let has_http = listeners.iter().any(|listener| !listener.is_tcp && !listener.has_tls);
+    match (chosen, has_http) {
+        (Some(Challenge::Http01), false) => {
+            Err(invalid("challenge", "is http-01, which needs a listener without TLS".to_owned()))
+        }
+        (Some(Challenge::Http01), true) => Ok(vec![ChallengeKind::Http01]),
+        (Some(Challenge::TlsAlpn01), _) | (None, false) => Ok(vec![ChallengeKind::TlsAlpn01]),
+        (None, true) => Ok(vec![ChallengeKind::Http01, ChallengeKind::TlsAlpn01]),
+    }
+}
+
+fn read_account(account: &ExternalAccount) -> Result<ExternalAccountKey, AcmeError> {
+    let text = read_text(account.key_file.as_ref())
+        .map_err(|error| invalid("eab_key_file", format!("cannot be used: {error}")))?;
+    let key = decode_key(&text)
+        .ok_or_else(|| invalid("eab_key_file", "must contain the key in Base64".to_owned()))?;
+    Ok(ExternalAccountKey::new(account.key_id.clone(), &key))
+}
+
+/// CAs hand out keys in either alphabet of Base64, with or without padding.
+fn decode_key(text: &str) -> Option<Vec<u8>> {
+    let text = text.trim().trim_end_matches('=').replace('+', "-").replace('/', "_");
+    BASE64_URL_SAFE_NO_PAD.decode(text).ok().filter(|key| !key.is_empty())
+}
+
+fn invalid(key: &'static str, reason: String) -> AcmeError {
+    AcmeError::Setting { key, reason }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_key_of_an_external_account_may_be_in_either_alphabet() {
+        for text in ["-_8", "+/8=", "-_8=\r\n"] {
+            assert_eq!(decode_key(text), Some(vec![0xfb, 0xff]), "{text}");
+        }
+        assert_eq!([decode_key("\n"), decode_key("no key")], [None, None]);
+    }
+
+    #[test]
+    fn the_listeners_decide_which_challenges_are_tried() {
+        let listener = |has_tls| {
+            let address = ([127, 0, 0, 1], 1).into();
+            Listener { name: String::new(), address, is_tcp: false, has_tls }
+        };
+        let (both, https) = ([listener(false), listener(true)], [listener(true)]);
+        let [http, alpn] = [ChallengeKind::Http01, ChallengeKind::TlsAlpn01];
+        assert_eq!(challenges(None, &both), Ok(vec![http, alpn]));
+        assert_eq!(challenges(None, &https), Ok(vec![alpn]));
+        assert_eq!(challenges(Some(Challenge::TlsAlpn01), &both), Ok(vec![alpn]));
+        assert!(challenges(Some(Challenge::Http01), &https).is_err());
+    }
+}

@@ -1,0 +1,40 @@
+//! Why a certificate cannot be had. The texts appear in the log and in `tribune status`.
+
+use crate::records::ChallengeKind;
+
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum AcmeError {
+    #[error("load_balancer: acme.{key} {reason}")]
+    Setting { key: &'static str, reason: String },
+    #[error("the cluster does not answer: {0}")]
+    Cluster(String),
+    #[error(
+        "the balancer's token needs {0}. In an agent, that is the agent token; for tribune lb, \
+         the one of -token"
+    )]
+    Denied(String),
+    #[error(
+        "the history of keys would keep old private keys, and the balancer cannot turn it off: \
+         {reason}. Run `tribune kv limits -history=0 {prefix}`"
+    )]
+    History { prefix: String, reason: String },
+    /// A transaction was refused, since another balancer was first or a session has ended.
+    #[error("the shared keys have changed: {0}")]
+    Conflict(String),
+    #[error("the key {0:?} is damaged: delete it")]
+    Damaged(String),
+    #[error("the CA is not available: {0}")]
+    Outage(String),
+    #[error("the CA no longer knows the account, so a new one is created")]
+    NoAccount,
+    #[error("the CA refuses: {0}")]
+    Refusal(String),
+    #[error("the CA cannot validate the name by {challenge}: {reason}")]
+    Validation { challenge: ChallengeKind, reason: String },
+    #[error("the balancers have placed as many orders as the CA allows for now")]
+    OrderLimit,
+    #[error("the balancers have reached acme.max_new_certificates for this week")]
+    NameLimit,
+    #[error("the CA has asked all clients to wait")]
+    Paused,
+}

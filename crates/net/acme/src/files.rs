@@ -1,0 +1,106 @@
+//! Reports the certificate files of a balancer that expire soon, or cannot be read again.
+
+use std::ops::Range;
+use std::sync::Arc;
+
+use tokio::task::JoinSet;
+use tokio::time::sleep;
+use tribune_api::time::GoTime;
+use tribune_base::task::boxed;
+use tribune_cert_store::{CertificateStore, FileStatus, now_s};
+use tribune_diagnosis::balancers::{CertificateTrouble, REPORT_PREFIX};
+
+use crate::cluster::{Cluster, HeldKey};
+use crate::loader::FILES_PAUSE;
+use crate::status::{REPORT_PURPOSE, report};
+
+/// As for the certificates of agents. Other programs renew a short certificate with a third of its
+/// life left, so that one is reported with a quarter.
+const WARNING_S_MAX: i64 = 30 * 24 * 3600;
+const WARNING_LIFE_PARTS: i64 = 4;
+
+/// It uses the cluster only while there is something to report, and works until it is dropped.
+pub struct FileReporter {
+    key: Arc<HeldKey>,
+    task: JoinSet<()>,
+}
+
+impl FileReporter {
+    /// Starts on the current runtime. `listen` names the balancer, and `files` is called every few
+    /// seconds.
+    pub fn start(
+        cluster: Cluster,
+        listen: &str,
+        files: impl Fn() -> Vec<CertificateFile> + Send + 'static,
+    ) -> FileReporter {
+        let key = Arc::new(HeldKey::start(cluster, REPORT_PREFIX.to_owned(), REPORT_PURPOSE));
+        let (mut task, report_key, listen) = (JoinSet::new(), key.clone(), listen.to_owned());
+        task.spawn(boxed(async move {
+            loop {
+                let now_s = now_s();
+                let troubles = files().into_iter().filter_map(|file| file.trouble(&listen, now_s));
+                report(&report_key, troubles.collect());
+                sleep(FILES_PAUSE).await;
+            }
+        }));
+        FileReporter { key, task }
+    }
+
+    /// Withdraws the report.
+    pub async fn stop(mut self) {
+        self.task.shutdown().await;
+        self.key.release().await;
+    }
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct CertificateFile {
+    pub path: String,
+    /// That of the certificate in use, in seconds since 1970.
+    pub validity: Option<Range<i64>>,
+    /// Why the file could not be read.
+    pub error: Option<String>,
+}
+
+impl CertificateFile {
+    pub fn of_store(store: &CertificateStore) -> Vec<CertificateFile> {
+        let file = |FileStatus { path, info, error, .. }| {
+            let validity = info.map(|info| info.not_before_s..info.not_after_s);
+            CertificateFile { path: path.display().to_string(), validity, error }
+        };
+        store.files().into_iter().map(file).collect()
+    }
+
+    fn trouble(self, listen: &str, now_s: i64) -> Option<CertificateTrouble> {
+        let is_ending = self.validity.as_ref().is_some_and(|Range { start, end }| {
+            end - now_s <= WARNING_S_MAX.min((end - start) / WARNING_LIFE_PARTS)
+        });
+        let unchanged = || format!("nobody has replaced this file of the balancer at {listen}");
+        Some(CertificateTrouble {
+            cause: self.error.or_else(|| is_ending.then(unchanged))?,
+            name: self.path,
+            expires: self.validity.map(|validity| GoTime::from_unix_secs(validity.end)),
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const DAY_S: i64 = 24 * 3600;
+
+    #[test]
+    fn a_file_is_reported_near_its_end_or_with_an_error() {
+        let cause = |life_days: i64, left_days: i64, error: Option<&str>| {
+            let (validity, error) = (Some(-life_days * DAY_S..0), error.map(str::to_owned));
+            let file = CertificateFile { path: "a.pem".to_owned(), validity, error };
+            file.trouble(":443", -left_days * DAY_S).map(|trouble| trouble.cause)
+        };
+        assert_eq!([cause(365, 31, None), cause(8, 3, None)], [None, None]);
+        for (life_days, left_days) in [(365, 30), (8, 2), (8, -1)] {
+            assert!(cause(life_days, left_days, None).unwrap().ends_with("at :443"));
+        }
+        assert_eq!(cause(365, 300, Some("not PEM")).unwrap(), "not PEM");
+    }
+}

@@ -1,0 +1,152 @@
+//! Carries out the steps that the schedule plans, a few at a time.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::task::JoinSet;
+use tokio::time::{sleep, timeout};
+use tribune_base::clock::wall_ms;
+use tribune_base::task::boxed;
+use tribune_client::txn;
+
+use crate::attempt;
+use crate::ca::{Transport, renewal_window};
+use crate::cluster::{Consistency, RETRY_PAUSE, to_json};
+use crate::error::AcmeError;
+use crate::loader::FILES_PAUSE;
+use crate::records::{NameRecord, Snapshot, Versioned};
+use crate::schedule::{Situation, Step, plan};
+use crate::shared::Shared;
+
+/// A slow validation holds up no other name, and the CA gets only a few requests a second.
+const STEPS_AT_ONCE_MAX: usize = 4;
+
+/// Never returns.
+pub(crate) async fn run(shared: Arc<Shared>) {
+    let (mut snapshots, mut names) = (shared.snapshot.subscribe(), shared.names.subscribe());
+    let mut holdings = shared.presence.holding();
+    let (mut running, mut busy) = (JoinSet::new(), BTreeSet::<String>::new());
+    loop {
+        let snapshot = snapshots.borrow_and_update().clone();
+        let session = holdings.borrow_and_update().session().map(str::to_owned);
+        // The clock may also be set, or the machine suspended.
+        let mut pause = FILES_PAUSE;
+        if let (Some(snapshot), Some(session), Some(wanted)) = (snapshot, session, shared.wanted())
+        {
+            let (now_ms, new_names_max) = (wall_ms(), shared.config.new_names_max);
+            let situation = Situation {
+                wanted: &wanted,
+                snapshot: &snapshot,
+                session: &session,
+                new_names_max,
+            };
+            let plan = plan(&situation, now_ms);
+            for (step, name) in plan.steps {
+                if busy.len() < STEPS_AT_ONCE_MAX && busy.insert(name.to_owned()) {
+                    let (snapshot, session) = (snapshot.clone(), session.clone());
+                    let job = Job { step, name: name.to_owned(), snapshot, session };
+                    running.spawn(boxed(job.run(shared.clone())));
+                }
+            }
+            if let Some(wake_ms) = plan.wake_ms {
+                pause = pause.min(Duration::from_millis(wake_ms - now_ms));
+            }
+        }
+        tokio::select! {
+            () = sleep(pause) => {}
+            Some(Ok(name)) = running.join_next() => drop(busy.remove(&name)),
+            _ = snapshots.changed() => {}
+            _ = names.changed() => {}
+            _ = holdings.changed() => {}
+        }
+    }
+}
+
+/// A step, and what it was planned on. Its first write fails if that has changed.
+struct Job {
+    step: Step,
+    name: String,
+    snapshot: Arc<Snapshot>,
+    session: String,
+}
+
+impl Job {
+    /// Returns the name.
+    async fn run(self, shared: Arc<Shared>) -> String {
+        let mut snapshots = shared.snapshot.subscribe();
+        let record = self.snapshot.names.get(&self.name).cloned().unwrap_or_default();
+        let outcome = match self.step {
+            Step::Renew | Step::Order => {
+                attempt::run(&shared, &self.name, record, &self.session).await
+            }
+            Step::Ask => self.ask(&shared, record).await,
+            Step::Unlock => self.unlock(&shared).await,
+            Step::Forget => self.forget(&shared, record.index).await,
+        };
+        let obstacle = outcome.clone().err();
+        let obstacle = obstacle
+            .filter(|error| matches!(error, AcmeError::Denied(_) | AcmeError::History { .. }));
+        if matches!(self.step, Step::Renew | Step::Order) {
+            let earlier = shared.obstacle.send_replace(obstacle.clone());
+            if let Some(error) = obstacle.filter(|_| earlier.is_none()) {
+                tracing::error!(%error, "a load balancer cannot order certificates");
+            }
+        }
+        match outcome {
+            Ok(()) | Err(AcmeError::Conflict(_)) => {
+                // The snapshot that planned this step would plan it again.
+                let is_newer = |newest: &Option<Arc<Snapshot>>| {
+                    newest.as_ref().is_some_and(|newest| !Arc::ptr_eq(newest, &self.snapshot))
+                };
+                drop(timeout(RETRY_PAUSE, snapshots.wait_for(is_newer)).await);
+            }
+            Err(error) => {
+                tracing::debug!(name = self.name, step = ?self.step, %error, "a step has failed");
+                sleep(RETRY_PAUSE).await;
+            }
+        }
+        self.name
+    }
+
+    /// The first write makes sure that only one balancer asks.
+    async fn ask(&self, shared: &Shared, record: Versioned<NameRecord>) -> Result<(), AcmeError> {
+        let (key, Versioned { value: mut record, index }) =
+            (shared.config.keys.name(&self.name), record);
+        let Some(issued) = &mut record.certificate else { return Ok(()) };
+        issued.note_question(None, wall_ms());
+        let id = issued.renewal_id.clone();
+        shared.cluster.commit(&[txn::cas(&key, to_json(&record), index)]).await?;
+
+        let transport = Transport::new(shared.config.trusted.clone());
+        let (directory, wanted_id) = (&shared.config.directory, id.as_deref().unwrap_or_default());
+        let Some(window_ms) = renewal_window(&transport, directory, wanted_id).await? else {
+            return Ok(());
+        };
+        let pair = shared.cluster.read(&key, Consistency::Newest).await?;
+        let Versioned::<NameRecord> { value: mut record, index } =
+            Versioned::or_default(pair.as_ref());
+        let Some(issued) = record.certificate.as_mut().filter(|it| it.renewal_id == id) else {
+            return Ok(());
+        };
+        issued.follow_window(window_ms);
+        issued.note_question(transport.last_response().retry_after_ms, wall_ms());
+        shared.cluster.commit(&[txn::cas(&key, to_json(&record), index)]).await
+    }
+
+    async fn unlock(&self, shared: &Shared) -> Result<(), AcmeError> {
+        let key = shared.config.keys.order(&self.name);
+        let index = self.snapshot.orders.get(&self.name).map_or(0, |lock| lock.index);
+        shared.cluster.commit(&[txn::check_index(&key, index), txn::delete(&key)]).await
+    }
+
+    async fn forget(&self, shared: &Shared, index: u64) -> Result<(), AcmeError> {
+        let (keys, name) = (&shared.config.keys, &self.name);
+        let mut ops = vec![txn::check_index(keys.name(name), index), txn::delete(keys.name(name))];
+        for key in [keys.certificate(name), keys.open_order(name)] {
+            shared.require_no_history(&key).await?;
+            ops.push(txn::delete(key));
+        }
+        shared.cluster.commit(&ops).await
+    }
+}

@@ -1,0 +1,82 @@
+//! How the record of a name changes with each attempt.
+
+use super::{DAY_MS, HOUR_MS, MINUTE_MS, SECOND_MS};
+use crate::error::AcmeError;
+use crate::records::{ChallengeKind, Issued, NameRecord};
+
+/// The CA allows five failed validations of a name in an hour, and one a day for ever. The first
+/// pause is short, because the next attempt uses the other challenge.
+const REFUSAL_PAUSES_MS: &[u64] = &[
+    3 * SECOND_MS,
+    2 * MINUTE_MS,
+    10 * MINUTE_MS,
+    30 * MINUTE_MS,
+    HOUR_MS,
+    2 * HOUR_MS,
+    4 * HOUR_MS,
+    6 * HOUR_MS,
+    6 * HOUR_MS,
+    6 * HOUR_MS,
+    12 * HOUR_MS,
+    DAY_MS,
+];
+/// The next attempt continues the same order, so these use up no limit.
+const OUTAGE_PAUSES_MS: &[u64] =
+    &[SECOND_MS, 5 * SECOND_MS, 15 * SECOND_MS, MINUTE_MS, 3 * MINUTE_MS, 10 * MINUTE_MS];
+/// A failure is reported once the pause after it is longer than this.
+const QUICK_PAUSE_MS_MAX: u64 = 10 * SECOND_MS;
+/// No limit of the CA lasts longer.
+const RETRY_AFTER_MS_MAX: u64 = 7 * DAY_MS;
+
+impl NameRecord {
+    pub fn due_ms(&self) -> u64 {
+        self.certificate.as_ref().map_or(0, |issued| issued.renew_ms).max(self.retry_ms)
+    }
+
+    /// Counts the attempt as lost until it ends, so that restarts do not shorten the pauses.
+    pub fn begin(&mut self, now_ms: u64) {
+        self.last_attempt_ms = now_ms;
+        self.retry_ms = now_ms + pause_ms(OUTAGE_PAUSES_MS, self.outages);
+        self.outages = self.outages.saturating_add(1);
+    }
+
+    /// `retry_after_ms` is the pause that the CA has asked for, or 0.
+    pub fn fail(&mut self, error: &AcmeError, retry_after_ms: u64, now_ms: u64) {
+        let own_pause_ms = match error {
+            AcmeError::Refusal(_) | AcmeError::Validation { .. } => {
+                let earlier = self.refusals;
+                (self.refusals, self.outages) = (earlier.saturating_add(1), 0);
+                pause_ms(REFUSAL_PAUSES_MS, earlier)
+            }
+            _ => pause_ms(OUTAGE_PAUSES_MS, self.outages.saturating_sub(1)),
+        };
+        if let AcmeError::Validation { challenge, .. } = error {
+            self.challenge = Some(match challenge {
+                ChallengeKind::Http01 => ChallengeKind::TlsAlpn01,
+                ChallengeKind::TlsAlpn01 => ChallengeKind::Http01,
+            });
+        }
+        let pause_ms = own_pause_ms.max(retry_after_ms.min(RETRY_AFTER_MS_MAX));
+        self.retry_ms = now_ms + pause_ms;
+        if pause_ms > QUICK_PAUSE_MS_MAX || !self.error.is_empty() {
+            self.error = error.to_string();
+        }
+    }
+
+    pub fn succeed(&mut self, issued: Issued) {
+        let NameRecord { last_attempt_ms, challenge, .. } = *self;
+        let certificate = Some(issued);
+        *self = NameRecord { certificate, last_attempt_ms, challenge, ..NameRecord::default() };
+    }
+
+    /// The challenges of a balancer in the order in which to use them.
+    pub fn order_challenges(&self, allowed: &[ChallengeKind]) -> Vec<ChallengeKind> {
+        let mut challenges = allowed.to_vec();
+        challenges.sort_by_key(|kind| Some(*kind) != self.challenge);
+        challenges
+    }
+}
+
+fn pause_ms(pauses_ms: &[u64], earlier_failures: usize) -> u64 {
+    pauses_ms.get(earlier_failures).or(pauses_ms.last()).copied().unwrap_or_default()
+}

@@ -1,0 +1,69 @@
+//! The limits that all names share. Tags choose the names, so a mistake in one service must not
+//! use up what the CA allows.
+
+use super::{DAY_MS, HOUR_MS};
+use crate::error::AcmeError;
+use crate::records::Ledger;
+
+/// The CA allows an account 300 orders in three hours.
+pub(super) const ORDERS_MAX: usize = 250;
+pub(super) const ORDERS_WINDOW_MS: u64 = 3 * HOUR_MS;
+pub(super) const NAMES_WINDOW_MS: u64 = 7 * DAY_MS;
+/// One response of the CA stops all orders for at most this long.
+const PAUSE_MS_MAX: u64 = HOUR_MS;
+
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) struct Hold {
+    pub until_ms: u64,
+    pub reason: AcmeError,
+}
+
+impl Ledger {
+    pub fn hold_of_order(&self, now_ms: u64) -> Option<Hold> {
+        if now_ms < self.paused_until_ms {
+            return Some(Hold { until_ms: self.paused_until_ms, reason: AcmeError::Paused });
+        }
+        let until_ms = full_until(self.orders_ms.iter(), ORDERS_MAX, ORDERS_WINDOW_MS, now_ms)?;
+        Some(Hold { until_ms, reason: AcmeError::OrderLimit })
+    }
+
+    pub fn hold_of_new_name(&self, name: &str, names_max: usize, now_ms: u64) -> Option<Hold> {
+        if self.new_names_ms.contains_key(name) {
+            return None;
+        }
+        let until_ms = full_until(self.new_names_ms.values(), names_max, NAMES_WINDOW_MS, now_ms)?;
+        Some(Hold { until_ms, reason: AcmeError::NameLimit })
+    }
+
+    pub fn add_order(&mut self, now_ms: u64) -> Result<(), AcmeError> {
+        self.hold_of_order(now_ms).map_or(Ok(()), |hold| Err(hold.reason))?;
+        self.orders_ms.retain(|time_ms| now_ms < time_ms.saturating_add(ORDERS_WINDOW_MS));
+        self.orders_ms.push(now_ms);
+        Ok(())
+    }
+
+    pub fn add_name(&mut self, name: &str, names_max: usize, now_ms: u64) -> Result<(), AcmeError> {
+        self.hold_of_new_name(name, names_max, now_ms).map_or(Ok(()), |hold| Err(hold.reason))?;
+        self.new_names_ms.retain(|_, time_ms| now_ms < time_ms.saturating_add(NAMES_WINDOW_MS));
+        self.new_names_ms.entry(name.to_owned()).or_insert(now_ms);
+        Ok(())
+    }
+
+    pub fn pause(&mut self, pause_ms: u64, now_ms: u64) {
+        self.paused_until_ms = self.paused_until_ms.max(now_ms + pause_ms.min(PAUSE_MS_MAX));
+    }
+}
+
+/// When a sliding window has room again; none if it has now.
+fn full_until<'a>(
+    times_ms: impl Iterator<Item = &'a u64>,
+    count_max: usize,
+    window_ms: u64,
+    now_ms: u64,
+) -> Option<u64> {
+    let ends_ms = times_ms.map(|time_ms| time_ms.saturating_add(window_ms));
+    let (count, first_ms) = ends_ms
+        .filter(|end_ms| now_ms < *end_ms)
+        .fold((0, now_ms + window_ms), |(count, first_ms), end| (count + 1, end.min(first_ms)));
+    (count >= count_max).then_some(first_ms)
+}

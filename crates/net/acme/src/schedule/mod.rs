@@ -1,0 +1,113 @@
+//! Decides when a certificate is ordered. It is pure: times are arguments, in milliseconds since
+//! 1970, and all that it remembers is in the shared records.
+//!
+//! Source of the limits: Let's Encrypt's page "Rate Limits" (2025).
+
+mod backoff;
+mod ledger;
+mod renewal;
+#[cfg(test)]
+mod tests;
+
+use std::collections::BTreeSet;
+
+pub(crate) use self::ledger::Hold;
+use crate::records::{Ledger, NameRecord, Snapshot};
+
+pub(crate) const SECOND_MS: u64 = 1000;
+const MINUTE_MS: u64 = 60 * SECOND_MS;
+pub(crate) const HOUR_MS: u64 = 60 * MINUTE_MS;
+pub(crate) const DAY_MS: u64 = 24 * HOUR_MS;
+/// The keys of a name stay this long after its certificate has expired and its last attempt.
+const KEPT_DAYS: u64 = 30;
+
+/// What one balancer knows.
+pub(crate) struct Situation<'a> {
+    pub wanted: &'a BTreeSet<String>,
+    pub snapshot: &'a Snapshot,
+    pub session: &'a str,
+    pub new_names_max: usize,
+}
+
+/// In the order of urgency.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Step {
+    /// Releases a lock that an interrupted attempt of this balancer has left.
+    Unlock,
+    Renew,
+    Order,
+    /// Asks the CA when to renew.
+    Ask,
+    Forget,
+}
+
+#[derive(Debug, Default, PartialEq, Eq)]
+pub(crate) struct Plan<'a> {
+    /// The most urgent is first. The caller skips the names on which it is working.
+    pub steps: Vec<(Step, &'a str)>,
+    /// When the next step is due.
+    pub wake_ms: Option<u64>,
+}
+
+pub(crate) fn plan<'a>(situation: &Situation<'a>, now_ms: u64) -> Plan<'a> {
+    let Situation { wanted, snapshot, session, new_names_max } = *situation;
+    let mut plan = Plan::default();
+    let mut add = |step, name: &'a String, due_ms: u64| match due_ms <= now_ms {
+        true => plan.steps.push((step, name)),
+        false => plan.wake_ms = Some(plan.wake_ms.map_or(due_ms, |wake_ms| wake_ms.min(due_ms))),
+    };
+    for (name, _) in snapshot.orders.iter().filter(|(_, lock)| lock.session == session) {
+        add(Step::Unlock, name, now_ms);
+    }
+    let is_free = |name: &String| !snapshot.orders.contains_key(name);
+    for name in wanted.iter().filter(|name| is_free(name)) {
+        let record = snapshot.names.get(name).map(|record| &record.value);
+        let due_ms = next_order(name, record, &snapshot.ledger, new_names_max, now_ms).at_ms;
+        let issued = record.and_then(|record| record.certificate.as_ref());
+        add(if issued.is_some() { Step::Renew } else { Step::Order }, name, due_ms);
+        if let Some(issued) = issued.filter(|it| it.renewal_id.is_some() && now_ms < it.renew_ms) {
+            add(Step::Ask, name, issued.ask_ms.max(snapshot.ledger.paused_until_ms));
+        }
+    }
+    for (name, record) in &snapshot.names {
+        if !wanted.contains(name) && is_free(name) && is_dns_name(name) {
+            let end_ms = record.value.certificate.as_ref().map_or(0, |issued| issued.not_after_ms);
+            let used_ms = end_ms.max(record.value.last_attempt_ms);
+            add(Step::Forget, name, used_ms.saturating_add(KEPT_DAYS * DAY_MS));
+        }
+    }
+    plan.steps.sort_unstable();
+    plan
+}
+
+pub(crate) struct NextOrder {
+    pub at_ms: u64,
+    /// The shared limit that delays an order which is due.
+    pub hold: Option<Hold>,
+}
+
+/// A name without a record has never been tried.
+pub(crate) fn next_order(
+    name: &str,
+    record: Option<&NameRecord>,
+    ledger: &Ledger,
+    new_names_max: usize,
+    now_ms: u64,
+) -> NextOrder {
+    let due_ms = record.map_or(0, NameRecord::due_ms);
+    let of_name = || ledger.hold_of_new_name(name, new_names_max, now_ms);
+    let hold = || record.is_none().then(of_name).flatten().or_else(|| ledger.hold_of_order(now_ms));
+    let hold = (due_ms <= now_ms).then(hold).flatten();
+    NextOrder { at_ms: hold.as_ref().map_or(due_ms, |hold| hold.until_ms), hold }
+}
+
+/// True for a name in lower case that a challenge can prove: neither a wildcard nor an address.
+pub(crate) fn is_dns_name(name: &str) -> bool {
+    let is_label = |label: &str| {
+        (1..=63).contains(&label.len())
+            && label.bytes().all(|byte| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'-' | b'_'))
+    };
+    name.len() <= 253
+        && name.split('.').all(is_label)
+        && name.parse::<std::net::Ipv4Addr>().is_err()
+}

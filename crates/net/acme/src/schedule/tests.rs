@@ -1,0 +1,162 @@
+//! The decisions, over weeks of simulated time.
+
+use super::ledger::{NAMES_WINDOW_MS, ORDERS_MAX, ORDERS_WINDOW_MS};
+use super::*;
+use crate::error::AcmeError;
+use crate::records::{ChallengeKind, Issued, OrderLock, Versioned};
+
+const START_MS: u64 = 20_000 * DAY_MS;
+
+fn issued(life_ms: u64) -> Issued {
+    Issued::new("01".to_owned(), START_MS..START_MS + life_ms, None, START_MS)
+}
+
+fn invalid(challenge: ChallengeKind) -> AcmeError {
+    AcmeError::Validation { challenge, reason: "no such host".to_owned() }
+}
+
+fn with_certificate(snapshot: &mut Snapshot, name: &str, issued: Issued) {
+    let value = NameRecord { certificate: Some(issued), ..NameRecord::default() };
+    snapshot.names.insert(name.to_owned(), Versioned { value, index: 1 });
+}
+
+fn steps(snapshot: &Snapshot, wanted: &[&str], now_ms: u64) -> Vec<String> {
+    let wanted = &wanted.iter().map(|name| (*name).to_owned()).collect();
+    let plan = plan(&Situation { wanted, snapshot, session: "own", new_names_max: 50 }, now_ms);
+    plan.steps.iter().map(|(step, name)| format!("{step:?} {name}")).collect()
+}
+
+/// The most of these sorted times that lie in one window.
+fn busiest(times_ms: &[u64], window_ms: u64) -> usize {
+    let within = |(place, start): (usize, &u64)| {
+        times_ms.partition_point(|time_ms| *time_ms < start + window_ms) - place
+    };
+    times_ms.iter().enumerate().map(within).max().unwrap()
+}
+
+#[test]
+fn a_certificate_is_renewed_with_a_third_of_its_life_left() {
+    for life_ms in [30 * SECOND_MS, 6 * DAY_MS, 90 * DAY_MS] {
+        let mut snapshot = Snapshot::default();
+        with_certificate(&mut snapshot, "a", issued(life_ms));
+        let due_ms = START_MS + life_ms / 3 * 2;
+        assert_eq!(steps(&snapshot, &["a"], due_ms - 1), [""; 0]);
+        assert_eq!(steps(&snapshot, &["a"], due_ms), ["Renew a"]);
+    }
+}
+
+#[test]
+fn neither_backdating_nor_a_wrong_clock_delays_or_repeats_a_renewal() {
+    let new = |validity_ms| Issued::new(String::new(), validity_ms, None, START_MS).renew_ms;
+    assert_eq!(new(START_MS - HOUR_MS..START_MS + 3 * MINUTE_MS), START_MS + 2 * MINUTE_MS);
+    assert_eq!(new(START_MS - 100 * DAY_MS..START_MS - 10 * DAY_MS), START_MS + 30 * DAY_MS);
+}
+
+#[test]
+fn renewals_come_before_new_names_and_a_lock_keeps_others_out() {
+    let mut snapshot = Snapshot::default();
+    with_certificate(&mut snapshot, "z", issued(3));
+    for (name, session) in [("b", "other"), ("c", "own")] {
+        let lock = OrderLock { session: session.to_owned(), index: 1, challenge: None };
+        snapshot.orders.insert(name.to_owned(), lock);
+    }
+    let steps = steps(&snapshot, &["a", "b", "c", "z"], START_MS + 2);
+    assert_eq!(steps, ["Unlock c", "Renew z", "Order a"]);
+}
+
+#[test]
+fn a_name_that_nobody_wants_is_not_renewed_and_is_forgotten_long_after_its_end() {
+    let mut snapshot = Snapshot::default();
+    with_certificate(&mut snapshot, "a", issued(90 * DAY_MS));
+    assert_eq!(steps(&snapshot, &[], START_MS + 119 * DAY_MS), [""; 0]);
+    assert_eq!(steps(&snapshot, &[], START_MS + 120 * DAY_MS), ["Forget a"]);
+}
+
+#[test]
+fn a_name_that_never_validates_stays_within_the_limits_and_tries_both_challenges() {
+    let allowed = [ChallengeKind::Http01, ChallengeKind::TlsAlpn01];
+    let (mut record, mut times_ms, mut used) = (NameRecord::default(), Vec::new(), Vec::new());
+    for _ in 0..40 {
+        let now_ms = record.due_ms().max(START_MS);
+        let challenge = record.order_challenges(&allowed)[0];
+        record.begin(now_ms);
+        record.fail(&invalid(challenge), 0, now_ms);
+        assert_eq!(record.error.is_empty(), times_ms.is_empty());
+        times_ms.push(now_ms);
+        used.push(challenge);
+    }
+    assert_eq!(busiest(&times_ms, HOUR_MS), 5);
+    assert_eq!(busiest(&times_ms[12..], DAY_MS), 1);
+    assert_eq!(used, allowed.repeat(20));
+    record.succeed(issued(DAY_MS));
+    assert_eq!((record.refusals, record.retry_ms, &*record.error), (0, 0, ""));
+}
+
+#[test]
+fn balancers_that_crash_in_every_attempt_back_off_too() {
+    let (mut record, mut attempts) = (NameRecord::default(), 0);
+    while record.due_ms() < START_MS + HOUR_MS {
+        record.begin(record.due_ms().max(START_MS));
+        attempts += 1;
+    }
+    assert_eq!(attempts, 11);
+}
+
+#[test]
+fn retry_after_lengthens_a_pause_but_never_shortens_it() {
+    let pause_ms = |refusals, retry_after_ms| {
+        let mut record = NameRecord { refusals, ..NameRecord::default() };
+        record.fail(&AcmeError::Refusal(String::new()), retry_after_ms, START_MS);
+        record.due_ms() - START_MS
+    };
+    assert_eq!(pause_ms(0, 34 * HOUR_MS), 34 * HOUR_MS);
+    assert_eq!(pause_ms(4, SECOND_MS), HOUR_MS);
+    assert_eq!(pause_ms(0, u64::MAX), 7 * DAY_MS);
+}
+
+#[test]
+fn any_number_of_names_stays_within_the_shared_limits() {
+    let (mut ledger, mut orders_ms, mut names_ms) = (Ledger::default(), Vec::new(), Vec::new());
+    for now_ms in (START_MS..START_MS + 8 * HOUR_MS).step_by(20_000) {
+        orders_ms.extend(ledger.add_order(now_ms).is_ok().then_some(now_ms));
+    }
+    for now_ms in (START_MS..START_MS + 20 * DAY_MS).step_by(3_600_000) {
+        names_ms.extend(ledger.add_name(&now_ms.to_string(), 50, now_ms).is_ok().then_some(now_ms));
+    }
+    assert_eq!((busiest(&orders_ms, ORDERS_WINDOW_MS), orders_ms.len()), (ORDERS_MAX, 750));
+    assert_eq!((busiest(&names_ms, NAMES_WINDOW_MS), names_ms.len()), (50, 150));
+    assert_eq!((ledger.orders_ms.len(), ledger.new_names_ms.len()), (ORDERS_MAX, 50));
+}
+
+#[test]
+fn the_limit_on_new_names_holds_no_renewal_and_a_pause_holds_all() {
+    let mut snapshot = Snapshot::default();
+    with_certificate(&mut snapshot, "old", issued(3));
+    (0..50).for_each(|name| snapshot.ledger.add_name(&name.to_string(), 50, START_MS).unwrap());
+    let wanted = ["7", "new", "old"];
+    assert_eq!(steps(&snapshot, &wanted, START_MS + 2), ["Renew old", "Order 7"]);
+    assert_eq!(steps(&snapshot, &wanted, START_MS + NAMES_WINDOW_MS).len(), 3);
+    snapshot.ledger.pause(MINUTE_MS, START_MS);
+    assert_eq!(steps(&snapshot, &wanted, START_MS + MINUTE_MS - 1), [""; 0]);
+}
+
+#[test]
+fn the_window_of_the_ca_moves_a_renewal_within_bounds() {
+    let renew_ms = |window_ms| {
+        let mut issued = issued(90 * DAY_MS);
+        issued.follow_window(window_ms);
+        issued.renew_ms
+    };
+    let day = |number: u64| START_MS + number * DAY_MS;
+    assert!((day(10)..day(12)).contains(&renew_ms(day(10)..day(12))));
+    assert_eq!(renew_ms(0..1), START_MS + HOUR_MS);
+    assert_eq!(renew_ms(day(100)..day(101)), day(81));
+    assert_eq!(renew_ms(day(12)..day(10)), day(60));
+}
+
+#[test]
+fn only_dns_names_are_ordered() {
+    assert!(["a.example.org", "intranet", "xn--bcher-kva.test"].into_iter().all(is_dns_name));
+    let others = ["", "*.a.test", "10.0.0.1", "::1", "a..test", "..", "a/b", "a?b", "A.test"];
+    assert!(!others.into_iter().any(is_dns_name));
+}

@@ -1,0 +1,115 @@
+//! The state of each certificate, and the report from which `tribune status` learns of trouble.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+use tokio::time::sleep;
+use tribune_api::time::GoTime;
+use tribune_base::clock::wall_ms;
+use tribune_diagnosis::balancers::{CertificateTrouble, TROUBLES_MAX};
+
+use crate::cluster::{HeldKey, to_json};
+use crate::error::AcmeError;
+use crate::records::Snapshot;
+use crate::schedule::next_order;
+use crate::shared::Shared;
+
+pub(crate) const REPORT_PURPOSE: &str = "report its certificates to `tribune status`";
+const REPORT_PAUSE: Duration = Duration::from_secs(2);
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub struct CertificateStatus {
+    pub name: String,
+    /// None without a certificate.
+    pub expires: Option<GoTime>,
+    /// None if an order is due or under way.
+    pub next_order: Option<GoTime>,
+    pub is_ordering: bool,
+    /// Why somebody should look.
+    pub problem: Option<String>,
+}
+
+pub(crate) fn of_all(shared: &Shared) -> Vec<CertificateStatus> {
+    let snapshot = shared.snapshot.borrow().clone().unwrap_or_default();
+    let of_presence = shared.presence.holding().borrow().error.clone();
+    let obstacle = of_presence.or_else(|| shared.obstacle.borrow().clone());
+    let (names_max, now_ms) = (shared.config.new_names_max, wall_ms());
+    let status = |name| of_name(name, &snapshot, obstacle.as_ref(), names_max, now_ms);
+    shared.wanted().unwrap_or_default().into_iter().map(status).collect()
+}
+
+/// `obstacle` keeps this balancer from ordering anything.
+fn of_name(
+    name: String,
+    snapshot: &Snapshot,
+    obstacle: Option<&AcmeError>,
+    new_names_max: usize,
+    now_ms: u64,
+) -> CertificateStatus {
+    let record = snapshot.names.get(&name).map(|record| &record.value);
+    let issued = record.and_then(|record| record.certificate.as_ref());
+    let next = next_order(&name, record, &snapshot.ledger, new_names_max, now_ms);
+    let is_ordering = snapshot.orders.contains_key(&name);
+    let is_due = !is_ordering && next.at_ms <= now_ms;
+    let last_error = record.map(|record| &record.error).filter(|error| !error.is_empty());
+    let is_overdue = issued.is_some_and(|issued| issued.is_overdue(now_ms));
+    let problem = (obstacle.filter(|_| is_due).map(ToString::to_string))
+        .or_else(|| last_error.cloned())
+        .or_else(|| next.hold.filter(|_| !is_ordering).map(|hold| hold.reason.to_string()))
+        .or_else(|| is_overdue.then(|| "its renewal is overdue".to_owned()));
+    CertificateStatus {
+        expires: issued.map(|issued| GoTime::from_unix_ms(issued.not_after_ms)),
+        next_order: (!is_ordering && !is_due).then(|| GoTime::from_unix_ms(next.at_ms)),
+        name,
+        is_ordering,
+        problem,
+    }
+}
+
+/// Never returns.
+pub(crate) async fn keep_reporting(shared: Arc<Shared>) {
+    loop {
+        let trouble = |CertificateStatus { name, expires, problem, .. }| {
+            Some(CertificateTrouble { name, expires, cause: problem? })
+        };
+        report(&shared.report, of_all(&shared).into_iter().filter_map(trouble).collect());
+        sleep(REPORT_PAUSE).await;
+    }
+}
+
+/// Without trouble, the balancer has no report and no session for one.
+pub(crate) fn report(key: &HeldKey, mut troubles: Vec<CertificateTrouble>) {
+    troubles.sort_by_key(|trouble| (trouble.expires.is_none(), trouble.expires));
+    troubles.truncate(TROUBLES_MAX);
+    key.set((!troubles.is_empty()).then(|| to_json(&troubles)));
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::records::{Issued, NameRecord, Versioned};
+
+    #[test]
+    fn a_certificate_has_a_problem_only_once_its_renewal_does_not_work() {
+        let problem = |error: &str, obstacle: Option<AcmeError>, now_ms| {
+            let certificate = Some(Issued::new(String::new(), 0..900, None, 0));
+            let value = NameRecord { certificate, error: error.into(), ..NameRecord::default() };
+            let names = [("a".to_owned(), Versioned { value, index: 1 })].into();
+            let snapshot = Snapshot { names, ..Snapshot::default() };
+            of_name("a".to_owned(), &snapshot, obstacle.as_ref(), 1, now_ms).problem
+        };
+        let denied = || Some(AcmeError::Denied("more".to_owned()));
+        assert_eq!([problem("", denied(), 599), problem("", None, 749)], [None, None]);
+        assert!(problem("", denied(), 600).unwrap().contains("token needs more"));
+        assert_eq!(problem("refused", None, 600).unwrap(), "refused");
+        assert_eq!(problem("", None, 750).unwrap(), "its renewal is overdue");
+    }
+
+    #[test]
+    fn a_name_beyond_the_limit_says_which_setting_holds_it() {
+        let status = of_name("a".to_owned(), &Snapshot::default(), None, 0, 0);
+        assert!(status.problem.unwrap().contains("max_new_certificates"));
+    }
+}
