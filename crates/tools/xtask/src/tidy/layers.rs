@@ -142,6 +142,7 @@ const LAYERS: &[(&str, Layer)] = &[
     ("net/routes", Layer::Core),
     ("net/acme", Layer::Node),
     ("net/cert-store", Layer::Node),
+    ("net/edge", Layer::Node),
     ("net/", Layer::Library),
     ("client", Layer::Library),
     ("os", Layer::Library),

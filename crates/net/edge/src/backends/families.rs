@@ -1,0 +1,216 @@
+//! Builds backends. Those that reach their instances in the same way share one family, with its
+//! settings and its connections.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::sync::{Arc, Weak};
+
+use rustls::ClientConfig;
+use tokio::sync::mpsc;
+use tribune_api::duration::GoDuration;
+use tribune_balancer::proxy::Instances;
+use tribune_balancer::proxy::router::{Backend, Family, ServerNameSource, now};
+use tribune_balancer::route::BY_HOST;
+use tribune_balancer::settings::Protocol;
+use tribune_balancer::{Instance, LoadBalancer};
+use tribune_client::tls::{Credentials, TlsError, TlsFiles};
+use tribune_routes::model::{BackendKey, HostHeader, InstanceProtocol, ProxyProtocol, Subset};
+
+use crate::config::Config;
+
+pub(super) struct Families {
+    config: Arc<Config>,
+    known: BTreeMap<Way, (Weak<Family>, Option<ServerNameSource>)>,
+}
+
+/// How a backend reaches its instances.
+#[derive(Clone, Default, PartialEq, Eq, PartialOrd, Ord)]
+struct Way {
+    is_tcp: bool,
+    is_http2: bool,
+    security: Security,
+    proxy_protocol: Option<ProxyProtocol>,
+    /// True for a server outside the catalog, to which the settings for instances do not apply.
+    is_external: bool,
+    /// A family's settings name these when it has no instance.
+    selected: Option<Selected>,
+}
+
+#[derive(Clone, Default, PartialEq, Eq, PartialOrd, Ord)]
+enum Security {
+    #[default]
+    Plain,
+    Tls {
+        verifies: bool,
+    },
+    Mesh {
+        service: String,
+    },
+}
+
+#[derive(Clone, Default, PartialEq, Eq, PartialOrd, Ord)]
+struct Selected {
+    service: String,
+    tags: Vec<String>,
+    filter: String,
+}
+
+struct InstanceTrust {
+    config: Arc<ClientConfig>,
+    server_name: Option<ServerNameSource>,
+}
+
+#[derive(Debug, thiserror::Error)]
+enum BackendError {
+    #[error(transparent)]
+    Roots(#[from] TlsError),
+    #[error(transparent)]
+    Settings(#[from] io::Error),
+    #[error("the balancer has no identity in the mesh")]
+    NoIdentity,
+}
+
+impl Families {
+    pub fn new(config: Arc<Config>) -> Families {
+        Families { config, known: BTreeMap::new() }
+    }
+
+    pub fn config(&self) -> &Config {
+        &self.config
+    }
+
+    /// Returns the earlier one.
+    pub fn set_config(&mut self, config: Arc<Config>) -> Arc<Config> {
+        if !config.reaches_instances_like(&self.config) {
+            self.known.clear();
+        }
+        std::mem::replace(&mut self.config, config)
+    }
+
+    /// It has no instances yet.
+    pub fn backend(&mut self, key: &BackendKey, is_tcp: bool) -> Option<Arc<Backend>> {
+        let way = Way { is_tcp, ..Way::of(key, &self.config.balancer) };
+        let mut backend = logged(&key.service, self.member(&way, &key.service))?;
+        backend.sends_address_as_host = key.host == HostHeader::Instance;
+        Some(Arc::new(backend))
+    }
+
+    pub fn server(&mut self, address: &str, has_tls: bool, verifies: bool) -> Option<Arc<Backend>> {
+        let security = if has_tls { Security::Tls { verifies } } else { Security::Plain };
+        let way = Way { security, is_external: true, ..Way::default() };
+        let backend = logged(address, self.member(&way, address))?;
+        let (id, address) = (address.to_owned(), address.to_owned());
+        let server = Instance { id, address, weight: 1, ..Instance::default() };
+        backend.replace(backend.selection().update(vec![server], now()));
+        Some(Arc::new(backend))
+    }
+
+    /// None without `service = "*"`. The receiver gets each service that a request names.
+    pub fn by_host(&self) -> Option<(Arc<Backend>, mpsc::Receiver<Instances>)> {
+        let Config { balancer, own_place, .. } = &*self.config;
+        let create = || {
+            let trust = tls_of(&self.config, &Way::of(&BackendKey::of(BY_HOST), balancer))?;
+            let tls = trust.map(|trust| trust.config);
+            let (family, named) = Family::new(balancer.clone(), tls, own_place.clone())?;
+            Ok((Arc::new(Backend::member(&family, BY_HOST)), named))
+        };
+        (balancer.service == BY_HOST).then(|| logged(BY_HOST, create())).flatten()
+    }
+
+    fn member(&mut self, way: &Way, service: &str) -> Result<Backend, BackendError> {
+        let known = self.known.get(way);
+        let (family, server_name) =
+            match known.and_then(|(family, name)| Some((family.upgrade()?, name.clone()))) {
+                Some(known) => known,
+                None => self.create(way)?,
+            };
+        let mut backend = Backend::member(&family, service);
+        backend.is_http2 = way.is_http2;
+        backend.server_name = server_name;
+        Ok(backend)
+    }
+
+    fn create(
+        &mut self,
+        way: &Way,
+    ) -> Result<(Arc<Family>, Option<ServerNameSource>), BackendError> {
+        let trust = tls_of(&self.config, way)?;
+        let (tls, server_name) = trust.map(|trust| (trust.config, trust.server_name)).unzip();
+        let settings = way.settings(&self.config.balancer);
+        let (family, _) = Family::new(settings, tls, self.config.own_place.clone())?;
+        let server_name = server_name.flatten();
+        // Only now and then, since each service of the mesh has a family.
+        if self.known.len().is_power_of_two() {
+            self.known.retain(|_, (family, _)| family.strong_count() > 0);
+        }
+        self.known.insert(way.clone(), (Arc::downgrade(&family), server_name.clone()));
+        Ok((family, server_name))
+    }
+}
+
+impl Way {
+    fn of(key: &BackendKey, balancer: &LoadBalancer) -> Way {
+        let has_tls = match key.protocol {
+            InstanceProtocol::Default => balancer.instance_tls,
+            InstanceProtocol::Http | InstanceProtocol::H2c => false,
+            InstanceProtocol::Https => true,
+        };
+        let service = key.service.clone();
+        Way {
+            security: match (key.is_mesh, has_tls) {
+                (true, _) => Security::Mesh { service: service.clone() },
+                (false, true) => {
+                    Security::Tls { verifies: !key.skips_verify && !balancer.instance_skip_verify }
+                }
+                (false, false) => Security::Plain,
+            },
+            is_http2: key.protocol == InstanceProtocol::H2c,
+            proxy_protocol: key.proxy_protocol,
+            selected: match &key.subset {
+                Subset::Selected { tags, filter } if service != BY_HOST => {
+                    Some(Selected { service, tags: tags.clone(), filter: filter.clone() })
+                }
+                _ => None,
+            },
+            ..Way::default()
+        }
+    }
+
+    fn settings(&self, balancer: &LoadBalancer) -> LoadBalancer {
+        if self.is_external {
+            return LoadBalancer {
+                connect_timeout: EXTERNAL_CONNECT_TIME_MAX,
+                ..Default::default()
+            };
+        }
+        let Selected { service, tags, filter } = self.selected.clone().unwrap_or_default();
+        let protocol = if self.is_tcp { Protocol::Tcp } else { Protocol::Http };
+        LoadBalancer { service, tags, filter, protocol, ..balancer.clone() }
+    }
+}
+
+/// None without TLS.
+fn tls_of(config: &Config, way: &Way) -> Result<Option<InstanceTrust>, BackendError> {
+    let (tls, unread) = match way.security {
+        Security::Plain => return Ok(None),
+        Security::Mesh { .. } => return Err(BackendError::NoIdentity),
+        Security::Tls { verifies } if way.is_external => {
+            Credentials::load(&TlsFiles::default())?.client_config(verifies)
+        }
+        Security::Tls { verifies } => config.instance_roots.client_config(verifies),
+    };
+    match unread {
+        Some(error) => Err(error.into()),
+        None => Ok(Some(InstanceTrust { config: Arc::new(tls), server_name: None })),
+    }
+}
+
+fn logged<T>(service: &str, built: Result<T, BackendError>) -> Option<T> {
+    let log = |error: &BackendError| {
+        tracing::error!(service, %error, "a load balancer cannot call a service; its routes fail");
+    };
+    built.inspect_err(log).ok()
+}
+
+/// It includes a DNS lookup and a handshake, perhaps with another continent.
+const EXTERNAL_CONNECT_TIME_MAX: GoDuration = GoDuration::from_secs(5);

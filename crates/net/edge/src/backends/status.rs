@@ -1,0 +1,85 @@
+//! Reports each instance once, however many backends have it.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::SocketAddr;
+use std::sync::Arc;
+
+use tribune_api::balancing::{BalancedInstance, BalancedService};
+use tribune_balancer::route::BY_HOST;
+use tribune_routes::model::Subset;
+
+use super::Slot;
+
+#[derive(Default)]
+struct Report {
+    filters: BTreeSet<String>,
+    instances: Vec<BalancedInstance>,
+    /// Of each instance, by node and id.
+    positions: BTreeMap<(String, String), usize>,
+    /// Backends of one family count together: the position of an instance, the family, the port.
+    counted: BTreeSet<(usize, usize, Option<u16>)>,
+}
+
+pub(crate) fn of(
+    slots: &[Arc<Slot>],
+    listen: SocketAddr,
+    datacenter: &str,
+) -> Vec<BalancedService> {
+    let mut reports = BTreeMap::<String, Report>::new();
+    for slot in slots {
+        let Some(backend) = slot.backend.load_full() else { continue };
+        let (key, family) = (&slot.key, backend.family());
+        let services = match key.service == BY_HOST {
+            true => family.named_services(listen),
+            false => vec![BalancedService {
+                service: key.service.clone(),
+                instances: backend.status(),
+                ..BalancedService::default()
+            }],
+        };
+        for BalancedService { service, instances, .. } in services {
+            let report = reports.entry(service).or_default();
+            report.filters.insert(match &key.subset {
+                Subset::Selected { filter, .. } => filter.clone(),
+                Subset::All | Subset::Declared(_) => String::new(),
+            });
+            for instance in instances {
+                report.add(instance, Arc::as_ptr(family).addr(), key.port);
+            }
+        }
+    }
+    let describe =
+        |(name, Report { mut filters, instances, .. }): (String, Report)| BalancedService {
+            listen: listen.to_string(),
+            service: if datacenter.is_empty() { name } else { format!("{name}.{datacenter}") },
+            filter: filters.pop_first().filter(|_| filters.is_empty()).unwrap_or_default(),
+            instances,
+        };
+    reports.into_iter().map(describe).collect()
+}
+
+impl Report {
+    fn add(&mut self, instance: BalancedInstance, family: usize, port: Option<u16>) {
+        let name = (instance.node.clone(), instance.id.clone());
+        let position = *self.positions.entry(name).or_insert(self.instances.len());
+        let is_new = self.counted.insert((position, family, port));
+        let Some(known) = self.instances.get_mut(position) else {
+            return self.instances.push(instance);
+        };
+        if is_new {
+            known.open += instance.open;
+            known.requests += instance.requests;
+            known.errors += instance.errors;
+            (known.p50, known.p99) = (known.p50.max(instance.p50), known.p99.max(instance.p99));
+        }
+        // A failure by any route is worth reporting, but not that one route prefers others.
+        if instance.retry_in > known.retry_in || instance.out.is_empty() && !is_ejected(known) {
+            (known.out, known.out_for, known.retry_in) =
+                (instance.out, instance.out_for, instance.retry_in);
+        }
+    }
+}
+
+fn is_ejected(instance: &BalancedInstance) -> bool {
+    !instance.retry_in.to_std().is_zero()
+}

@@ -1,0 +1,80 @@
+//! The settings of a front door, with the files that they name.
+//! Invariant: once they are loaded, nothing can keep them from taking effect.
+
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use rustls::pki_types::ServerName;
+use tribune_balancer::{Instance, LoadBalancer};
+use tribune_client::tls::{self, Credentials, TlsError, TlsFiles};
+use tribune_routes::model::Step;
+use tribune_routes::settings::Settings;
+
+use crate::steps::basic_auth::{self, UsersError};
+use crate::steps::forward_auth::{self, InvalidUrl};
+
+pub struct Config {
+    pub(crate) settings: Arc<Settings>,
+    pub(crate) balancer: LoadBalancer,
+    pub(crate) own_place: Instance,
+    /// What verifies the certificates of instances.
+    pub(crate) instance_roots: Credentials,
+    /// The content of `instance_ca_file`, to notice a change.
+    instance_ca: Vec<u8>,
+}
+
+#[derive(Debug, thiserror::Error)]
+pub enum ConfigError {
+    #[error(transparent)]
+    InstanceRoots(#[from] TlsError),
+    #[error("instance_server_name = {0:?} is not a valid name for a certificate")]
+    InstanceServerName(String),
+    #[error("basic_auth: {0}")]
+    Users(#[from] UsersError),
+    #[error("forward_auth: {0}")]
+    AuthUrl(#[from] InvalidUrl),
+}
+
+impl Config {
+    /// `balancer` has the settings that any balancer has, and `own_place` the node and the place of
+    /// this machine.
+    ///
+    /// # Errors
+    /// If a file, a name or a password hash cannot be used.
+    pub fn load(
+        settings: impl Into<Arc<Settings>>,
+        balancer: LoadBalancer,
+        own_place: Instance,
+    ) -> Result<Config, ConfigError> {
+        let settings: Arc<Settings> = settings.into();
+        let name = &balancer.instance_server_name;
+        if !name.is_empty() && ServerName::try_from(name.trim_matches(['[', ']'])).is_err() {
+            return Err(ConfigError::InstanceServerName(name.clone()));
+        }
+        let ca_file = Some(&balancer.instance_ca_file).filter(|file| !file.is_empty());
+        let files = TlsFiles { ca_file: ca_file.map(PathBuf::from), ..TlsFiles::default() };
+        let instance_ca = files.ca_file.as_deref().map(tls::read).transpose()?.unwrap_or_default();
+        let instance_roots = Credentials::load(&files)?;
+        if balancer.instance_tls
+            && let (_, Some(unread)) = instance_roots.client_config(!balancer.instance_skip_verify)
+        {
+            return Err(unread.into());
+        }
+        let of_routes = settings.routes.iter().map(|route| &route.steps);
+        for step in of_routes.chain(settings.middlewares.values()).flatten() {
+            match step {
+                Step::BasicAuth(auth) => basic_auth::check(auth)?,
+                Step::ForwardAuth(auth) => forward_auth::check(auth)?,
+                _ => {}
+            }
+        }
+        Ok(Config { settings, balancer, own_place, instance_roots, instance_ca })
+    }
+
+    /// True if backends and their connections can stay as they are.
+    pub(crate) fn reaches_instances_like(&self, other: &Config) -> bool {
+        self.balancer == other.balancer
+            && self.own_place == other.own_place
+            && self.instance_ca == other.instance_ca
+    }
+}

@@ -1,0 +1,186 @@
+//! The owner's side of a front door: its settings and the catalog go in, and each change of the
+//! routes is published to the threads that serve requests.
+
+use std::collections::BTreeSet;
+use std::future::poll_fn;
+use std::net::SocketAddr;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use tokio::sync::watch;
+use tribune_api::balancing::{BalancedInstance, BalancedService};
+use tribune_api::health::CheckServiceNode;
+use tribune_balancer::proxy::Rules;
+use tribune_routes::model::BackendKey;
+use tribune_routes::settings::Listener;
+use tribune_routes::table::{Changes, Table};
+
+use crate::backends::{Backends, Feed, Rows, status};
+use crate::config::Config;
+use crate::lock;
+use crate::plan::Plan;
+use crate::port::Port;
+use crate::shared::{Challenges, Routing, Shared};
+use crate::steps::basic_auth::UserFiles;
+
+/// A front door. A clone stands for the same one.
+#[derive(Clone)]
+pub struct Edge {
+    pub(crate) shared: Arc<Shared>,
+    state: Arc<Mutex<State>>,
+}
+
+/// What only changes need.
+pub(crate) struct State {
+    /// The newest. It is published at the end of each change.
+    routing: Routing,
+    backends: Backends,
+    user_files: UserFiles,
+    tls_host_changes: watch::Sender<()>,
+}
+
+impl Edge {
+    pub fn new(config: Config) -> Edge {
+        let config = Arc::new(config);
+        let (table, changes) = Table::new(config.settings.clone());
+        let mut state = State {
+            backends: Backends::new(config.clone()),
+            routing: Routing { table, config, challenges: None },
+            user_files: UserFiles::default(),
+            tls_host_changes: watch::Sender::new(()),
+        };
+        let shared = Arc::new(Shared::new(state.routing.clone()));
+        state.publish(&changes, &shared);
+        Edge { shared, state: Arc::new(Mutex::new(state)) }
+    }
+
+    /// Follows other settings from the next request on. All connections of clients stay open.
+    pub fn change(&self, config: Config) {
+        let config = Arc::new(config);
+        if !config.settings.routes_from_tags {
+            let services = lock(&self.state).backends.declaring_services();
+            for service in services {
+                self.set_service(&service, Vec::new(), &BTreeSet::new());
+            }
+            self.shared.set_complete();
+        }
+        let mut state = lock(&self.state);
+        state.user_files.read_again();
+        state.backends.set_config(config.clone());
+        let changes = state.routing.table.set_settings(config.settings.clone());
+        state.routing.config = config;
+        state.publish(&changes, &self.shared);
+    }
+
+    /// For the proxy of one listener, at its start and after each [change](Edge::change).
+    pub fn rules(&self, listener: &Listener) -> Rules {
+        Port { shared: self.shared.clone(), listener: listener.clone() }.rules()
+    }
+
+    /// The nodes to look up before [`Edge::set_service`] with these rows, to learn which of them
+    /// have left the cluster.
+    pub fn missing_nodes(&self, service: &str, rows: &[CheckServiceNode]) -> BTreeSet<String> {
+        lock(&self.state).backends.missing_nodes(service, None, rows)
+    }
+
+    /// Reads the routes in the tags of a service. `rows` are all its instances, whatever their
+    /// health, and `left` the nodes that have left the cluster.
+    ///
+    /// While the agent of its last instances may only be restarting, its routes stay. The result is
+    /// then the time after which to call this again.
+    pub fn set_service(
+        &self,
+        service: &str,
+        rows: Vec<CheckServiceNode>,
+        left: &BTreeSet<String>,
+    ) -> Option<Duration> {
+        let rows = Rows::new(rows, left);
+        let mut state = lock(&self.state);
+        let away_time = state.backends.away_time(service, &rows);
+        let changes = match away_time {
+            Some(_) => Changes::default(),
+            None => state.routing.table.set_service(service, &rows.registrations()),
+        };
+        let is_gone = rows.is_empty() && away_time.is_none();
+        state.backends.set_declared(service, (!is_gone).then_some(rows));
+        state.publish(&changes, &self.shared);
+        away_time
+    }
+
+    /// The token is refused: the routes from tags stay, but have no instances until their service is
+    /// set again.
+    pub fn hide_services(&self) {
+        let mut state = lock(&self.state);
+        for service in state.backends.declaring_services() {
+            state.backends.set_declared(&service, Some(Rows::hidden()));
+        }
+        state.fill_backends();
+    }
+
+    /// The tags of all services have been read. Until then, only the routes of the settings work,
+    /// since any other might take requests that belong to a route with more protection.
+    pub fn set_complete(&self) {
+        self.shared.set_complete();
+    }
+
+    /// Waits until a backend needs instances that [`Edge::set_service`] does not bring. Only one
+    /// task may wait.
+    pub async fn next_feed(&self) -> Feed {
+        let state = Arc::downgrade(&self.state);
+        poll_fn(|context| lock(&self.state).backends.poll_feed(context, &state)).await
+    }
+
+    pub fn table(&self) -> Table {
+        self.shared.routing.load().table.clone()
+    }
+
+    /// Changes with the table's hosts that need a certificate.
+    pub fn tls_host_changes(&self) -> watch::Receiver<()> {
+        lock(&self.state).tls_host_changes.subscribe()
+    }
+
+    pub fn set_challenges(&self, challenges: Option<Arc<dyn Challenges>>) {
+        let mut state = lock(&self.state);
+        state.routing.challenges = challenges;
+        state.publish(&Changes::default(), &self.shared);
+    }
+
+    /// Each service with its instances. `listen` is the address under which they are reported.
+    pub fn status(&self, listen: SocketAddr) -> Vec<BalancedService> {
+        let slots = lock(&self.state).backends.slots();
+        status::of(&slots, listen, &self.shared.routing.load().config.balancer.datacenter)
+    }
+
+    pub fn instances(&self, key: &BackendKey) -> Vec<BalancedInstance> {
+        let backend = lock(&self.state).backends.find(key);
+        backend.map(|backend| backend.status()).unwrap_or_default()
+    }
+}
+
+impl State {
+    /// Changes the instances of backends, and not the routes.
+    pub fn update_backends<T>(&mut self, update: impl FnOnce(&mut Backends) -> T) -> T {
+        let result = update(&mut self.backends);
+        self.fill_backends();
+        result
+    }
+
+    fn fill_backends(&mut self) {
+        self.backends.fill(&self.routing.table);
+    }
+
+    fn publish(&mut self, changes: &Changes, shared: &Shared) {
+        for entry in &changes.routes_added {
+            entry.attach(Plan::new(&entry.route, &mut self.backends, &mut self.user_files));
+        }
+        changes.backends_removed.iter().for_each(|key| self.backends.remove(key));
+        self.fill_backends();
+        shared.routing.store(Arc::new(self.routing.clone()));
+        for warning in &changes.warnings {
+            tracing::warn!(%warning, "a load balancer cannot follow a tag as it is written");
+        }
+        if !changes.tls_hosts_set.is_empty() || !changes.tls_hosts_removed.is_empty() {
+            self.tls_host_changes.send_replace(());
+        }
+    }
+}

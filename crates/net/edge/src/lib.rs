@@ -1,0 +1,34 @@
+//! The front door: runs a table of routes on the balancer. Its caller opens the ports and reads the
+//! catalog.
+//!
+//! Invariants: a table is published only when the backends of its routes have their instances. A
+//! request takes no lock that a change of the table holds.
+
+#![forbid(unsafe_code)]
+#![deny(clippy::indexing_slicing, clippy::string_slice)]
+
+mod backends;
+mod config;
+mod edge;
+mod exchange;
+mod passage;
+mod plan;
+mod port;
+mod session;
+mod shared;
+mod split;
+mod steps;
+mod sticky;
+#[cfg(test)]
+mod tests;
+
+use std::sync::{Mutex, MutexGuard, PoisonError};
+
+pub use self::backends::{Feed, Source};
+pub use self::config::{Config, ConfigError};
+pub use self::edge::Edge;
+pub use self::shared::Challenges;
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}

@@ -1,0 +1,325 @@
+//! The way of one request: an ACME challenge, the redirect to HTTPS, the lookup of its route, the
+//! route's steps, and its action. Only a request that must wait allocates a future.
+
+use std::net::IpAddr;
+use std::rc::Rc;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use hyper::header::{CONTENT_LENGTH, CONTENT_TYPE, HOST, HeaderName, HeaderValue, LOCATION};
+use hyper::http::request::Parts;
+use hyper::{HeaderMap, Response, StatusCode};
+use tribune_balancer::Policy;
+use tribune_balancer::proxy::router::{Direction, Dispatch, Forwarding};
+use tribune_balancer::proxy::{Refusal, random, set_path};
+use tribune_routes::model::{
+    Action, Forward, Headers, Origin, Redirect, Request, Rewrite, Rewritten,
+};
+use tribune_routes::table::{Entry, Found, LookupError};
+
+use crate::exchange::OpenExchange;
+use crate::plan::{Plan, closed};
+use crate::session::HttpSession;
+use crate::shared::{Challenges, Routing};
+use crate::split;
+use crate::steps::headers::{self, X_REAL_IP, host_of, is_forwarded_as_secure};
+use crate::steps::{Authentication, PlannedStep, forbidden};
+
+pub(crate) struct Passage<'a> {
+    session: Rc<HttpSession>,
+    /// The client, or the one that a trusted proxy names.
+    origin: IpAddr,
+    dispatch: Dispatch<'a>,
+    exchange: Option<Rc<OpenExchange>>,
+    /// That of the next step.
+    position: usize,
+    /// The hash of the request as the client sent it, if the policy is to hash.
+    key: Option<u64>,
+    body_bytes_max: Option<u64>,
+}
+
+struct RequestHeaders<'a>(&'a HeaderMap);
+
+impl<'a> Passage<'a> {
+    pub fn new(session: Rc<HttpSession>, origin: IpAddr, dispatch: Dispatch<'a>) -> Passage<'a> {
+        Passage {
+            session,
+            origin,
+            dispatch,
+            exchange: None,
+            position: 0,
+            key: None,
+            body_bytes_max: None,
+        }
+    }
+
+    pub fn direct(mut self, head: &'a mut Parts) -> Direction<'a> {
+        let is_complete = self.session.port.shared.is_complete();
+        let routing = self.session.port.shared.routing.load();
+        if let Some(challenges) = &routing.challenges
+            && head.uri.path().starts_with(CHALLENGE_PATH)
+        {
+            return Direction::Later(Box::pin(self.answer_challenge(challenges.clone(), head)));
+        }
+        let entry = match self.find(&routing, is_complete, head) {
+            Ok(Some(entry)) => entry,
+            Ok(None) => return Direction::Later(Box::pin(self.find_and_finish(head))),
+            Err(refusal) => return Direction::Now(Err(refusal)),
+        };
+        match self.run_steps(&entry, head).map(|next| next.is_some()) {
+            Ok(false) => Direction::Now(self.act(&entry, head)),
+            Ok(true) => Direction::Later(Box::pin(self.finish(entry, head))),
+            Err(refusal) => Direction::Now(Err(refusal)),
+        }
+    }
+
+    async fn answer_challenge(
+        self,
+        challenges: Arc<dyn Challenges>,
+        head: &mut Parts,
+    ) -> Result<Forwarding, Refusal> {
+        let token = head.uri.path().strip_prefix(CHALLENGE_PATH).unwrap_or_default();
+        match challenges.http_01(token).await {
+            Some(answer) => Err(respond(StatusCode::OK, answer.into())),
+            None => self.find_and_finish(head).await,
+        }
+    }
+
+    async fn find_and_finish(mut self, head: &mut Parts) -> Result<Forwarding, Refusal> {
+        let shared = self.session.port.shared.clone();
+        let is_complete = shared.is_complete();
+        let mut found = self.find(&shared.routing.load(), is_complete, head)?;
+        if found.is_none() && shared.completion().await {
+            found = self.find(&shared.routing.load(), true, head)?;
+        }
+        let text = "the routes are not known: the load balancer cannot read the catalog";
+        let entry = found.ok_or_else(|| Refusal::new(StatusCode::SERVICE_UNAVAILABLE, text))?;
+        self.finish(entry, head).await
+    }
+
+    async fn finish(mut self, entry: Arc<Entry>, head: &mut Parts) -> Result<Forwarding, Refusal> {
+        while let Some(authentication) = self.run_steps(&entry, head)? {
+            match authentication {
+                Authentication::Basic(auth) => {
+                    auth.pass(&mut head.headers, &self.session.port.shared.hashers).await?;
+                }
+                Authentication::Forward(auth) => {
+                    auth.pass(head, self.origin, self.dispatch).await?
+                }
+            }
+            self.position += 1;
+        }
+        self.act(&entry, head)
+    }
+
+    /// The route of the request. None if that depends on tags that have not been read yet.
+    fn find(
+        &mut self,
+        routing: &Routing,
+        is_complete: bool,
+        head: &mut Parts,
+    ) -> Result<Option<Arc<Entry>>, Refusal> {
+        let config = &routing.config;
+        if let Some(redirect) = config.settings.https_redirect(&self.session.port.listener.name) {
+            self.redirect(&redirect, head)?;
+        }
+        let is_tls = self.session.tls.is_some();
+        let Found { entry, path } =
+            match self.with_request(head, is_tls, |request| routing.table.lookup(request)) {
+                Ok(found) if matches!(found.entry.route.origin, Origin::Settings { .. }) => found,
+                _ if !is_complete => return Ok(None),
+                Ok(found) => found,
+                Err(LookupError::NoRoute) => return Err(not_found()),
+                Err(LookupError::Ambiguous) => return Err(Refusal::ambiguous_path()),
+            };
+        self.exchange.iter().for_each(|exchange| exchange.set_route(entry));
+        if entry.route.tls.needs_client_certificate {
+            self.session.require_certificate(host_of(&head.headers))?;
+        }
+        path.map_or(Ok(()), |path| set_path(head, path))?;
+        if config.balancer.policy == Policy::Hash {
+            let header = |name: &str| head.headers.get(name)?.to_str().ok().map(str::to_owned);
+            self.key = Some(config.balancer.hash_on.hash(self.origin, header));
+        }
+        // Services with such tags have had it from Fabio or Traefik.
+        if entry.route.origin.service().is_some()
+            && let Some(address) = self.session.address_header(self.origin)
+        {
+            headers::set(&mut head.headers, X_REAL_IP, address);
+        }
+        Ok(Some(entry.clone()))
+    }
+
+    /// Runs the steps up to the next one that may have to wait, and returns that.
+    fn run_steps<'e>(
+        &mut self,
+        entry: &'e Arc<Entry>,
+        head: &mut Parts,
+    ) -> Result<Option<&'e Authentication>, Refusal> {
+        for step in Plan::of(entry)?.steps.iter().skip(self.position) {
+            match step {
+                PlannedStep::Redirect(redirect) => self.redirect(redirect, head)?,
+                PlannedStep::Rewrite(wanted) => rewrite(wanted, head)?,
+                PlannedStep::RequestHeaders(edits) => {
+                    let is_secure = self.is_secure(head);
+                    edits.apply_to_request(&mut head.headers, is_secure);
+                }
+                PlannedStep::ResponseHeaders(_) => {
+                    let (position, is_secure) = (self.position, self.is_secure(head));
+                    self.exchange(entry).pass_back_from(position, is_secure);
+                }
+                PlannedStep::Addresses(list) if list.refuses_client(self.origin) => {
+                    return Err(forbidden());
+                }
+                PlannedStep::Addresses(_) => {}
+                PlannedStep::RateLimit(limit) => {
+                    limit.pass(&self.session.port.shared.buckets, self.origin, &head.headers)?;
+                }
+                PlannedStep::InFlight(limit) => {
+                    let permit = limit.enter(self.origin, &head.headers)?;
+                    self.exchange(entry).hold(permit);
+                }
+                PlannedStep::BodyLimit { bytes_max } => self.limit_body(*bytes_max, head)?,
+                PlannedStep::Authentication(authentication) => return Ok(Some(authentication)),
+                PlannedStep::Closed => return Err(closed()),
+            }
+            self.position += 1;
+        }
+        Ok(None)
+    }
+
+    fn act(&mut self, entry: &Arc<Entry>, head: &mut Parts) -> Result<Forwarding, Refusal> {
+        let plan = Plan::of(entry)?;
+        let (position, pin) = match &entry.route.action {
+            Action::Forward(forward) => self.choose_split(entry, (forward, plan), head)?,
+            Action::ForwardByHost(_) => (0, None),
+            Action::Redirect(redirect) => {
+                return self.redirect(redirect, head).and(Err(not_found()));
+            }
+            Action::Respond { status, body } => {
+                let status = StatusCode::from_u16(*status).map_err(|_| closed())?;
+                return Err(respond(status, body.clone().into()));
+            }
+            Action::Closed(_) => return Err(closed()),
+        };
+        let split = plan.splits.get(position).ok_or_else(closed)?;
+        if let Some(host) = &split.host {
+            headers::set(&mut head.headers, HOST, host.clone());
+        }
+        let mut forwarding = Forwarding::to(split.slot.backend()?);
+        forwarding.key = self.key.unwrap_or(0);
+        forwarding.pin = pin;
+        forwarding.body_bytes_max = self.body_bytes_max;
+        Ok(forwarding)
+    }
+
+    /// Returns its position, and the pin of the instance that the client's cookie names.
+    fn choose_split(
+        &mut self,
+        entry: &Arc<Entry>,
+        (forward, plan): (&Forward, &Plan),
+        head: &mut Parts,
+    ) -> Result<(usize, Option<u64>), Refusal> {
+        let sent = plan.sticky.as_ref().and_then(|sticky| sticky.read(&head.headers));
+        let position = match plan.splits.len() {
+            1 => 0,
+            _ => {
+                let point = self.key.unwrap_or_else(random);
+                split::choose(forward, &plan.splits, point, sent.map(|sent| sent.split))
+            }
+        };
+        if plan.sticky.is_some() {
+            self.exchange(entry).stick(position, sent);
+        }
+        for wanted in &forward.splits.get(position).ok_or_else(closed)?.rewrites {
+            rewrite(wanted, head)?;
+        }
+        Ok((position, sent.map(|sent| sent.pin)))
+    }
+
+    /// The redirect is the error. A client that has TLS to a trusted proxy counts as one with TLS,
+    /// or it would be redirected without end.
+    fn redirect(&self, redirect: &Redirect, head: &Parts) -> Result<(), Refusal> {
+        let found =
+            self.with_request(head, self.is_secure(head), |request| redirect.apply(request));
+        let Some(redirection) = found else { return Ok(()) };
+        let status = StatusCode::from_u16(redirection.status).map_err(|_| closed())?;
+        let location = HeaderValue::try_from(redirection.location).map_err(|_| closed())?;
+        let text = status.canonical_reason().unwrap_or_default();
+        Err(respond(status, text.into()).with_header(LOCATION, location))
+    }
+
+    fn limit_body(&mut self, bytes_max: u64, head: &Parts) -> Result<(), Refusal> {
+        let length = head.headers.get(CONTENT_LENGTH).and_then(|length| length.to_str().ok());
+        if length.and_then(|length| length.parse().ok()).is_some_and(|bytes: u64| bytes > bytes_max)
+        {
+            return Err(Refusal::body_too_long());
+        }
+        self.body_bytes_max = Some(self.body_bytes_max.unwrap_or(u64::MAX).min(bytes_max));
+        Ok(())
+    }
+
+    fn is_secure(&self, head: &Parts) -> bool {
+        self.session.tls.is_some() || is_forwarded_as_secure(&head.headers)
+    }
+
+    fn with_request<T>(
+        &self,
+        head: &Parts,
+        is_tls: bool,
+        read: impl FnOnce(&Request<'_>) -> T,
+    ) -> T {
+        read(&Request {
+            listener: &self.session.port.listener.name,
+            is_tls,
+            method: head.method.as_str(),
+            host: host_of(&head.headers),
+            path: head.uri.path(),
+            query: head.uri.query().unwrap_or_default(),
+            headers: &RequestHeaders(&head.headers),
+            client: self.origin,
+        })
+    }
+
+    fn exchange(&mut self, entry: &Arc<Entry>) -> &OpenExchange {
+        self.exchange.get_or_insert_with(|| {
+            let exchange = Rc::new(OpenExchange::default());
+            exchange.set_route(entry);
+            self.dispatch.watch(exchange.clone());
+            exchange
+        })
+    }
+}
+
+impl Headers for RequestHeaders<'_> {
+    fn any(&self, name: &str, test: &dyn Fn(&[u8]) -> bool) -> bool {
+        self.0.get_all(name).iter().any(|value| test(value.as_bytes()))
+    }
+}
+
+fn rewrite(rewrite: &Rewrite, head: &mut Parts) -> Result<(), Refusal> {
+    let rewritten = rewrite.apply(head.uri.path());
+    let rewritten =
+        rewritten.map_err(|why| Refusal::new(StatusCode::BAD_REQUEST, why.to_string()))?;
+    let Some(Rewritten { path, header }) = rewritten else { return Ok(()) };
+    if let Some((name, value)) = header
+        && let Ok(value) = HeaderValue::try_from(value.into_bytes())
+    {
+        headers::set(&mut head.headers, HeaderName::from_static(name), value);
+    }
+    set_path(head, path)
+}
+
+fn respond(status: StatusCode, text: Bytes) -> Refusal {
+    let mut response = Response::new(text);
+    *response.status_mut() = status;
+    let kind = HeaderValue::from_static("text/plain; charset=utf-8");
+    Refusal::of_response(response).with_header(CONTENT_TYPE, kind)
+}
+
+fn not_found() -> Refusal {
+    Refusal::new(StatusCode::NOT_FOUND, "no route matches this host and path")
+}
+
+/// Source: RFC 8555, section 8.3.
+const CHALLENGE_PATH: &str = "/.well-known/acme-challenge/";

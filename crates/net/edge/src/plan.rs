@@ -1,0 +1,70 @@
+//! A route in the form in which requests run it, with the state of its limits. It lasts as long as
+//! the route does not change.
+
+use std::sync::Arc;
+
+use hyper::StatusCode;
+use hyper::header::HeaderValue;
+use tribune_balancer::proxy::Refusal;
+use tribune_routes::model::{Action, HostHeader, Route};
+use tribune_routes::table::Entry;
+
+use crate::backends::{Backends, Slot};
+use crate::steps::PlannedStep;
+use crate::steps::basic_auth::UserFiles;
+use crate::sticky::Sticky;
+
+pub(crate) struct Plan {
+    pub steps: Vec<PlannedStep>,
+    /// One for each split of the route, if it forwards.
+    pub splits: Vec<PlannedSplit>,
+    pub sticky: Option<Box<Sticky>>,
+}
+
+pub(crate) struct PlannedSplit {
+    pub slot: Arc<Slot>,
+    /// What replaces the request's `Host`.
+    pub host: Option<HeaderValue>,
+}
+
+impl Plan {
+    pub fn new(route: &Route, backends: &mut Backends, user_files: &mut UserFiles) -> Plan {
+        let steps = route.steps.iter().enumerate().map(|(position, step)| {
+            PlannedStep::new(step, (&route.origin, position), backends, user_files)
+        });
+        let steps = steps.collect();
+        let slots = match &route.action {
+            Action::ForwardByHost(_) => vec![backends.by_host()],
+            action => {
+                action.backends().map(|key| backends.slot(key, route.transport.is_tcp())).collect()
+            }
+        };
+        let sticky = match &route.action {
+            Action::Forward(forward) => Sticky::new(forward).map(Box::new),
+            _ => None,
+        };
+        Plan { steps, splits: slots.into_iter().map(PlannedSplit::new).collect(), sticky }
+    }
+
+    /// # Errors
+    /// If the entry is not from a published table.
+    pub fn of(entry: &Entry) -> Result<&Plan, Refusal> {
+        entry.attached().ok_or_else(closed)
+    }
+}
+
+impl PlannedSplit {
+    fn new(slot: Arc<Slot>) -> PlannedSplit {
+        let host = match &slot.key().host {
+            HostHeader::Fixed(host) => HeaderValue::from_str(host).ok(),
+            HostHeader::Client | HostHeader::Instance => None,
+        };
+        PlannedSplit { slot, host }
+    }
+}
+
+/// The reason is not for the client: it may name the balancer's settings.
+pub(crate) fn closed() -> Refusal {
+    let text = "this route is closed: `tribune lb routes` says why";
+    Refusal::new(StatusCode::SERVICE_UNAVAILABLE, text)
+}

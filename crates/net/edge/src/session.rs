@@ -1,0 +1,146 @@
+//! One connection of a client. It keeps nothing of the table, so each request sees the newest.
+
+use std::cell::OnceCell;
+use std::net::IpAddr;
+use std::pin::Pin;
+use std::rc::Rc;
+use std::sync::Arc;
+
+use hyper::header::HeaderValue;
+use hyper::http::request::Parts;
+use hyper::{HeaderMap, StatusCode};
+use tribune_balancer::matcher::host;
+use tribune_balancer::proxy::router::{
+    Addresses, Choice, Direction, Director, Dispatch, Exchange, Session,
+};
+use tribune_balancer::proxy::{Refusal, random};
+use tribune_routes::model::Action;
+use tribune_routes::table::Entry;
+
+use crate::exchange::OpenExchange;
+use crate::passage::Passage;
+use crate::plan::{Plan, closed};
+use crate::port::Port;
+use crate::split;
+use crate::steps::{PlannedStep, forbidden};
+
+pub(crate) struct HttpSession {
+    pub port: Arc<Port>,
+    pub addresses: Addresses,
+    /// None without TLS.
+    pub tls: Option<Handshake>,
+    /// The client's own address as a header.
+    address_header: OnceCell<Option<HeaderValue>>,
+}
+
+/// What a client has shown in its TLS handshake.
+pub(crate) struct Handshake {
+    /// Empty if it has named none.
+    pub server_name: String,
+    /// True only for a certificate that was verified.
+    pub has_client_certificate: bool,
+}
+
+impl HttpSession {
+    pub fn open(port: Arc<Port>, addresses: Addresses, tls: Option<Handshake>) -> Rc<dyn Session> {
+        Rc::new(HttpSession { port, addresses, tls, address_header: OnceCell::new() })
+    }
+
+    /// # Errors
+    /// If the client has shown no certificate. If its handshake was for another host, it may not
+    /// have been asked for one, and 421 makes it connect again.
+    pub fn require_certificate(&self, request_host: &str) -> Result<(), Refusal> {
+        let is_for_other = |name: &str| {
+            !name.is_empty() && !host::name(name).eq_ignore_ascii_case(host::name(request_host))
+        };
+        match &self.tls {
+            Some(handshake) if handshake.has_client_certificate => Ok(()),
+            Some(handshake) if is_for_other(&handshake.server_name) => {
+                let text = "this host needs a connection of its own";
+                Err(Refusal::new(StatusCode::MISDIRECTED_REQUEST, text))
+            }
+            _ => Err(Refusal::new(StatusCode::FORBIDDEN, "this route needs a client certificate")),
+        }
+    }
+
+    pub fn address_header(&self, origin: IpAddr) -> Option<HeaderValue> {
+        let write = || origin.to_string().try_into().ok();
+        match origin == self.addresses.client.ip() {
+            true => self.address_header.get_or_init(write).clone(),
+            false => write(),
+        }
+    }
+}
+
+impl Session for HttpSession {
+    fn is_http(&self) -> bool {
+        true
+    }
+
+    fn names_client(&self) -> bool {
+        true
+    }
+
+    /// Its director gets all requests.
+    fn route(self: Rc<Self>, _: Option<&mut Parts>, _: IpAddr) -> Result<Choice, Refusal> {
+        Err(closed())
+    }
+
+    fn revoked(&self) -> Pin<Box<dyn Future<Output = ()> + '_>> {
+        Box::pin(std::future::pending())
+    }
+
+    fn director(self: Rc<Self>) -> Option<Rc<dyn Director>> {
+        Some(self)
+    }
+}
+
+impl Director for HttpSession {
+    fn direct<'a>(
+        self: Rc<Self>,
+        head: &'a mut Parts,
+        origin: IpAddr,
+        dispatch: Dispatch<'a>,
+    ) -> Direction<'a> {
+        Passage::new(self, origin, dispatch).direct(head)
+    }
+
+    fn observe(self: Rc<Self>, _head: &mut Parts) -> Option<Rc<dyn Exchange>> {
+        None
+    }
+}
+
+/// Takes a whole connection through the steps of its route.
+///
+/// # Errors
+/// If the route refuses it.
+pub(crate) fn choose_for_connection(
+    _port: &Port,
+    entry: &Arc<Entry>,
+    addresses: Addresses,
+) -> Result<Choice, Refusal> {
+    let (client, exchange) = (addresses.client.ip(), Rc::new(OpenExchange::default()));
+    exchange.set_route(entry);
+    let choose = || {
+        let plan = Plan::of(entry)?;
+        for step in &plan.steps {
+            match step {
+                PlannedStep::Addresses(list) if list.refuses_client(client) => {
+                    return Err(forbidden());
+                }
+                PlannedStep::Addresses(_) => {}
+                PlannedStep::InFlight(limit) => {
+                    exchange.hold(limit.enter(client, &HeaderMap::new())?)
+                }
+                _ => return Err(closed()),
+            }
+        }
+        let Action::Forward(forward) = &entry.route.action else { return Err(closed()) };
+        let position = split::choose(forward, &plan.splits, random(), None);
+        plan.splits.get(position).ok_or_else(closed)?.slot.backend()
+    };
+    let backend = choose().inspect_err(|refusal| {
+        exchange.answer(refusal.status, &mut HeaderMap::new(), refusal.text());
+    })?;
+    Ok(Choice { backend, key: 0, exchange, retries: None })
+}

@@ -1,0 +1,122 @@
+//! The steps of a route, ready to run. `passage` takes a request through them.
+
+pub(crate) mod basic_auth;
+pub(crate) mod forward_auth;
+pub(crate) mod headers;
+pub(crate) mod in_flight;
+pub(crate) mod rate_limit;
+
+use std::hash::{BuildHasher as _, RandomState};
+use std::net::IpAddr;
+use std::sync::{Arc, LazyLock};
+
+use hyper::{HeaderMap, StatusCode};
+use tribune_balancer::matcher::host;
+use tribune_balancer::proxy::Refusal;
+use tribune_routes::model::{LimitKey, Origin, Redirect, Rewrite, Step};
+
+use self::basic_auth::{BasicAuth, UserFiles};
+use self::forward_auth::ForwardAuth;
+use self::headers::{Edits, host_of};
+use self::in_flight::InFlight;
+use self::rate_limit::RateLimit;
+use crate::backends::Backends;
+
+pub(crate) enum PlannedStep {
+    Redirect(Redirect),
+    Rewrite(Rewrite),
+    RequestHeaders(Edits),
+    ResponseHeaders(Edits),
+    /// An allow list or a deny list.
+    Addresses(Box<Step>),
+    RateLimit(RateLimit),
+    InFlight(Arc<InFlight>),
+    BodyLimit {
+        bytes_max: u64,
+    },
+    Authentication(Authentication),
+    /// Refuses everything, in place of a step that protects and cannot run.
+    Closed,
+}
+
+/// The steps that may have to wait.
+pub(crate) enum Authentication {
+    Basic(Box<BasicAuth>),
+    Forward(Box<ForwardAuth>),
+}
+
+impl PlannedStep {
+    pub fn new(
+        step: &Step,
+        (origin, position): (&Origin, usize),
+        backends: &mut Backends,
+        user_files: &mut UserFiles,
+    ) -> PlannedStep {
+        match step {
+            Step::Redirect(redirect) => PlannedStep::Redirect(redirect.clone()),
+            Step::Rewrite(rewrite) => PlannedStep::Rewrite(rewrite.clone()),
+            Step::RequestHeaders(edits) => PlannedStep::RequestHeaders(Edits::new(edits)),
+            Step::ResponseHeaders(edits) => PlannedStep::ResponseHeaders(Edits::new(edits)),
+            Step::Allow(_) | Step::Deny(_) => PlannedStep::Addresses(Box::new(step.clone())),
+            Step::RateLimit(limit) => {
+                PlannedStep::RateLimit(RateLimit::new(limit, &format!("{origin} {position}")))
+            }
+            Step::InFlightLimit(limit) => PlannedStep::InFlight(InFlight::new(limit)),
+            Step::BodyLimit { bytes_max } => PlannedStep::BodyLimit { bytes_max: *bytes_max },
+            Step::BasicAuth(auth) => {
+                let auth = BasicAuth::new(auth, origin, user_files);
+                PlannedStep::Authentication(Authentication::Basic(Box::new(auth)))
+            }
+            Step::ForwardAuth(auth) => match ForwardAuth::new(auth, backends) {
+                Ok(auth) => PlannedStep::Authentication(Authentication::Forward(Box::new(auth))),
+                Err(error) => {
+                    tracing::warn!(%origin, %error, "a route is closed: correct its auth server");
+                    PlannedStep::Closed
+                }
+            },
+        }
+    }
+}
+
+/// For a client that a list of addresses keeps out.
+pub(crate) fn forbidden() -> Refusal {
+    Refusal::new(StatusCode::FORBIDDEN, "this route is not available from your address")
+}
+
+/// A number that the requests which share a limit have in common. Clients cannot predict it.
+///
+/// A request without the header counts for its client. One subscriber usually has a whole /64 of
+/// IPv6 addresses, so these count as one client.
+fn limit_key(per: &LimitKey, limit: u64, client: IpAddr, headers: &HeaderMap) -> u64 {
+    static HASHER: LazyLock<RandomState> = LazyLock::new(RandomState::new);
+    let by_client = || match client.to_canonical() {
+        IpAddr::V4(address) => HASHER.hash_one((limit, address)),
+        IpAddr::V6(address) => HASHER.hash_one((limit, address.to_bits() >> 64)),
+    };
+    match per {
+        LimitKey::Route => limit,
+        LimitKey::Client => by_client(),
+        LimitKey::Host => {
+            HASHER.hash_one((limit, host::name(host_of(headers)).to_ascii_lowercase()))
+        }
+        LimitKey::Header(name) => {
+            headers.get(name).map_or_else(by_client, |value| HASHER.hash_one((limit, value)))
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_client_is_an_ipv4_address_or_an_ipv6_network() {
+        let key = |client: &str| {
+            limit_key(&LimitKey::Client, 1, client.parse().unwrap(), &HeaderMap::new())
+        };
+        assert_eq!(key("2001:db8:0:1::1"), key("2001:db8:0:1:ffff::2"));
+        assert_ne!(key("2001:db8:0:1::1"), key("2001:db8:0:2::1"));
+        assert_eq!(key("::ffff:10.0.0.1"), key("10.0.0.1"));
+        assert_ne!(key("::ffff:10.0.0.1"), key("::ffff:10.0.0.2"));
+    }
+}

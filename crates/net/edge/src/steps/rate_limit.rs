@@ -1,0 +1,126 @@
+//! Rate limits. A token bucket is one number: the time at which it is full again.
+//!
+//! All limits of a front door share one table of a fixed size, which needs no cleaning. A new bucket
+//! replaces the fullest one near it, so a flood of new clients does not reset those that are limited.
+//! Source: the generic cell rate algorithm of ITU-T I.371, annex A.
+
+use std::net::IpAddr;
+use std::sync::{Mutex, OnceLock};
+use std::time::Duration;
+
+use hyper::header::{HeaderValue, RETRY_AFTER};
+use hyper::{HeaderMap, StatusCode};
+use tribune_balancer::proxy::Refusal;
+use tribune_balancer::proxy::router::now;
+use tribune_balancer::selection::hash_of;
+use tribune_routes::model::{self, LimitKey};
+
+use super::limit_key;
+use crate::lock;
+
+pub(crate) struct RateLimit {
+    /// The same for the same limit at the same place, so that buckets survive other changes.
+    id: u64,
+    per: LimitKey,
+    /// The time in which a bucket gains one request.
+    interval_ns: u64,
+    /// The time in which a bucket with one request becomes full.
+    tolerance_ns: u64,
+}
+
+/// It takes memory from the first limited request on.
+#[derive(Default)]
+pub(crate) struct Buckets(OnceLock<Box<[Mutex<[Bucket; BUCKETS_PER_SET]>]>>);
+
+#[derive(Clone, Copy, Default)]
+struct Bucket {
+    key: u64,
+    full_at_ns: u64,
+}
+
+impl RateLimit {
+    /// `place` tells it from all other limits.
+    pub fn new(limit: &model::RateLimit, place: &str) -> RateLimit {
+        let interval_ns = (whole_ns(limit.period) / limit.requests.max(1)).max(1);
+        let tolerance_ns = interval_ns.saturating_mul(limit.burst.saturating_sub(1));
+        let id = hash_of(format!("{place} {interval_ns} {tolerance_ns}").as_bytes(), 0);
+        RateLimit { id, per: limit.per.clone(), interval_ns, tolerance_ns }
+    }
+
+    /// # Errors
+    /// If the request's bucket is empty.
+    pub fn pass(
+        &self,
+        buckets: &Buckets,
+        client: IpAddr,
+        headers: &HeaderMap,
+    ) -> Result<(), Refusal> {
+        let key = limit_key(&self.per, self.id, client, headers);
+        self.take(buckets, key, now()).map_err(|wait| {
+            let seconds = wait.as_secs() + u64::from(wait.subsec_nanos() > 0);
+            let refusal = Refusal::new(StatusCode::TOO_MANY_REQUESTS, "too many requests");
+            refusal.with_header(RETRY_AFTER, HeaderValue::from(seconds))
+        })
+    }
+
+    /// The error is the time until the bucket has a request again.
+    fn take(&self, buckets: &Buckets, key: u64, now: Duration) -> Result<(), Duration> {
+        let now_ns = whole_ns(now);
+        let Some(mut set) = buckets.set_of(key).map(lock) else { return Ok(()) };
+        let own_or_fullest =
+            set.iter_mut().min_by_key(|other| (other.key != key, other.full_at_ns));
+        let Some(bucket) = own_or_fullest else { return Ok(()) };
+        let full_at_ns = if bucket.key == key { bucket.full_at_ns.max(now_ns) } else { now_ns };
+        match (full_at_ns - now_ns).saturating_sub(self.tolerance_ns) {
+            0 => {
+                *bucket = Bucket { key, full_at_ns: full_at_ns.saturating_add(self.interval_ns) };
+                Ok(())
+            }
+            wait_ns => Err(Duration::from_nanos(wait_ns)),
+        }
+    }
+}
+
+impl Buckets {
+    fn set_of(&self, key: u64) -> Option<&Mutex<[Bucket; BUCKETS_PER_SET]>> {
+        let count = BUCKETS_MAX / BUCKETS_PER_SET;
+        let sets = self.0.get_or_init(|| (0..count).map(|_| Mutex::default()).collect());
+        sets.get(usize::try_from(key % count as u64).ok()?)
+    }
+}
+
+fn whole_ns(time: Duration) -> u64 {
+    u64::try_from(time.as_nanos()).unwrap_or(u64::MAX)
+}
+
+/// The buckets of all routes that are not full, in 2 MiB.
+const BUCKETS_MAX: usize = 131_072;
+const BUCKETS_PER_SET: usize = 8;
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn limit(requests: u64, burst: u64) -> RateLimit {
+        let period = Duration::from_secs(1);
+        RateLimit::new(&model::RateLimit { requests, period, burst, per: LimitKey::Client }, "")
+    }
+
+    #[test]
+    fn a_bucket_allows_its_burst_and_then_its_rate() {
+        let (limit, buckets, ms) = (limit(10, 3), Buckets::default(), Duration::from_millis);
+        let take = |at_ms| limit.take(&buckets, 7, ms(at_ms));
+        assert_eq!([0, 0, 0, 0, 40].map(take), [Ok(()), Ok(()), Ok(()), Err(ms(100)), Err(ms(60))]);
+        assert_eq!([100, 100].map(take), [Ok(()), Err(ms(100))]);
+        assert_eq!([9000; 4].map(take), [Ok(()), Ok(()), Ok(()), Err(ms(100))]);
+    }
+
+    #[test]
+    fn a_flood_of_new_clients_does_not_reset_a_limited_one() {
+        let (limit, buckets) = (limit(1, 2), Buckets::default());
+        let passes = |key| limit.take(&buckets, key, Duration::ZERO).is_ok();
+        assert_eq!([7; 3].map(passes), [true, true, false]);
+        assert!((1..100).all(|other| passes(7 + other * BUCKETS_MAX as u64)));
+        assert!(!passes(7));
+    }
+}

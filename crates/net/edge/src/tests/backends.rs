@@ -1,0 +1,160 @@
+//! Splits, sticky cookies, and what happens to backends when the catalog or the settings change.
+
+use tribune_api::health::HealthCheck;
+
+use super::*;
+
+fn canary_block(percent: u32) -> Value {
+    let split = json!([
+        { "tags": ["canary"], "percent": percent },
+        { "tags": ["stable"], "percent": 100 - percent },
+    ]);
+    json!({ "routes": [{ "service": "web", "split": split, "sticky_cookie": "seat" }] })
+}
+
+fn cookie(reply: &Reply) -> String {
+    format!("cookie: other=1; {}", reply.header("set-cookie").unwrap().split(';').next().unwrap())
+}
+
+#[tokio::test]
+async fn a_split_without_instances_leaves_its_share_to_those_that_have_one() {
+    let (old, new) = (Echo::start("old").await, Echo::start("new").await);
+    let catalog = [old.row("web", &["stable"]), new.row("web", &["canary"])];
+    let front = Front::start(canary_block(50));
+    let feeds = front.feed(&catalog).await;
+    let set = |catalog: &[CheckServiceNode]| {
+        feeds.iter().for_each(|feed| assert!(answer(feed, catalog).is_some()))
+    };
+    assert_eq!(front.instances("a/", "", 40).await, ["new", "old"]);
+    set(&[old.row("web", &["stable"])]);
+    assert_eq!(front.instances("a/", "", 20).await, ["old"]);
+    front.edge.change(load(canary_block(0)).unwrap());
+    set(&[new.row("web", &["canary"])]);
+    let reply = front.get("a/", "").await;
+    assert_eq!(reply.body, "the catalog has no instance of web with the tag stable\n");
+    assert_eq!((reply.status, reply.header("set-cookie")), (503, None));
+}
+
+#[tokio::test]
+async fn a_cookie_keeps_its_instance_on_every_balancer_for_as_long_as_that_works() {
+    let (mut new, other) = (Echo::start("new-1").await, Echo::start("new-2").await);
+    let old = Echo::start("old").await;
+    let catalog =
+        [new.row("web", &["canary"]), other.row("web", &["canary"]), old.row("web", &["stable"])];
+    let (first, second) = (Front::start(canary_block(100)), Front::start(canary_block(1)));
+    first.feed(&[new.row("web", &["canary"])]).await;
+    second.feed(&catalog).await;
+    let reply = first.get("a/", "cookie: seat=nonsense").await;
+    assert!(reply.header("set-cookie").unwrap().ends_with("; Path=/; HttpOnly"));
+    let seat = cookie(&reply);
+    assert_eq!(second.instances("a/", &seat, 6).await, ["new-1"]);
+    assert_eq!(second.get("a/", &seat).await.header("set-cookie"), None);
+    new.stop().await;
+    let moved = second.get("a/", &seat).await;
+    assert_eq!(moved.instance(), "new-2");
+    assert_ne!(cookie(&moved), seat);
+    second.edge.change(load(canary_block(0)).unwrap());
+    assert_eq!(second.get("a/", &cookie(&moved)).await.instance(), "old");
+}
+
+#[tokio::test]
+async fn tags_bring_routes_with_the_instances_that_have_them() {
+    let front = Front::start(json!({ "routes_from_tags": true }));
+    let (one, two) = (Echo::start("one").await, Echo::start("two").await);
+    let mut rows = [
+        one.row("web", &["urlprefix-a.test/", "urlprefix-a.test/api strip=/api"]),
+        two.row("web", &["urlprefix-a.test/"]),
+    ];
+    front.register("web", &rows);
+    assert_eq!(front.instances("a.test/", "", 4).await, ["one", "two"]);
+    assert_eq!(front.instances("a.test/api", "", 4).await, ["one"]);
+    let reply = front.get("a.test/api/x", "x-real-ip: 10.0.0.1").await;
+    assert_eq!((reply.line(), reply.received("x-real-ip")), ("GET /x", Some("127.0.0.1")));
+    let status = front.edge.status(front.proxy.address());
+    let instances = status.iter().flat_map(|service| &service.instances);
+    let counts = Vec::from_iter(instances.map(|instance| (&*instance.id, instance.requests)));
+    assert_eq!(counts, [("one", 7), ("two", 2)]);
+    rows[0].checks.push(HealthCheck {
+        status: "critical".into(),
+        output: "down".into(),
+        ..Default::default()
+    });
+    front.register("web", &rows);
+    assert_eq!(front.get("a.test/api", "").await.status, 503);
+    front.edge.hide_services();
+    assert!(front.get("a.test/", "").await.body.contains("token"));
+    front.register("web", &[]);
+    assert_eq!(front.get("a.test/", "").await.status, 404);
+    assert!(front.edge.status(front.proxy.address()).is_empty());
+}
+
+#[tokio::test]
+async fn a_route_that_cannot_protect_is_closed_and_hides_the_next() {
+    let (front, web) =
+        (Front::start(json!({ "routes_from_tags": true })), Echo::start("web").await);
+    front.register("web", &[web.row("web", &["urlprefix-/", "urlprefix-/admin auth=missing"])]);
+    assert_eq!(
+        [front.get("a/", "").await.status, front.get("a/admin", "").await.status],
+        [200, 503]
+    );
+}
+
+#[tokio::test]
+async fn before_all_tags_are_read_only_the_routes_of_the_settings_answer() {
+    let own = json!([{ "path": "/health", "respond": { "status": 204 } }]);
+    let front = Front::start(json!({ "routes_from_tags": true, "routes": own }));
+    let web = Echo::start("web").await;
+    front.edge.set_service("web", vec![web.row("web", &["urlprefix-/"])], &BTreeSet::new());
+    let mut early = front.begin("GET", "a/admin", "connection: close").await;
+    assert_eq!(front.get("a/health", "").await.status, 204);
+    front.register("admin", &[web.row("admin", &["urlprefix-/admin allow=ip:10.0.0.0/8"])]);
+    assert_eq!(Reply::read(&mut early).await.status, 403);
+}
+
+#[tokio::test]
+async fn routes_stay_while_the_agent_of_their_last_instance_is_away() {
+    let (front, web) =
+        (Front::start(json!({ "routes_from_tags": true })), Echo::start("web").await);
+    front.register("web", &[web.row("web", &["urlprefix-/"])]);
+    let left = front.edge.missing_nodes("web", &[]);
+    assert_eq!(Vec::from_iter(&left), ["node"]);
+    assert!(front.edge.set_service("web", Vec::new(), &left).is_some());
+    assert_eq!(front.get("a/", "").await.instance(), "web");
+}
+
+#[tokio::test]
+async fn connections_and_ejections_survive_changes_of_tags_and_settings() {
+    let block = json!({ "routes_from_tags": true, "instance_idle_timeout": "1h" });
+    let front = Front::start(block);
+    let (good, mut dead) = (Echo::start("good").await, Echo::start("dead").await);
+    dead.stop().await;
+    let register = |tag| front.register("web", &[dead.row("web", &[tag]), good.row("web", &[tag])]);
+    let errors = || {
+        let status = front.edge.status(front.proxy.address());
+        status.iter().flat_map(|service| &service.instances).map(|one| one.errors).sum::<u64>()
+    };
+    register("urlprefix-/old");
+    assert_eq!(front.instances("a/old", "", 2).await, ["good"]);
+    register("urlprefix-/new");
+    assert!(errors() > 0);
+    assert_eq!(front.get("a/new", "").await.instance(), "good");
+    assert_eq!(good.connections(), 1);
+    front.edge.change(load(json!({ "routes_from_tags": true, "retries": 3 })).unwrap());
+    assert!(errors() > 0);
+    assert_eq!(front.get("a/new", "").await.instance(), "good");
+}
+
+#[tokio::test]
+async fn a_feed_lasts_as_long_as_a_route_needs_its_instances() {
+    let web = Echo::start("web-1").await;
+    let (catalog, front) = ([web.row("web", &[])], Front::start(json!({ "service": "web" })));
+    let feed = front.feed(&catalog).await.pop().unwrap();
+    front.edge.change(load(json!({ "service": "web", "policy": "least_requests" })).unwrap());
+    assert!(front.feed(&[]).await.is_empty());
+    assert_eq!(front.get("a/", "").await.instance(), "web-1");
+    front.edge.change(load(json!({ "service": "web", "datacenter": "dc2" })).unwrap());
+    timeout(TIME_MAX, feed.unused()).await.unwrap();
+    assert_eq!(front.feed(&[]).await.pop().unwrap().source().datacenter, "dc2");
+    assert_eq!(answer(&feed, &catalog), None);
+    assert_eq!(front.get("a/", "").await.status, 503);
+}

@@ -1,0 +1,116 @@
+//! An instance that responds with the request that it got. At `/auth` it is an authentication
+//! server, which accepts the cookie `session=good`.
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::sync::atomic::AtomicUsize;
+use std::sync::atomic::Ordering::SeqCst;
+
+use bytes::Bytes;
+use http_body_util::{BodyExt as _, Full};
+use hyper::body::Incoming;
+use hyper::server::conn::{http1, http2};
+use hyper::service::service_fn;
+use hyper::{Request, Response};
+use hyper_util::rt::{TokioExecutor, TokioIo};
+use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::net::TcpListener;
+use tokio::task::JoinSet;
+use tokio_rustls::TlsAcceptor;
+use tribune_api::health::CheckServiceNode;
+
+pub struct Echo {
+    name: &'static str,
+    pub address: SocketAddr,
+    connections: Arc<AtomicUsize>,
+    task: JoinSet<()>,
+}
+
+#[derive(Clone)]
+pub enum Speaks {
+    Http1,
+    Http2,
+    Tls(TlsAcceptor),
+}
+
+trait Stream: AsyncRead + AsyncWrite + Send + Unpin {}
+
+impl<T: AsyncRead + AsyncWrite + Send + Unpin> Stream for T {}
+
+impl Echo {
+    pub async fn start(name: &'static str) -> Echo {
+        Echo::speaking(name, Speaks::Http1).await
+    }
+
+    pub async fn speaking(name: &'static str, speaks: Speaks) -> Echo {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let (address, connections) =
+            (listener.local_addr().unwrap(), Arc::<AtomicUsize>::default());
+        let (mut task, count) = (JoinSet::new(), connections.clone());
+        task.spawn(async move {
+            let mut served = JoinSet::new();
+            while let Ok((stream, _)) = listener.accept().await {
+                count.fetch_add(1, SeqCst);
+                served.spawn(serve(name, Box::new(stream), speaks.clone()));
+            }
+        });
+        Echo { name, address, connections, task }
+    }
+
+    pub fn row(&self, service: &str, tags: &[&str]) -> CheckServiceNode {
+        let mut row = CheckServiceNode::default();
+        (row.node.node, row.node.address) = ("node".to_owned(), "127.0.0.1".to_owned());
+        (row.service.id, row.service.service) = (self.name.to_owned(), service.to_owned());
+        row.service.port = self.address.port().into();
+        row.service.tags = Some(tags.iter().map(ToString::to_string).collect());
+        row
+    }
+
+    pub fn connections(&self) -> usize {
+        self.connections.load(SeqCst)
+    }
+
+    pub async fn stop(&mut self) {
+        self.task.shutdown().await;
+    }
+}
+
+async fn serve(name: &'static str, mut stream: Box<dyn Stream>, speaks: Speaks) {
+    if let Speaks::Tls(acceptor) = &speaks {
+        let Ok(decrypted) = acceptor.accept(stream).await else { return };
+        stream = Box::new(decrypted);
+    }
+    let (stream, service) = (TokioIo::new(stream), service_fn(move |request| echo(name, request)));
+    drop(match speaks {
+        Speaks::Http2 => {
+            http2::Builder::new(TokioExecutor::new()).serve_connection(stream, service).await
+        }
+        _ => http1::Builder::new().serve_connection(stream, service).with_upgrades().await,
+    });
+}
+
+async fn echo(name: &str, mut request: Request<Incoming>) -> hyper::Result<Response<Full<Bytes>>> {
+    let response = Response::builder().header("x-instance", name).header("server", "echo");
+    if request.headers().contains_key("upgrade") {
+        let upgrade = hyper::upgrade::on(&mut request);
+        tokio::spawn(async {
+            let (mut from, mut to) = tokio::io::split(TokioIo::new(upgrade.await.unwrap()));
+            tokio::io::copy(&mut from, &mut to).await
+        });
+        let response = response.status(101).header("connection", "upgrade");
+        return Ok(response.header("upgrade", "websocket").body(Full::default()).unwrap());
+    }
+    let (head, body) = request.into_parts();
+    let is_known = head.headers.get("cookie").is_some_and(|cookie| cookie == "session=good");
+    let response = match (head.uri.path(), is_known) {
+        ("/auth", true) => response.header("x-user", "ann").header("x-auth-level", "2"),
+        ("/auth", false) => response.status(302).header("location", "https://login/"),
+        _ => response,
+    };
+    let mut text = format!("{} {}\n", head.method, head.uri);
+    for (name, value) in &head.headers {
+        text += &format!("{name}: {}\n", value.to_str().unwrap());
+    }
+    text += str::from_utf8(&body.collect().await?.to_bytes()).unwrap();
+    Ok(response.body(Full::from(text)).unwrap())
+}

@@ -1,0 +1,117 @@
+//! What any balancer does holds at a front door too.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use http_body_util::Full;
+use hyper::Request;
+use hyper_util::rt::{TokioExecutor, TokioIo};
+use rustls::ServerConfig;
+use rustls::pki_types::PrivatePkcs8KeyDer;
+
+use super::instance::Speaks;
+use super::*;
+
+#[tokio::test]
+async fn requests_get_via_and_a_loop_ends() {
+    let (front, web) = (Front::start(json!({ "service": "web" })), Echo::start("web-1").await);
+    let mut row = web.row("web", &[]);
+    let feed = front.feed(std::slice::from_ref(&row)).await.pop().unwrap();
+    let reply = front.get("a/", "").await;
+    assert!(reply.received("via").unwrap().starts_with("1.1 tribune-"));
+    assert_eq!(reply.received("forwarded"), Some("for=127.0.0.1;proto=http;host=\"a\""));
+    let last = front.send("OPTIONS", "a/", "max-forwards: 0", "").await;
+    assert_eq!((last.status, last.header("x-instance")), (200, None));
+    assert_eq!(front.get("a b/", "").await.status, 400);
+    row.service.port = front.proxy.address().port().into();
+    answer(&feed, &[row]).unwrap();
+    assert_eq!(front.get("a/", "").await.status, 508);
+}
+
+#[tokio::test]
+async fn the_host_names_the_service_for_a_star() {
+    let front = Front::start(json!({ "service": "*", "tags": ["public"] }));
+    let (open, hidden) = (Echo::start("open").await, Echo::start("hidden").await);
+    let catalog = [open.row("web", &["public"]), hidden.row("web", &[])];
+    let follow = async {
+        let feed = front.edge.next_feed().await;
+        answer(&feed, &catalog).unwrap();
+        feed
+    };
+    let (names, _feed) = tokio::join!(front.instances("web.service.consul/", "", 3), follow);
+    assert_eq!(names, ["open"]);
+    assert_eq!(front.get("example.org/", "").await.status, 404);
+    let status = front.edge.status(front.proxy.address());
+    assert_eq!(Vec::from_iter(status.iter().map(|service| &service.service)), ["web"]);
+}
+
+#[tokio::test]
+async fn the_policy_to_hash_chooses_the_instance() {
+    let front =
+        Front::start(json!({ "service": "web", "policy": "hash", "hash_on": "header:x-id" }));
+    let (one, two) = (Echo::start("one").await, Echo::start("two").await);
+    front.feed(&[one.row("web", &[]), two.row("web", &[])]).await;
+    let mut all = BTreeSet::new();
+    for id in 0..8 {
+        all.insert(front.instances("a/", &format!("x-id: {id}"), 2).await);
+    }
+    assert_eq!(Vec::from_iter(all), [["one"], ["two"]]);
+}
+
+#[tokio::test]
+async fn a_websocket_outlasts_its_route_and_counts_as_in_flight() {
+    let (front, _web) = Front::with_route(json!({ "max_in_flight": 1 })).await;
+    let mut stream = front.begin("GET", "a/", "connection: upgrade\nupgrade: websocket").await;
+    assert_eq!(Reply::read(&mut stream).await.status, 101);
+    assert_eq!(front.get("a/", "").await.status, 429);
+    front.edge.change(load(json!({ "service": "other" })).unwrap());
+    stream.write_u8(7).await.unwrap();
+    assert_eq!(stream.read_u8().await.unwrap(), 7);
+}
+
+#[tokio::test]
+async fn grpc_and_h2c_reach_the_instance_with_http2() {
+    let routes = json!([
+        { "path": "/h2c", "service": "web", "instance_protocol": "h2c", "host_header": "instance" },
+        { "service": "web", "max_body_bytes": 4 },
+    ]);
+    let front = Front::start(json!({ "routes": routes }));
+    let web = Echo::speaking("web-1", Speaks::Http2).await;
+    front.feed(&[web.row("web", &[])]).await;
+    assert_eq!(front.get("a/h2c", "").await.line(), format!("GET http://{}/h2c", web.address));
+    let stream = TokioIo::new(TcpStream::connect(front.proxy.address()).await.unwrap());
+    let (mut client, connection) =
+        hyper::client::conn::http2::handshake(TokioExecutor::new(), stream).await.unwrap();
+    tokio::spawn(connection);
+    for (body, status) in [("call", 200), ("too long", 413)] {
+        let call =
+            Request::post("http://a/Service/Method").header("content-type", "application/grpc");
+        let call = call.body(Full::<Bytes>::from(body)).unwrap();
+        assert_eq!(client.send_request(call).await.unwrap().status(), status);
+    }
+}
+
+#[tokio::test]
+async fn a_route_that_skips_verification_shares_no_connection_with_one_that_verifies() {
+    let made = rcgen::generate_simple_self_signed(["web.test".to_owned()]).unwrap();
+    let key = PrivatePkcs8KeyDer::from(made.signing_key.serialize_der());
+    let server =
+        ServerConfig::builder_with_provider(rustls::crypto::ring::default_provider().into());
+    let server = server.with_safe_default_protocol_versions().unwrap().with_no_client_auth();
+    let server = server.with_single_cert(vec![made.cert.der().clone()], key.into()).unwrap();
+    let web = Echo::speaking("web-1", Speaks::Tls(Arc::new(server).into())).await;
+    let ca = tempfile::NamedTempFile::new().unwrap();
+    std::fs::write(&ca, made.cert.pem()).unwrap();
+    let block = |name: &str| {
+        json!({
+            "service": "web", "instance_tls": true, "instance_ca_file": ca.path(),
+            "instance_server_name": name,
+            "routes": [{ "path": "/lax", "service": "web", "instance_skip_verify": true }],
+        })
+    };
+    let front = Front::start(block("web.test"));
+    front.feed(&[web.row("web", &[])]).await;
+    assert_eq!(front.get("a/", "").await.status, 200);
+    front.edge.change(load(block("other.test")).unwrap());
+    assert_eq!([front.get("a/lax", "").await.status, front.get("a/", "").await.status], [200, 503]);
+}
