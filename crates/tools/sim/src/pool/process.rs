@@ -284,10 +284,8 @@ fn carry_out(world: &mut World, machine: usize, effect: Effect) -> RuleResult {
         Effect::Send(messages) => {
             messages.into_iter().for_each(|message| send(world, machine, message))
         }
-        Effect::Introduce(message) => {
-            server.introduction = Some(message);
-            server.open.clear();
-        }
+        // As in production, only new connections carry it.
+        Effect::Introduce(message) => server.introduction = Some(message),
         Effect::Connect(servers) => {
             server.listed = servers.into_iter().collect();
         }
