@@ -3,14 +3,13 @@
 //! Invariant: it may offer a route that does not match, but never leaves out one that does.
 
 use std::collections::BTreeSet;
-use std::hash::{BuildHasherDefault, Hasher};
+use std::hash::Hasher;
 use std::sync::Arc;
 
-use imbl::GenericHashMap;
-use imbl::shared_ptr::DefaultSharedPtr;
 use tribune_balancer::matcher::host;
 
 use super::Entry;
+use super::maps::FixedHashMap;
 use crate::model::{Condition, PathMatch};
 
 #[derive(Clone, Default)]
@@ -51,7 +50,7 @@ enum HostKey<'a> {
     Name(&'a str),
 }
 
-type ByHash<T> = GenericHashMap<u64, T, BuildHasherDefault<Spread>, DefaultSharedPtr>;
+type ByHash<T> = FixedHashMap<u64, T, Spread>;
 
 /// Spreads the bits of a key that is already a hash.
 #[derive(Default)]

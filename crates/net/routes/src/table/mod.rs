@@ -7,6 +7,7 @@
 mod claims;
 mod entry;
 mod index;
+mod maps;
 mod merge;
 mod names;
 mod resolve;
@@ -19,11 +20,11 @@ use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use imbl::{OrdMap, OrdSet};
 use tribune_balancer::matcher::{host, path};
 
 pub use self::entry::{Entry, RouteId, TlsHost};
 use self::index::Index;
+use self::maps::{OrdMap, OrdSet};
 use self::merge::MatchKey;
 use self::names::Names;
 use self::resolve::Resolved;

@@ -4,8 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use imbl::{OrdMap, OrdSet};
-
+use super::maps::{OrdMap, OrdSet};
 use super::service::Service;
 use crate::model::{Action, Condition, Effect, Origin, Part, Problem, Warning};
 

@@ -3,8 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use imbl::OrdMap;
-
+use super::maps::OrdMap;
 use super::{Changes, Entry, TlsHost};
 use crate::model::{BackendKey, Condition, Step, Transport};
 

@@ -155,7 +155,8 @@ fn a_route_follows_a_middleware_of_another_service() {
 #[test]
 fn tags_need_the_operator_for_files_servers_and_listeners() {
     let allowing = json!({
-        "allowed_user_files": ["/users"], "allowed_auth_urls": ["http://sso"], "mesh_service": "edge",
+        "allowed_user_files": ["/users"], "allowed_auth_urls": ["http://sso"],
+        "mesh_service": "edge",
         "middlewares": {"office": {"allow": ["10.0.0.0/8"]}},
         "listeners": [{"name": "inner", "listen": ":81"}],
     });

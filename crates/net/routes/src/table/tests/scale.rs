@@ -1,7 +1,6 @@
 //! The work for a request or a change does not grow with the table.
 
 use std::cell::Cell;
-use std::hint::black_box;
 
 use serde_json::json;
 
@@ -31,31 +30,4 @@ fn a_request_tests_one_route_and_a_change_replaces_one() {
     }
     let changes = register(&mut table, "s7", &[&["urlprefix-h7.org/", "urlprefix-all.org/new/"]]);
     assert_eq!((changes.routes_added.len(), changes.routes_removed.len()), (1, 1));
-}
-
-#[test]
-#[ignore = "needs an idle machine: it is a benchmark"]
-#[expect(
-    clippy::disallowed_types,
-    clippy::disallowed_methods,
-    clippy::print_stdout,
-    reason = "a measurement"
-)]
-fn measure_lookups_and_changes() {
-    use std::time::Instant;
-
-    for count in [1, 5000] {
-        let start = Instant::now();
-        let mut table = with_services(count);
-        println!("{} routes: built in {:?}", 2 * count, start.elapsed());
-        for (host, path) in [("h0.org", "/index.html"), ("all.org", "/p0/index.html")] {
-            let start = Instant::now();
-            (0..10_000)
-                .for_each(|_| assert!(black_box(table.lookup(&request(host, path))).is_ok()));
-            println!("  lookup of {host}{path}: {:?}", start.elapsed() / 10_000);
-        }
-        let (_published, start) = (table.clone(), Instant::now());
-        register(&mut table, "s0", &[&["urlprefix-new.org/"]]);
-        println!("  change: {:?}", start.elapsed());
-    }
 }
