@@ -5,7 +5,7 @@
 use tribune_api::suggestions::edit_distance;
 use tribune_balancer::limits::parse_network;
 
-use super::{
+use super::reader::{
     ROUTING_TAG_BYTES_MAX, Reader, invalid, is_host_name, is_of_host_name, shortened, too_long,
 };
 use crate::model::{

@@ -6,6 +6,7 @@ use proptest::prelude::*;
 use proptest::sample::select;
 use serde_json::{Value, json};
 
+use super::reader::{ROUTING_TAG_BYTES_MAX, TAG_PATTERNS_MAX};
 use super::*;
 use crate::model::{
     Action, Condition, DeclaredRoute, InstanceProtocol, Part, ProxyProtocol, Share, Target,
@@ -216,5 +217,5 @@ const KEYS: [&str; 16] = [
 ];
 
 /// Parts of values, with a semicolon between them.
-const PIECES: &str = "Host(`;HostRegexp(`;Path(`/;Query(\";`);\");`,`;&&;||;!;(;);{a;};:;/;*;\\;ü; \
-                      ;=;,;1;a;true; allow=; weight=; redirect=301,; proto=tcp;$DC";
+const PIECES: &str = "Host(`;HostRegexp(`;Path(`/;Query(\";`);\");`,`;&&;||;!;(;);{a;};:;/;*;\\;\
+                      ü; ;=;,;1;a;true; allow=; weight=; redirect=301,; proto=tcp;$DC";

@@ -6,7 +6,7 @@ use super::options::Options;
 use crate::model::{
     Effect, HeaderAction, HeaderEdit, Problem, Redirect, RedirectStatus, RedirectTarget, Step,
 };
-use crate::tags::{Reader, invalid};
+use crate::tags::reader::{Reader, invalid};
 
 pub(super) fn read(
     reader: &Reader<'_>,

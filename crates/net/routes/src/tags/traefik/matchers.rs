@@ -5,10 +5,10 @@
 
 use tribune_balancer::limits::parse_network;
 
-use super::Protocol;
+use super::names::Protocol;
 use super::rule::{Call, Rule};
 use crate::model::{Condition, PathMatch, Pattern, Problem, ValueMatch, is_token};
-use crate::tags::{Reader, invalid, is_host_name, shortened};
+use crate::tags::reader::{Reader, invalid, is_host_name, shortened};
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Syntax {

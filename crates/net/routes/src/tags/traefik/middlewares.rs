@@ -2,12 +2,13 @@
 //!
 //! Source: Traefik 3.7, "HTTP Middlewares" and "TCP Middlewares".
 
+use super::names::{Protocol, name_and_provider};
 use super::options::Options;
-use super::{Protocol, headers, name_and_provider, protection};
+use super::{headers, protection};
 use crate::model::{
     Effect, Part, Problem, Redirect, RedirectStatus, RedirectTarget, Reference, Rewrite, Step,
 };
-use crate::tags::{Reader, invalid, shortened};
+use crate::tags::reader::{Reader, invalid, shortened};
 
 /// The parts of one middleware. They close its routes if it cannot be used.
 pub(super) fn read(

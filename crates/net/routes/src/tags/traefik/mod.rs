@@ -6,6 +6,7 @@
 mod headers;
 mod matchers;
 mod middlewares;
+mod names;
 mod options;
 mod protection;
 mod routers;
@@ -15,16 +16,11 @@ mod version1;
 
 use std::collections::BTreeMap;
 
+use self::names::{Protocol, normalized};
 use self::options::Options;
-use super::{Reader, invalid};
+pub(super) use self::options::without_prefix;
+use super::reader::{Reader, invalid};
 use crate::model::{Action, BackendKey, Declarations, Effect, Forward, Part, Problem, Subset};
-use crate::settings::TagSettings;
-
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Protocol {
-    Http,
-    Tcp,
-}
 
 /// The tags below `http` or `tcp`, by the names that they define.
 struct Section<'a> {
@@ -43,11 +39,6 @@ struct Instance {
     is_mesh: bool,
 }
 
-pub(super) fn without_prefix<'a>(tag: &'a str, settings: &TagSettings) -> Option<&'a str> {
-    let (prefix, rest) = tag.split_at_checked(settings.traefik_prefix.len())?;
-    rest.strip_prefix('.').filter(|_| prefix.eq_ignore_ascii_case(&settings.traefik_prefix))
-}
-
 pub(super) fn read(reader: &Reader<'_>, tags: &[String], declared: &mut Declarations) {
     let mut all = Options::of_tags(reader, tags);
     let instance = match Instance::read(reader, &mut all) {
@@ -64,7 +55,7 @@ pub(super) fn read(reader: &Reader<'_>, tags: &[String], declared: &mut Declarat
     let is_only_other = http.is_empty() && !(tcp.is_empty() && udp.is_empty());
     let is_version1 = http.routers.is_empty() && (all.has("frontend") || all.has("frontends"));
     if is_version1 {
-        declared.routes.extend(version1::closed_route(reader, &instance, &mut all));
+        declared.routes.extend(version1::closed_route(reader, &instance.default_name, &mut all));
     } else if !is_only_other && http.routers.is_empty() {
         let name = &instance.default_name;
         let router = Options::of_tags(reader, &[]).take_below(&format!("http.routers.{name}"));
@@ -163,30 +154,5 @@ impl<'a> Section<'a> {
         for (name, problem) in strays.into_iter().filter(|_| names.is_empty()) {
             reader.warn(&name, problem, Effect::Dropped);
         }
-    }
-}
-
-impl Protocol {
-    /// The key of a middleware or a service in [`Declarations`].
-    fn qualified(self, name: &str) -> String {
-        match self {
-            Protocol::Http => name.to_owned(),
-            Protocol::Tcp => format!("tcp:{name}"),
-        }
-    }
-}
-
-/// The words of a name, with a hyphen between them.
-fn normalized(name: &str) -> String {
-    let words = name.split(|letter: char| !letter.is_alphanumeric());
-    Vec::from_iter(words.filter(|word| !word.is_empty())).join("-")
-}
-
-/// Splits `name@provider`. The provider is None if tags define the name.
-fn name_and_provider(reference: &str) -> (&str, Option<&str>) {
-    match reference.split_once('@') {
-        Some((name, provider)) if provider != "consulcatalog" => (name, Some(provider)),
-        Some((name, _)) => (name, None),
-        None => (reference, None),
     }
 }

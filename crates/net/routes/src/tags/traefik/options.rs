@@ -8,9 +8,9 @@ use std::time::Duration;
 
 use tribune_api::duration::GoDuration;
 
-use super::without_prefix;
 use crate::model::{Effect, Problem, is_token};
-use crate::tags::{ROUTING_TAG_BYTES_MAX, Reader, invalid, shortened, too_long};
+use crate::settings::TagSettings;
+use crate::tags::reader::{ROUTING_TAG_BYTES_MAX, Reader, invalid, shortened, too_long};
 
 pub(super) struct Options<'a> {
     /// The key that all entries start with, for messages.
@@ -188,6 +188,11 @@ impl<'a> Options<'a> {
     pub fn finish(self) -> Result<(), Problem> {
         self.problems().next().map_or(Ok(()), Err)
     }
+}
+
+pub fn without_prefix<'a>(tag: &'a str, settings: &TagSettings) -> Option<&'a str> {
+    let (prefix, rest) = tag.split_at_checked(settings.traefik_prefix.len())?;
+    rest.strip_prefix('.').filter(|_| prefix.eq_ignore_ascii_case(&settings.traefik_prefix))
 }
 
 /// The rest of a key that is `parent` or below it.

@@ -11,7 +11,7 @@ use crate::model::{
     AuthServer, BasicAuth, Effect, ForwardAuth, InFlightLimit, LimitKey, Problem, RateLimit, Step,
     User,
 };
-use crate::tags::{Reader, invalid};
+use crate::tags::reader::{Reader, invalid};
 
 pub(super) fn allow_list(
     reader: &Reader<'_>,

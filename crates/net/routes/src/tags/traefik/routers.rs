@@ -1,13 +1,14 @@
 //! Traefik's routers for HTTP and TCP. Each is one route.
 
 use super::matchers::{Syntax, Translator};
+use super::middlewares;
+use super::names::{Protocol, name_and_provider, normalized};
 use super::options::Options;
-use super::{Protocol, middlewares, name_and_provider, normalized};
 use crate::model::{
     Action, Condition, DeclaredRoute, Effect, Origin, Part, Priority, Problem, Target, TlsNeeds,
     Transport,
 };
-use crate::tags::{Reader, invalid, shortened};
+use crate::tags::reader::{Reader, invalid, shortened};
 
 /// `own_services` are the Traefik services of the same instance and protocol. There is no route if
 /// it is unclear which requests the router is for.

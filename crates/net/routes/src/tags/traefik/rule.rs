@@ -2,7 +2,7 @@
 //!
 //! Source: Traefik 3.7, "Rules & Priority".
 
-use crate::tags::shortened;
+use crate::tags::reader::shortened;
 
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Rule {

@@ -4,13 +4,13 @@
 
 use std::time::Duration;
 
+use super::names::{Protocol, normalized};
 use super::options::Options;
-use super::{Protocol, normalized};
 use crate::model::{
     Action, BackendKey, Forward, HostHeader, InstanceProtocol, Problem, ProxyProtocol, SameSite,
     StickyCookie, is_token,
 };
-use crate::tags::{Reader, is_host_name};
+use crate::tags::reader::{Reader, is_host_name};
 
 /// # Errors
 /// The problem that closes the routes to this service.

@@ -3,17 +3,16 @@
 //!
 //! Source: Traefik 1.7, "Basics" and "Consul Catalog Provider".
 
-use super::Instance;
 use super::options::Options;
 use crate::model::{
     Action, Condition, DeclaredRoute, Effect, Origin, Priority, Target, TlsNeeds, Transport,
 };
-use crate::tags::{Reader, invalid, is_host_name};
+use crate::tags::reader::{Reader, invalid, is_host_name};
 
 /// None unless the rule names hosts or a path, so that the route hides nothing else.
 pub(super) fn closed_route(
     reader: &Reader<'_>,
-    instance: &Instance,
+    router: &str,
     all: &mut Options<'_>,
 ) -> Option<DeclaredRoute> {
     let reason = "it is for Traefik 1, so rewrite the tags as a router of Traefik 3";
@@ -24,7 +23,7 @@ pub(super) fn closed_route(
         reader.warn("", problem, Effect::Dropped);
         return None;
     }
-    let (service, router) = (reader.service.to_owned(), instance.default_name.clone());
+    let (service, router) = (reader.service.to_owned(), router.to_owned());
     Some(DeclaredRoute {
         origin: Origin::Traefik { service, router },
         priority: Priority::traefik(i64::try_from(rule.len()).unwrap_or(i64::MAX)),
