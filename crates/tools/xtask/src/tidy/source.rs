@@ -139,7 +139,10 @@ static BANNED: LazyLock<Vec<Banned>> = LazyLock::new(|| {
         banned(
             "imbl::",
             r"CODE\bimbl::",
-            |source, _| !source.path.starts_with("crates/core/state/src/table"),
+            |source, _| {
+                !source.path.starts_with("crates/core/state/src/table")
+                    && !source.path.starts_with("crates/net/routes/src/table/maps.rs")
+            },
             "use `Table` of crates/core/state/src/table.rs",
         ),
         banned(
