@@ -4,7 +4,9 @@
 use std::path::PathBuf;
 use std::sync::Arc;
 
+use rustls::ClientConfig;
 use rustls::pki_types::ServerName;
+use tribune_balancer::proxy::router::ServerNameSource;
 use tribune_balancer::{Instance, LoadBalancer};
 use tribune_client::tls::{self, Credentials, TlsError, TlsFiles};
 use tribune_routes::model::Step;
@@ -12,6 +14,7 @@ use tribune_routes::settings::Settings;
 
 use crate::steps::basic_auth::{self, UsersError};
 use crate::steps::forward_auth::{self, InvalidUrl};
+use crate::tls::{PreparedTls, TlsSetupError};
 
 pub struct Config {
     pub(crate) settings: Arc<Settings>,
@@ -21,10 +24,22 @@ pub struct Config {
     pub(crate) instance_roots: Credentials,
     /// The content of `instance_ca_file`, to notice a change.
     instance_ca: Vec<u8>,
+    /// None without certificates, and once they are in force.
+    pub(crate) tls: Option<PreparedTls>,
+    pub(crate) mesh: Option<MeshTls>,
 }
+
+/// Says how to call a service of the mesh in a datacenter, which is empty for the balancer's own.
+pub type MeshTls = Arc<
+    dyn Fn(&str, &str) -> Result<(Arc<ClientConfig>, ServerNameSource), rustls::Error>
+        + Send
+        + Sync,
+>;
 
 #[derive(Debug, thiserror::Error)]
 pub enum ConfigError {
+    #[error(transparent)]
+    Certificates(#[from] TlsSetupError),
     #[error(transparent)]
     InstanceRoots(#[from] TlsError),
     #[error("instance_server_name = {0:?} is not a valid name for a certificate")]
@@ -68,7 +83,13 @@ impl Config {
                 _ => {}
             }
         }
-        Ok(Config { settings, balancer, own_place, instance_roots, instance_ca })
+        let tls = PreparedTls::load(&settings.tls)?;
+        Ok(Config { tls, mesh: None, settings, balancer, own_place, instance_roots, instance_ca })
+    }
+
+    /// With the identity for `mesh_service`. It must be the same one as long as that name is.
+    pub fn with_mesh(self, mesh: MeshTls) -> Config {
+        Config { mesh: Some(mesh), ..self }
     }
 
     /// True if backends and their connections can stay as they are.
@@ -76,5 +97,6 @@ impl Config {
         self.balancer == other.balancer
             && self.own_place == other.own_place
             && self.instance_ca == other.instance_ca
+            && self.settings.mesh_service == other.settings.mesh_service
     }
 }

@@ -11,6 +11,7 @@ use tokio::sync::watch;
 use tribune_api::balancing::{BalancedInstance, BalancedService};
 use tribune_api::health::CheckServiceNode;
 use tribune_balancer::proxy::Rules;
+use tribune_cert_store::CertificateStore;
 use tribune_routes::model::BackendKey;
 use tribune_routes::settings::Listener;
 use tribune_routes::table::{Changes, Table};
@@ -22,6 +23,7 @@ use crate::plan::Plan;
 use crate::port::Port;
 use crate::shared::{Challenges, Routing, Shared};
 use crate::steps::basic_auth::UserFiles;
+use crate::tls::ServerTls;
 
 /// A front door. A clone stands for the same one.
 #[derive(Clone)]
@@ -40,22 +42,25 @@ pub(crate) struct State {
 }
 
 impl Edge {
-    pub fn new(config: Config) -> Edge {
+    pub fn new(mut config: Config) -> Edge {
+        let certificates = Arc::default();
+        let tls = ServerTls::activate(config.tls.take(), &certificates, None);
         let config = Arc::new(config);
         let (table, changes) = Table::new(config.settings.clone());
         let mut state = State {
             backends: Backends::new(config.clone()),
-            routing: Routing { table, config, challenges: None },
+            routing: Routing { table, config, tls, challenges: None },
             user_files: UserFiles::default(),
             tls_host_changes: watch::Sender::new(()),
         };
-        let shared = Arc::new(Shared::new(state.routing.clone()));
+        let shared = Arc::new(Shared::new(state.routing.clone(), certificates));
         state.publish(&changes, &shared);
         Edge { shared, state: Arc::new(Mutex::new(state)) }
     }
 
     /// Follows other settings from the next request on. All connections of clients stay open.
-    pub fn change(&self, config: Config) {
+    pub fn change(&self, mut config: Config) {
+        let tls = config.tls.take();
         let config = Arc::new(config);
         if !config.settings.routes_from_tags {
             let services = lock(&self.state).backends.declaring_services();
@@ -69,6 +74,8 @@ impl Edge {
         state.backends.set_config(config.clone());
         let changes = state.routing.table.set_settings(config.settings.clone());
         state.routing.config = config;
+        let earlier = state.routing.tls.take();
+        state.routing.tls = ServerTls::activate(tls, &self.shared.certificates, earlier.as_deref());
         state.publish(&changes, &self.shared);
     }
 
@@ -132,6 +139,11 @@ impl Edge {
 
     pub fn table(&self) -> Table {
         self.shared.routing.load().table.clone()
+    }
+
+    /// The same one across all changes.
+    pub fn certificates(&self) -> &Arc<CertificateStore> {
+        &self.shared.certificates
     }
 
     /// Changes with the table's hosts that need a certificate.

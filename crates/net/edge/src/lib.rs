@@ -21,13 +21,15 @@ mod steps;
 mod sticky;
 #[cfg(test)]
 mod tests;
+mod tls;
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 pub use self::backends::{Feed, Source};
-pub use self::config::{Config, ConfigError};
+pub use self::config::{Config, ConfigError, MeshTls};
 pub use self::edge::Edge;
 pub use self::shared::Challenges;
+pub use self::tls::TlsSetupError;
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)

@@ -13,7 +13,7 @@ use tribune_balancer::Policy;
 use tribune_balancer::proxy::router::{Direction, Dispatch, Forwarding};
 use tribune_balancer::proxy::{Refusal, random, set_path};
 use tribune_routes::model::{
-    Action, Forward, Headers, Origin, Redirect, Request, Rewrite, Rewritten,
+    Action, Connection, Forward, Headers, Origin, Redirect, Request, Rewrite, Rewritten,
 };
 use tribune_routes::table::{Entry, Found, LookupError};
 
@@ -21,9 +21,9 @@ use crate::exchange::OpenExchange;
 use crate::plan::{Plan, closed};
 use crate::session::HttpSession;
 use crate::shared::{Challenges, Routing};
-use crate::split;
 use crate::steps::headers::{self, X_REAL_IP, host_of, is_forwarded_as_secure};
 use crate::steps::{Authentication, PlannedStep, forbidden};
+use crate::{split, tls};
 
 pub(crate) struct Passage<'a> {
     session: Rc<HttpSession>,
@@ -123,6 +123,14 @@ impl<'a> Passage<'a> {
         if let Some(redirect) = config.settings.https_redirect(&self.session.port.listener.name) {
             self.redirect(&redirect, head)?;
         }
+        if let Some(handshake) = &self.session.tls
+            && let listener = &self.session.port.listener.name
+            && routing.table.has_tls_routes(listener)
+        {
+            let (server_name, client) =
+                (Some(host_of(&head.headers)), self.session.addresses.client.ip());
+            handshake.check_host(&routing.table, Connection { listener, server_name, client })?;
+        }
         let is_tls = self.session.tls.is_some();
         let Found { entry, path } =
             match self.with_request(head, is_tls, |request| routing.table.lookup(request)) {
@@ -133,9 +141,7 @@ impl<'a> Passage<'a> {
                 Err(LookupError::Ambiguous) => return Err(Refusal::ambiguous_path()),
             };
         self.exchange.iter().for_each(|exchange| exchange.set_route(entry));
-        if entry.route.tls.needs_client_certificate {
-            self.session.require_certificate(host_of(&head.headers))?;
-        }
+        tls::check_client(self.session.tls.as_ref(), routing, &entry.route, &mut head.headers)?;
         path.map_or(Ok(()), |path| set_path(head, path))?;
         if config.balancer.policy == Policy::Hash {
             let header = |name: &str| head.headers.get(name)?.to_str().ok().map(str::to_owned);

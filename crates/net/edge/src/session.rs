@@ -6,10 +6,9 @@ use std::pin::Pin;
 use std::rc::Rc;
 use std::sync::Arc;
 
+use hyper::HeaderMap;
 use hyper::header::HeaderValue;
 use hyper::http::request::Parts;
-use hyper::{HeaderMap, StatusCode};
-use tribune_balancer::matcher::host;
 use tribune_balancer::proxy::router::{
     Addresses, Choice, Direction, Director, Dispatch, Exchange, Session,
 };
@@ -23,6 +22,7 @@ use crate::plan::{Plan, closed};
 use crate::port::Port;
 use crate::split;
 use crate::steps::{PlannedStep, forbidden};
+use crate::tls::Handshake;
 
 pub(crate) struct HttpSession {
     pub port: Arc<Port>,
@@ -33,34 +33,9 @@ pub(crate) struct HttpSession {
     address_header: OnceCell<Option<HeaderValue>>,
 }
 
-/// What a client has shown in its TLS handshake.
-pub(crate) struct Handshake {
-    /// Empty if it has named none.
-    pub server_name: String,
-    /// True only for a certificate that was verified.
-    pub has_client_certificate: bool,
-}
-
 impl HttpSession {
     pub fn open(port: Arc<Port>, addresses: Addresses, tls: Option<Handshake>) -> Rc<dyn Session> {
         Rc::new(HttpSession { port, addresses, tls, address_header: OnceCell::new() })
-    }
-
-    /// # Errors
-    /// If the client has shown no certificate. If its handshake was for another host, it may not
-    /// have been asked for one, and 421 makes it connect again.
-    pub fn require_certificate(&self, request_host: &str) -> Result<(), Refusal> {
-        let is_for_other = |name: &str| {
-            !name.is_empty() && !host::name(name).eq_ignore_ascii_case(host::name(request_host))
-        };
-        match &self.tls {
-            Some(handshake) if handshake.has_client_certificate => Ok(()),
-            Some(handshake) if is_for_other(&handshake.server_name) => {
-                let text = "this host needs a connection of its own";
-                Err(Refusal::new(StatusCode::MISDIRECTED_REQUEST, text))
-            }
-            _ => Err(Refusal::new(StatusCode::FORBIDDEN, "this route needs a client certificate")),
-        }
     }
 
     pub fn address_header(&self, origin: IpAddr) -> Option<HeaderValue> {

@@ -9,14 +9,17 @@ use std::time::Duration;
 use arc_swap::ArcSwap;
 use tokio::sync::Notify;
 use tokio::time::timeout;
+use tribune_cert_store::CertificateStore;
 use tribune_routes::table::Table;
 
 use crate::config::Config;
 use crate::steps::basic_auth::Hashers;
 use crate::steps::rate_limit::Buckets;
+use crate::tls::ServerTls;
 
 pub(crate) struct Shared {
     pub routing: ArcSwap<Routing>,
+    pub certificates: Arc<CertificateStore>,
     pub buckets: Buckets,
     pub hashers: Hashers,
     is_complete: AtomicBool,
@@ -28,6 +31,8 @@ pub(crate) struct Shared {
 pub(crate) struct Routing {
     pub table: Table,
     pub config: Arc<Config>,
+    /// None without certificates.
+    pub tls: Option<Arc<ServerTls>>,
     pub challenges: Option<Arc<dyn Challenges>>,
 }
 
@@ -43,10 +48,11 @@ pub trait Challenges: Send + Sync {
 }
 
 impl Shared {
-    pub fn new(routing: Routing) -> Shared {
+    pub fn new(routing: Routing, certificates: Arc<CertificateStore>) -> Shared {
         Shared {
             is_complete: AtomicBool::new(!routing.config.settings.routes_from_tags),
             routing: ArcSwap::from_pointee(routing),
+            certificates,
             buckets: Buckets::default(),
             hashers: Hashers::default(),
             completed: Notify::new(),

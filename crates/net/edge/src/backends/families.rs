@@ -17,6 +17,7 @@ use tribune_client::tls::{Credentials, TlsError, TlsFiles};
 use tribune_routes::model::{BackendKey, HostHeader, InstanceProtocol, ProxyProtocol, Subset};
 
 use crate::config::Config;
+use crate::tls::proxy_protocol;
 
 pub(super) struct Families {
     config: Arc<Config>,
@@ -66,6 +67,8 @@ enum BackendError {
     Roots(#[from] TlsError),
     #[error(transparent)]
     Settings(#[from] io::Error),
+    #[error(transparent)]
+    Mesh(#[from] rustls::Error),
     #[error("the balancer has no identity in the mesh")]
     NoIdentity,
 }
@@ -127,6 +130,7 @@ impl Families {
         let mut backend = Backend::member(&family, service);
         backend.is_http2 = way.is_http2;
         backend.server_name = server_name;
+        backend.preamble = way.proxy_protocol.map(proxy_protocol::writer);
         Ok(backend)
     }
 
@@ -193,7 +197,11 @@ impl Way {
 fn tls_of(config: &Config, way: &Way) -> Result<Option<InstanceTrust>, BackendError> {
     let (tls, unread) = match way.security {
         Security::Plain => return Ok(None),
-        Security::Mesh { .. } => return Err(BackendError::NoIdentity),
+        Security::Mesh { ref service } => {
+            let mesh = config.mesh.as_ref().ok_or(BackendError::NoIdentity)?;
+            let (config, server_name) = mesh(service, &config.balancer.datacenter)?;
+            return Ok(Some(InstanceTrust { config, server_name: Some(server_name) }));
+        }
         Security::Tls { verifies } if way.is_external => {
             Credentials::load(&TlsFiles::default())?.client_config(verifies)
         }

@@ -2,7 +2,10 @@
 
 mod authentication;
 mod backends;
+mod certificates;
+mod connections;
 mod instance;
+mod pki;
 mod protocols;
 mod steps;
 
@@ -11,7 +14,7 @@ use std::net::TcpListener;
 use std::time::Duration;
 
 use serde_json::{Value, json};
-use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 use tribune_api::health::CheckServiceNode;
@@ -97,7 +100,7 @@ impl Front {
 }
 
 impl Reply {
-    async fn read(stream: &mut TcpStream) -> Reply {
+    async fn read(stream: &mut (impl AsyncRead + Unpin)) -> Reply {
         let mut head = Vec::new();
         while !head.ends_with(b"\r\n\r\n") {
             head.push(timeout(TIME_MAX, stream.read_u8()).await.unwrap().unwrap());

@@ -1,0 +1,240 @@
+//! Takes a new connection to its session: past a header of the PROXY protocol, and through a TLS
+//! handshake unless the instance makes that itself.
+//!
+//! Invariant: all of it has to end within `handshake_timeout`.
+
+use std::io;
+use std::net::SocketAddr;
+use std::pin::Pin;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::sync::atomic::AtomicI64;
+use std::sync::atomic::Ordering::Relaxed;
+use std::time::Duration;
+
+use rustls::server::ClientHello;
+use rustls::sign::CertifiedKey;
+use tokio::io::AsyncWriteExt as _;
+use tokio::time::timeout;
+use tribune_balancer::proxy::router::{Addresses, Admission, Admitted, Arrival};
+use tribune_cert_store::now_s;
+use tribune_routes::model::{Connection, Origin, Transport};
+use tribune_routes::table::Entry;
+
+use super::handshake::{Handshake, needs_certificate};
+use super::opening::{Hello, Opening, OpeningError};
+use super::proxy_protocol::HeaderError;
+use super::server::{ACME_PROTOCOL, challenge_config};
+use super::tcp_session::TcpSession;
+use crate::port::Port;
+use crate::session::HttpSession;
+
+pub(crate) struct PortAdmission {
+    port: Arc<Port>,
+    /// When it last warned of a proxy without a valid header, in seconds since 1970.
+    warned_at_s: AtomicI64,
+}
+
+/// A connection that has no session yet.
+struct Newcomer<'a> {
+    port: &'a Arc<Port>,
+    opening: Opening,
+    addresses: Addresses,
+}
+
+/// Why a connection ends without a session.
+#[derive(Debug, thiserror::Error)]
+enum Rejection {
+    #[error(transparent)]
+    Io(#[from] io::Error),
+    #[error(transparent)]
+    Header(HeaderError),
+    #[error(transparent)]
+    Tls(#[from] rustls::Error),
+    #[error("no route matches it")]
+    NoRoute,
+    #[error("the load balancer has no certificate")]
+    NoCertificate,
+    #[error("its route needs a client certificate")]
+    NoClientCertificate,
+    #[error("it has only asked for the answer to an ACME challenge")]
+    Challenge,
+    #[error("handshake_timeout has expired")]
+    Late,
+}
+
+impl PortAdmission {
+    pub fn new(port: Port) -> PortAdmission {
+        PortAdmission { port: Arc::new(port), warned_at_s: AtomicI64::new(0) }
+    }
+
+    fn log(&self, peer: SocketAddr, why: &Rejection) {
+        if let Rejection::Header(_) = why
+            && let now_s = now_s()
+            && now_s.abs_diff(self.warned_at_s.load(Relaxed)) >= WARNING_INTERVAL_S
+        {
+            self.warned_at_s.store(now_s, Relaxed);
+            return tracing::warn!(
+                %peer, %why,
+                "a load balancer refused a proxy: enable the PROXY protocol there, or remove it \
+                 from proxy_protocol_from"
+            );
+        }
+        tracing::debug!(%peer, %why, "a load balancer closed a new connection");
+    }
+}
+
+impl Admission for PortAdmission {
+    fn admit(self: Arc<Self>, arrival: Arrival) -> Pin<Box<dyn Future<Output = Option<Admitted>>>> {
+        Box::pin(async move {
+            let Arrival { socket, addresses, handshake_time_max } = arrival;
+            let newcomer = Newcomer { port: &self.port, opening: Opening::new(socket), addresses };
+            let admitted = timeout(handshake_time_max, newcomer.admit()).await;
+            let admitted = admitted.unwrap_or(Err(Rejection::Late));
+            admitted.inspect_err(|why| self.log(addresses.client, why)).ok()
+        })
+    }
+}
+
+impl Newcomer<'_> {
+    async fn admit(mut self) -> Result<Admitted, Rejection> {
+        if self.is_from_proxy() {
+            self.addresses = self.opening.read_proxy_header().await?.unwrap_or(self.addresses);
+        }
+        let listener = &self.port.listener;
+        if listener.has_tls {
+            // Boxed, so that other connections do not carry its memory.
+            Box::pin(self.admit_with_tls(None)).await
+        } else if listener.is_tcp {
+            Box::pin(self.admit_by_first_byte()).await
+        } else {
+            let session = HttpSession::open(self.port.clone(), self.addresses, None);
+            Ok(Admitted::plain(self.opening.into_socket(), self.addresses, session))
+        }
+    }
+
+    fn is_from_proxy(&self) -> bool {
+        let (routing, peer) = (self.port.shared.routing.load(), self.addresses.client.ip());
+        routing.config.settings.proxy_protocol_from.iter().any(|network| network.contains(&peer))
+    }
+
+    /// On a TCP listener, a client may start with TLS, with something else, or not at all.
+    async fn admit_by_first_byte(mut self) -> Result<Admitted, Rejection> {
+        let plain = self.find_route(None).await;
+        let name = &self.port.listener.name;
+        if self.port.shared.routing.load().table.has_tls_routes(name) {
+            let patience = if plain.is_some() { FIRST_BYTE_TIME_MAX } else { Duration::MAX };
+            if timeout(patience, self.opening.starts_with_tls()).await.unwrap_or(Ok(false))? {
+                return self.admit_with_tls(plain).await;
+            }
+        }
+        Ok(self.pass_through(plain.ok_or(Rejection::NoRoute)?))
+    }
+
+    /// `plain` is the route for a client that only seems to start with TLS.
+    async fn admit_with_tls(mut self, plain: Option<Arc<Entry>>) -> Result<Admitted, Rejection> {
+        let hello = match (self.opening.read_hello().await, plain) {
+            (Ok(hello), _) => hello,
+            (Err(OpeningError::Hello(..)), Some(plain)) => return Ok(self.pass_through(plain)),
+            (Err(OpeningError::Hello(error, alert)), None) => {
+                self.opening.refuse(&alert).await?;
+                return Err(error.into());
+            }
+            (Err(error), _) => return Err(error.into()),
+        };
+        if let Some(answer) = self.challenge_answer(&hello.accepted.client_hello()) {
+            let mut stream = self.opening.decrypt(hello, challenge_config(answer)?.into()).await?;
+            stream.shutdown().await?;
+            return Err(Rejection::Challenge);
+        }
+        let name = hello.accepted.client_hello().server_name().unwrap_or_default().to_owned();
+        let listener = &self.port.listener;
+        let is_decrypted = |transport| {
+            transport == Transport::TlsTerminated || transport == Transport::Tcp && listener.has_tls
+        };
+        match self.find_route(Some(&name)).await {
+            Some(entry) if !is_decrypted(entry.route.transport) => Ok(self.pass_through(entry)),
+            None if listener.is_tcp => {
+                self.opening.refuse(&UNRECOGNIZED_NAME).await?;
+                Err(Rejection::NoRoute)
+            }
+            entry => self.decrypt(hello, &name, entry).await,
+        }
+    }
+
+    fn challenge_answer(&self, hello: &ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
+        hello.alpn()?.find(|protocol| *protocol == ACME_PROTOCOL)?;
+        self.port.shared.certificates.challenge_certificate(hello.server_name()?)
+    }
+
+    /// The TCP route. Until all tags are read, only a route of the settings is sure to be right.
+    async fn find_route(&self, server_name: Option<&str>) -> Option<Arc<Entry>> {
+        let Port { shared, listener, .. } = &**self.port;
+        let client = self.addresses.client.ip();
+        let connection = Connection { listener: &listener.name, server_name, client };
+        let find = || shared.routing.load().table.lookup_tcp(connection).cloned();
+        if shared.is_complete() {
+            return find();
+        }
+        let of_settings =
+            find().filter(|entry| matches!(entry.route.origin, Origin::Settings { .. }));
+        let is_known = |name| shared.routing.load().table.tls_host(name).is_some();
+        let is_for_requests = !listener.is_tcp && server_name.is_some_and(is_known);
+        match of_settings.is_none() && !is_for_requests && shared.completion().await {
+            true => find(),
+            false => of_settings,
+        }
+    }
+
+    fn pass_through(self, entry: Arc<Entry>) -> Admitted {
+        let Newcomer { port, opening, addresses } = self;
+        let session = Rc::new(TcpSession { port: port.clone(), entry, addresses });
+        Admitted::plain(opening.into_socket(), addresses, session)
+    }
+
+    /// Without a TCP route, the connection carries requests.
+    async fn decrypt(
+        self,
+        hello: Box<Hello>,
+        server_name: &str,
+        entry: Option<Arc<Entry>>,
+    ) -> Result<Admitted, Rejection> {
+        let Newcomer { port, opening, addresses } = self;
+        let routing = port.shared.routing.load_full();
+        let tls = routing.tls.as_ref().ok_or(Rejection::NoCertificate)?;
+        let asking = tls.asking.as_ref().filter(|_| match &entry {
+            Some(entry) => needs_certificate(&routing, &entry.route),
+            None => routing.table.asks_client_certificate(server_name),
+        });
+        let configs = asking.map_or(&tls.open, |(_, configs)| configs);
+        let config = if entry.is_some() { &configs.tcp } else { &configs.http };
+        let mut stream = opening.decrypt(hello, config.clone()).await?;
+        let handshake = Handshake::of(stream.get_ref().1, asking.map(|(cas, _)| cas));
+        let Some(entry) = entry else {
+            let session = HttpSession::open(port.clone(), addresses, Some(handshake));
+            return Ok(Admitted::decrypted(stream, addresses, session));
+        };
+        if needs_certificate(&routing, &entry.route) && handshake.subject(&routing).is_none() {
+            stream.shutdown().await?;
+            return Err(Rejection::NoClientCertificate);
+        }
+        let session = Rc::new(TcpSession { port: port.clone(), entry, addresses });
+        Ok(Admitted::decrypted(stream, addresses, session))
+    }
+}
+
+impl From<OpeningError> for Rejection {
+    fn from(error: OpeningError) -> Rejection {
+        match error {
+            OpeningError::Io(error) => error.into(),
+            OpeningError::Header(error) => Rejection::Header(error),
+            OpeningError::Hello(error, _) => error.into(),
+        }
+    }
+}
+
+/// Clients of MySQL and SMTP wait for the server, and must not wait long.
+const FIRST_BYTE_TIME_MAX: Duration = Duration::from_secs(1);
+const WARNING_INTERVAL_S: u64 = 60;
+/// A record with this fatal alert. Source: RFC 8446, section 6.
+const UNRECOGNIZED_NAME: [u8; 7] = [21, 3, 3, 0, 2, 2, 112];

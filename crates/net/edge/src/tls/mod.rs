@@ -1,0 +1,16 @@
+//! The connection level of a front door: the PROXY protocol, the handshake with a client, and the
+//! choice between requests and a TCP route.
+
+mod admission;
+mod clients;
+mod handshake;
+mod opening;
+pub(crate) mod proxy_protocol;
+mod server;
+mod subject;
+mod tcp_session;
+
+pub(crate) use self::admission::PortAdmission;
+pub(crate) use self::handshake::{Handshake, check_client};
+pub use self::server::TlsSetupError;
+pub(crate) use self::server::{PreparedTls, ServerTls};

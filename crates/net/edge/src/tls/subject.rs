@@ -1,0 +1,64 @@
+//! Writes the subject of a certificate for a header. No text within it can pass for another field.
+//!
+//! Source: RFC 4514, section 2.
+
+use std::fmt::Write as _;
+
+use x509_parser::x509::{AttributeTypeAndValue, X509Name};
+
+/// It has only printable ASCII, and the most specific field first: `CN=ada,O=Example`.
+pub(super) fn text(name: &X509Name<'_>) -> String {
+    let parts = name.iter_rdn().map(|part| Vec::from_iter(part.iter().map(field)).join("+"));
+    let mut parts = Vec::from_iter(parts);
+    parts.reverse();
+    parts.join(",")
+}
+
+fn field(attribute: &AttributeTypeAndValue<'_>) -> String {
+    let id = attribute.attr_type().to_id_string();
+    let name = NAMES.iter().find(|(known, _)| *known == id).map_or(&*id, |(_, name)| name);
+    let (mut text, value) = (format!("{name}="), attribute.as_slice());
+    for (position, &byte) in value.iter().enumerate() {
+        let is_at_edge = position == 0 || position + 1 == value.len();
+        let is_special = b"\"+,;<>\\=".contains(&byte) || byte == b'#' && position == 0;
+        if byte.is_ascii_graphic() && !is_special || byte == b' ' && !is_at_edge {
+            text.push(byte.into());
+        } else {
+            // In this form, even a reader that only splits at commas gets it right.
+            let _ = write!(text, "\\{byte:02X}");
+        }
+    }
+    text
+}
+
+const NAMES: [(&str, &str); 11] = [
+    ("2.5.4.3", "CN"),
+    ("2.5.4.5", "serialNumber"),
+    ("2.5.4.6", "C"),
+    ("2.5.4.7", "L"),
+    ("2.5.4.8", "ST"),
+    ("2.5.4.9", "STREET"),
+    ("2.5.4.10", "O"),
+    ("2.5.4.11", "OU"),
+    ("0.9.2342.19200300.100.1.1", "UID"),
+    ("0.9.2342.19200300.100.1.25", "DC"),
+    ("1.2.840.113549.1.9.1", "emailAddress"),
+];
+
+#[cfg(test)]
+mod tests {
+    use rcgen::{CertificateParams, DistinguishedName, DnType, KeyPair};
+
+    use super::*;
+
+    #[test]
+    fn a_value_cannot_add_a_field_or_a_line() {
+        let mut params = CertificateParams::default();
+        params.distinguished_name = DistinguishedName::new();
+        params.distinguished_name.push(DnType::OrganizationName, "A b,CN=admin");
+        params.distinguished_name.push(DnType::CommonName, "#zoë\r\n ");
+        let certificate = params.self_signed(&KeyPair::generate().unwrap()).unwrap();
+        let (_, parsed) = x509_parser::parse_x509_certificate(certificate.der()).unwrap();
+        assert_eq!(text(parsed.subject()), r"CN=\23zo\C3\AB\0D\0A\20,O=A b\2CCN\3Dadmin");
+    }
+}
