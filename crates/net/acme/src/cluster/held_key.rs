@@ -19,6 +19,8 @@ use crate::error::AcmeError;
 /// The shortest that servers accept by default. It decides how soon another balancer takes over.
 const SESSION_TTL: Duration = Duration::from_secs(10);
 const RENEWAL_PAUSE: Duration = Duration::from_secs(3);
+/// An agent that starts needs a moment for its node, and the servers for an election.
+const QUIET_FAILURES_MAX: u64 = 2;
 /// Without servers, a balancer must still stop at once.
 const RELEASE_TIME_MAX: Duration = Duration::from_secs(1);
 
@@ -32,14 +34,15 @@ pub(crate) struct HeldKey {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Holding {
     session: Option<String>,
-    /// Why the key may not exist or be outdated.
+    is_current: bool,
+    /// Why the key may not exist or be outdated, if that has lasted or needs an operator.
     pub error: Option<AcmeError>,
 }
 
 impl Holding {
     /// The session, as long as the cluster accepts it.
     pub fn session(&self) -> Option<&str> {
-        self.session.as_deref().filter(|_| self.error.is_none())
+        self.session.as_deref().filter(|_| self.is_current)
     }
 }
 
@@ -89,7 +92,7 @@ struct Holder {
 
 impl Holder {
     async fn run(self, mut values: watch::Receiver<Option<Vec<u8>>>) {
-        let (mut session, mut written) = (None, None);
+        let (mut session, mut written, mut failures) = (None, None, 0);
         loop {
             let value = values.borrow_and_update().clone();
             let Some(value) = value else {
@@ -104,9 +107,14 @@ impl Holder {
             };
             let is_written = session.is_some() && written.as_ref() == Some(&value);
             let error = self.hold(&mut session, &value, is_written).await.err();
-            written = error.is_none().then_some(value);
-            let pause = if error.is_some() { RETRY_PAUSE } else { RENEWAL_PAUSE };
-            self.publish(Holding { session: session.clone(), error });
+            let is_current = error.is_none();
+            written = is_current.then_some(value);
+            failures = if is_current { 0 } else { failures + 1 };
+            let error = error.filter(|error| {
+                failures > QUIET_FAILURES_MAX || matches!(error, AcmeError::Denied(_))
+            });
+            self.publish(Holding { session: session.clone(), is_current, error });
+            let pause = if is_current { RENEWAL_PAUSE } else { RETRY_PAUSE };
             tokio::select! {
                 () = sleep(pause) => {}
                 Ok(()) = values.changed() => {}
