@@ -114,8 +114,8 @@ impl Edge {
         away_time
     }
 
-    /// The token is refused: the routes from tags stay, but have no instances until their service is
-    /// set again.
+    /// The token is refused: the routes from tags stay, but have no instances until their service
+    /// is set again.
     pub fn hide_services(&self) {
         let mut state = lock(&self.state);
         for service in state.backends.declaring_services() {
@@ -160,7 +160,7 @@ impl Edge {
     /// Each service with its instances. `listen` is the address under which they are reported.
     pub fn status(&self, listen: SocketAddr) -> Vec<BalancedService> {
         let slots = lock(&self.state).backends.slots();
-        status::of(&slots, listen, &self.shared.routing.load().config.balancer.datacenter)
+        status::of(&slots, listen, &self.shared.routing.load().config.balancer)
     }
 
     pub fn instances(&self, key: &BackendKey) -> Vec<BalancedInstance> {

@@ -25,6 +25,7 @@ use tribune_routes::table::Table;
 
 use self::families::Families;
 pub use self::feed::{Feed, Source};
+use self::rows::Declaring;
 pub(crate) use self::rows::Rows;
 use crate::config::Config;
 use crate::edge::State;
@@ -243,14 +244,19 @@ impl Backends {
             known.entry(way(slot, &backend)).or_default().extend(targets);
         }
         let declared = self.declared.get(service);
+        let declarations =
+            declared.map(|rows| rows.declarations(service, table)).unwrap_or_default();
+        let by_backend = declared.map(|rows| rows.by_backend(&declarations)).unwrap_or_default();
         for slot in self.slots_of(service) {
             let rows = match self.source_of(slot) {
                 Some(source) => self.followed.get(&source).and_then(|feed| feed.rows.as_ref()),
                 None => declared,
             };
             let Some((backend, rows)) = slot.backend.load_full().zip(rows) else { continue };
-            let declared = declared.filter(|_| slot.is_declared());
-            let mut selection = rows.follow(&backend.selection(), &slot.key, declared, table);
+            let instances = by_backend.get(&slot.key).map_or(&[][..], Vec::as_slice);
+            let among = declared.filter(|_| slot.is_declared());
+            let declaring = among.map(|among| Declaring { instances, among });
+            let mut selection = rows.follow(&backend.selection(), &slot.key, declaring);
             selection.share(known.entry(way(slot, &backend)).or_default());
             backend.replace(selection);
         }

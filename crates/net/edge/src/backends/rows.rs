@@ -1,7 +1,7 @@
 //! The last answer of the catalog for a service, and the part of it that one backend gets.
 
 use std::borrow::Cow;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use tribune_api::health::CheckServiceNode;
 use tribune_balancer::Selection;
@@ -18,6 +18,13 @@ pub(crate) struct Rows {
     pub left: BTreeSet<String>,
     /// True if the token may not read them.
     is_hidden: bool,
+}
+
+/// The instances whose tags declare one backend.
+pub(super) struct Declaring<'a> {
+    pub instances: &'a [&'a CheckServiceNode],
+    /// All rows of their service.
+    pub among: &'a Rows,
 }
 
 impl Rows {
@@ -40,23 +47,44 @@ impl Rows {
         all.map(|(row, tags)| Registration { tags, index: row.service.modify_index }).collect()
     }
 
-    /// The selection of a backend after these rows. `declared` has the instances of its service if
-    /// their tags decide which belong to it; otherwise the catalog has selected them.
-    pub fn follow(
+    /// The backends that the tags of each row declare.
+    pub fn declarations<'a>(
+        &self,
+        service: &str,
+        table: &'a Table,
+    ) -> Vec<Cow<'a, BTreeSet<BackendKey>>> {
+        self.tags.iter().map(|tags| table.declared_backends(service, tags)).collect()
+    }
+
+    /// The rows of each backend in their [declarations](Rows::declarations).
+    pub fn by_backend<'a>(
+        &'a self,
+        declarations: &'a [Cow<'_, BTreeSet<BackendKey>>],
+    ) -> BTreeMap<&'a BackendKey, Vec<&'a CheckServiceNode>> {
+        let mut all = BTreeMap::<_, Vec<_>>::new();
+        for (row, keys) in self.rows.iter().zip(declarations) {
+            keys.iter().for_each(|key| all.entry(key).or_default().push(row));
+        }
+        all
+    }
+
+    /// The selection of a backend after these rows. Without `declaring`, the catalog has selected
+    /// them.
+    pub(super) fn follow(
         &self,
         earlier: &Selection,
         key: &BackendKey,
-        declared: Option<&Rows>,
-        table: &Table,
+        declaring: Option<Declaring<'_>>,
     ) -> Selection {
-        let mut rows = match declared.map(|declared| declared.declaring(key, table)) {
+        let (instances, declared) = declaring.map(|found| (found.instances, found.among)).unzip();
+        let mut rows = match instances {
             None => Cow::Borrowed(&*self.rows),
             Some(instances) if key.is_mesh => {
                 let is_used = |row: &&CheckServiceNode| instances.iter().any(|of| serves(row, of));
                 self.rows.iter().filter(is_used).cloned().collect()
             }
             Some(instances) if instances.len() == self.rows.len() => Cow::Borrowed(&*self.rows),
-            Some(instances) => instances.into_iter().cloned().collect(),
+            Some(instances) => instances.iter().copied().cloned().collect(),
         };
         if let Some(port) = key.port.filter(|_| !key.is_mesh) {
             rows.to_mut().iter_mut().for_each(|row| row.service.port = port.into());
@@ -65,11 +93,6 @@ impl Rows {
         let mut selection = earlier.follow(&rows, &left.cloned().collect(), now());
         selection.is_hidden = self.is_hidden || declared.is_some_and(|declared| declared.is_hidden);
         selection
-    }
-
-    fn declaring(&self, key: &BackendKey, table: &Table) -> Vec<&CheckServiceNode> {
-        let all = self.rows.iter().zip(&self.tags);
-        all.filter(|(_, tags)| table.selects(key, tags)).map(|(row, _)| row).collect()
     }
 }
 
@@ -80,4 +103,34 @@ fn serves(member: &CheckServiceNode, instance: &CheckServiceNode) -> bool {
         false => &member.service.proxy.destination_service_id,
     };
     member.node.node == instance.node.node && (id.is_empty() || *id == instance.service.id)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_route_into_the_mesh_gets_the_proxies_of_the_instances_that_declare_it() {
+        let row = |node: &str, id: &str, destination: Option<&str>| {
+            let mut row = CheckServiceNode::default();
+            (row.node.node, row.service.id) = (node.to_owned(), id.to_owned());
+            row.service.kind = destination.map_or("", |_| "connect-proxy").to_owned();
+            row.service.proxy.destination_service_id = destination.unwrap_or_default().to_owned();
+            row
+        };
+        let members = vec![
+            row("a", "own", Some("web-1")),
+            row("a", "other", Some("web-2")),
+            row("a", "unnamed", Some("")),
+            row("b", "elsewhere", Some("web-1")),
+            row("c", "native", None),
+        ];
+        let instances = [&row("a", "web-1", None), &row("c", "native", None)];
+        let declaring = Declaring { instances: &instances, among: &Rows::default() };
+        let key = BackendKey { is_mesh: true, ..BackendKey::of("web") };
+        let members = Rows::new(members, &BTreeSet::new());
+        let selection = members.follow(&Selection::default(), &key, Some(declaring));
+        let ids = Vec::from_iter(selection.targets().map(|target| &target.instance.id));
+        assert_eq!(ids, ["a/own", "a/unnamed", "c/native"]);
+    }
 }

@@ -5,6 +5,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use tribune_api::balancing::{BalancedInstance, BalancedService};
+use tribune_balancer::LoadBalancer;
 use tribune_balancer::route::BY_HOST;
 use tribune_routes::model::Subset;
 
@@ -23,8 +24,9 @@ struct Report {
 pub(crate) fn of(
     slots: &[Arc<Slot>],
     listen: SocketAddr,
-    datacenter: &str,
+    balancer: &LoadBalancer,
 ) -> Vec<BalancedService> {
+    let datacenter = &balancer.datacenter;
     let mut reports = BTreeMap::<String, Report>::new();
     for slot in slots {
         let Some(backend) = slot.backend.load_full() else { continue };
@@ -40,6 +42,7 @@ pub(crate) fn of(
         for BalancedService { service, instances, .. } in services {
             let report = reports.entry(service).or_default();
             report.filters.insert(match &key.subset {
+                _ if key.service == BY_HOST => balancer.filter.clone(),
                 Subset::Selected { filter, .. } => filter.clone(),
                 Subset::All | Subset::Declared(_) => String::new(),
             });

@@ -74,7 +74,7 @@ impl ForwardAuth {
         client: IpAddr,
         dispatch: Dispatch<'_>,
     ) -> Result<(), Refusal> {
-        let server = self.server.backend()?;
+        let server = self.server.backend().map_err(|refusal| self.unavailable(refusal.text()))?;
         let call = dispatch.call(&server, self.question(head, client), RESPONSE_BYTES_MAX);
         let response = match timeout(RESPONSE_TIME_MAX, call).await {
             Ok(Ok(response)) => response,

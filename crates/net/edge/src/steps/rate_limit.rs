@@ -1,7 +1,8 @@
 //! Rate limits. A token bucket is one number: the time at which it is full again.
 //!
-//! All limits of a front door share one table of a fixed size, which needs no cleaning. A new bucket
-//! replaces the fullest one near it, so a flood of new clients does not reset those that are limited.
+//! All limits of a front door share one table of a fixed size, which needs no cleaning. A new
+//! bucket replaces the fullest one near it, so a flood of new clients does not reset those that are
+//! limited.
 //! Source: the generic cell rate algorithm of ITU-T I.371, annex A.
 
 use std::net::IpAddr;

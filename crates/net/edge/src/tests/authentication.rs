@@ -16,7 +16,8 @@ fn login(credentials: &str) -> String {
 #[tokio::test]
 async fn only_a_user_with_the_right_password_reaches_the_instance() {
     let auth = json!({
-        "users": [ANN, BOB], "realm": "the \"shop\"", "remove_header": true, "user_header": "X-User",
+        "users": [ANN, BOB], "realm": "the \"shop\"", "remove_header": true,
+        "user_header": "X-User",
     });
     let (front, web) = Front::with_route(json!({ "basic_auth": auth })).await;
     let twice = format!("{}\n{}", login("ann:secret"), login("root:"));
@@ -42,7 +43,8 @@ async fn only_a_user_with_the_right_password_reaches_the_instance() {
 async fn a_user_who_is_removed_from_the_file_is_not_remembered() {
     let directory = tempfile::tempdir().unwrap();
     let path = directory.path().join("users");
-    let block = json!({ "routes": [{ "basic_auth": { "users_file": path }, "respond": { "status": 200 } }] });
+    let route = json!({ "basic_auth": { "users_file": path }, "respond": { "status": 200 } });
+    let block = json!({ "routes": [route] });
     assert!(load(block.clone()).err().unwrap().to_string().contains("cannot read"));
     std::fs::write(&path, BOB).unwrap();
     let front = Front::start(block.clone());
@@ -128,7 +130,8 @@ async fn a_pattern_of_response_headers_also_removes_those_of_the_client() {
 #[tokio::test]
 async fn an_authentication_server_behind_its_own_route_is_not_asked_without_end() {
     let front = Front::start(json!({ "service": "web" }));
-    let auth = json!({ "url": format!("http://{}/", front.proxy.address()), "request_headers": ["Cookie"] });
+    let url = format!("http://{}/", front.proxy.address());
+    let auth = json!({ "url": url, "request_headers": ["Cookie"] });
     let block = json!({ "routes": [{ "forward_auth": auth, "respond": { "status": 200 } }] });
     front.edge.change(load(block).unwrap());
     assert_eq!(front.get("a/", "").await.status, 503);

@@ -124,8 +124,7 @@ async fn routes_stay_while_the_agent_of_their_last_instance_is_away() {
 
 #[tokio::test]
 async fn connections_and_ejections_survive_changes_of_tags_and_settings() {
-    let block = json!({ "routes_from_tags": true, "instance_idle_timeout": "1h" });
-    let front = Front::start(block);
+    let front = Front::start(json!({ "routes_from_tags": true }));
     let (good, mut dead) = (Echo::start("good").await, Echo::start("dead").await);
     dead.stop().await;
     let register = |tag| front.register("web", &[dead.row("web", &[tag]), good.row("web", &[tag])]);
@@ -142,6 +141,21 @@ async fn connections_and_ejections_survive_changes_of_tags_and_settings() {
     front.edge.change(load(json!({ "routes_from_tags": true, "retries": 3 })).unwrap());
     assert!(errors() > 0);
     assert_eq!(front.get("a/new", "").await.instance(), "good");
+}
+
+#[tokio::test]
+async fn routes_share_a_connection_and_may_name_another_port() {
+    let (web, admin) = (Echo::start("web").await, Echo::start("admin").await);
+    let own = json!([{ "path": "/admin", "service": "web", "port": admin.address.port() }]);
+    let front = Front::start(json!({ "routes_from_tags": true, "routes": own }));
+    let rows = [web.row("web", &["urlprefix-/a", "urlprefix-/b strip=/b"])];
+    front.register("web", &rows);
+    front.register("api", &[web.row("api", &["urlprefix-/c"])]);
+    front.feed(&rows).await;
+    for (url, instance) in [("h/a", "web"), ("h/b", "web"), ("h/c", "web"), ("h/admin", "admin")] {
+        assert_eq!(front.get(url, "").await.instance(), instance);
+    }
+    assert_eq!(web.connections(), 1);
 }
 
 #[tokio::test]

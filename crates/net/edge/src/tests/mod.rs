@@ -140,6 +140,7 @@ fn load(mut block: Value) -> Result<Config, ConfigError> {
     let keys = block.as_object_mut().unwrap();
     keys.insert("listen".to_owned(), "127.0.0.1:0".into());
     keys.insert("drain_timeout".to_owned(), "1ms".into());
+    keys.insert("instance_idle_timeout".to_owned(), "1h".into());
     // It makes any block a front door.
     keys.entry("middlewares").or_insert(json!({ "unused": { "max_body_bytes": 1 } }));
     let split = Settings::split(&block).unwrap();

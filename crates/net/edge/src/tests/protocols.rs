@@ -30,7 +30,7 @@ async fn requests_get_via_and_a_loop_ends() {
 
 #[tokio::test]
 async fn the_host_names_the_service_for_a_star() {
-    let front = Front::start(json!({ "service": "*", "tags": ["public"] }));
+    let front = Front::start(json!({ "service": "*", "tags": ["public"], "filter": "a in b" }));
     let (open, hidden) = (Echo::start("open").await, Echo::start("hidden").await);
     let catalog = [open.row("web", &["public"]), hidden.row("web", &[])];
     let follow = async {
@@ -42,7 +42,8 @@ async fn the_host_names_the_service_for_a_star() {
     assert_eq!(names, ["open"]);
     assert_eq!(front.get("example.org/", "").await.status, 404);
     let status = front.edge.status(front.proxy.address());
-    assert_eq!(Vec::from_iter(status.iter().map(|service| &service.service)), ["web"]);
+    let services = status.iter().map(|service| (&*service.service, &*service.filter));
+    assert_eq!(Vec::from_iter(services), [("web", "a in b")]);
 }
 
 #[tokio::test]

@@ -18,7 +18,8 @@ async fn the_redirect_to_https_comes_after_challenges_and_before_routes() {
         }
     }
     let front = Front::start(json!({
-        "listen_https": "127.0.0.1:8443", "acme": { "accept_terms": true, "directory": "https://127.0.0.1:1/" },
+        "listen_https": "127.0.0.1:8443",
+        "acme": { "accept_terms": true, "directory": "https://127.0.0.1:1/" },
         "redirect_to_https": true, "trusted_proxies": ["127.0.0.1"],
         "routes": [{ "respond": { "body": "hello" } }],
     }));

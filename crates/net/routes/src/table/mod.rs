@@ -187,10 +187,19 @@ impl Table {
                 .iter()
                 .all(|tag| instance_tags.iter().any(|present| present.eq_ignore_ascii_case(tag))),
             Subset::Declared(_) => {
-                let known = self.services.get(&key.service).map(Arc::as_ref);
-                service::declares(known, key, instance_tags, &self.settings)
+                self.declared_backends(&key.service, instance_tags).contains(key)
             }
         }
+    }
+
+    /// All backends that the tags of one instance declare.
+    pub fn declared_backends(
+        &self,
+        service: &str,
+        tags: &[String],
+    ) -> Cow<'_, BTreeSet<BackendKey>> {
+        let known = self.services.get(service).map(Arc::as_ref);
+        service::declared_backends((service, known), tags, &self.settings)
     }
 
     pub fn backends(&self) -> impl Iterator<Item = &BackendKey> {

@@ -1,5 +1,6 @@
 //! What the instances of one service declare. Each set of tags is read once.
 
+use std::borrow::Cow;
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -98,15 +99,14 @@ impl Version {
     }
 }
 
-/// True if these tags declare the backend. The table need not know them yet.
-pub(super) fn declares(
-    known: Option<&Service>,
-    key: &BackendKey,
+/// The backends that an instance with these tags belongs to.
+pub(super) fn declared_backends<'a>(
+    (name, known): (&str, Option<&'a Service>),
     tags: &[String],
     settings: &Settings,
-) -> bool {
+) -> Cow<'a, BTreeSet<BackendKey>> {
     match known.and_then(|service| service.by_tags.get(tags)) {
-        Some(set) => set.version.backends.contains(key),
-        None => Version::read(&key.service, tags, settings).backends.contains(key),
+        Some(set) => Cow::Borrowed(&set.version.backends),
+        None => Cow::Owned(Version::read(name, tags, settings).backends),
     }
 }

@@ -25,7 +25,7 @@ use crate::proxy::services::random;
 use crate::proxy::upload::RequestBody;
 use crate::route::BY_HOST;
 
-/// Decides on the requests of one connection, in place of [`Session::route`](super::Session::route).
+/// Decides on the requests of one connection, in place of its session's `route`.
 pub trait Director {
     /// `origin` is the address of the client, or the one that a trusted proxy names.
     fn direct<'a>(

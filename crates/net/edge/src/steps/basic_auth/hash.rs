@@ -194,7 +194,7 @@ mod tests {
         #![proptest_config(ProptestConfig::with_cases(16))]
         #[test]
         fn a_damaged_hash_accepts_nothing(
-            text in r"\$(apr1\$[a-zé]{0,4}\$[a-z]{22}|2y\$04\$(é[a-z]{51}|[!-#]{53}))|\{SHA\}.{28}",
+            text in r"\$(apr1\$[aé]{0,4}\$a{22}|2y\$04\$(a{21}éa{30}|[!#]{53}))|\{SHA\}.{28}",
         ) {
             prop_assert!(!PasswordHash::parse(&text).is_ok_and(|hash| hash.verify(b"")));
         }

@@ -1,7 +1,7 @@
 //! Asks for a user name and a password.
 //!
-//! Slow hashes run on other threads, a few at a time, and the routes take turns. A password that was
-//! accepted is not hashed again, so logged-in users never wait behind somebody who guesses.
+//! Slow hashes run on other threads, a few at a time, and the routes take turns. A password that
+//! was accepted is not hashed again, so logged-in users never wait behind somebody who guesses.
 //! Source: RFC 7617.
 
 mod hash;
