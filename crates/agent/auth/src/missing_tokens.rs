@@ -22,7 +22,7 @@ pub(super) async fn all(
 ) -> Vec<String> {
     let has_files =
         config.declared.expose().services.iter().any(|service| service.definition.token.is_empty());
-    let discovers = !config.network.dns.is_empty() || !config.load_balancers.is_empty();
+    let discovers = !config.network.dns.is_empty() || !config.balancers().is_empty();
     let mut missing = Vec::new();
     for (kind, token, is_needed) in [
         ("agent", &tokens.agent, true),

@@ -50,10 +50,12 @@ pub fn build(settings: &Settings, host: Host, findings: &mut Findings) -> Runtim
         }),
         watches: Secret::new(settings.get("watches")),
         bootstrap_entries: Secret::new(settings.get("config_entries.bootstrap")),
-        load_balancers: rules::load_balancers(settings, findings),
+        load_balancers: Vec::new(),
+        front_doors: Vec::new(),
         syncs: rules::sync::read(settings, findings),
         settings: settings.clone(),
     };
+    (config.load_balancers, config.front_doors) = rules::load_balancers::read(settings, findings);
     rules::complete(&mut config, settings, host, findings);
     rules::adjusted::warn(&config, findings);
     config

@@ -45,6 +45,7 @@ pub fn setting(settings: &Settings, key: &str) -> Option<Json> {
         KeyType::Object if value.is_object() => without_secrets(value),
         KeyType::Map | KeyType::Object => Map::new().into(),
         KeyType::Objects if key.ends_with("_headers") => without_values(list(value)),
+        KeyType::Objects if key == "load_balancer" => without_logins(without_secrets(list(value))),
         KeyType::Objects | KeyType::Services | KeyType::Checks => without_secrets(list(value)),
     })
 }
@@ -64,6 +65,23 @@ pub fn without_secrets(value: Json) -> Json {
             Json::Object(members.into_iter().map(hide).collect())
         }
         Json::Array(items) => items.into_iter().map(without_secrets).collect(),
+        plain => plain,
+    }
+}
+
+/// Hides the user and the password of each URL.
+fn without_logins(value: Json) -> Json {
+    match value {
+        Json::Object(members) => {
+            members.into_iter().map(|(name, member)| (name, without_logins(member))).collect()
+        }
+        Json::Array(items) => items.into_iter().map(without_logins).collect(),
+        Json::String(text) => {
+            let hidden = text.split_once("://").and_then(|(scheme, rest)| {
+                Some(format!("{scheme}://{HIDDEN}@{}", rest.rsplit_once('@')?.1))
+            });
+            hidden.unwrap_or(text).into()
+        }
         plain => plain,
     }
 }
@@ -99,7 +117,8 @@ fn number(value: Option<f64>) -> Json {
 const HIDDEN: &str = "hidden";
 
 /// Parts of the names of secrets, without underscores.
-const SECRETS: &[&str] = &["token", "password", "secret", "privatekey", "header", "credential"];
+const SECRETS: &[&str] =
+    &["token", "password", "secret", "privatekey", "header", "credential", "basicauth"];
 
 #[cfg(test)]
 mod tests {

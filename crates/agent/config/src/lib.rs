@@ -105,6 +105,19 @@ pub fn services(
     Ok(services.filter_map(|mut service| service.get_mut("definition").map(Json::take)).collect())
 }
 
+/// The `load_balancer` blocks of files, for `tribune lb`. The files may be those of an agent.
+///
+/// # Errors
+/// If a file cannot be read, or has unknown keys or values of a wrong type.
+pub fn load_balancer_blocks(
+    args: &AgentArgs,
+    environment: &dyn Environment,
+) -> Result<Vec<Json>, ConfigErrors> {
+    let mut findings = Findings::default();
+    let settings = sources::read(args, environment, &mut findings);
+    findings.finish().map(|_| settings.get("load_balancer"))
+}
+
 /// The result of a reload.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Reloaded {

@@ -14,6 +14,7 @@ use tribune_state::Secret;
 pub use super::network::{Host, ListenAddress, NetworkConfig, PortClaim, UnixSockets};
 pub use super::rules::adjusted::{KEEPALIVE_TIME_MIN, UDP_ANSWERS_MAX};
 pub use super::rules::audit::{AuditConfig, AuditSink};
+pub use super::rules::load_balancers::{BalancerConfig, BalancerError, FrontDoorConfig};
 use super::settings::Settings;
 pub use super::table::values::LogLevel;
 pub use super::table::{
@@ -57,10 +58,20 @@ pub struct RuntimeConfig {
     pub declared: Secret<Declarations>,
     pub watches: Secret<Vec<Json>>,
     pub bootstrap_entries: Secret<Vec<Json>>,
+    /// The plain ones, which have no table of routes.
     pub load_balancers: Vec<LoadBalancer>,
+    pub front_doors: Vec<FrontDoorConfig>,
     pub syncs: Vec<SyncSettings>,
     /// The settings that all this follows from, to show them.
     pub settings: Settings,
+}
+
+impl RuntimeConfig {
+    /// All load balancers, the plain ones first.
+    pub fn balancers(&self) -> Vec<BalancerConfig> {
+        let plain = self.load_balancers.iter().cloned().map(BalancerConfig::Plain);
+        plain.chain(self.front_doors.iter().cloned().map(BalancerConfig::FrontDoor)).collect()
+    }
 }
 
 /// How long the certificates of the built-in CA are valid.

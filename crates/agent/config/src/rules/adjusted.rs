@@ -27,9 +27,4 @@ pub(crate) fn warn(config: &RuntimeConfig, findings: &mut Findings) {
             ));
         }
     }
-    for (position, balancer) in config.load_balancers.iter().enumerate() {
-        if let Some(why) = balancer.limits.warning() {
-            findings.warn(format!("load_balancer[{position}]: {why}"));
-        }
-    }
 }

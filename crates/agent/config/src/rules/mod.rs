@@ -12,10 +12,10 @@ mod consul_agents;
 pub mod feature_gates;
 pub(crate) mod hardened;
 mod kv_replication;
+pub(crate) mod load_balancers;
 pub(crate) mod sync;
 pub mod telemetry;
 
-use std::collections::BTreeSet;
 use std::net::{Ipv4Addr, SocketAddr};
 
 use serde_json::Value as Json;
@@ -25,7 +25,6 @@ use tribune_api::json::decode_base64;
 use tribune_api::{duration, metadata};
 use tribune_balancer::LoadBalancer;
 use tribune_state::acl::SECRET_BYTES_MAX;
-use tribune_state::filter::{Filter, FilterError, INSTANCE};
 use tribune_watch::Watching;
 
 use super::error::Findings;
@@ -367,51 +366,6 @@ fn entrance(config: &RuntimeConfig, settings: &Settings) -> Option<LoadBalancer>
     let http = config.network.http.iter().find_map(ListenAddress::tcp);
     let address = http.map_or(Ipv4Addr::LOCALHOST.into(), |http| http.ip());
     Some(LoadBalancer::entrance(SocketAddr::new(address, port)))
-}
-
-/// Reads the load balancers. A server runs none by accident.
-pub fn load_balancers(settings: &Settings, findings: &mut Findings) -> Vec<LoadBalancer> {
-    let is_server = settings.get("server") && !settings.is_dev();
-    let blocks: Vec<Json> = settings.get("load_balancer");
-    let mut addresses = BTreeSet::new();
-    let parsed = blocks.iter().enumerate().filter_map(|(at, block)| {
-        let parsed = LoadBalancer::parse(block);
-        if parsed.as_ref().is_ok_and(|settings| is_server && !settings.allow_on_server) {
-            findings.rule(format!(
-                "load_balancer[{at}]: a server should not balance requests, since they take time \
-                 and memory from the cluster. Use a client agent, or set allow_on_server = true"
-            ));
-        }
-        if let Some(Err(error)) = parsed.as_ref().ok().map(check_filter) {
-            findings.rule(format!("load_balancer[{at}]: {error}"));
-        }
-        if let Ok(address) = parsed.as_ref().map_err(Clone::clone).and_then(LoadBalancer::check)
-            && !addresses.insert(address)
-        {
-            findings.rule(format!(
-                "load_balancer[{at}]: another load balancer already listens on {address}"
-            ));
-        }
-        parsed.map_err(|error| findings.rule(format!("load_balancer[{at}]: {error}"))).ok()
-    });
-    parsed.collect()
-}
-
-/// The filter of a load balancer has a mistake.
-#[derive(Debug, thiserror::Error)]
-#[error("filter: {0}")]
-pub struct InvalidFilter(FilterError);
-
-/// Checks the filter of a load balancer.
-///
-/// # Errors
-/// The mistake in it.
-pub fn check_filter(settings: &LoadBalancer) -> Result<(), InvalidFilter> {
-    if settings.filter.is_empty() {
-        return Ok(());
-    }
-    let filter = Filter::new(&settings.filter, &INSTANCE);
-    filter.map(drop).map_err(InvalidFilter)
 }
 
 fn watches(watches: &[Json], findings: &mut Findings) {

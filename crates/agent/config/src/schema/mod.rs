@@ -9,6 +9,7 @@ use serde_json::{Value as Json, json};
 
 use super::definitions;
 use super::error::{ConfigError, Findings, TEXT_CHARS_MAX, error_list, shortened};
+use super::rules::load_balancers;
 use super::settings::Settings;
 use super::table::{self, KeyType, Row};
 use super::value::{Data, Member, Position, Value};
@@ -116,6 +117,8 @@ impl Reader<'_> {
                 .map(|(_, object)| {
                     if path.starts_with("config_entries") {
                         object.to_json_with_blocks()
+                    } else if path == "load_balancer" {
+                        load_balancers::to_json(object)
                     } else {
                         object.to_json()
                     }

@@ -1,6 +1,7 @@
 //! Whole configurations: the order of sources, valid ones, and every error.
 
 mod guards;
+mod load_balancers;
 mod used;
 
 use std::path::Path;

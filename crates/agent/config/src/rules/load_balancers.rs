@@ -1,0 +1,136 @@
+//! Reads `load_balancer` blocks, for an agent and for `tribune lb`.
+//! Invariant: a block without a setting of a front door yields a plain balancer.
+
+use std::collections::BTreeSet;
+use std::net::SocketAddr;
+use std::sync::Arc;
+
+use serde_json::Value as Json;
+use tribune_balancer::LoadBalancer;
+use tribune_routes::model::{Action, Subset};
+use tribune_routes::settings::{self as front_door, SplitBlock};
+use tribune_state::filter::{Filter, FilterError, INSTANCE};
+
+use crate::error::Findings;
+use crate::settings::Settings;
+use crate::value::Value;
+
+/// One `load_balancer` block.
+#[derive(Clone, Debug, PartialEq)]
+pub enum BalancerConfig {
+    Plain(LoadBalancer),
+    FrontDoor(FrontDoorConfig),
+}
+
+/// A load balancer that has a table of routes.
+#[derive(Clone, Debug, PartialEq)]
+pub struct FrontDoorConfig {
+    pub settings: Arc<front_door::Settings>,
+    /// The policies, timeouts and limits, which all its listeners and backends share.
+    pub balancer: LoadBalancer,
+}
+
+/// Why a block cannot be used.
+#[derive(Debug, thiserror::Error)]
+pub enum BalancerError {
+    #[error(transparent)]
+    Balancer(#[from] tribune_balancer::SettingsError),
+    #[error(transparent)]
+    FrontDoor(#[from] front_door::SettingsError),
+    #[error("filter: {0}")]
+    Filter(FilterError),
+}
+
+impl BalancerConfig {
+    /// # Errors
+    /// The first setting that cannot be used.
+    pub fn parse(block: &Json) -> Result<BalancerConfig, BalancerError> {
+        let SplitBlock { front_door, rest } = front_door::Settings::split(block)?;
+        let balancer = LoadBalancer::parse(&rest)?;
+        check_filter(&balancer.filter)?;
+        let Some(settings) = front_door else { return Ok(BalancerConfig::Plain(balancer)) };
+        for route in &settings.routes {
+            let by_host = match &route.action {
+                Action::ForwardByHost(backend) => Some(backend),
+                _ => None,
+            };
+            for backend in route.action.backends().chain(by_host) {
+                if let Subset::Selected { filter, .. } = &backend.subset {
+                    check_filter(filter)?;
+                }
+            }
+        }
+        Ok(BalancerConfig::FrontDoor(FrontDoorConfig { settings: Arc::new(settings), balancer }))
+    }
+
+    pub fn balancer(&self) -> &LoadBalancer {
+        match self {
+            BalancerConfig::Plain(balancer) => balancer,
+            BalancerConfig::FrontDoor(front_door) => &front_door.balancer,
+        }
+    }
+
+    /// The addresses that it listens on.
+    pub fn addresses(&self) -> Vec<SocketAddr> {
+        match self {
+            BalancerConfig::Plain(balancer) => balancer.check().into_iter().collect(),
+            BalancerConfig::FrontDoor(front_door) => {
+                front_door.settings.listeners.iter().map(|listener| listener.address).collect()
+            }
+        }
+    }
+}
+
+/// A block as JSON. Inner blocks of a front door may repeat; elsewhere the last value counts.
+pub(crate) fn to_json(block: &Value) -> Json {
+    let forms = [block.to_json(), block.to_json_with_blocks()];
+    let is_front_door = forms.iter().any(front_door::Settings::is_used_by);
+    let [plain, with_blocks] = forms;
+    if is_front_door { with_blocks } else { plain }
+}
+
+/// Reads the blocks of an agent. A server runs no load balancer by accident.
+pub(crate) fn read(
+    settings: &Settings,
+    findings: &mut Findings,
+) -> (Vec<LoadBalancer>, Vec<FrontDoorConfig>) {
+    let is_server = settings.get("server") && !settings.is_dev();
+    let (mut plain, mut front_doors, mut addresses) = (Vec::new(), Vec::new(), BTreeSet::new());
+    for (at, block) in settings.get::<Vec<Json>>("load_balancer").iter().enumerate() {
+        let config = match BalancerConfig::parse(block) {
+            Ok(config) => config,
+            Err(error) => {
+                findings.rule(format!("load_balancer[{at}]: {error}"));
+                continue;
+            }
+        };
+        if is_server && !config.balancer().allow_on_server {
+            findings.rule(format!(
+                "load_balancer[{at}]: a server should not balance requests, since they take time \
+                 and memory from the cluster. Use a client agent, or set allow_on_server = true"
+            ));
+        }
+        for address in BTreeSet::from_iter(config.addresses()) {
+            if !addresses.insert(address) {
+                findings.rule(format!(
+                    "load_balancer[{at}]: another load balancer already listens on {address}"
+                ));
+            }
+        }
+        if let Some(why) = config.balancer().limits.warning() {
+            findings.warn(format!("load_balancer[{at}]: {why}"));
+        }
+        match config {
+            BalancerConfig::Plain(balancer) => plain.push(balancer),
+            BalancerConfig::FrontDoor(front_door) => front_doors.push(front_door),
+        }
+    }
+    (plain, front_doors)
+}
+
+fn check_filter(filter: &str) -> Result<(), BalancerError> {
+    if filter.is_empty() {
+        return Ok(());
+    }
+    Filter::new(filter, &INSTANCE).map(drop).map_err(BalancerError::Filter)
+}
