@@ -105,6 +105,11 @@ impl ConfigFiles {
         let of_balancers = balancers.flat_map(|balancer| {
             [&balancer.cert_file, &balancer.key_file, &balancer.instance_ca_file]
         });
+        // A front door follows its own certificates without a reload.
+        let of_front_doors = config.front_doors.iter().flat_map(|door| {
+            door.settings.tls.client_ca_file.iter().chain([&door.balancer.instance_ca_file])
+        });
+        let of_balancers = of_balancers.chain(of_front_doors);
         let of_balancers = of_balancers.filter(|file| !file.is_empty()).map(PathBuf::from);
         let certificates = of_agent.flatten().cloned();
         ConfigFiles {

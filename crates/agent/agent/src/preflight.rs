@@ -9,7 +9,7 @@ use std::path::Path;
 
 use tribune_base::Failure;
 use tribune_config::RuntimeConfig;
-use tribune_config::runtime::{ListenAddress, PortClaim};
+use tribune_config::runtime::{BalancerConfig, ListenAddress, PortClaim};
 use tribune_gossip::{Tags, check_names};
 use tribune_membership::{pool_marks, self_registration, wan_pool};
 use tribune_server::{IDENTITY_FILE, Identity};
@@ -71,9 +71,10 @@ fn balancer_ports(config: &RuntimeConfig) -> Result<(), Failure> {
     let server = Some(network.server).filter(|_| config.role.server);
     let own = http.chain(network.dns.iter().copied()).chain(network.serf_lan).chain(server);
     let mut taken = Vec::from_iter(own.map(PortClaim::of_agent));
-    for balancer in config.load_balancers.iter().filter(|balancer| !balancer.is_optional) {
-        let address = balancer.check()?;
-        let has_both_families = load_balancers::serves_both_families(address, config);
+    let mut balancers = config.balancers();
+    balancers.retain(|config| !config.balancer().is_optional);
+    for address in balancers.iter().flat_map(BalancerConfig::addresses) {
+        let has_both_families = load_balancers::ports::serves_both_families(address, config);
         let new = PortClaim { address, has_both_families };
         if let Some(other) = taken.iter().find(|old| old.collides_with(new)) {
             let other = other.address;
@@ -104,7 +105,12 @@ fn other_certificates(config: &RuntimeConfig) -> Result<Vec<String>, Failure> {
     for balancer in &config.load_balancers {
         let files = [&balancer.cert_file, &balancer.key_file, &balancer.instance_ca_file];
         if can_read(files.into_iter().filter(|file| !file.is_empty()).map(Path::new).collect()) {
-            load_balancers::tls_configs(balancer)?;
+            load_balancers::plain::tls_configs(balancer)?;
+        }
+    }
+    for front_door in &config.front_doors {
+        if can_read(tribune_front_door::files(front_door)) {
+            tribune_front_door::check(front_door)?;
         }
     }
     Ok(warnings)

@@ -21,7 +21,7 @@ use tribune_metrics::Gauge;
 
 use crate::file_watch::FileWatch;
 use crate::listeners::Listeners;
-use crate::load_balancers::LoadBalancers;
+use crate::load_balancers::{LoadBalancers, Owner};
 use crate::local_services::ReloadableProber;
 use crate::sync::Syncs;
 use crate::watches::Watches;
@@ -87,7 +87,8 @@ impl Reloader {
         let between_agents = api.security.tls.prepare(config)?;
         let prober = ReloadableProber::prepare(config)?;
         // A load balancer of an earlier reload may be ending.
-        let load_balancers = self.load_balancers.prepare(config, ENDING_TIME_OPTIONAL).await?;
+        let load_balancers =
+            self.load_balancers.prepare(Owner::Agent(config), ENDING_TIME_OPTIONAL).await?;
         local_services::reload(config, &self.local).await?;
         if let Err(error) = api.security.access.reload(config) {
             tracing::error!(%error, "keeping the old tokens: make data_dir writable, then reload");
@@ -111,7 +112,9 @@ impl Reloader {
         api.cluster.set_limits(&cluster_limits(&config.limits));
         self.listeners.replace(tls, config);
         self.prober.replace(prober);
-        self.load_balancers.replace(config, load_balancers);
+        if let Err(error) = self.load_balancers.replace(load_balancers) {
+            tracing::error!(%error, "a load balancer does not run as configured: reload again");
+        }
         let config = Arc::new(config.clone());
         self.dns.send_replace(config.clone());
         self.handle.replace(api.with_config(config));

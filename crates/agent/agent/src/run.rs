@@ -41,7 +41,7 @@ use crate::cluster_role::Participant;
 use crate::data_dir::Data;
 use crate::file_watch::FileWatch;
 use crate::listeners::Listeners;
-use crate::load_balancers::LoadBalancers;
+use crate::load_balancers::{LoadBalancers, Owner};
 use crate::local_services::ReloadableProber;
 use crate::readiness::Starting;
 use crate::reload::{Reloader, cluster_limits};
@@ -327,9 +327,9 @@ impl Agent {
         participant.sync_after_loss(local.clone());
         let mut watches = Watches::new(handle.clone(), Arc::new(ReloadableProber::for_webhooks()));
         watches.replace(watches::of(&config)?).await;
-        let mut load_balancers = LoadBalancers::new(handle.clone());
-        let prepared = load_balancers.prepare(&config, ENDING_TIME_MAX).await?;
-        load_balancers.replace(&config, prepared);
+        let mut load_balancers = LoadBalancers::of_agent(handle.clone());
+        let prepared = load_balancers.prepare(Owner::Agent(&config), ENDING_TIME_MAX).await?;
+        load_balancers.replace(prepared)?;
         listeners.open_grpc(&handle, &mut self.tasks).await;
         Ok(Reloader {
             args,

@@ -19,6 +19,7 @@ mod disk;
 mod drill;
 mod encryption;
 mod end;
+mod front_door;
 mod full;
 mod golden;
 mod history;

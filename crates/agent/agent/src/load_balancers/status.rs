@@ -5,25 +5,36 @@ use hyper::{StatusCode, Uri};
 use tokio::net::TcpListener;
 use tribune_api::json::Layout;
 use tribune_config::runtime::TelemetryConfig;
+use tribune_front_door::report::{ROUTES_PATH, URL_PATH};
+use tribune_http_api::HttpError;
 pub use tribune_http_api::api::balancers::Observers;
 use tribune_http_api::ui;
+use tribune_http_server::params::Params;
 use tribune_http_server::reply::TYPE_HTML;
 use tribune_http_server::{Reply, pages};
 use tribune_metrics::Registry;
 use tribune_telemetry::Telemetry;
 
 /// Serves the status of the load balancers of a process without an agent: a page at `/`, JSON at
-/// `/json`, and metrics for Prometheus at `/metrics`.
+/// `/json`, metrics for Prometheus at `/metrics`, and routes at the paths that an agent has.
 pub async fn serve(listener: TcpListener, observers: Observers, config: &TelemetryConfig) {
     let registry = Registry::new();
     observers.register(&registry);
     let telemetry = Telemetry::new(registry, config, "");
     let page = move |url: &Uri| {
         let page = |kind, text: String| Reply::bytes(StatusCode::OK, kind, text.into());
+        let params = Params::parse(url.query().unwrap_or_default());
+        let refusal = |error: HttpError| Reply::text(error.status, error.text);
         match url.path() {
-            "/" => page(TYPE_HTML, ui::balancers_page(&observers.status())),
+            "/" => page(TYPE_HTML, ui::balancers_page(&observers)),
             "/json" => Reply::json(&observers.status(), Layout::Compact),
             "/metrics" => page(TYPE_METRICS, telemetry.prometheus().unwrap_or_default()),
+            ROUTES_PATH => observers
+                .routes(&params)
+                .map_or_else(refusal, |reports| Reply::json(&reports, Layout::Compact)),
+            URL_PATH => observers
+                .explain(&params)
+                .map_or_else(refusal, |reports| Reply::json(&reports, Layout::Compact)),
             _ => Reply::text(StatusCode::NOT_FOUND, NOT_FOUND),
         }
     };

@@ -79,10 +79,12 @@ pub async fn fetch(
     if !handle.api().config.role.server && !call.params.has("consistent") {
         call.params.push("cached", String::new());
     }
+    Ok(fetched(handle.answer(path, call).await))
+}
 
-    let reply = handle.answer(path, call).await;
+pub fn fetched(reply: tribune_http_server::Reply) -> Fetched {
     let index = reply.headers.get(INDEX).and_then(|value| value.to_str().ok());
     let index = index.and_then(|index| index.parse().ok()).unwrap_or(0);
     let is_filtered = reply.headers.contains_key(FILTERED);
-    Ok(Fetched { status: reply.status.as_u16(), index, is_filtered, body: reply.body })
+    Fetched { status: reply.status.as_u16(), index, is_filtered, body: reply.body }
 }

@@ -1,31 +1,97 @@
 //! What the load balancers do, for the API and the metrics.
 
-use std::sync::{Arc, PoisonError, RwLock};
+use std::sync::Arc;
 
+use arc_swap::ArcSwap;
 use tribune_api::balancing::{BalancedInstance, BalancedService};
 use tribune_balancer::proxy::Observer;
+use tribune_front_door::Observer as FrontDoorObserver;
+use tribune_front_door::report::{RoutesQuery, RoutesReport, UrlReport};
+use tribune_http_server::params::Params;
 use tribune_metrics::{ComputedGauge, Registry, count_as_f64};
+use tribune_routes::explain::{Question, QuestionError};
+
+use crate::HttpError;
 
 /// The running load balancers. A clone shows the same ones.
-#[derive(Clone, Debug, Default)]
-pub struct Observers(Arc<RwLock<Vec<Observer>>>);
+#[derive(Clone, Default)]
+pub struct Observers(Arc<ArcSwap<Running>>);
+
+#[derive(Default)]
+struct Running {
+    plain: Vec<Observer>,
+    front_doors: Vec<FrontDoorObserver>,
+}
+
+impl std::fmt::Debug for Observers {
+    fn fmt(&self, out: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        out.write_str("Observers")
+    }
+}
 
 impl Observers {
-    pub fn replace(&self, observers: Vec<Observer>) {
-        *self.0.write().unwrap_or_else(PoisonError::into_inner) = observers;
+    pub fn replace(&self, plain: Vec<Observer>, front_doors: Vec<FrontDoorObserver>) {
+        self.0.store(Arc::new(Running { plain, front_doors }));
     }
 
     /// The services of all load balancers.
     pub fn status(&self) -> Vec<BalancedService> {
-        let observers = self.0.read().unwrap_or_else(PoisonError::into_inner);
-        observers.iter().flat_map(Observer::status).collect()
+        let running = self.0.load_full();
+        let of_front_doors = running.front_doors.iter().flat_map(FrontDoorObserver::status);
+        running.plain.iter().flat_map(Observer::status).chain(of_front_doors).collect()
     }
 
     /// One row for each load balancer, without instances. It includes those that choose the service
     /// by the host of a request, which have no status before their first one.
     pub fn listeners(&self) -> Vec<BalancedService> {
-        let observers = self.0.read().unwrap_or_else(PoisonError::into_inner);
-        observers.iter().filter_map(Observer::listener).collect()
+        let running = self.0.load_full();
+        let of_front_doors = running.front_doors.iter().flat_map(FrontDoorObserver::listeners);
+        running.plain.iter().filter_map(Observer::listener).chain(of_front_doors).collect()
+    }
+
+    /// The table of each front door.
+    pub fn tables(&self, query: &RoutesQuery) -> Vec<RoutesReport> {
+        self.0.load_full().front_doors.iter().map(|front_door| front_door.routes(query)).collect()
+    }
+
+    /// The same for the parameters `search`, `offset` and `limit`.
+    ///
+    /// # Errors
+    /// 400 if a number is not valid.
+    pub fn routes(&self, params: &Params) -> Result<Vec<RoutesReport>, HttpError> {
+        let number = |name: &str| {
+            let invalid = |_| HttpError::bad(format!("{name} must be a whole number, 0 or more"));
+            params.find(name).map(|text| text.parse::<usize>().map_err(invalid)).transpose()
+        };
+        let (search, offset) = (params.get("search").to_owned(), number("offset")?.unwrap_or(0));
+        Ok(self.tables(&RoutesQuery { search, offset, limit: number("limit")? }))
+    }
+
+    /// What each front door with a listener for the request would do with it. If the URL has the
+    /// port of some, only they count.
+    ///
+    /// # Errors
+    /// 400 if the parameters describe no request, or none for these front doors.
+    pub fn explain(&self, params: &Params) -> Result<Vec<UrlReport>, HttpError> {
+        let (question, mut reports, mut refusal) =
+            (question(params)?, Vec::new(), None::<QuestionError>);
+        for front_door in &self.0.load_full().front_doors {
+            match front_door.explain(&question) {
+                Ok(report) => reports.push(report),
+                Err(error) => refusal = Some(error),
+            }
+        }
+        if let Some(error) = refusal.filter(|_| reports.is_empty()) {
+            return Err(HttpError::bad(error.to_string()));
+        }
+        let port = question.url.parse::<hyper::Uri>().ok().and_then(|url| url.port_u16());
+        let has_port = |report: &UrlReport| {
+            port.is_some_and(|port| report.listen.ends_with(&format!(":{port}")))
+        };
+        if reports.iter().any(has_port) {
+            reports.retain(has_port);
+        }
+        Ok(reports)
     }
 
     /// Adds gauges for each instance.
@@ -47,6 +113,24 @@ impl Observers {
             }
         });
     }
+}
+
+fn question(params: &Params) -> Result<Question, HttpError> {
+    let given = |name| params.find(name).filter(|text| !text.is_empty());
+    let header = |text: &str| {
+        let (name, value) = text
+            .split_once(':')
+            .ok_or_else(|| HttpError::bad("a header must have the form NAME: VALUE"))?;
+        Ok((name.trim().to_ascii_lowercase(), value.trim().to_owned()))
+    };
+    let client = given("client").map(str::parse).transpose();
+    Ok(Question {
+        url: given("url").ok_or_else(|| HttpError::bad("the parameter url is missing"))?.to_owned(),
+        method: params.get("method").to_ascii_uppercase(),
+        headers: params.all("header").map(header).collect::<Result<_, HttpError>>()?,
+        client: client.map_err(|_| HttpError::bad("client must be an IP address"))?,
+        listener: given("listener").map(str::to_owned),
+    })
 }
 
 fn values(instance: &BalancedInstance) -> [(&'static str, f64); 6] {

@@ -1,11 +1,14 @@
-//! The instances of load balancers: a part of the agent's page, and the page of `tribune lb`.
+//! The routes and instances of load balancers: a part of the agent's page, and the page of
+//! `tribune lb`.
 
 use std::fmt::Write as _;
 
 use tribune_api::balancing::{BalancedInstance, BalancedService};
+use tribune_front_door::report::{RoutesQuery, RoutesReport};
 use tribune_state::summary::First;
 
 use super::no_script_page::{and_more, shown, table};
+use crate::api::balancers::Observers;
 
 const STYLE: &str = "body{font:15px/1.5 system-ui,sans-serif;max-width:60rem;margin:2rem auto;\
 padding:0 1rem;color:#222}h1{font-size:1.4rem}h2{font-size:1.1rem;margin-top:2rem}\
@@ -14,20 +17,52 @@ border-bottom:1px solid #ddd}code{word-break:break-all}.passing{color:#17703a}\
 .warning{color:#8a5a00}.critical{color:#b3261e}.none{color:#777}";
 
 /// The status of all load balancers of this process.
-pub fn page(services: &[BalancedService]) -> String {
+pub fn page(balancers: &Observers) -> String {
     let mut html = format!(
         "<!doctype html><html lang=\"en\"><head><meta charset=\"utf-8\">\
          <title>load balancer</title><meta name=\"viewport\" content=\"width=device-width\">\
          <style>{STYLE}</style></head><body><h1>Tribune <small>load balancer</small></h1>"
     );
-    put(&mut html, services);
+    put(&mut html, balancers);
     html.push_str("</body></html>\n");
     html
 }
 
-/// Adds a table for each service. Nothing if there is no load balancer.
-pub(super) fn put(html: &mut String, services: &[BalancedService]) {
-    for BalancedService { listen, service, instances, .. } in services {
+/// Adds the routes and the services. Nothing if there is no load balancer.
+pub(super) fn put(html: &mut String, balancers: &Observers) {
+    for report in
+        balancers.tables(&RoutesQuery { limit: Some(ROUTES_MAX), ..RoutesQuery::default() })
+    {
+        routes(html, &report);
+    }
+    services(html, &balancers.status());
+}
+
+fn routes(html: &mut String, report: &RoutesReport) {
+    let addresses = Vec::from_iter(report.listeners.iter().map(|row| shown(&row.address)));
+    let mut rows = String::new();
+    for route in &report.routes {
+        let class = if route.closed { " class=\"critical\"" } else { "" };
+        let [condition, protocol, action, origin] =
+            [&route.condition, &route.protocol, &route.action, &route.origin]
+                .map(|text| shown(text));
+        let _ = write!(
+            rows,
+            "<tr><td>{condition}</td><td>{protocol}</td><td{class}>{action}</td>\
+             <td>{origin}</td></tr>"
+        );
+    }
+    let title = format!("Routes at {}", addresses.join(", "));
+    table(html, &title, &["Match", "Protocol", "Action", "Origin"], &rows);
+    and_more(html, &First { total: report.route_count, rows: vec![(); report.routes.len()] });
+    for text in report.problems.iter().chain(report.warnings.iter().map(|row| &row.text)) {
+        let _ = write!(html, "<p class=\"warning\">{}</p>", shown(text));
+    }
+    and_more(html, &First { total: report.warning_count, rows: vec![(); report.warnings.len()] });
+}
+
+fn services(html: &mut String, services: &[BalancedService]) {
+    for BalancedService { listen, service, instances, .. } in services.iter().take(SERVICES_MAX) {
         let mut rows = String::new();
         // Those without traffic come first, since the page may not have room for all.
         let (out, used): (Vec<_>, Vec<_>) =
@@ -41,6 +76,8 @@ pub(super) fn put(html: &mut String, services: &[BalancedService]) {
         let total = instances.len();
         and_more(html, &First { total, rows: vec![(); total.min(INSTANCES_MAX)] });
     }
+    let total = services.len();
+    and_more(html, &First { total, rows: vec![(); total.min(SERVICES_MAX)] });
 }
 
 fn instance(html: &mut String, balanced: &BalancedInstance) {
@@ -65,6 +102,9 @@ fn instance(html: &mut String, balanced: &BalancedInstance) {
 
 /// The instances of one service on the page.
 const INSTANCES_MAX: usize = 500;
+const SERVICES_MAX: usize = 500;
+/// Of one front door, and as many of its warnings.
+const ROUTES_MAX: usize = 500;
 
 #[cfg(test)]
 mod tests {
@@ -80,7 +120,8 @@ mod tests {
             instances: vec![instance; INSTANCES_MAX + 1],
             ..BalancedService::default()
         };
-        let html = page(&[service]);
+        let mut html = String::new();
+        services(&mut html, &[service]);
         assert!(html.contains("web is balanced at [::]:80"), "{html}");
         assert!(html.contains("no: its check &lt;web&gt; is critical"), "{html}");
         assert!(html.contains("and 1 more"), "{html}");

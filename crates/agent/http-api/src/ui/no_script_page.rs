@@ -36,7 +36,7 @@ pub(super) async fn content(api: &Api, caller: &Caller) -> Result<String, HttpEr
     nodes(&mut html, &summary.nodes);
     services(&mut html, summary.services, &summary.instances);
     if rights.allows(Resource::Agent.read(&api.config.node.name)) {
-        balancers::put(&mut html, &api.monitoring.load_balancers.status());
+        balancers::put(&mut html, &api.monitoring.load_balancers);
     }
     keys(&mut html, &summary.keys);
     Ok(html)

@@ -93,6 +93,16 @@ pub async fn load_balancers(api: Arc<Api>, call: Call) -> Result<Reply, HttpErro
     Ok(Reply::json(&rows, api.layout(&call.params)))
 }
 
+/// The table of each front door of this agent. Consul has no such route.
+pub async fn balancer_routes(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
+    Ok(Reply::json(&api.monitoring.load_balancers.routes(&call.params)?, api.layout(&call.params)))
+}
+
+/// What this agent's front doors would do with a request. Consul has no such route.
+pub async fn why_url(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
+    Ok(Reply::json(&api.monitoring.load_balancers.explain(&call.params)?, api.layout(&call.params)))
+}
+
 /// The coordinate of a node that has measured no distances.
 fn origin() -> Coordinate {
     Coordinate { vec: vec![0.0; 8], error: 1.5, adjustment: 0.0, height: 1e-5 }

@@ -1,0 +1,100 @@
+//! Opens the ports of load balancers.
+
+use std::fmt::Display;
+use std::io;
+use std::net::{SocketAddr, TcpListener, ToSocketAddrs};
+use std::time::Duration;
+
+use tribune_base::listeners::open_at_start;
+use tribune_config::RuntimeConfig;
+use tribune_config::runtime::BalancerConfig;
+use tribune_os::net::sockets;
+
+/// Opens a port. If it is in use, this tries again for `time_max`, since an earlier process may be
+/// ending.
+///
+/// # Errors
+/// If it is still in use then, or cannot be opened for another reason.
+pub async fn listen(
+    address: &(impl ToSocketAddrs + Display),
+    time_max: Duration,
+) -> io::Result<TcpListener> {
+    let bind = async || sockets::listen_at(address);
+    open_at_start(address, PURPOSE, time_max, bind).await
+}
+
+/// The same in an agent, which chooses the families of addresses.
+pub(super) async fn listen_in_agent(
+    address: SocketAddr,
+    config: &RuntimeConfig,
+    time_max: Duration,
+) -> io::Result<TcpListener> {
+    let bind = async || match serves_both_families(address, config) {
+        true => sockets::listen(address),
+        false => sockets::listen_in_one_family(address),
+    };
+    open_at_start(&address, PURPOSE, time_max, bind).await
+}
+
+/// `::` does, and `0.0.0.0` on a node that advertises IPv6, unless another balancer has the port
+/// for the other family.
+pub(crate) fn serves_both_families(address: SocketAddr, config: &RuntimeConfig) -> bool {
+    let balancers = config.balancers();
+    let mut others = balancers.iter().flat_map(BalancerConfig::addresses);
+    (address.is_ipv6() || config.network.advertise.is_ipv6())
+        && !others
+            .any(|other| other.port() == address.port() && other.is_ipv6() != address.is_ipv6())
+}
+
+/// What the log calls these ports.
+const PURPOSE: &str = "load_balancer";
+
+/// Describes why a load balancer cannot listen. `own_addresses` belong to those that run.
+pub(super) fn cannot_listen(
+    address: SocketAddr,
+    error: &io::Error,
+    mut own_addresses: impl Iterator<Item = SocketAddr>,
+) -> String {
+    let in_use = error.kind() == io::ErrorKind::AddrInUse;
+    let hint = match own_addresses.find(|bound| in_use && bound.port() == address.port()) {
+        Some(bound) => format!(
+            ". This agent's load balancer at {bound} is using the port. To change its address, \
+             restart the agent"
+        ),
+        None => String::new(),
+    };
+    format!("load_balancer: cannot listen on {address}: {error}{hint}")
+}
+
+#[cfg(test)]
+mod tests {
+    use tribune_base::listeners::ENDING_TIME_MAX;
+
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_load_balancer_waits_for_the_port_of_a_process_that_is_ending() {
+        let earlier = TcpListener::bind("127.0.0.1:0").unwrap();
+        let address = earlier.local_addr().unwrap();
+        let ends = async {
+            let never = std::future::pending::<()>();
+            assert!(tokio::time::timeout(ENDING_TIME_MAX / 2, never).await.is_err());
+            drop(earlier);
+        };
+        let (opened, ()) = tokio::join!(listen(&address, ENDING_TIME_MAX), ends);
+        assert_eq!(opened.unwrap().local_addr().unwrap(), address);
+    }
+
+    #[test]
+    fn the_error_for_an_own_port_says_what_to_do() {
+        let text = |kind: io::ErrorKind, bound: &str| {
+            let own_addresses = std::iter::once(bound.parse().unwrap());
+            cannot_listen(([127, 0, 0, 1], 8080).into(), &kind.into(), own_addresses)
+        };
+        let hint = "load balancer at 0.0.0.0:8080 is using the port. To change its address, \
+                    restart the agent";
+        assert!(text(io::ErrorKind::AddrInUse, "0.0.0.0:8080").ends_with(hint));
+        assert!(!text(io::ErrorKind::AddrInUse, "0.0.0.0:9090").contains("restart"));
+        assert!(!text(io::ErrorKind::PermissionDenied, "0.0.0.0:8080").contains("restart"));
+    }
+}

@@ -1,0 +1,171 @@
+//! Reads the instances and nodes of the whole catalog from one stream of the feed.
+//! Invariant: an update has whole writes or a whole snapshot, and a new stream resumes after the
+//! last update.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::StreamExt as _;
+use serde::de::{DeserializeOwned, IgnoredAny};
+use tokio::time::{Instant, timeout};
+use tribune_api::feed::{Change, Reset, StreamError};
+use tribune_api::health::CheckServiceNode;
+use tribune_client::raw::{EventParser, RawEvent};
+use tribune_routes::settings::Settings;
+
+use super::mirror::{ResetCause, Row, RowId, Update};
+use super::{CatalogError, Reader};
+
+/// An agent sends something every five seconds.
+const SILENCE_MAX: Duration = Duration::from_secs(20);
+/// Far more than one row needs.
+const EVENT_BYTES_MAX: usize = 64 << 20;
+/// A new cluster lists its servers within this time. If it still shows nothing, the token is why.
+const EMPTY_TIME_MAX: Duration = Duration::from_secs(2);
+
+/// Collects events until they are complete.
+struct Collector {
+    settings: Arc<Settings>,
+    update: Update,
+    /// The id of the last event, if that has completed a write or a snapshot.
+    whole_until: Option<String>,
+    has_seen_instance: bool,
+}
+
+/// Follows one stream until it fails. `position` is the id to resume after; empty for a snapshot.
+pub(super) async fn follow(reader: &Reader, position: &mut String) -> CatalogError {
+    match read(reader, position).await {
+        Ok(never) => match never {},
+        Err(error) => error,
+    }
+}
+
+async fn read(
+    reader: &Reader,
+    position: &mut String,
+) -> Result<std::convert::Infallible, CatalogError> {
+    let mut params = vec![("topic", "services".to_owned()), ("topic", "nodes".to_owned())];
+    let optional = [("from", position.clone()), ("dc", reader.datacenter.clone())];
+    params.extend(optional.into_iter().filter(|(_, value)| !value.is_empty()));
+    let opened = timeout(SILENCE_MAX, reader.api.stream("/v1/feed", params)).await;
+    let mut parts = opened.map_err(|_| CatalogError::Silent)??;
+    let (mut parser, began) = (EventParser::default(), Instant::now());
+    let mut collector = Collector::new(reader.settings.clone());
+    // A stream that resumes does not repeat the instances.
+    collector.has_seen_instance = !position.is_empty() && !reader.sees_nothing();
+    loop {
+        let part = timeout(SILENCE_MAX, parts.next()).await.map_err(|_| CatalogError::Silent)?;
+        parser.push(&part.ok_or(CatalogError::Ended)??);
+        while let Some(event) = parser.next_event() {
+            collector.add(event)?;
+            if let Some((update, id)) = collector.take() {
+                reader.send(update).await;
+                *position = id;
+            }
+        }
+        if parser.pending_bytes() > EVENT_BYTES_MAX {
+            return Err(CatalogError::EventTooLong);
+        }
+        if collector.has_seen_instance {
+            reader.report(None);
+        } else if began.elapsed() >= EMPTY_TIME_MAX {
+            reader.report(Some(CatalogError::SeesNothing));
+        }
+        // In an agent, the parts of a snapshot are ready at once.
+        tokio::task::yield_now().await;
+    }
+}
+
+impl Collector {
+    fn new(settings: Arc<Settings>) -> Collector {
+        Collector {
+            settings,
+            update: Update::default(),
+            whole_until: None,
+            has_seen_instance: false,
+        }
+    }
+
+    fn add(&mut self, event: RawEvent) -> Result<(), CatalogError> {
+        let is_whole = match event.name.as_str() {
+            "reset" => {
+                let is_of_rights = decode::<Reset>(&event)?.reason == "rights";
+                let cause = if is_of_rights { ResetCause::Rights } else { ResetCause::Other };
+                self.update = Update { reset: Some(cause), ..Update::default() };
+                self.has_seen_instance = false;
+                false
+            }
+            "instance" => {
+                let Change::<CheckServiceNode> { node, name, after, more, .. } = decode(&event)?;
+                let row = after.and_then(|row| Row::of(row, &self.settings));
+                // A snapshot need not name what it lacks.
+                if row.is_some() || self.update.reset.is_none() {
+                    self.update.rows.push((RowId { node, id: name }, row));
+                }
+                self.has_seen_instance = true;
+                !more
+            }
+            "node" => {
+                let Change::<IgnoredAny> { name, deleted, more, .. } = decode(&event)?;
+                self.update.nodes.push((name, !deleted));
+                !more
+            }
+            "ready" => true,
+            "bookmark" => self.update.is_empty(),
+            "error" => {
+                let StreamError { status, message } = decode(&event)?;
+                return Err(CatalogError::Status { status, message });
+            }
+            // A later agent may have more.
+            _ => false,
+        };
+        self.whole_until = event.id.filter(|_| is_whole);
+        Ok(())
+    }
+
+    fn take(&mut self) -> Option<(Update, String)> {
+        self.whole_until.take().map(|id| (std::mem::take(&mut self.update), id))
+    }
+}
+
+fn decode<T: DeserializeOwned>(event: &RawEvent) -> Result<T, CatalogError> {
+    Ok(serde_json::from_str(&event.data)?)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// For each event: the id to resume after and the counts of rows and nodes, if it completes one.
+    fn updates(events: &[(&str, &str, &str)]) -> Vec<Option<(String, usize, usize)>> {
+        let mut collector = Collector::new(Arc::default());
+        let add = |(name, id, data): &(&str, &str, &str)| {
+            let id = (!id.is_empty()).then(|| id.to_string());
+            collector.add(RawEvent { name: name.to_string(), id, data: data.to_string() }).unwrap();
+            collector.take().map(|(update, id)| (id, update.rows.len(), update.nodes.len()))
+        };
+        events.iter().map(add).collect()
+    }
+
+    #[test]
+    fn only_whole_snapshots_and_writes_become_updates() {
+        let instance = r#"{"Index": 1, "Node": "n", "Name": "w", "More": true,
+            "After": {"Service": {"Service": "web", "Tags": ["urlprefix-/"]}}}"#;
+        let node = r#"{"Index": 2, "Name": "n", "Deleted": true}"#;
+        let found = updates(&[
+            ("reset", "0", "{}"),
+            ("instance", "", instance),
+            ("reset", "0", "{}"),
+            ("instance", "", instance),
+            ("ready", "1-a", "{}"),
+            ("instance", "2.0-a", instance),
+            ("bookmark", "1-a", "{}"),
+            ("node", "2-a", node),
+            ("bookmark", "3-a", "{}"),
+        ]);
+        let at = |id: &str, rows, nodes| Some((id.to_owned(), rows, nodes));
+        let expected =
+            [None, None, None, None, at("1-a", 1, 0), None, None, at("2-a", 1, 1), at("3-a", 0, 0)];
+        assert_eq!(found, expected);
+    }
+}

@@ -1,0 +1,151 @@
+//! Reads the catalog from an agent that has no feed, such as Consul's. Two blocking queries notice
+//! a change, and then each service with routing tags is read again.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use futures_util::{StreamExt as _, TryStreamExt as _, stream};
+use serde::de::DeserializeOwned;
+use tokio::time::sleep;
+use tribune_api::catalog::Node;
+use tribune_api::health::CheckServiceNode;
+use tribune_client::raw::{Call, Fetched};
+use tribune_routes::tags::has_routing_tags;
+
+use super::mirror::{ResetCause, Row, RowId, Update};
+use super::{CatalogError, Reader};
+
+const READS_AT_ONCE_MAX: usize = 8;
+/// The pause after each round, which reads everything.
+const ROUND_PAUSE: Duration = Duration::from_millis(500);
+
+const SERVICES: &str = "/v1/catalog/services";
+const CHECKS: &str = "/v1/health/state/any";
+
+/// Sends a snapshot, and waits until it is outdated or the agent ends the wait.
+pub(super) async fn round(reader: &Reader) -> Result<(), CatalogError> {
+    let checks_index = fetch(reader, Call::new("GET", CHECKS, "")).await?.index;
+    let services = fetch(reader, Call::new("GET", SERVICES, "")).await?;
+    let names: BTreeMap<String, Option<Vec<String>>> = serde_json::from_slice(&services.body)?;
+    let mut reads = Vec::new();
+    for (name, tags) in &names {
+        if tags.as_deref().is_some_and(|tags| has_routing_tags(tags, &reader.settings)) {
+            let call = Call::new("GET", "/v1/health/service/", name);
+            reads.push(list::<CheckServiceNode>(reader, call));
+        }
+    }
+    let instances = stream::iter(reads).buffered(READS_AT_ONCE_MAX).try_concat().await?;
+    let row_of = |row: CheckServiceNode| {
+        let id = RowId { node: row.node.node.to_lowercase(), id: row.service.id.clone() };
+        (id, Row::of(row, &reader.settings))
+    };
+    let rows = instances.into_iter().map(row_of).collect();
+    let nodes = list::<Node>(reader, Call::new("GET", "/v1/catalog/nodes", "")).await?;
+    let nodes = Vec::from_iter(nodes.into_iter().map(|node| (node.node.to_lowercase(), true)));
+    reader.report((names.is_empty() || nodes.is_empty()).then_some(CatalogError::SeesNothing));
+    let cause = if services.is_filtered { ResetCause::Rights } else { ResetCause::Other };
+    reader.send(Update { reset: Some(cause), rows, nodes }).await;
+    sleep(ROUND_PAUSE).await;
+    let after = |path, index: u64| fetch(reader, Call::new("GET", path, "").with("index", index));
+    tokio::select! {
+        answer = after(SERVICES, services.index.max(1)) => answer.map(drop),
+        answer = after(CHECKS, checks_index.max(1)) => answer.map(drop),
+    }
+}
+
+async fn list<T: DeserializeOwned>(reader: &Reader, call: Call) -> Result<Vec<T>, CatalogError> {
+    let rows: Option<Vec<T>> = serde_json::from_slice(&fetch(reader, call).await?.body)?;
+    Ok(rows.unwrap_or_default())
+}
+
+async fn fetch(reader: &Reader, call: Call) -> Result<Fetched, CatalogError> {
+    let call =
+        if reader.datacenter.is_empty() { call } else { call.with("dc", &reader.datacenter) };
+    let answer = reader.api.fetch(call.path_and_query()).await?;
+    if answer.status == 200 {
+        return Ok(answer);
+    }
+    Err(tribune_client::Error::refusal(answer.status, &answer.body).into())
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use futures_util::future::BoxFuture;
+    use serde_json::json;
+    use tokio::sync::{mpsc, watch};
+    use tribune_client::Error;
+    use tribune_state::acl::AgentTokens;
+
+    use super::super::News;
+    use super::*;
+    use crate::agent_api::{AgentApi, Parts};
+
+    /// Has no feed. Its value is the index, which is also the port of its only tagged instance.
+    struct OldAgent(watch::Receiver<u64>);
+
+    impl AgentApi for OldAgent {
+        fn fetch(&self, target: String) -> BoxFuture<'_, Result<Fetched, Error>> {
+            Box::pin(async move {
+                let (path, query) = target.split_once('?').unwrap();
+                let after = query
+                    .strip_suffix("dc=west")
+                    .unwrap()
+                    .trim_matches(|sign: char| !sign.is_numeric());
+                let after = after.parse().unwrap_or(0);
+                let index = *self.0.clone().wait_for(|index| *index > after).await.unwrap();
+                let tags = ["urlprefix-/"];
+                let body = match path {
+                    SERVICES => json!({ "web": tags, "db": null }),
+                    CHECKS => json!([]),
+                    "/v1/catalog/nodes" => json!([{ "Node": "N" }]),
+                    "/v1/health/service/web" => {
+                        let service =
+                            json!({ "ID": "w", "Service": "web", "Tags": tags, "Port": index });
+                        json!([{ "Node": { "Node": "N" }, "Service": service }])
+                    }
+                    other => panic!("{other}"),
+                };
+                Ok(Fetched {
+                    status: 200,
+                    index,
+                    is_filtered: false,
+                    body: body.to_string().into(),
+                })
+            })
+        }
+
+        fn stream(
+            &self,
+            _: &'static str,
+            _: Vec<(&'static str, String)>,
+        ) -> BoxFuture<'_, Result<Parts, Error>> {
+            Box::pin(async { Err(Error::refusal(404, b"")) })
+        }
+
+        fn tokens(&self) -> watch::Receiver<AgentTokens> {
+            watch::channel(AgentTokens::default()).1
+        }
+
+        fn cluster(&self) -> crate::Cluster {
+            crate::Cluster::new(|_| async { Err(Error::refusal(404, b"")) })
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn without_a_feed_the_tagged_services_are_read_after_each_change() {
+        let (index, (news, mut received)) = (watch::Sender::new(1), mpsc::channel(1));
+        let (api, datacenter) = (Arc::new(OldAgent(index.subscribe())), "west".to_owned());
+        let (settings, problem) = Default::default();
+        let _reader = tokio::spawn(Reader { api, settings, datacenter, news, problem }.run());
+        let mut mirror = super::super::mirror::Mirror::default();
+        for port in [1, 2] {
+            let Some(News::Update(update)) = received.recv().await else { panic!("no update") };
+            mirror.apply(update, &mut Default::default());
+            assert_eq!(mirror.rows("web")[0].service.port, port);
+            assert!(tokio::time::timeout(ROUND_PAUSE * 10, received.recv()).await.is_err());
+            index.send_modify(|index| *index += 1);
+        }
+    }
+}

@@ -1,0 +1,96 @@
+//! What a front door does in the cluster for its certificates: it orders those for the hosts of
+//! its routes, and reports files that expire.
+
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use tokio::task::JoinSet;
+use tribune_acme::{
+    Acme, AcmeError, CertificateFile, CertificateStatus, Cluster, FileReporter, Store,
+};
+use tribune_base::task::boxed;
+use tribune_edge::Edge;
+use tribune_routes::settings::Settings;
+
+use crate::tags::Progress;
+
+/// Without an answer from the cluster by then, its sessions are left to expire.
+const STOP_TIME_MAX: Duration = Duration::from_secs(2);
+
+/// It works until it is dropped.
+#[derive(Default)]
+pub struct CertificateWork {
+    acme: SharedAcme,
+    reporter: Option<FileReporter>,
+    names: JoinSet<()>,
+}
+
+/// Empty without an `acme` block.
+#[derive(Clone, Default)]
+pub(crate) struct SharedAcme(Arc<Mutex<Option<Acme>>>);
+
+impl CertificateWork {
+    /// Replaces what `acme` has.
+    pub(crate) fn start(
+        settings: &Settings,
+        edge: &Edge,
+        (acme, store): (&SharedAcme, &Arc<Store>),
+        cluster: Cluster,
+        progress: &Arc<Progress>,
+    ) -> Result<CertificateWork, AcmeError> {
+        let mut work =
+            CertificateWork { acme: acme.clone(), reporter: None, names: JoinSet::new() };
+        *acme.lock() = Acme::start(settings, store.clone(), cluster.clone())?;
+        if settings.tls.acme.is_some() {
+            work.names.spawn(boxed(follow_names(edge.clone(), acme.clone(), progress.clone())));
+        }
+        let listener = settings.listeners.iter().min_by_key(|listener| !listener.has_tls);
+        if let Some(listener) = listener.filter(|_| settings.tls.has_files()) {
+            let certificates = edge.certificates().clone();
+            let files = move || CertificateFile::of_store(&certificates);
+            work.reporter =
+                Some(FileReporter::start(cluster, &listener.address.to_string(), files));
+        }
+        Ok(work)
+    }
+
+    /// Gives up its locks, so that another balancer continues an order at once.
+    pub async fn stop(mut self) {
+        let (acme, reporter) = (self.acme.lock().take(), self.reporter.take());
+        let stops = futures_util::future::join(
+            futures_util::future::OptionFuture::from(acme.map(Acme::stop)),
+            futures_util::future::OptionFuture::from(reporter.map(FileReporter::stop)),
+        );
+        let _ = tokio::time::timeout(STOP_TIME_MAX, stops).await;
+    }
+}
+
+impl Drop for CertificateWork {
+    fn drop(&mut self) {
+        self.acme.lock().take();
+    }
+}
+
+impl SharedAcme {
+    pub fn status(&self) -> Vec<CertificateStatus> {
+        self.lock().as_ref().map(Acme::status).unwrap_or_default()
+    }
+
+    fn lock(&self) -> MutexGuard<'_, Option<Acme>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+async fn follow_names(edge: Edge, acme: SharedAcme, progress: Arc<Progress>) {
+    let _ = progress.is_complete.subscribe().wait_for(|is_complete| *is_complete).await;
+    let mut changes = edge.tls_host_changes();
+    changes.mark_changed();
+    while changes.changed().await.is_ok() {
+        let table = edge.table();
+        let names =
+            table.tls_hosts().filter(|host| host.wants_acme).map(|host| host.name).collect();
+        if let Some(acme) = &*acme.lock() {
+            acme.set_names(names);
+        }
+    }
+}

@@ -1,0 +1,48 @@
+//! Tries the files of a front door without starting it, for `validate` and before an agent starts.
+
+use std::path::Path;
+
+use tribune_acme::Acme;
+use tribune_balancer::Instance;
+use tribune_base::Failure;
+use tribune_config::runtime::FrontDoorConfig;
+use tribune_edge::Config;
+use tribune_routes::model::Step;
+use tribune_routes::settings::Settings;
+
+/// The files and directories that [`check`] reads.
+pub fn files(config: &FrontDoorConfig) -> Vec<&Path> {
+    let Settings { tls, routes, middlewares, .. } = &*config.settings;
+    let mut files = vec![&config.balancer.instance_ca_file];
+    files.extend(tls.certificates.iter().flat_map(|pair| [&pair.cert_file, &pair.key_file]));
+    files.extend(tls.certificate_dir.iter().chain(&tls.client_ca_file));
+    if let Some(acme) = &tls.acme {
+        files.extend(&acme.ca_file);
+        files.extend(acme.external_account.iter().map(|account| &account.key_file));
+    }
+    for step in routes.iter().map(|route| &route.steps).chain(middlewares.values()).flatten() {
+        if let Step::BasicAuth(auth) = step {
+            files.extend(&auth.users_file);
+        }
+    }
+    files.into_iter().filter(|file| !file.is_empty()).map(Path::new).collect()
+}
+
+/// It writes nothing, so it leaves the access log alone.
+///
+/// # Errors
+/// If a file cannot be used.
+pub fn check(config: &FrontDoorConfig) -> Result<(), Failure> {
+    let settings = Settings { access_log: None, ..Settings::clone(&config.settings) };
+    load(settings, config.balancer.clone(), Instance::default()).map(drop)
+}
+
+pub(crate) fn load(
+    settings: Settings,
+    balancer: tribune_balancer::LoadBalancer,
+    own_place: Instance,
+) -> Result<Config, Failure> {
+    Acme::check(&settings).map_err(|error| format!("load_balancer: {error}"))?;
+    let config = Config::load(settings, balancer, own_place);
+    Ok(config.map_err(|error| format!("load_balancer: {error}"))?)
+}

@@ -1,0 +1,29 @@
+//! Runs a front door, which is a load balancer with a table of routes, in an agent or in
+//! `tribune lb`. It connects `tribune-edge` to its ports, the catalog, the CA and the mesh. See
+//! ADR 39.
+//!
+//! Invariants: a reload keeps the table, the instances, and the connections of each listener that
+//! stays as it is. Whatever fails while the front door runs leaves its routes as they are.
+
+#![forbid(unsafe_code)]
+#![deny(clippy::indexing_slicing, clippy::string_slice)]
+
+mod agent_api;
+mod backends;
+mod catalog;
+mod certificates;
+mod check;
+mod door;
+mod identity;
+pub mod instances;
+mod observer;
+pub mod report;
+mod tags;
+
+pub use tribune_acme::{Cluster, ClusterRequest};
+
+pub use self::agent_api::{AgentApi, Parts};
+pub use self::certificates::CertificateWork;
+pub use self::check::{check, files};
+pub use self::door::{FrontDoor, Place, Ready};
+pub use self::observer::Observer;

@@ -1,0 +1,78 @@
+//! The responses of the HTTP API about front doors. Consul has no such routes.
+//! Invariant: they contain no secret.
+
+use serde::{Deserialize, Serialize};
+use tribune_api::balancing::BalancedService;
+use tribune_api::time::GoTime;
+use tribune_routes::explain::{Explanation, RouteRow, WarningRow};
+
+pub const ROUTES_PATH: &str = "/v1/agent/load-balancers/routes";
+pub const URL_PATH: &str = "/v1/agent/why/url";
+
+/// Which rows a [`RoutesReport`] has.
+#[derive(Clone, Debug, Default)]
+pub struct RoutesQuery {
+    /// Only the rows that contain this, in any case.
+    pub search: String,
+    /// How many routes are skipped.
+    pub offset: usize,
+    /// Of routes, of warnings and of certificates.
+    pub limit: Option<usize>,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub struct RoutesReport {
+    pub listeners: Vec<ListenerRow>,
+    /// Why the routes may be outdated or incomplete.
+    pub problems: Vec<String>,
+    /// Of those that match a request, the first wins.
+    pub routes: Vec<RouteRow>,
+    /// All that the search finds.
+    pub route_count: usize,
+    pub warnings: Vec<WarningRow>,
+    pub warning_count: usize,
+    pub certificates: Vec<CertificateRow>,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub struct ListenerRow {
+    pub name: String,
+    pub address: String,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub struct CertificateRow {
+    pub names: Vec<String>,
+    /// Empty if it comes from ACME.
+    pub file: String,
+    /// None if there is none that can be used.
+    pub expires: Option<GoTime>,
+    /// Empty if all is well.
+    pub problem: String,
+}
+
+/// What one front door would do with a request.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub struct UrlReport {
+    /// The address of the listener.
+    pub listen: String,
+    /// Why the table may be outdated or incomplete, or a handshake may fail.
+    pub problems: Vec<String>,
+    pub explanation: Explanation,
+    /// The one for its host, with TLS.
+    pub certificate: Option<CertificateRow>,
+    /// Those of the route, if the request gets that far.
+    pub backends: Vec<BalancedService>,
+}
+
+impl UrlReport {
+    /// True if the route has backends, and none of their instances gets requests.
+    pub fn lacks_instances(&self) -> bool {
+        let mut instances = self.backends.iter().flat_map(|backend| &backend.instances);
+        !self.backends.is_empty() && !instances.any(|instance| instance.out.is_empty())
+    }
+}

@@ -1,0 +1,193 @@
+//! `lb`: a load balancer for one service, or a front door for many. Consul has no such command.
+
+pub mod routes;
+mod settings;
+pub mod why_url;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::signal::unix::{SignalKind, signal};
+use tokio::task::JoinSet;
+use tokio::time::{sleep, timeout};
+use tribune_agent::load_balancers::{
+    ENDING_TIME_MAX, ENDING_TIME_OPTIONAL, LoadBalancers, Owner, Place, listen, status,
+};
+use tribune_agent::rlimit;
+use tribune_api::catalog::Locality;
+use tribune_balancer::Instance;
+use tribune_balancer::selection::Prefer;
+use tribune_certificates::expiry;
+use tribune_cli_base::console::runtime;
+use tribune_cli_base::log::install_log;
+use tribune_cli_base::signals::Ends;
+use tribune_cli_base::{Command, Console, Failure, Parsed, Run};
+use tribune_client::Client;
+use tribune_config::runtime::BalancerConfig;
+
+pub const COMMAND: Command = Command {
+    name: "lb",
+    synopsis: "Balances the requests for a service over its instances",
+    help: "
+Listens on an address, and passes each request on to an instance of a service
+whose checks pass. It follows the catalog: instances come and go without a
+lost request. Without a reachable agent it uses the last known instances.
+With -routes-from-tags, it serves each service with a Fabio or Traefik tag.
+`{program} lb routes` lists these routes, and `{program} why url` explains one.
+SIGHUP reloads the certificates and the files of -config-file.
+
+    $ {program} lb -service=web -listen=:8080
+    $ {program} lb -service=api -tag=v2 -policy=least_requests -listen=:9000
+    $ {program} lb -service=db -protocol=tcp -listen=127.0.0.1:5432
+    $ {program} lb -routes-from-tags -listen=:80 -allowed-host='*.example.org'
+    $ {program} lb -config-file=front-door.hcl
+",
+    flags: settings::FLAGS,
+    run: Run::Flags(run),
+    ..Command::FOR_SERVERS
+};
+
+/// A front door starts after this time, even if the agent has not named its datacenter.
+const DATACENTER_TIME_MAX: Duration = Duration::from_secs(1);
+
+/// The balancers of the command, and what it knows of its surroundings.
+struct Balancing {
+    client: Client,
+    configs: Vec<BalancerConfig>,
+    place: Place,
+    running: LoadBalancers,
+    /// Warns before a certificate of a plain balancer ends.
+    expiry: JoinSet<()>,
+}
+
+fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
+    let configs = settings::read(flags)?;
+    let (log, telemetry) = install_log("info", false)?;
+    rlimit::raise();
+    let client = match settings::has_own_datacenter(flags, &configs) {
+        true => console.client(&flags.without("datacenter"))?,
+        false => console.client(flags)?,
+    };
+    let failed = |error: std::io::Error| Failure::text(error.to_string());
+    let ended = runtime()?.block_on(async {
+        let observers = status::Observers::default();
+        let running = LoadBalancers::new(Arc::new(client.clone()), observers.clone());
+        let (place, expiry) = (Place::default(), JoinSet::new());
+        let mut balancing = Balancing { client, configs, place, running, expiry };
+        balancing.place = balancing.read_place().await;
+        balancing.apply(balancing.configs.clone(), ENDING_TIME_MAX).await?;
+        for (name, address) in balancing.running.addresses() {
+            console.line(&format!("{name} is at {address}"));
+        }
+        let mut tasks = JoinSet::new();
+        if let Some(address) = flags.text("status-listen") {
+            let failed = |error| Failure::text(format!("cannot listen on {address}: {error}"));
+            let listener = listen(&address, ENDING_TIME_MAX).await.map_err(failed)?;
+            listener.set_nonblocking(true).map_err(failed)?;
+            let listener = tokio::net::TcpListener::from_std(listener).map_err(failed)?;
+            tasks.spawn(async move { status::serve(listener, observers, &telemetry).await });
+        }
+        let mut reloads = signal(SignalKind::hangup()).map_err(failed)?;
+        let mut ends = Ends::listen().map_err(failed)?;
+        let kept = flags.text("config-file").map_or("certificates", |_| "configuration");
+        loop {
+            let configs = tokio::select! {
+                _ = reloads.recv() => settings::read(flags),
+                place = balancing.new_place() => {
+                    balancing.place = place;
+                    Ok(balancing.configs.clone())
+                }
+                () = ends.next() => break,
+            };
+            let reloaded = async { balancing.apply(configs?, ENDING_TIME_OPTIONAL).await };
+            if let Err(Failure { text, .. }) = reloaded.await {
+                console.error(&format!("Keeping the old {kept}: {}", text.unwrap_or_default()));
+            }
+        }
+        tokio::select! {
+            () = balancing.running.stop() => Ok(()),
+            () = ends.next() => {
+                log.flush();
+                std::process::exit(1);
+            }
+        }
+    });
+    log.flush();
+    ended
+}
+
+impl Balancing {
+    /// A port that is in use may become free within `time_max`.
+    async fn apply(
+        &mut self,
+        configs: Vec<BalancerConfig>,
+        time_max: Duration,
+    ) -> Result<(), Failure> {
+        let owner = Owner::Command { balancers: &configs, place: &self.place };
+        let prepared = self.running.prepare(owner, time_max).await;
+        let replaced = prepared.and_then(|prepared| self.running.replace(prepared));
+        replaced.map_err(|error| Failure::text(error.to_string()))?;
+        let certificates = configs.iter().flat_map(|config| expiry::of_balancer(config.balancer()));
+        self.expiry = JoinSet::new();
+        self.expiry.spawn(expiry::warn_in_log(certificates.collect()));
+        self.configs = configs;
+        Ok(())
+    }
+
+    /// Asks the agent for what the balancers need and do not know yet.
+    async fn read_place(&self) -> Place {
+        let mut place = self.place.clone();
+        // To ask for it takes seconds while no server answers.
+        if self.lacks_node() {
+            place.instance = own_node(&self.client).await.unwrap_or_default();
+        }
+        if self.lacks_datacenter() {
+            let name = timeout(DATACENTER_TIME_MAX, own_datacenter(&self.client)).await;
+            place.datacenter = name.ok().flatten().unwrap_or_default();
+        }
+        place
+    }
+
+    /// Waits until the agent has told more of the place.
+    async fn new_place(&self) -> Place {
+        while self.lacks_node() || self.lacks_datacenter() {
+            sleep(Duration::from_secs(1)).await;
+            let place = self.read_place().await;
+            if place != self.place {
+                return place;
+            }
+        }
+        std::future::pending().await
+    }
+
+    fn lacks_node(&self) -> bool {
+        let uses_node = |config: &BalancerConfig| config.balancer().prefer != Prefer::Any;
+        self.place.instance.node.is_empty() && self.configs.iter().any(uses_node)
+    }
+
+    /// Tags may contain its name.
+    fn lacks_datacenter(&self) -> bool {
+        let uses_datacenter = |config: &BalancerConfig| {
+            matches!(config, BalancerConfig::FrontDoor(door) if door.settings.routes_from_tags)
+                && config.balancer().datacenter.is_empty()
+        };
+        self.place.datacenter.is_empty() && self.configs.iter().any(uses_datacenter)
+    }
+}
+
+/// The node of the agent with its region and zone, as far as they are known. None if the agent does
+/// not answer.
+async fn own_node(client: &Client) -> Option<Instance> {
+    let node = client.agent().itself().await.ok()?.config.node_name;
+    let row = client.catalog().node(&node).await.ok()?.node;
+    let Locality { region, zone } = row.and_then(|row| row.locality).unwrap_or_default();
+    Some(Instance { node, region, zone, ..Instance::default() })
+}
+
+async fn own_datacenter(client: &Client) -> Option<String> {
+    match client.agent().itself().await {
+        Ok(agent) => Some(agent.config.datacenter),
+        // This list needs no permission, and starts with the nearest.
+        Err(_) => client.catalog().datacenters().await.ok()?.into_iter().next(),
+    }
+}

@@ -1,0 +1,120 @@
+//! `lb routes`: the table of each front door, with the origin of each route.
+
+use serde::de::DeserializeOwned;
+use tribune_cli_base::output::{FORMAT_FLAG, show, table, wants_json};
+use tribune_cli_base::{Command, Console, Failure, Flag, Parsed, Run};
+use tribune_client::api::visible;
+use tribune_client::raw::Call;
+use tribune_client::{Client, Config, Error};
+use tribune_front_door::report::{CertificateRow, ROUTES_PATH, RoutesReport};
+use tribune_routes::explain::RouteRow;
+
+pub const COMMAND: Command = Command {
+    name: "lb routes",
+    synopsis: "Lists the routes of a load balancer, with their origins and warnings",
+    help: "
+Lists the routes of the agent's load balancers in the order in which they are
+tried, with the tag or setting that declares each. Then it lists what is wrong
+with any tag, and the certificates. For a separate `{program} lb`, give the
+address of its -status-listen.
+
+    $ {program} lb routes
+    $ {program} lb routes -search=shop -status-addr=127.0.0.1:9090
+",
+    flags: &[
+        FORMAT_FLAG,
+        Flag::text("search", "Only the routes and warnings that contain this text."),
+        STATUS_FLAG,
+    ],
+    run: Run::Flags(run),
+    ..Command::FOR_AGENT
+};
+
+pub(super) const STATUS_FLAG: Flag =
+    Flag::text("status-addr", "Ask the -status-listen of a separate load balancer, not an agent.");
+
+fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
+    flags.no_words()?;
+    let as_json = wants_json(flags)?;
+    let call = Call::new("GET", ROUTES_PATH, "").with("search", flags.text_or("search", ""));
+    let reports: Vec<RoutesReport> = ask(console, flags, &call, "Error reading the routes")?;
+    show(console, as_json, &reports, |reports| Vec::from_iter(reports.iter().map(text)).join("\n"));
+    Ok(())
+}
+
+/// Reads a list with one entry for each front door, from an agent or from `tribune lb`.
+pub(super) fn ask<T: DeserializeOwned>(
+    console: &mut Console,
+    flags: &Parsed,
+    call: &Call,
+    failure: &str,
+) -> Result<Vec<T>, Failure> {
+    let client = match flags.given(STATUS_FLAG.name) {
+        // The status port needs no token, so it gets none.
+        Some(address) => Client::new(Config::new(address))
+            .map_err(|error| Failure::text(format!("{failure}: {error}")))?,
+        None => console.client(flags)?,
+    };
+    let read = async {
+        let answer = tribune_client::raw::fetch(&client, call.path_and_query()).await?;
+        match answer.status {
+            200 => Ok(answer.body),
+            404 => Err(Error::refusal(404, b"this version has no tables of routes")),
+            status => Err(Error::refusal(status, &answer.body)),
+        }
+    };
+    let body = console.wait(read, failure)?;
+    let reports: Vec<T> = serde_json::from_slice(&body)
+        .map_err(|error| Failure::text(format!("{failure}: {error}")))?;
+    if reports.is_empty() {
+        return Err(Failure::text(
+            "No load balancer here has a table of routes, as it would with routes_from_tags. For a \
+             separate one, set -status-addr to its -status-listen",
+        ));
+    }
+    Ok(reports)
+}
+
+fn text(report: &RoutesReport) -> String {
+    let listeners = report.listeners.iter().map(|row| format!("{} at {}", row.name, row.address));
+    let mut text = line(&format!("Listeners: {}", Vec::from_iter(listeners).join(", ")));
+    text.extend(report.problems.iter().map(|problem| line(&format!("Problem: {problem}"))));
+    text.push('\n');
+    if report.routes.is_empty() {
+        text.push_str("No routes\n");
+    } else {
+        let head = ["Match", "Protocol", "Action", "Origin"].map(str::to_owned).to_vec();
+        text += &table(&Vec::from_iter([head].into_iter().chain(report.routes.iter().map(cells))));
+    }
+    if !report.warnings.is_empty() {
+        text.push_str("\nWarnings:\n");
+        text.extend(report.warnings.iter().map(|warning| line(&format!("  {}", warning.text))));
+    }
+    if !report.certificates.is_empty() {
+        text.push_str("\nCertificates:\n");
+        text.extend(report.certificates.iter().map(|row| line(&format!("  {}", certificate(row)))));
+    }
+    text
+}
+
+fn cells(route: &RouteRow) -> Vec<String> {
+    let protocol = match route.listeners.is_empty() {
+        true => route.protocol.clone(),
+        false => format!("{} on {}", route.protocol, route.listeners.join(", ")),
+    };
+    let steps = Vec::from_iter(route.steps.iter().chain([&route.action]).map(String::as_str));
+    vec![route.condition.clone(), protocol, steps.join("; "), route.origin.clone()]
+}
+
+pub(super) fn certificate(row: &CertificateRow) -> String {
+    let source = if row.file.is_empty() { "ACME" } else { &row.file };
+    let state =
+        row.expires.as_ref().map_or("none yet".to_owned(), |time| format!("expires {time}"));
+    let problem = if row.problem.is_empty() { String::new() } else { format!("; {}", row.problem) };
+    format!("{} ({source}): {state}{problem}", row.names.join(", "))
+}
+
+/// The owners of services write the tags, which must not add lines.
+pub(super) fn line(text: &str) -> String {
+    format!("{}\n", visible::line(text))
+}
