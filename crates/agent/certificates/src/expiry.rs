@@ -27,6 +27,8 @@ const LISTED_CAS_MAX: usize = 16;
 const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 /// Of a certificate that the agent renews itself.
 const AUTOMATIC: &str = "auto_encrypt";
+/// Of a certificate whose file a gateway reads again by itself.
+pub const INGRESS_GATEWAY: &str = "ingress gateway";
 /// The use of the certificates for connections between agents.
 pub(super) const INTERNAL_RPC: &str = "internal_rpc";
 
@@ -166,6 +168,7 @@ fn log(UsedCertificate { usage, file, info, .. }: &UsedCertificate, days: i64) {
     };
     let (file, advice) = match *usage {
         AUTOMATIC => (None, "no server renews it; earlier lines say why"),
+        INGRESS_GATEWAY => (Some(file), "replace its file"),
         _ => (Some(file), "replace its file, then reload"),
     };
     tracing::warn!(of = usage, file, subject = info.subject, "a certificate {what}: {advice}");

@@ -4,7 +4,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use tribune_cert_store::{CertificateStore, FilePair, FileStatus, Files};
-use tribune_certificates::expiry::{UsedCertificate, warn_in_log};
+use tribune_certificates::expiry::{INGRESS_GATEWAY, UsedCertificate, warn_in_log};
 use tribune_cli_base::{Failure, Parsed};
 use tribune_sidecar::PublicTls;
 
@@ -42,10 +42,15 @@ impl GatewayCertificates {
         let GatewayCertificates { store, tls } = self;
         tokio::spawn(async move {
             let mut changes = store.changes();
+            let in_use = || Vec::from_iter(store.files().into_iter().filter_map(used));
             loop {
+                let known = in_use();
+                // A file that cannot be read changes no certificate, so it repeats no warning.
+                let replaced =
+                    async { while changes.changed().await.is_ok() && in_use() == known {} };
                 tokio::select! {
-                    () = warn_in_log(store.files().into_iter().filter_map(used).collect()) => {}
-                    _ = changes.changed() => {}
+                    () = warn_in_log(known.clone()) => {}
+                    () = replaced => {}
                 }
             }
         });
@@ -55,5 +60,5 @@ impl GatewayCertificates {
 
 fn used(status: FileStatus) -> Option<UsedCertificate> {
     let file = status.path.display().to_string();
-    Some(UsedCertificate { usage: "ingress gateway", is_ca: false, file, info: status.info? })
+    Some(UsedCertificate { usage: INGRESS_GATEWAY, is_ca: false, file, info: status.info? })
 }

@@ -168,7 +168,7 @@ impl LoadedFiles {
             let is_gone = !listed.contains_key(path)
                 && (watched.seen.certificate.is_none() || path.is_file());
             if is_gone && watched.certificate.is_some() {
-                tracing::info!(file = ?path, "a certificate was removed");
+                tracing::info!(file = %path.display(), "a certificate was removed");
             }
             has_changed |= is_gone;
             !is_gone
@@ -205,10 +205,11 @@ impl WatchedPair {
         let error = self.read().err().map(|error| error.to_string());
         let is_repeated = error.is_some() && error == self.error;
         self.error = error;
+        let file = self.pair.cert_file.display();
         match &self.error {
             Some(_) if is_repeated => return false,
             Some(_) => self.warn(),
-            None => tracing::info!(file = ?self.pair.cert_file, "loaded a certificate"),
+            None => tracing::info!(%file, "loaded a certificate"),
         }
         true
     }
