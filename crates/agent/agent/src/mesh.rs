@@ -118,8 +118,9 @@ impl Sidecar {
                 boxed(async { drop(sent.await) })
             }
         };
+        let traces = tribune_sidecar::traces::of_agent();
         proxies.spawn(tribune_sidecar::run(
-            Options { id: id.clone(), threads: 1, is_in_agent: true, public_tls: None },
+            Options { id: id.clone(), threads: 1, is_in_agent: true, public_tls: None, traces },
             updates,
             Box::new(report),
         ));

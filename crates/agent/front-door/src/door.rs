@@ -230,6 +230,7 @@ impl Drop for FrontDoor {
                 let _ = std::thread::Builder::new().spawn_scoped(threads, move || drop(proxy));
             }
         });
+        tribune_edge::flush_logs();
     }
 }
 

@@ -9,8 +9,9 @@ use tribune_cli_base::signals::Ends;
 use tribune_cli_base::{Command, Console, Failure, Flag, Parsed, Run};
 use tribune_client::tls::Credentials;
 use tribune_client::{Config, Token};
+use tribune_request_log::{Sampling, TraceSettings};
 use tribune_sidecar::stream::ProxyName;
-use tribune_sidecar::{Options, stream};
+use tribune_sidecar::{Options, stream, traces};
 use tribune_xds::bootstrap::{BootstrappedProxy, ForeignBootstrap};
 
 use super::gateway_certificates::GatewayCertificates;
@@ -40,12 +41,14 @@ agent and the servers are down, until its certificate expires.
         Flag::text("listen", "With -service: the address for callers, such as :8443."),
         Flag::bool("log-json", "Write the log as JSON."),
         Flag::text("log-level", "debug, info (the default), warn or error."),
+        Flag::text("otlp-endpoint", "Send spans to this collector, such as http://127.0.0.1:4318."),
         Flag::text("proxy-id", "The ID of the proxy's own registration."),
         Flag::bool("register", "With -service: register the proxy while it runs."),
         Flag::text("register-id", "A suffix for the ID of that registration."),
         Flag::text("service", "The name of the service, for a proxy without a registration."),
         Flag::text("service-addr", "With -listen: the address of the application."),
         Flag::text("sidecar-for", "The ID of the service whose sidecar to run."),
+        Flag::text("trace-sample", "The fraction of new traces that is recorded; 1 by default."),
         Flag::list("upstream", "With -service: NAME:PORT or NAME:ADDRESS:PORT; may be repeated."),
     ],
     run: Run::Flags(run),
@@ -69,6 +72,7 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     let (log, _) = install_log(flags.text_or("log-level", level), flags.bool("log-json"))?;
     rlimit::raise();
     let certificates = GatewayCertificates::open(flags)?;
+    let traces = trace_settings(console, flags)?;
     let (agent, (id, described)) = if let Some(path) = flags.given("c") {
         if ["proxy-id", "sidecar-for", "service"].iter().any(|name| flags.given(name).is_some()) {
             return Err(Failure::text("The file of -c names the proxy, so no other flag may"));
@@ -84,7 +88,7 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
         let mut ends = Ends::listen().map_err(failed("Error"))?;
         let (sender, updates) = mpsc::channel(1);
         let public_tls = certificates.map(GatewayCertificates::start);
-        let options = Options { id: id.clone(), threads, is_in_agent: false, public_tls };
+        let options = Options { id: id.clone(), threads, is_in_agent: false, public_tls, traces };
         let mut proxy =
             tribune_sidecar::run(options, updates, stream::reporter(agent.client.clone()));
         let refusal = stream::follow(agent.client.clone(), name, sender);
@@ -116,6 +120,23 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     });
     log.flush();
     ended
+}
+
+/// The flags win over OpenTelemetry's environment variables.
+fn trace_settings(console: &Console, flags: &Parsed) -> Result<Option<TraceSettings>, Failure> {
+    let lookup = |name: &str| console.variable(name);
+    let mut settings = match flags.given("otlp-endpoint") {
+        Some(endpoint) => traces::of_endpoint(endpoint, &lookup).map_err(failed("Error"))?,
+        None => traces::of_environment(&lookup),
+    };
+    if let Some(sample) = flags.given("trace-sample") {
+        let ratio = Sampling::parse_ratio(sample)
+            .ok_or_else(|| Failure::text("-trace-sample must be a number from 0 to 1"))?;
+        let lacks_collector = || Failure::text("-trace-sample needs -otlp-endpoint");
+        let settings = settings.as_mut().ok_or_else(lacks_collector)?;
+        settings.sampling = Sampling { ratio, follows_parent: true };
+    }
+    Ok(settings)
 }
 
 /// The id of the proxy, and its service as JSON if it has no registration.

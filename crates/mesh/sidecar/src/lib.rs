@@ -19,6 +19,7 @@ mod routing;
 mod session;
 pub mod stream;
 pub mod tls;
+pub mod traces;
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -34,6 +35,7 @@ use tribune_mesh_model::plan::{self, Plan, Role};
 use tribune_mesh_model::stream::{
     ALIVE_INTERVAL_S, Certificate, NOTE_CANNOT_LISTEN, REVOKED_WARNING, Report, Update,
 };
+use tribune_request_log::TraceSettings;
 
 use self::access_log::AccessLog;
 use self::backends::Backends;
@@ -63,6 +65,7 @@ pub struct Options {
     pub is_in_agent: bool,
     /// For the listeners of an ingress gateway that have TLS.
     pub public_tls: Option<PublicTls>,
+    pub traces: Option<TraceSettings>,
 }
 
 /// Serves until `updates` ends, and then completes its requests. Within an agent, it also ends
@@ -77,8 +80,10 @@ pub fn run(options: Options, mut updates: mpsc::Receiver<Update>, reporter: Box<
             sent.await;
         }
     });
+    let mut monitor = Monitor::new(&options.id);
+    monitor.recorder = options.traces.clone().and_then(|wanted| traces::start(wanted, &options.id));
     let mut sidecar = Sidecar {
-        monitor: Arc::new(Monitor::new(&options.id)),
+        monitor: Arc::new(monitor),
         options,
         reports,
         reporter,
@@ -107,6 +112,7 @@ pub fn run(options: Options, mut updates: mpsc::Receiver<Update>, reporter: Box<
         for ending in Vec::from_iter(sidecar.ports.into_iter().map(end)) {
             ending.await;
         }
+        drop(spawn_blocking(tribune_request_log::flush).await);
     })
 }
 
@@ -186,6 +192,10 @@ impl Sidecar {
         }
         if plan.access_log != self.plan.access_log {
             self.access_log = AccessLog::open(&plan.access_log, self.options.is_in_agent);
+        }
+        let tracer = self.monitor.recorder.as_ref().and_then(|recorder| recorder.tracer.as_ref());
+        if let (Some(tracer), [service]) = (tracer, &*plan.identities) {
+            tracer.set_default_name(service);
         }
         self.identities.retain(|service, _| plan.identities.contains(service));
         self.plan = plan;

@@ -26,6 +26,7 @@ use crate::public_tls::PublicTls;
 use crate::routing::Route;
 use crate::session::{Connection, Peer};
 use crate::tls::{APPLICATION_PROBE, Identity, identity_of, is_hang_up};
+use crate::traces::{TracedSession, is_traced};
 
 /// Anybody can ask for a probe of the application, so its result holds for this long.
 const PROBE_AGE_MAX: Duration = Duration::from_secs(5);
@@ -223,8 +224,19 @@ impl Router for Listener {
             }
             return refuse("the service has reached MaxInboundConnections");
         }
-        let peer = Peer { addresses, identity: caller };
-        Some(Rc::new(Connection::new(&self, sites.role, site, peer)))
+        let (role, peer) = (sites.role, Peer { addresses, identity: caller });
+        let connect = |peer| Rc::new(Connection::new(&self, role, site, peer));
+        Some(match &self.monitor.recorder {
+            Some(recorder) if site.is_http && is_traced(role) => Rc::new(TracedSession {
+                caller: peer.identity.as_ref().map(|id| id.service.clone()).unwrap_or_default(),
+                inner: connect(peer),
+                recorder: recorder.clone(),
+                role,
+                client: ip,
+                service: site.service.clone(),
+            }),
+            _ => connect(peer),
+        })
     }
 }
 

@@ -8,6 +8,7 @@ use tribune_mesh_model::WILDCARD;
 use tribune_mesh_model::plan::Role;
 use tribune_mesh_model::stream::Report;
 use tribune_mesh_rules::intention::Call;
+use tribune_request_log::Recorder;
 use tribune_state::acl::is_uuid;
 use tribune_state::connect::{CallReport, ReceivedCalls, SentCalls};
 
@@ -25,6 +26,8 @@ const WARNINGS_MAX: usize = 20;
 
 pub(crate) struct Monitor {
     pub proxy: String,
+    /// None without traces.
+    pub recorder: Option<Arc<Recorder>>,
     state: Mutex<State>,
 }
 
@@ -57,7 +60,7 @@ struct Callee {
 
 impl Monitor {
     pub fn new(proxy: &str) -> Monitor {
-        Monitor { proxy: proxy.to_owned(), state: Mutex::default() }
+        Monitor { proxy: proxy.to_owned(), recorder: None, state: Mutex::default() }
     }
 
     fn state(&self) -> MutexGuard<'_, State> {

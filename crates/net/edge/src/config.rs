@@ -9,9 +9,11 @@ use rustls::pki_types::ServerName;
 use tribune_balancer::proxy::router::ServerNameSource;
 use tribune_balancer::{Instance, LoadBalancer};
 use tribune_client::tls::{self, Credentials, TlsError, TlsFiles};
+use tribune_request_log::{Recorder, SetupError};
 use tribune_routes::model::Step;
 use tribune_routes::settings::Settings;
 
+use crate::recorder;
 use crate::steps::basic_auth::{self, UsersError};
 use crate::steps::forward_auth::{self, InvalidUrl};
 use crate::tls::{PreparedTls, TlsSetupError};
@@ -27,6 +29,7 @@ pub struct Config {
     /// None without certificates, and once they are in force.
     pub(crate) tls: Option<PreparedTls>,
     pub(crate) mesh: Option<MeshTls>,
+    pub(crate) recorder: Option<Arc<Recorder>>,
 }
 
 /// Says how to call a service of the mesh in a datacenter, which is empty for the balancer's own.
@@ -48,6 +51,8 @@ pub enum ConfigError {
     Users(#[from] UsersError),
     #[error("forward_auth: {0}")]
     AuthUrl(#[from] InvalidUrl),
+    #[error(transparent)]
+    Recorder(#[from] SetupError),
 }
 
 impl Config {
@@ -84,12 +89,32 @@ impl Config {
             }
         }
         let tls = PreparedTls::load(&settings.tls)?;
-        Ok(Config { tls, mesh: None, settings, balancer, own_place, instance_roots, instance_ca })
+        let recorder = recorder::start(&settings)?;
+        Ok(Config {
+            tls,
+            recorder,
+            mesh: None,
+            settings,
+            balancer,
+            own_place,
+            instance_roots,
+            instance_ca,
+        })
     }
 
     /// With the identity for `mesh_service`. It must be the same one as long as that name is.
     pub fn with_mesh(self, mesh: MeshTls) -> Config {
         Config { mesh: Some(mesh), ..self }
+    }
+
+    /// Open connections hold their recorder, so each reload would otherwise leave its threads.
+    pub(crate) fn keep_recorder_of(&mut self, earlier: &Config) {
+        let (old, new) = (&earlier.settings, &self.settings);
+        if (&old.access_log, &old.tracing, old.request_id)
+            == (&new.access_log, &new.tracing, new.request_id)
+        {
+            self.recorder.clone_from(&earlier.recorder);
+        }
     }
 
     /// True if backends and their connections can stay as they are.

@@ -60,6 +60,7 @@ impl Edge {
 
     /// Follows other settings from the next request on. All connections of clients stay open.
     pub fn change(&self, mut config: Config) {
+        config.keep_recorder_of(&self.shared.routing.load().config);
         let tls = config.tls.take();
         let config = Arc::new(config);
         if !config.settings.routes_from_tags {

@@ -2,12 +2,14 @@
 //! request that needs none of this has no exchange.
 
 use std::cell::{Cell, OnceCell, RefCell};
+use std::rc::Rc;
 use std::sync::Arc;
 
 use hyper::{HeaderMap, StatusCode};
 use tribune_balancer::Instance;
 use tribune_balancer::proxy::Failure;
 use tribune_balancer::proxy::router::Exchange;
+use tribune_request_log::{Labels, Record};
 use tribune_routes::table::Entry;
 
 use crate::plan::Plan;
@@ -24,6 +26,9 @@ pub(crate) struct OpenExchange {
     is_secure: Cell<bool>,
     permits: RefCell<Vec<Permit>>,
     stickiness: Cell<Option<Stickiness>>,
+    record: OnceCell<Record>,
+    /// The position of the split that gets the request.
+    split: Cell<Option<usize>>,
 }
 
 #[derive(Clone, Copy)]
@@ -36,6 +41,16 @@ struct Stickiness {
 }
 
 impl OpenExchange {
+    pub fn recording(record: Record) -> Rc<OpenExchange> {
+        let exchange = Rc::<OpenExchange>::default();
+        exchange.record.get_or_init(|| record);
+        exchange
+    }
+
+    pub fn set_split(&self, position: usize) {
+        self.split.set(Some(position));
+    }
+
     pub fn set_route(&self, entry: &Arc<Entry>) {
         self.entry.get_or_init(|| entry.clone());
     }
@@ -77,17 +92,41 @@ impl OpenExchange {
 }
 
 impl Exchange for OpenExchange {
-    fn answer(&self, _status: StatusCode, headers: &mut HeaderMap, _problem: &str) {
+    fn answer(&self, status: StatusCode, headers: &mut HeaderMap, problem: &str) {
         if let Some(plan) = self.entry.get().and_then(|entry| entry.attached()) {
             self.change_response(plan, headers);
         }
+        self.record.get().inspect(|record| record.answer(status, headers, problem));
     }
 
     fn fail(&self, _failure: Failure) {
         self.set_pin(|| None);
+        self.record.get().inspect(|record| record.fail());
     }
 
     fn note_instance(&self, instance: &Instance) {
         self.set_pin(|| Some(instance.pin()));
+        self.record.get().inspect(|record| record.note_instance(&instance.address));
+    }
+
+    fn note_received(&self, bytes: usize) {
+        self.record.get().inspect(|record| record.note_received(bytes));
+    }
+
+    fn note_sent(&self, bytes: usize) {
+        self.record.get().inspect(|record| record.note_sent(bytes));
+    }
+}
+
+impl Drop for OpenExchange {
+    fn drop(&mut self) {
+        let Some(record) = self.record.get() else { return };
+        let plan = self.entry.get().and_then(|entry| entry.attached::<Plan>());
+        let split = plan.zip(self.split.get()).and_then(|(plan, at)| plan.splits.get(at));
+        record.end(Labels {
+            route: plan.map_or("", |plan| &plan.name),
+            service: split.map_or("", |split| &split.slot.key().service),
+            ..Labels::default()
+        });
     }
 }

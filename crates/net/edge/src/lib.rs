@@ -14,6 +14,7 @@ mod exchange;
 mod passage;
 mod plan;
 mod port;
+mod recorder;
 mod session;
 mod shared;
 mod split;
@@ -24,6 +25,8 @@ mod tests;
 mod tls;
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
+
+pub use tribune_request_log::flush as flush_logs;
 
 pub use self::backends::{Feed, Source};
 pub use self::config::{Config, ConfigError, MeshTls};

@@ -56,6 +56,10 @@ impl<'a> Passage<'a> {
     pub fn direct(mut self, head: &'a mut Parts) -> Direction<'a> {
         let is_complete = self.session.port.shared.is_complete();
         let routing = self.session.port.shared.routing.load();
+        if routing.config.recorder.is_some() {
+            self.exchange = self.session.record(&routing.config, self.origin, head);
+            self.exchange.iter().for_each(|exchange| self.dispatch.watch(exchange.clone()));
+        }
         if let Some(challenges) = &routing.challenges
             && head.uri.path().starts_with(CHALLENGE_PATH)
         {
@@ -209,6 +213,7 @@ impl<'a> Passage<'a> {
             Action::Closed(_) => return Err(closed()),
         };
         let split = plan.splits.get(position).ok_or_else(closed)?;
+        self.exchange.iter().for_each(|exchange| exchange.set_split(position));
         if let Some(host) = &split.host {
             headers::set(&mut head.headers, HOST, host.clone());
         }

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use hyper::StatusCode;
 use hyper::header::HeaderValue;
 use tribune_balancer::proxy::Refusal;
-use tribune_routes::model::{Action, HostHeader, Route};
+use tribune_routes::model::{Action, HostHeader, Origin, Route};
 use tribune_routes::table::Entry;
 
 use crate::backends::{Backends, Slot};
@@ -15,6 +15,8 @@ use crate::steps::basic_auth::UserFiles;
 use crate::sticky::Sticky;
 
 pub(crate) struct Plan {
+    /// What the access log and spans call the route.
+    pub name: Box<str>,
     pub steps: Vec<PlannedStep>,
     /// One for each split of the route, if it forwards.
     pub splits: Vec<PlannedSplit>,
@@ -43,7 +45,14 @@ impl Plan {
             Action::Forward(forward) => Sticky::new(forward).map(Box::new),
             _ => None,
         };
-        Plan { steps, splits: slots.into_iter().map(PlannedSplit::new).collect(), sticky }
+        let name = match &route.origin {
+            Origin::Settings { position } => format!("routes[{position}]").into(),
+            Origin::Fabio { prefix: name, .. } | Origin::Traefik { router: name, .. } => {
+                name.as_str().into()
+            }
+            Origin::Fallback => "service".into(),
+        };
+        Plan { name, steps, splits: slots.into_iter().map(PlannedSplit::new).collect(), sticky }
     }
 
     /// # Errors

@@ -13,9 +13,11 @@ use tribune_balancer::proxy::router::{
     Addresses, Choice, Direction, Director, Dispatch, Exchange, Session,
 };
 use tribune_balancer::proxy::{Refusal, random};
+use tribune_request_log::{Client, Record};
 use tribune_routes::model::Action;
 use tribune_routes::table::Entry;
 
+use crate::config::Config;
 use crate::exchange::OpenExchange;
 use crate::passage::Passage;
 use crate::plan::{Plan, closed};
@@ -36,6 +38,19 @@ pub(crate) struct HttpSession {
 impl HttpSession {
     pub fn open(port: Arc<Port>, addresses: Addresses, tls: Option<Handshake>) -> Rc<dyn Session> {
         Rc::new(HttpSession { port, addresses, tls, address_header: OnceCell::new() })
+    }
+
+    /// Starts the record of a request, if the settings ask for one.
+    pub fn record(
+        &self,
+        config: &Config,
+        origin: IpAddr,
+        head: &mut Parts,
+    ) -> Option<Rc<OpenExchange>> {
+        let recorder = config.recorder.clone()?;
+        let is_trusted = config.balancer.trusts(self.addresses.client.ip().to_canonical());
+        let client = Client { address: origin, is_trusted, is_tls: self.tls.is_some() };
+        Some(OpenExchange::recording(Record::begin(recorder, client, Some(head))))
     }
 
     pub fn address_header(&self, origin: IpAddr) -> Option<HeaderValue> {
@@ -80,8 +95,9 @@ impl Director for HttpSession {
         Passage::new(self, origin, dispatch).direct(head)
     }
 
-    fn observe(self: Rc<Self>, _head: &mut Parts) -> Option<Rc<dyn Exchange>> {
-        None
+    fn observe(self: Rc<Self>, head: &mut Parts) -> Option<Rc<dyn Exchange>> {
+        let routing = self.port.shared.routing.load();
+        Some(self.record(&routing.config, self.addresses.client.ip(), head)?)
     }
 }
 
@@ -90,11 +106,16 @@ impl Director for HttpSession {
 /// # Errors
 /// If the route refuses it.
 pub(crate) fn choose_for_connection(
-    _port: &Port,
+    port: &Port,
     entry: &Arc<Entry>,
     addresses: Addresses,
 ) -> Result<Choice, Refusal> {
-    let (client, exchange) = (addresses.client.ip(), Rc::new(OpenExchange::default()));
+    let client = addresses.client.ip();
+    let recorder = port.shared.routing.load().config.recorder.clone();
+    let exchange = recorder.map_or_else(Rc::default, |recorder| {
+        let client = Client { address: client, is_trusted: false, is_tls: false };
+        OpenExchange::recording(Record::begin(recorder, client, None))
+    });
     exchange.set_route(entry);
     let choose = || {
         let plan = Plan::of(entry)?;
@@ -112,6 +133,7 @@ pub(crate) fn choose_for_connection(
         }
         let Action::Forward(forward) = &entry.route.action else { return Err(closed()) };
         let position = split::choose(forward, &plan.splits, random(), None);
+        exchange.set_split(position);
         plan.splits.get(position).ok_or_else(closed)?.slot.backend()
     };
     let backend = choose().inspect_err(|refusal| {

@@ -5,6 +5,7 @@ mod backends;
 mod certificates;
 mod connections;
 mod instance;
+mod logs;
 mod pki;
 mod protocols;
 mod steps;

@@ -1,10 +1,11 @@
 //! The settings for access logs and traces.
 
 use super::block::{Block, SettingsError};
+use crate::model::Secret;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct AccessLogSettings {
-    /// `-` for the standard output.
+    /// `-` or `stdout` for the standard output, and `stderr` for the standard error.
     pub path: String,
     pub format: LogFormat,
 }
@@ -23,6 +24,10 @@ pub struct TracingSettings {
     /// The fraction of new traces that is recorded, from 0 to 1.
     pub sample: f64,
     pub service_name: Option<String>,
+    /// For the collector, such as a token.
+    pub headers: Vec<(String, Secret)>,
+    /// What verifies the collector's certificate, instead of the system's roots.
+    pub ca_file: Option<String>,
 }
 
 impl AccessLogSettings {
@@ -40,10 +45,13 @@ impl AccessLogSettings {
 impl TracingSettings {
     pub(super) fn read(top: &mut Block<'_>) -> Result<Option<TracingSettings>, SettingsError> {
         let Some(mut block) = top.block("tracing")? else { return Ok(None) };
+        let headers = block.pairs("headers")?.into_iter();
         let settings = TracingSettings {
             otlp_endpoint: block.required("otlp_endpoint")?,
             sample: block.optional("sample")?.unwrap_or(1.0),
             service_name: block.text("service_name")?,
+            headers: headers.map(|(name, value)| (name.to_owned(), Secret::new(&value))).collect(),
+            ca_file: block.text("ca_file")?,
         };
         block.check_url("otlp_endpoint", &settings.otlp_endpoint)?;
         if !(0.0..=1.0).contains(&settings.sample) {

@@ -143,6 +143,7 @@ const LAYERS: &[(&str, Layer)] = &[
     ("net/acme", Layer::Node),
     ("net/cert-store", Layer::Node),
     ("net/edge", Layer::Node),
+    ("net/request-log", Layer::Node),
     ("net/", Layer::Library),
     ("client", Layer::Library),
     ("os", Layer::Library),

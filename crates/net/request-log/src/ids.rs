@@ -1,0 +1,105 @@
+//! Random ids without a system call, and the request id.
+
+use std::cell::RefCell;
+
+use hyper::HeaderMap;
+use hyper::header::{HeaderName, HeaderValue};
+use rand_chacha::ChaCha8Rng;
+use rand_chacha::rand_core::{RngCore as _, SeedableRng as _};
+use tribune_base::entropy::random_bytes;
+
+pub(crate) const X_REQUEST_ID: HeaderName = HeaderName::from_static("x-request-id");
+
+/// Clients see these numbers, so one must not reveal the next.
+pub(crate) fn random() -> u64 {
+    thread_local! {
+        static RANDOM: RefCell<ChaCha8Rng> = RefCell::new(ChaCha8Rng::from_seed(random_bytes()));
+    }
+    RANDOM.with_borrow_mut(ChaCha8Rng::next_u64)
+}
+
+pub(crate) fn random_u128() -> u128 {
+    u128::from(random()) << 64 | u128::from(random())
+}
+
+/// Leaves the request with exactly one id, and returns it.
+pub(crate) fn set_request_id(headers: &mut HeaderMap, is_trusted: bool) -> Option<HeaderValue> {
+    // Some frameworks read `X_Request_Id` as the same header.
+    while let Some(name) = headers.keys().find(|name| is_other_spelling(name.as_str())).cloned() {
+        headers.remove(name);
+    }
+    let sent = is_trusted.then(|| only_value(headers, &X_REQUEST_ID)).flatten();
+    if let Some(sent) = sent.filter(|sent| is_request_id(sent.as_bytes())) {
+        return Some(sent.clone());
+    }
+    let id = HeaderValue::from_bytes(&new_uuid()).ok()?;
+    headers.try_insert(X_REQUEST_ID, id.clone()).ok()?;
+    Some(id)
+}
+
+/// None if the header is missing or repeated.
+pub(crate) fn only_value<'a>(headers: &'a HeaderMap, name: &HeaderName) -> Option<&'a HeaderValue> {
+    let mut values = headers.get_all(name).iter();
+    values.next().filter(|_| values.next().is_none())
+}
+
+/// Fills the digits with the lowest bits of the number.
+pub(crate) fn write_hex<'a>(digits: impl DoubleEndedIterator<Item = &'a mut u8>, mut number: u128) {
+    for digit in digits.rev() {
+        let [lowest, ..] = number.to_le_bytes();
+        *digit = b"0123456789abcdef".get(usize::from(lowest & 15)).copied().unwrap_or_default();
+        number >>= 4;
+    }
+}
+
+fn is_other_spelling(name: &str) -> bool {
+    let plain = |byte: u8| if byte.is_ascii_alphanumeric() { byte } else { b'-' };
+    let usual = "x-request-id";
+    name.len() == usual.len() && name != usual && name.bytes().map(plain).eq(usual.bytes())
+}
+
+fn is_request_id(id: &[u8]) -> bool {
+    let is_allowed = |byte: &u8| byte.is_ascii_alphanumeric() || b"-_.:=+/@".contains(byte);
+    (1..=REQUEST_ID_BYTES_MAX).contains(&id.len()) && id.iter().all(is_allowed)
+}
+
+/// Source: RFC 9562, section 5.4.
+fn new_uuid() -> [u8; 36] {
+    let number = random_u128() & !(0xf << 76 | 0b11 << 62) | 4 << 76 | 0b10 << 62;
+    let mut text = *b"00000000-0000-0000-0000-000000000000";
+    write_hex(text.iter_mut().filter(|digit| **digit != b'-'), number);
+    text
+}
+
+const REQUEST_ID_BYTES_MAX: usize = 128;
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn id_for(sent: &[&str], is_trusted: bool) -> String {
+        let mut headers = HeaderMap::new();
+        headers.insert("x_request_id", HeaderValue::from_static("forged"));
+        for id in sent {
+            headers.append(X_REQUEST_ID, id.parse().unwrap());
+        }
+        let id = set_request_id(&mut headers, is_trusted).unwrap();
+        assert_eq!(Vec::from_iter(headers.values()), [&id]);
+        id.to_str().unwrap().to_owned()
+    }
+
+    #[test]
+    fn only_one_valid_id_from_a_trusted_proxy_is_kept() {
+        assert_eq!(id_for(&["Root=1-ab"], true), "Root=1-ab");
+        let long = "a".repeat(REQUEST_ID_BYTES_MAX + 1);
+        let refused: [&[&str]; 5] = [&[], &[""], &["a\"b"], &["a", "b"], &[&long]];
+        let mut ids = Vec::from(refused.map(|sent| id_for(sent, true)));
+        ids.push(id_for(&["abc"], false));
+        for id in &ids {
+            let groups = Vec::from_iter(id.split('-'));
+            assert_eq!(Vec::from_iter(groups.iter().map(|group| group.len())), [8, 4, 4, 4, 12]);
+            assert!(groups[2].starts_with('4') && groups[3].starts_with(['8', '9', 'a', 'b']));
+            assert_eq!(ids.iter().filter(|other| *other == id).count(), 1);
+        }
+    }
+}

@@ -1,0 +1,194 @@
+//! Follows one request or connection from its start to its end.
+
+use std::cell::{Cell, RefCell};
+use std::net::IpAddr;
+use std::sync::Arc;
+use std::time::{Duration, Instant, SystemTime};
+
+use hyper::header::{HOST, HeaderValue, REFERER, USER_AGENT};
+use hyper::http::request::Parts;
+use hyper::{HeaderMap, Method, StatusCode, Uri, Version};
+use smallvec::SmallVec;
+
+use crate::access::AccessLog;
+use crate::ids::{X_REQUEST_ID, set_request_id};
+use crate::trace::{SpanContext, SpanKind, Tracer};
+
+/// What a proxy records. A proxy that records nothing needs none.
+#[derive(Default)]
+pub struct Recorder {
+    pub access_log: Option<AccessLog>,
+    pub tracer: Option<Tracer>,
+    pub sets_request_id: bool,
+}
+
+#[derive(Clone, Copy, Debug)]
+pub struct Client {
+    /// Its own, or the one that a trusted proxy names.
+    pub address: IpAddr,
+    /// True if its request id and its decision to record a trace count.
+    pub is_trusted: bool,
+    pub is_tls: bool,
+}
+
+pub struct Record {
+    recorder: Arc<Recorder>,
+    client: Client,
+    request: Option<RequestHead>,
+    began: Instant,
+    /// The status, and the time until it was known.
+    response: Cell<Option<(StatusCode, Duration)>>,
+    received_bytes: Cell<u64>,
+    sent_bytes: Cell<u64>,
+    instance: RefCell<SmallVec<[u8; 48]>>,
+    problem: RefCell<String>,
+}
+
+/// A request as its client sent it. It shares the request's memory.
+pub(crate) struct RequestHead {
+    pub method: Method,
+    pub uri: Uri,
+    pub version: Version,
+    pub host: Option<HeaderValue>,
+    pub referer: Option<HeaderValue>,
+    pub user_agent: Option<HeaderValue>,
+    pub id: Option<HeaderValue>,
+    pub span: Option<SpanContext>,
+}
+
+/// What only the proxy knows about a request. An empty string is left out.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Labels<'a> {
+    pub kind: SpanKind,
+    pub route: &'a str,
+    /// The service that the request is for.
+    pub service: &'a str,
+    /// The calling service, in the mesh.
+    pub source: &'a str,
+}
+
+/// A request or a connection that has ended.
+pub(crate) struct Summary<'a> {
+    pub client: Client,
+    /// None for a connection.
+    pub request: Option<&'a RequestHead>,
+    pub labels: Labels<'a>,
+    /// Since 1970.
+    pub end: Duration,
+    pub duration: Duration,
+    /// None if the client left first.
+    pub response: Option<(StatusCode, Duration)>,
+    pub received_bytes: u64,
+    pub sent_bytes: u64,
+    /// The address of the last one that was tried.
+    pub instance: &'a [u8],
+    pub problem: &'a str,
+}
+
+impl Record {
+    /// Gives the request its id and its trace context. Without one, it records a whole connection.
+    pub fn begin(recorder: Arc<Recorder>, client: Client, head: Option<&mut Parts>) -> Record {
+        Record {
+            request: head.map(|head| RequestHead::new(&recorder, client.is_trusted, head)),
+            recorder,
+            client,
+            began: Instant::now(),
+            response: Cell::new(None),
+            received_bytes: Cell::new(0),
+            sent_bytes: Cell::new(0),
+            instance: RefCell::default(),
+            problem: RefCell::default(),
+        }
+    }
+
+    pub fn note_instance(&self, address: &str) {
+        self.instance.replace(SmallVec::from_slice(address.as_bytes()));
+    }
+
+    pub fn note_received(&self, bytes: usize) {
+        self.received_bytes.set(self.received_bytes.get() + bytes as u64);
+    }
+
+    pub fn note_sent(&self, bytes: usize) {
+        self.sent_bytes.set(self.sent_bytes.get() + bytes as u64);
+    }
+
+    /// Adds the request id to the response. `problem` is empty unless the proxy itself responds.
+    pub fn answer(&self, status: StatusCode, headers: &mut HeaderMap, problem: &str) {
+        self.response.set(Some((status, self.began.elapsed())));
+        if !problem.is_empty() {
+            self.problem.replace(problem.to_owned());
+        }
+        if let Some(id) = self.request.as_ref().and_then(|request| request.id.clone()) {
+            // This fails only beyond many thousands of headers.
+            drop(headers.try_insert(X_REQUEST_ID, id));
+        }
+    }
+
+    /// The instance has failed. Before the response, its status will say so.
+    pub fn fail(&self) {
+        if self.response.get().is_some() {
+            self.problem.replace("the instance did not finish its response".to_owned());
+        }
+    }
+
+    /// Queues the line and the span.
+    pub fn end(&self, labels: Labels<'_>) {
+        let (instance, problem) = (self.instance.borrow(), self.problem.borrow());
+        let summary = Summary {
+            client: self.client,
+            request: self.request.as_ref(),
+            labels,
+            end: SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default(),
+            duration: self.began.elapsed(),
+            response: self.response.get(),
+            received_bytes: self.received_bytes.get(),
+            sent_bytes: self.sent_bytes.get(),
+            instance: &instance,
+            problem: &problem,
+        };
+        self.recorder.access_log.iter().for_each(|log| log.write(&summary));
+        self.recorder.tracer.iter().for_each(|tracer| tracer.end(&summary));
+    }
+}
+
+impl RequestHead {
+    pub fn new(recorder: &Recorder, is_trusted: bool, head: &mut Parts) -> RequestHead {
+        let headers = &mut head.headers;
+        RequestHead {
+            method: head.method.clone(),
+            uri: head.uri.clone(),
+            version: head.version,
+            host: headers.get(HOST).cloned(),
+            referer: headers.get(REFERER).cloned(),
+            user_agent: headers.get(USER_AGENT).cloned(),
+            id: recorder.sets_request_id.then(|| set_request_id(headers, is_trusted)).flatten(),
+            span: recorder.tracer.as_ref().map(|tracer| tracer.begin(headers, is_trusted)),
+        }
+    }
+
+    /// The path and the query.
+    pub fn target(&self) -> &str {
+        self.uri.path_and_query().map_or("-", |target| target.as_str())
+    }
+
+    pub fn protocol(&self) -> &'static str {
+        match self.version {
+            Version::HTTP_10 => "HTTP/1.0",
+            Version::HTTP_2 => "HTTP/2.0",
+            _ => "HTTP/1.1",
+        }
+    }
+}
+
+/// Empty for a header that is missing.
+pub(crate) fn bytes_of(header: &Option<HeaderValue>) -> &[u8] {
+    header.as_ref().map(HeaderValue::as_bytes).unwrap_or_default()
+}
+
+/// Limits a text from a client, so that one request cannot fill a queue.
+pub(crate) fn cut(text: &[u8]) -> &[u8] {
+    text.get(..FIELD_BYTES_MAX).unwrap_or(text)
+}
+
+const FIELD_BYTES_MAX: usize = 2048;

@@ -1,0 +1,233 @@
+//! The headers `traceparent` and `tracestate`.
+//!
+//! Source: W3C Trace Context, Level 2, sections 3 and 4.
+
+use hyper::HeaderMap;
+use hyper::header::{HeaderName, HeaderValue};
+use smallvec::SmallVec;
+
+use super::Sampling;
+use crate::ids::{only_value, random, random_u128, write_hex};
+
+/// The place of the proxy's span in its trace.
+pub(crate) struct SpanContext {
+    pub trace_id: u128,
+    pub span_id: u64,
+    pub parent_id: Option<u64>,
+    pub flags: u8,
+    /// Empty unless the span is recorded.
+    pub state: String,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+struct TraceParent {
+    trace_id: u128,
+    parent_id: u64,
+    flags: u8,
+}
+
+impl SpanContext {
+    /// Continues the request's trace or starts one, and makes the new span the parent of the next.
+    pub fn continue_in(headers: &mut HeaderMap, sampling: Sampling, is_trusted: bool) -> Self {
+        let sent = only_value(headers, &TRACEPARENT).and_then(|value| value.to_str().ok());
+        let sent = sent.and_then(TraceParent::parse);
+        let is_sampled = match sent.filter(|_| is_trusted && sampling.follows_parent) {
+            Some(sent) => sent.flags & SAMPLED != 0,
+            // Not by the trace id, which a client can choose.
+            None => ((random() >> 11) as f64) < sampling.ratio * (1_u64 << 53) as f64,
+        };
+        let own = TraceParent {
+            trace_id: sent.map_or_else(|| random_u128().max(1), |sent| sent.trace_id),
+            parent_id: random().max(1),
+            flags: sent.map_or(0, |sent| sent.flags & RANDOM_TRACE_ID) | u8::from(is_sampled),
+        };
+        let state = sent.and_then(|_| state_members(headers)).map(|members| match is_sampled {
+            true => members.join(","),
+            false => String::new(),
+        });
+        if state.is_none() {
+            headers.remove(TRACESTATE);
+        }
+        if let Ok(value) = HeaderValue::from_bytes(&own.format()) {
+            // This fails only beyond many thousands of headers.
+            drop(headers.try_insert(TRACEPARENT, value));
+        }
+        SpanContext {
+            trace_id: own.trace_id,
+            span_id: own.parent_id,
+            parent_id: sent.map(|sent| sent.parent_id),
+            flags: own.flags,
+            state: state.filter(|state| state.len() <= STATE_BYTES_MAX).unwrap_or_default(),
+        }
+    }
+
+    pub fn is_sampled(&self) -> bool {
+        self.flags & SAMPLED != 0
+    }
+}
+
+impl TraceParent {
+    fn parse(text: &str) -> Option<TraceParent> {
+        let mut fields = text.split('-');
+        let mut hex = |digits: usize| {
+            let is_digit = |byte| matches!(byte, b'0'..=b'9' | b'a'..=b'f');
+            let field = fields.next().filter(|field| field.len() == digits)?;
+            u128::from_str_radix(field, 16).ok().filter(|_| field.bytes().all(is_digit))
+        };
+        let version = hex(2).filter(|version| *version != 0xff)?;
+        let parsed = TraceParent {
+            trace_id: hex(32).filter(|id| *id != 0)?,
+            parent_id: hex(16).filter(|id| *id != 0)?.try_into().ok()?,
+            flags: hex(2)?.try_into().ok()?,
+        };
+        // Later versions may add fields.
+        (version > 0 || fields.next().is_none()).then_some(parsed)
+    }
+
+    fn format(self) -> [u8; 55] {
+        let mut text = *b"00-00000000000000000000000000000000-0000000000000000-00";
+        let numbers = [0, self.trace_id, self.parent_id.into(), self.flags.into()];
+        for (digits, number) in text.split_mut(|byte| *byte == b'-').zip(numbers) {
+            write_hex(digits.iter_mut(), number);
+        }
+        text
+    }
+}
+
+/// None if the list is invalid.
+fn state_members(headers: &HeaderMap) -> Option<SmallVec<[&str; 4]>> {
+    let mut members = SmallVec::<[&str; 4]>::new();
+    for value in headers.get_all(TRACESTATE) {
+        let listed = value.to_str().ok()?.split(',').map(str::trim_ascii);
+        for member in listed.filter(|member| !member.is_empty()) {
+            let (key, value) = member.split_once('=')?;
+            let is_repeated = members.iter().any(|other| other.split('=').next() == Some(key));
+            if members.len() == MEMBERS_MAX || is_repeated || !is_key(key) || !is_value(value) {
+                return None;
+            }
+            members.push(member);
+        }
+    }
+    Some(members)
+}
+
+fn is_key(key: &str) -> bool {
+    let is_plain = |symbol: char| symbol.is_ascii_lowercase() || symbol.is_ascii_digit();
+    key.len() <= MEMBER_PART_BYTES_MAX
+        && key.starts_with(is_plain)
+        && key.chars().all(|symbol| is_plain(symbol) || "_-*/@".contains(symbol))
+}
+
+fn is_value(value: &str) -> bool {
+    (1..=MEMBER_PART_BYTES_MAX).contains(&value.len()) && !value.contains(['=', '\t'])
+}
+
+const TRACEPARENT: HeaderName = HeaderName::from_static("traceparent");
+const TRACESTATE: HeaderName = HeaderName::from_static("tracestate");
+const SAMPLED: u8 = 1;
+/// It is passed on but never set, since older libraries refuse a header that has it.
+const RANDOM_TRACE_ID: u8 = 2;
+const MEMBERS_MAX: usize = 32;
+const MEMBER_PART_BYTES_MAX: usize = 256;
+/// A longer state is passed on, and left out of the span.
+const STATE_BYTES_MAX: usize = 512;
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+
+    const PARENT: &str = "00-0123456789abcdef0123456789abcdef-00000000000000aa-01";
+
+    fn pass(sent: &[(&'static str, &str)], ratio: f64, trusts: bool) -> (SpanContext, HeaderMap) {
+        let mut headers = HeaderMap::new();
+        for (name, value) in sent {
+            headers.append(*name, value.parse().unwrap());
+        }
+        let sampling = Sampling { ratio, follows_parent: true };
+        (SpanContext::continue_in(&mut headers, sampling, trusts), headers)
+    }
+
+    proptest! {
+        #[test]
+        fn a_header_is_read_as_it_was_written(trace_id in 1_u128.., parent_id in 1_u64.., flags: u8) {
+            let parent = TraceParent { trace_id, parent_id, flags };
+            let text = format!("00-{trace_id:032x}-{parent_id:016x}-{flags:02x}");
+            prop_assert_eq!(&parent.format()[..], text.as_bytes());
+            prop_assert_eq!(TraceParent::parse(&text), Some(parent));
+        }
+
+        #[test]
+        fn a_damaged_header_is_valid_only_in_the_exact_form(
+            at in 3..55_usize, removed in 0..2_usize, inserted in "[-+ 1afAFgé]{0,2}",
+        ) {
+            let mut text = PARENT.to_owned();
+            text.replace_range(at..at + removed, &inserted);
+            let shape = |text: &str| {
+                text.replace(|symbol| matches!(symbol, '0'..='9' | 'a'..='f'), "0")
+            };
+            prop_assert_eq!(TraceParent::parse(&text).is_some(), shape(&text) == shape(PARENT));
+        }
+
+        #[test]
+        fn a_state_is_dropped_or_recorded_as_pairs(state in "[ab=, \tB@]{0,12}") {
+            let (span, headers) = pass(&[("traceparent", PARENT), ("tracestate", &state)], 1., true);
+            let kept = headers.get(TRACESTATE).map_or("", |value| value.to_str().unwrap());
+            prop_assert!(kept.is_empty() || kept == state);
+            let members = kept.split(',').map(str::trim).filter(|member| !member.is_empty());
+            let members = Vec::from_iter(members);
+            prop_assert!(members.iter().all(|member| member.matches('=').count() == 1));
+            prop_assert_eq!(span.state, members.join(","));
+        }
+    }
+
+    #[test]
+    fn versions_and_ids_follow_the_specification() {
+        let later = PARENT.replacen("00", "cc", 1);
+        for (text, is_valid) in [
+            (format!("{later}-more"), true),
+            (format!("{later}.more"), false),
+            (format!("{PARENT}-more"), false),
+            (PARENT.replacen("00", "ff", 1), false),
+            (PARENT.replace("aa", "00"), false),
+            (PARENT.replace("0123456789abcdef", "0000000000000000"), false),
+        ] {
+            assert_eq!(TraceParent::parse(&text).is_some(), is_valid, "{text}");
+        }
+    }
+
+    #[test]
+    fn a_trace_is_continued_with_its_state() {
+        let parent = PARENT.replace("aa-01", "aa-ff");
+        let sent = [("traceparent", &*parent), ("tracestate", "a=1 ,"), ("tracestate", "1@b=x y")];
+        let (span, headers) = pass(&sent, 0., true);
+        let expected = format!("00-0123456789abcdef0123456789abcdef-{:016x}-03", span.span_id);
+        assert_eq!(headers[TRACEPARENT], expected);
+        assert_eq!((span.parent_id, &*span.state), (Some(0xaa), "a=1,1@b=x y"));
+        let many = Vec::from_iter((0..=MEMBERS_MAX).map(|key| format!("{key}=1"))).join(",");
+        for state in ["a=1,a=2", "A=1", "a=", "a", "@a=1", &many] {
+            let (span, headers) = pass(&[("traceparent", PARENT), ("tracestate", state)], 0., true);
+            assert_eq!((span.parent_id, headers.get(TRACESTATE)), (Some(0xaa), None), "{state}");
+        }
+    }
+
+    #[test]
+    fn a_repeated_parent_starts_a_new_trace_without_state() {
+        let sent = [("traceparent", PARENT), ("traceparent", PARENT), ("tracestate", "a=1")];
+        let (span, headers) = pass(&sent, 1., true);
+        assert_eq!((span.parent_id, headers.len(), span.flags), (None, 1, SAMPLED));
+    }
+
+    #[test]
+    fn only_a_trusted_caller_decides_on_sampling() {
+        let is_sampled = |parent, ratio, is_trusted| {
+            pass(&[("traceparent", parent)], ratio, is_trusted).0.is_sampled()
+        };
+        let unsampled = PARENT.replace("aa-01", "aa-00");
+        assert!(is_sampled(PARENT, 0., true) && !is_sampled(&unsampled, 1., true));
+        assert!(!is_sampled(PARENT, 0., false) && is_sampled(&unsampled, 1., false));
+        // Ten standard deviations.
+        assert!((306..694).contains(&(0..2000).filter(|_| is_sampled("", 0.25, true)).count()));
+    }
+}

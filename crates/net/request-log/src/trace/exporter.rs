@@ -1,0 +1,138 @@
+//! Sends spans to the collector, one batch at a time, on a thread of its own.
+//!
+//! Source: OTLP specification 1.5, "OTLP/HTTP".
+
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use bytes::Bytes;
+use hyper::header::{CONTENT_TYPE, HeaderValue};
+use hyper::{Method, Request, Response};
+use prost::Message as _;
+use tribune_base::Failure;
+use tribune_client::outside::{self, Limits};
+use tribune_client::tls::Credentials;
+
+use super::TraceSettings;
+use super::otlp::{Attribute, ExportResponse, encode_request};
+use crate::ids::random;
+use crate::queue::{Batch, Losses, Queue};
+use crate::worker::{NextRound, Urgency, Worker};
+use crate::{SetupError, lock};
+
+pub(super) struct Exporter {
+    settings: TraceSettings,
+    default_name: Arc<Mutex<String>>,
+    /// It is empty between rounds, unless it waits for another attempt.
+    batch: Batch,
+    /// Since the collector last responded with a verdict.
+    failures: u32,
+    losses: Losses,
+}
+
+/// The collector may take the batch later.
+struct Outage {
+    reason: String,
+    retry_after: Duration,
+}
+
+impl Exporter {
+    pub fn start(
+        settings: TraceSettings,
+        default_name: Arc<Mutex<String>>,
+        queue: Arc<Queue>,
+    ) -> Result<Worker, SetupError> {
+        Credentials::load(&settings.collector.tls)?;
+        let (batch, losses) = (Batch::default(), Losses::default());
+        let mut exporter = Exporter { settings, default_name, batch, failures: 0, losses };
+        let round = Box::new(move |urgency| exporter.run_round(&queue, urgency));
+        Worker::start("spans", GATHER_TIME, round).map_err(SetupError::Thread)
+    }
+
+    fn run_round(&mut self, queue: &Queue, urgency: Urgency) -> NextRound {
+        let backoff = self.export_all(queue).err().map(|outage| self.back_off(&outage, urgency));
+        if let Some((lost_spans, error)) = self.losses.take_report(urgency) {
+            let collector = self.settings.collector.url.authority().map(|host| host.as_str());
+            tracing::warn!(collector, lost_spans, error, "cannot send spans to the collector");
+        }
+        match backoff {
+            Some(time) => NextRound::AfterBackoff(time),
+            None if self.losses.is_empty() => NextRound::OnDemand,
+            None => NextRound::Soon,
+        }
+    }
+
+    fn export_all(&mut self, queue: &Queue) -> Result<(), Outage> {
+        self.export()?;
+        for shard in queue.shards() {
+            shard.take(&mut self.batch);
+            self.losses.add(self.batch.dropped, "it takes spans more slowly than they come");
+            self.export()?;
+        }
+        Ok(())
+    }
+
+    fn export(&mut self) -> Result<(), Outage> {
+        if self.batch.count == 0 {
+            return Ok(());
+        }
+        let response = self
+            .send()
+            .map_err(|error| Outage { reason: error.to_string(), retry_after: Duration::ZERO })?;
+        let reason = format!("its response has the status {}", response.status());
+        match response.status().as_u16() {
+            200..300 => {
+                let body = ExportResponse::decode(response.into_body()).unwrap_or_default();
+                let rejection = body.partial_success.unwrap_or_default();
+                let count = rejection.rejected_spans.min(self.batch.count);
+                self.losses
+                    .add(count, &format!("it rejects them: {:.200}", rejection.error_message));
+            }
+            429 | 502..=504 => {
+                return Err(Outage {
+                    reason,
+                    retry_after: outside::retry_after(response.headers()),
+                });
+            }
+            _ => self.losses.add(self.batch.count, &reason),
+        }
+        (self.batch.count, self.failures) = (0, 0);
+        Ok(())
+    }
+
+    /// It reads the files for TLS each time, so that they can be renewed.
+    fn send(&self) -> Result<Response<Bytes>, Failure> {
+        let TraceSettings { collector, service_name, resource, .. } = &self.settings;
+        let name = service_name.clone().unwrap_or_else(|| lock(&self.default_name).clone());
+        let mut attributes = vec![Attribute::text("service.name", name)];
+        attributes.extend(resource.iter().map(|(key, value)| Attribute::text(key, value.clone())));
+        let mut request = Request::new(encode_request(attributes, &self.batch.bytes).into());
+        *request.method_mut() = Method::POST;
+        *request.uri_mut() = collector.url.clone();
+        *request.headers_mut() = collector.headers.clone();
+        let content_type = HeaderValue::from_static("application/x-protobuf");
+        request.headers_mut().try_insert(CONTENT_TYPE, content_type)?;
+        let trusted = Credentials::load(&collector.tls)?;
+        let runtime =
+            tokio::runtime::Builder::new_current_thread().enable_io().enable_time().build()?;
+        runtime.block_on(outside::send(request, &trusted, LIMITS))
+    }
+
+    /// Returns the pause before the next attempt.
+    fn back_off(&mut self, outage: &Outage, urgency: Urgency) -> Duration {
+        self.failures = self.failures.saturating_add(1);
+        if self.failures >= ATTEMPTS_MAX || urgency >= Urgency::Flush {
+            self.losses.add(std::mem::take(&mut self.batch.count), &outage.reason);
+        }
+        let time = GATHER_TIME.saturating_mul(2_u32.saturating_pow(self.failures));
+        let time = time.min(BACKOFF_TIME_MAX);
+        // Proxies that lost the collector together do not all return at once.
+        (time / 2).mul_f64(1.0 + (random() % 1000) as f64 / 1000.0).max(outage.retry_after)
+    }
+}
+
+const GATHER_TIME: Duration = Duration::from_secs(1);
+const LIMITS: Limits = Limits { time: Duration::from_secs(10), bytes: 64 << 10 };
+/// From then on, each batch gets one attempt until the collector is back.
+const ATTEMPTS_MAX: u32 = 5;
+const BACKOFF_TIME_MAX: Duration = Duration::from_secs(30);

@@ -1,0 +1,58 @@
+//! Distributed traces: each proxy adds one span to a request's trace, and sends it to a collector.
+
+mod context;
+mod environment;
+mod exporter;
+mod otlp;
+mod settings;
+mod span;
+#[cfg(test)]
+mod tests;
+
+use std::sync::{Arc, Mutex};
+
+use hyper::HeaderMap;
+
+pub(crate) use self::context::SpanContext;
+pub use self::environment::traces_of_environment;
+use self::exporter::Exporter;
+pub use self::settings::{Collector, Sampling, TraceSettings};
+pub use self::span::SpanKind;
+use crate::queue::Queue;
+use crate::record::Summary;
+use crate::worker::Worker;
+use crate::{SetupError, lock};
+
+pub struct Tracer {
+    sampling: Sampling,
+    default_name: Arc<Mutex<String>>,
+    queue: Arc<Queue>,
+    worker: Worker,
+}
+
+impl Tracer {
+    /// `default_name` is the `service.name` of the spans, unless the settings have one.
+    ///
+    /// # Errors
+    /// If a file for TLS cannot be used, or the system has no thread left.
+    pub fn start(settings: TraceSettings, default_name: &str) -> Result<Tracer, SetupError> {
+        let (sampling, queue) = (settings.sampling, Arc::new(Queue::new(1)));
+        let default_name = Arc::new(Mutex::new(default_name.to_owned()));
+        let worker = Exporter::start(settings, default_name.clone(), queue.clone())?;
+        Ok(Tracer { sampling, default_name, queue, worker })
+    }
+
+    pub fn set_default_name(&self, name: &str) {
+        name.clone_into(&mut lock(&self.default_name));
+    }
+
+    pub(crate) fn begin(&self, headers: &mut HeaderMap, is_trusted: bool) -> SpanContext {
+        SpanContext::continue_in(headers, self.sampling, is_trusted)
+    }
+
+    pub(crate) fn end(&self, summary: &Summary<'_>) {
+        if let Some(span) = span::of(summary) {
+            self.queue.push(&otlp::encode_span(span), &self.worker);
+        }
+    }
+}

@@ -1,0 +1,86 @@
+//! Where spans go, and how many. These types have no `Debug`, since headers hold credentials.
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use hyper::header::{AUTHORIZATION, HeaderName, HeaderValue};
+use hyper::{HeaderMap, Uri};
+use percent_encoding::percent_decode_str;
+use tribune_client::tls::TlsFiles;
+
+use crate::SetupError;
+
+#[derive(Clone)]
+pub struct TraceSettings {
+    pub collector: Collector,
+    pub sampling: Sampling,
+    pub service_name: Option<String>,
+    /// Further attributes of the process.
+    pub resource: Vec<(String, String)>,
+}
+
+/// A receiver of OTLP over HTTP.
+#[derive(Clone)]
+pub struct Collector {
+    /// Without a user and a password.
+    pub(super) url: Uri,
+    pub(super) headers: HeaderMap,
+    pub tls: TlsFiles,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub struct Sampling {
+    /// The fraction of requests that is recorded, from 0 to 1.
+    pub ratio: f64,
+    /// True if a trusted caller's decision counts instead.
+    pub follows_parent: bool,
+}
+
+impl Collector {
+    /// `/v1/traces` is appended to the path, unless that ends with it.
+    ///
+    /// # Errors
+    /// If it is not a URL of HTTP.
+    pub fn at(endpoint: &str) -> Result<Collector, SetupError> {
+        let (base, query) = endpoint.split_at(endpoint.find('?').unwrap_or(endpoint.len()));
+        let base = base.trim_end_matches('/').trim_end_matches(TRACES_PATH);
+        Collector::at_exactly(&format!("{base}{TRACES_PATH}{query}"))
+    }
+
+    pub(super) fn at_exactly(url: &str) -> Result<Collector, SetupError> {
+        let read = || {
+            let url: Uri = url.parse().ok()?;
+            let scheme = url.scheme_str().filter(|scheme| matches!(*scheme, "http" | "https"))?;
+            let authority = url.authority()?.as_str();
+            let (login, host) = authority.rsplit_once('@').unwrap_or(("", authority));
+            // A port that is out of range must not become the usual one.
+            let has_valid_port = url.host()? == host || url.port_u16().is_some();
+            (has_valid_port && !url.host()?.is_empty()).then_some(())?;
+            let mut headers = HeaderMap::new();
+            if !login.is_empty() {
+                let login = STANDARD.encode(Vec::from_iter(percent_decode_str(login)));
+                headers.insert(AUTHORIZATION, format!("Basic {login}").parse().ok()?);
+            }
+            let url = format!("{scheme}://{host}{}", url.path_and_query()?).parse().ok()?;
+            Some(Collector { url, headers, tls: TlsFiles::default() })
+        };
+        read().ok_or(SetupError::Endpoint)
+    }
+
+    /// # Errors
+    /// If HTTP does not allow the name or the value.
+    pub fn set_header(&mut self, name: &str, value: &str) -> Result<(), SetupError> {
+        let invalid = || SetupError::Header(name.to_owned());
+        let name = HeaderName::try_from(name).map_err(|_| invalid())?;
+        let value = HeaderValue::from_str(value).map_err(|_| invalid())?;
+        self.headers.try_insert(name, value).map(drop).map_err(|_| invalid())
+    }
+}
+
+impl Sampling {
+    /// None unless the text is a number from 0 to 1.
+    pub fn parse_ratio(text: &str) -> Option<f64> {
+        text.parse().ok().filter(|ratio| (0.0..=1.0).contains(ratio))
+    }
+}
+
+const TRACES_PATH: &str = "/v1/traces";
