@@ -110,7 +110,7 @@ def send(tag_set: TagSet, request: Request, proxy: str) -> str:
             body = response.read()
         except (ConnectionError, ssl.SSLError):
             return "no connection"
-    if response.status in (500, 502):
+    if response.status in (500, 502) or (response.status == 503 and b"certificate" in body):
         return "bad instance"
     received = {name.lower(): value for name, value in response.getheaders()}
     if not body.startswith(b'{"address"'):

@@ -16,6 +16,7 @@ from harness import Agent, Process, Sandbox, dev_agent, fetch
 TRAEFIK_SETS = read_sets("traefik.txt", "traefik-options.txt")
 FABIO_SETS = read_sets("fabio.txt", "fabio-options.txt")
 TRIBUNE = "127.0.2.1"
+STATUS_PORT = 9090
 # For each syntax, the addresses of the entry points `web` and `websecure`, and `http` and `https`.
 TRAEFIK = {"v2": ("127.0.2.2", "127.0.2.3"), "v3": ("127.0.2.4", "127.0.2.5")}
 
@@ -50,7 +51,10 @@ def balancer(agent: Agent) -> Process:
       routes_from_tags = true
       allowed_auth_urls = ["http://127.0.1.1:{AUTH_PORT}", "http://127.0.1.2:{AUTH_PORT}"]
     }}"""
-    return agent.spawn("lb", "lb", f"-config-file={agent.sandbox.write('lb.hcl', settings)}")
+    file = agent.sandbox.write("lb.hcl", settings)
+    return agent.spawn(
+        "lb", "lb", f"-config-file={file}", f"-status-listen={TRIBUNE}:{STATUS_PORT}"
+    )
 
 
 @pytest.mark.parametrize("tag_set", TRAEFIK_SETS, ids=lambda tag_set: tag_set.name)
@@ -69,9 +73,10 @@ def test_tribune_does_the_same_or_warns(agent, balancer, tag_set):
         return request.ours or request.expected
 
     def missing_warnings() -> list[str]:
-        return [text for text in tag_set.warnings if text not in balancer.log()[log_start:]]
+        [table] = fetch(STATUS_PORT, "/v1/agent/load-balancers/routes", host=TRIBUNE).json()
+        shown = "\n".join(warning["Text"] for warning in table["Warnings"])
+        return [text for text in tag_set.warnings if text not in shown]
 
-    log_start = len(balancer.log())
     with registered(agent, tag_set) as marker:
         wait_for_marker(balancer, TRIBUNE, marker)
         # The balancer reads the instances of each service by itself, so the marker may be early.
