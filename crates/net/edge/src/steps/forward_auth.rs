@@ -17,9 +17,10 @@ use hyper::http::request::Parts;
 use hyper::{HeaderMap, Request, StatusCode, Uri};
 use percent_encoding::percent_decode_str;
 use tokio::time::timeout;
+use tribune_balancer::matcher::path;
 use tribune_balancer::proxy::router::{Dispatch, HeaderChange, now};
-use tribune_balancer::proxy::{Refusal, is_spelling_of};
-use tribune_routes::model::{self, AuthServer};
+use tribune_balancer::proxy::{Refusal, is_spelling_of, set_path};
+use tribune_routes::model::{self, AuthServer, resolved_path};
 
 use super::headers::{X_REAL_IP, remove_if, set};
 use crate::backends::{Backends, Slot};
@@ -67,15 +68,17 @@ impl ForwardAuth {
     }
 
     /// # Errors
-    /// The server's response unless that is 2xx, or 503 if there is none.
+    /// The server's response unless that is 2xx, 503 if there is none, or 400 for a path that the
+    /// server and an instance might read in different ways.
     pub async fn pass(
         &self,
         head: &mut Parts,
         client: IpAddr,
         dispatch: Dispatch<'_>,
     ) -> Result<(), Refusal> {
+        let target = settle_path(head)?;
         let server = self.server.backend().map_err(|refusal| self.unavailable(refusal.text()))?;
-        let call = dispatch.call(&server, self.question(head, client), RESPONSE_BYTES_MAX);
+        let call = dispatch.call(&server, self.question(head, &target, client), RESPONSE_BYTES_MAX);
         let response = match timeout(RESPONSE_TIME_MAX, call).await {
             Ok(Ok(response)) => response,
             Ok(Err(refusal)) => return Err(self.unavailable(refusal.text())),
@@ -94,7 +97,7 @@ impl ForwardAuth {
     }
 
     /// The request to the server.
-    fn question(&self, head: &Parts, client: IpAddr) -> Parts {
+    fn question(&self, head: &Parts, target: &str, client: IpAddr) -> Parts {
         let listed = &self.settings.request_headers;
         let is_sent = |name: &str| {
             let is_wanted = listed.is_empty() || listed.iter().any(|wanted| wanted == name);
@@ -105,7 +108,6 @@ impl ForwardAuth {
         let mut headers =
             HeaderMap::from_iter(sent.map(|(name, value)| (name.clone(), value.clone())));
         let text = |text: &str| HeaderValue::from_bytes(text.as_bytes()).ok();
-        let target = head.uri.path_and_query().map_or("/", |target| target.as_str());
         let Endpoint { host, authorization, .. } = &self.endpoint;
         for (name, value) in [
             (HOST, Some(host.clone())),
@@ -154,6 +156,18 @@ impl ForwardAuth {
 /// If the address of the server is invalid.
 pub(crate) fn check(auth: &model::ForwardAuth) -> Result<(), InvalidUrl> {
     parse(&auth.server).map(drop)
+}
+
+/// Returns the target to ask about. A server that lets `/public/` pass must not see
+/// `/public/../admin`, which a later step or the instance would resolve.
+fn settle_path(head: &mut Parts) -> Result<String, Refusal> {
+    let refuse = |why: model::UnsafePath| Refusal::new(StatusCode::BAD_REQUEST, why.to_string());
+    let mut target = resolved_path(head.uri.path()).map_err(refuse)?.into_owned();
+    if path::has_dots(head.uri.path()) {
+        set_path(head, target.clone())?;
+    }
+    target.extend(head.uri.query().into_iter().flat_map(|query| ["?", query]));
+    Ok(target)
 }
 
 fn parse(server: &AuthServer) -> Result<(Uri, Endpoint), InvalidUrl> {

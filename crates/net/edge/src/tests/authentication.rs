@@ -96,6 +96,22 @@ async fn an_authentication_server_decides_and_names_the_user() {
 }
 
 #[tokio::test]
+async fn an_authentication_server_is_asked_about_the_path_that_the_instance_reads() {
+    let server = Echo::start("auth").await;
+    let auth = json!({ "url": format!("http://{}/auth", server.address) });
+    let (front, _web) = Front::with_route(json!({ "forward_auth": auth })).await;
+    for url in ["a/public/../admin?q", "a/public/%2e%2E/admin?q", "a/%61dmin?q"] {
+        assert_eq!(front.get(url, "").await.received("x-forwarded-uri"), Some("/admin?q"), "{url}");
+    }
+    let session = "cookie: session=good";
+    assert_eq!(front.get("a/admin/../public", session).await.line(), "GET /public");
+    assert_eq!(front.get("a/%7eann/a%2fb", session).await.line(), "GET /%7eann/a%2fb");
+    for url in ["a/public/..%2Fadmin", "a/public/..;/admin"] {
+        assert_eq!(front.get(url, session).await.status, 400, "{url}");
+    }
+}
+
+#[tokio::test]
 async fn a_service_can_authenticate_and_gets_only_the_listed_headers() {
     let auth = json!({ "service": "auth", "path": "/auth", "request_headers": ["Cookie"] });
     let front =

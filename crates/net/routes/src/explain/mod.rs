@@ -14,7 +14,8 @@ pub use self::listing::{BackendRow, Listing, RouteRow, WarningRow, listing};
 pub use self::question::{Question, QuestionError};
 pub use self::rivals::Rival;
 use crate::model::{
-    Action, Connection, Effect, Problem, Redirect, Request, Rewrite, Route, Step, Warning,
+    Action, Connection, Effect, Problem, Redirect, Redirection, Request, Rewrite, Route, Step,
+    Warning,
 };
 use crate::table::{Entry, LookupError, Table};
 
@@ -180,6 +181,11 @@ impl Walk<'_> {
             self.note(redirect, "does not apply");
             return None;
         };
+        if found == Redirection::TOO_LONG {
+            let why = "the location would be too long";
+            self.note(redirect, why);
+            return Some(End::new(Outcome::Refused, Some(found.status), why));
+        }
         let summary = format!("redirect to {}", found.location);
         self.note(redirect, format!("{} to {}", found.status, found.location));
         let end = End::new(Outcome::Redirect, Some(found.status), summary);

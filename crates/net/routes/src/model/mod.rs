@@ -22,7 +22,7 @@ pub use self::declarations::{Declarations, DeclaredRoute, Part, Reference, Targe
 pub use self::pattern::{Pattern, PatternError};
 pub use self::redirect::{Redirect, RedirectStatus, RedirectTarget, Redirection};
 pub use self::request::{Connection, Headers, NoHeaders, Request};
-pub use self::rewrite::{Rewrite, Rewritten, UnsafePath};
+pub use self::rewrite::{Rewrite, Rewritten, UnsafePath, resolved_path};
 pub use self::route::{Origin, Priority, Route, TlsNeeds, Transport};
 pub use self::step::{
     AuthServer, BasicAuth, ForwardAuth, HeaderAction, HeaderEdit, InFlightLimit, LimitKey,

@@ -14,6 +14,9 @@ pub struct Pattern(Regex);
 #[error("not a valid regular expression: {0}")]
 pub struct PatternError(String);
 
+/// A replacement would take too much memory or time.
+pub(super) struct TooLong;
+
 impl Pattern {
     /// # Errors
     /// If the syntax is wrong, or the expression is too large.
@@ -41,11 +44,23 @@ impl Pattern {
     }
 
     /// Replaces every match; `$1` and `${name}` stand for groups. None if nothing matches.
-    pub fn replace(&self, text: &str, replacement: &str) -> Option<String> {
-        self.is_match(text).then(|| {
-            let replaced = self.0.replace_all(text.as_bytes(), replacement.as_bytes());
+    pub(super) fn replace(&self, text: &str, replacement: &str) -> Result<Option<String>, TooLong> {
+        let (text, groups_max) = (text.as_bytes(), replacement.matches('$').count());
+        let (mut replaced, mut end) = (Vec::new(), None);
+        for (count, groups) in self.0.captures_iter(text).enumerate() {
+            let Some(found) = groups.get(0) else { continue };
+            replaced.extend(text.get(end.unwrap_or(0)..found.start()).unwrap_or_default());
+            let added_bytes_max = replacement.len() + groups_max.saturating_mul(found.len());
+            if count == MATCHES_MAX || replaced.len() + added_bytes_max > REPLACED_BYTES_MAX {
+                return Err(TooLong);
+            }
+            groups.expand(replacement.as_bytes(), &mut replaced);
+            end = Some(found.end());
+        }
+        Ok(end.map(|end| {
+            replaced.extend(text.get(end..).unwrap_or_default());
             String::from_utf8_lossy(&replaced).into_owned()
-        })
+        }))
     }
 }
 
@@ -77,3 +92,7 @@ impl fmt::Display for Pattern {
 
 /// The compiled size. It bounds the memory and the time that one tag can take.
 const PATTERN_BYTES_MAX: usize = 256 * 1024;
+/// A tag chooses the replacement and a client the text, and their lengths multiply.
+pub(super) const REPLACED_BYTES_MAX: usize = 256 * 1024;
+/// The search for each may read the whole text.
+const MATCHES_MAX: usize = 256;

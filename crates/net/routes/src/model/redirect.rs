@@ -5,6 +5,7 @@ use std::fmt;
 
 use tribune_balancer::matcher::host;
 
+use super::pattern::{REPLACED_BYTES_MAX, TooLong};
 use super::rewrite::escape;
 use super::{Pattern, Request};
 
@@ -43,6 +44,11 @@ pub struct Redirection {
     pub location: String,
 }
 
+impl Redirection {
+    /// It refuses a request whose location would be too long, which must not go on either.
+    pub const TOO_LONG: Redirection = Redirection { status: 414, location: String::new() };
+}
+
 impl Redirect {
     /// None if it does not apply. The request has the path that earlier steps have given it.
     pub fn apply(&self, request: &Request<'_>) -> Option<Redirection> {
@@ -68,7 +74,15 @@ impl Redirect {
                 at_port(*is_https, *port)
             }
             RedirectTarget::Regex { pattern, replacement } => {
-                pattern.replace(&url(request.is_tls, request.host), replacement)?
+                match pattern.replace(&url(request.is_tls, request.host), replacement) {
+                    Ok(location) => location?,
+                    Err(TooLong) => return Some(Redirection::TOO_LONG),
+                }
+            }
+            RedirectTarget::Template(template)
+                if template.matches("$host").count() * request.host.len() > REPLACED_BYTES_MAX =>
+            {
+                return Some(Redirection::TOO_LONG);
             }
             RedirectTarget::Template(template) => expand(template, request),
         };
@@ -180,5 +194,15 @@ mod tests {
         }
         let status = |method| redirect(&scheme, method, "http://a/").unwrap().status;
         assert_eq!([status("GET"), status("POST")], [301, 308]);
+    }
+
+    #[test]
+    fn a_location_cannot_grow_without_a_limit() {
+        let (pattern, replacement) = (Pattern::new(".+").unwrap(), "$0".repeat(1000));
+        let template = RedirectTarget::Template("$host".repeat(1000));
+        for target in [RedirectTarget::Regex { pattern, replacement }, template] {
+            let found = redirect(&target, "GET", &format!("http://{}/", "a".repeat(1000)));
+            assert!(found == Some(Redirection::TOO_LONG));
+        }
     }
 }

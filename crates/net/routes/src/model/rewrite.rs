@@ -7,6 +7,7 @@ use std::fmt;
 
 use tribune_balancer::matcher::path;
 
+use super::pattern::TooLong;
 use super::{Pattern, joined};
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -40,29 +41,39 @@ pub struct Rewritten {
 
 /// The client gets 400.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("the rewritten path would contain \"..\"")]
-pub struct UnsafePath;
+pub enum UnsafePath {
+    #[error("an instance might read a segment of the path as \"..\"")]
+    Climbs,
+    #[error("the rewritten path would be too long")]
+    TooLong,
+}
+
+/// The one spelling of a path, with its dots resolved, for a server that decides by the path.
+///
+/// # Errors
+/// If an instance could still read a segment as `..`.
+pub fn resolved_path(sent: &str) -> Result<Cow<'_, str>, UnsafePath> {
+    let path = canonical(sent);
+    if climbs(&path) { Err(UnsafePath::Climbs) } else { Ok(path) }
+}
 
 impl Rewrite {
     /// None if the path stays as it is.
     ///
     /// # Errors
-    /// If an instance could read a segment of the new path as `..`.
+    /// If the new path is too long, or an instance could read a segment of it as `..`.
     pub fn apply(&self, sent: &str) -> Result<Option<Rewritten>, UnsafePath> {
-        let old = match path::normalized(sent) {
-            Cow::Borrowed(plain) => Cow::Borrowed(plain),
-            Cow::Owned(normal) => Cow::Owned(path::canonical(&normal)),
-        };
-        let Some(Rewritten { path, header }) = self.unchecked(&old) else { return Ok(None) };
+        let Some(new) = self.unchecked(&canonical(sent)) else { return Ok(None) };
+        let Rewritten { path, header } = new.map_err(|TooLong| UnsafePath::TooLong)?;
         let path = escaped(if path.starts_with('/') { path } else { format!("/{path}") });
-        if climbs(&path) { Err(UnsafePath) } else { Ok(Some(Rewritten { path, header })) }
+        if climbs(&path) { Err(UnsafePath::Climbs) } else { Ok(Some(Rewritten { path, header })) }
     }
 
-    fn unchecked(&self, old: &str) -> Option<Rewritten> {
+    fn unchecked(&self, old: &str) -> Option<Result<Rewritten, TooLong>> {
         let stripped = |bytes: usize| {
             let (prefix, rest) = old.split_at_checked(bytes)?;
             let header = Some(("x-forwarded-prefix", prefix.to_owned()));
-            Some(Rewritten { path: rest.to_owned(), header })
+            Some(Ok(Rewritten { path: rest.to_owned(), header }))
         };
         let replaced = |path| Rewritten { path, header: Some(("x-replaced-path", old.to_owned())) };
         match self {
@@ -75,7 +86,7 @@ impl Rewrite {
             }
             Rewrite::AddPrefix(prefix) => {
                 let path = [prefix.trim_end_matches('/'), old].concat();
-                Some(Rewritten { path, header: None })
+                Some(Ok(Rewritten { path, header: None }))
             }
             Rewrite::ReplacePrefix { prefix, replacement } => {
                 let path = match old.strip_prefix(comparable(prefix).trim_end_matches('/'))? {
@@ -85,11 +96,11 @@ impl Rewrite {
                     }
                     _ => return None,
                 };
-                Some(Rewritten { path, header: None })
+                Some(Ok(Rewritten { path, header: None }))
             }
-            Rewrite::ReplacePath(path) => Some(replaced(path.clone())),
+            Rewrite::ReplacePath(path) => Some(Ok(replaced(path.clone()))),
             Rewrite::ReplaceRegex { pattern, replacement } => {
-                pattern.replace(old, replacement).map(replaced)
+                Some(pattern.replace(old, replacement).transpose()?.map(replaced))
             }
         }
     }
@@ -109,6 +120,14 @@ impl fmt::Display for Rewrite {
                 write!(out, "replace {pattern} with {replacement}")
             }
         }
+    }
+}
+
+/// It allocates only for a path with several spellings.
+fn canonical(sent: &str) -> Cow<'_, str> {
+    match path::normalized(sent) {
+        Cow::Borrowed(plain) => plain.into(),
+        Cow::Owned(normal) => path::canonical(&normal).into(),
     }
 }
 
@@ -167,16 +186,16 @@ mod tests {
             (&strip, "/%61pi/a%2fb", Ok(Some("/a%2Fb"))),
             (&strip, "/%c3%bc/x", Ok(Some("/x"))),
             (&strip, "/other", Ok(None)),
-            (&strip, "/api../x", Err(UnsafePath)),
+            (&strip, "/api../x", Err(UnsafePath::Climbs)),
             (&add, "/x", Ok(Some("/base/x"))),
             (&add, "/../x", Ok(Some("/base/x"))),
-            (&add, "/..%2fx", Err(UnsafePath)),
-            (&add, "/..;a/x", Err(UnsafePath)),
+            (&add, "/..%2fx", Err(UnsafePath::Climbs)),
+            (&add, "/..;a/x", Err(UnsafePath::Climbs)),
             (&replace, "/a/x", Ok(Some("/b/x"))),
             (&replace, "/a", Ok(Some("/b/"))),
             (&replace, "/ab", Ok(None)),
             (&regex, "/u1", Ok(Some("/v/1"))),
-            (&regex, "/u../x", Err(UnsafePath)),
+            (&regex, "/u../x", Err(UnsafePath::Climbs)),
             (&strip_regex, "/v12/x", Ok(Some("/x"))),
             (&strip_regex, "/x/v12", Ok(None)),
             (&Rewrite::ReplacePath("a b?\r\n".into()), "/", Ok(Some("/a%20b%3F%0D%0A"))),
@@ -186,5 +205,20 @@ mod tests {
         }
         let header = strip.apply("/api/x").unwrap().unwrap().header;
         assert_eq!(header, Some(("x-forwarded-prefix", "/api".to_owned())));
+    }
+
+    #[test]
+    fn a_replacement_has_limits_for_its_length_and_its_matches() {
+        let apply = |regex, replacement: &str, count| {
+            let (pattern, replacement) = (Pattern::new(regex).unwrap(), replacement.to_owned());
+            let sent = format!("/{}!", "a".repeat(count));
+            Rewrite::ReplaceRegex { pattern, replacement }.apply(&sent).map(|new| new.unwrap().path)
+        };
+        assert_eq!(apply("a", "${0}b", 2).as_deref(), Ok("/abab!"));
+        for (regex, replacement, count) in
+            [("a", "b".repeat(4000), 100), ("a+", "$0".repeat(1000), 1000), ("a", "b".into(), 257)]
+        {
+            assert_eq!(apply(regex, &replacement, count).err(), Some(UnsafePath::TooLong));
+        }
     }
 }

@@ -82,6 +82,8 @@ pub struct TlsNeeds {
     pub wants_acme: bool,
     /// Further names for certificates, besides the hosts of the condition.
     pub domains: Vec<String>,
+    /// The hosts in the condition of a TCP route that come from `allowed_hosts`, not from its tags.
+    pub implied_hosts: Vec<String>,
 }
 
 impl Route {

@@ -142,6 +142,38 @@ impl Step {
         }
     }
 
+    /// About the memory that a copy takes beyond its own size.
+    pub(crate) fn heap_bytes(&self) -> usize {
+        const ITEM_BYTES: usize = 128;
+        // A copy shares the compiled form, and has its own pool of caches.
+        const PATTERN_BYTES: usize = 1024;
+        let texts =
+            |list: &[String]| list.iter().map(|text| ITEM_BYTES + text.len()).sum::<usize>();
+        match self {
+            Step::Redirect(redirect) => PATTERN_BYTES + redirect.to_string().len(),
+            Step::Rewrite(Rewrite::StripPrefix(prefixes)) => texts(prefixes),
+            Step::Rewrite(Rewrite::StripRegex(patterns)) => patterns.len() * PATTERN_BYTES,
+            Step::Rewrite(rewrite) => PATTERN_BYTES + rewrite.to_string().len(),
+            Step::RequestHeaders(edits) | Step::ResponseHeaders(edits) => {
+                edits.iter().map(|edit| ITEM_BYTES + edit.name.len() + edit.value.0.len()).sum()
+            }
+            Step::Allow(networks) | Step::Deny(networks) => size_of_val(networks.as_slice()),
+            Step::RateLimit(RateLimit { per: LimitKey::Header(name), .. })
+            | Step::InFlightLimit(InFlightLimit { per: LimitKey::Header(name), .. }) => name.len(),
+            Step::RateLimit(_) | Step::InFlightLimit(_) | Step::BodyLimit { .. } => 0,
+            Step::BasicAuth(BasicAuth { realm, users, user_header, .. }) => {
+                let each = |user: &User| ITEM_BYTES + user.name.len() + user.hash.0.len();
+                realm.len() + texts(user_header.as_slice()) + users.iter().map(each).sum::<usize>()
+            }
+            Step::ForwardAuth(ForwardAuth {
+                server, request_headers, response_headers, ..
+            }) => {
+                let (AuthServer::Url(text) | AuthServer::Service { path: text, .. }) = server;
+                PATTERN_BYTES + text.len() + texts(request_headers) + texts(response_headers)
+            }
+        }
+    }
+
     /// True if a TCP route can have it.
     pub fn fits_tcp(&self) -> bool {
         matches!(self, Step::Allow(_) | Step::Deny(_) | Step::InFlightLimit(_))

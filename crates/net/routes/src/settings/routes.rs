@@ -134,7 +134,7 @@ impl RouteReader<'_> {
             return Err(block.error("client_certificate", reason));
         }
         let wants_acme = block.optional("acme")?.unwrap_or(true);
-        Ok(TlsNeeds { needs_client_certificate, wants_acme, domains: Vec::new() })
+        Ok(TlsNeeds { needs_client_certificate, wants_acme, ..TlsNeeds::default() })
     }
 
     fn action(&self, block: &mut Block<'_>) -> Result<Option<Action>, SettingsError> {

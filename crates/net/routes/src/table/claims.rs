@@ -15,11 +15,17 @@ pub(super) fn admit(route: &mut Route, settings: &Settings, problems: &mut Vec<P
     // Nor may a router expose another service at a host that this service could not claim.
     let owner = route.origin.service().unwrap_or_default();
     let others = route.action.backends().map(|key| key.service.as_str());
+    let of_tcp = route.transport.is_tcp().then(|| route.condition.clone());
     for service in [owner].into_iter().chain(others.filter(|other| *other != owner)) {
         match confined(&route.condition, service, allowed, problems) {
             Some(condition) => route.condition = condition,
             None => return false,
         }
+    }
+    if let Some(written) = of_tcp.as_ref().map(Condition::named_hosts) {
+        let all = route.condition.named_hosts().into_iter();
+        route.tls.implied_hosts =
+            all.filter(|name| !written.contains(name)).map(String::from).collect();
     }
     route.tls.domains.retain(|name| {
         let is_allowed = allowed.claim(owner, &name.to_ascii_lowercase()) == Claim::Whole;

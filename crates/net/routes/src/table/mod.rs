@@ -31,7 +31,7 @@ use self::resolve::Resolved;
 pub use self::service::Registration;
 use self::service::Service;
 use self::usage::Usage;
-use crate::model::{BackendKey, Connection, Request, Subset, Warning};
+use crate::model::{BackendKey, Connection, Request, Warning};
 use crate::settings::Settings;
 
 #[derive(Clone)]
@@ -166,9 +166,13 @@ impl Table {
         }
         let name = host::name(request.host).to_ascii_lowercase();
         let https = self.usage.https_routes(&name);
+        let names_host = || {
+            entry.route.condition.named_hosts().contains(&name.as_str())
+                && !entry.route.tls.implied_hosts.contains(&name)
+        };
         let yields = match entry.route.origin.service() {
             Some(_) if https.of_operator > 0 => true,
-            _ => https.all > 0 && !entry.route.condition.named_hosts().contains(&name.as_str()),
+            _ => https.all > 0 && !names_host(),
         };
         (!yields).then_some(entry)
     }
@@ -176,20 +180,6 @@ impl Table {
     /// True if a TCP route on this listener waits for the client to start with TLS.
     pub fn has_tls_routes(&self, listener: &str) -> bool {
         self.usage.has_tls_routes(listener)
-    }
-
-    /// True if an instance of the key's service with these tags belongs to the backend. A `filter`
-    /// is left to the catalog.
-    pub fn selects(&self, key: &BackendKey, instance_tags: &[String]) -> bool {
-        match &key.subset {
-            Subset::All => true,
-            Subset::Selected { tags, .. } => tags
-                .iter()
-                .all(|tag| instance_tags.iter().any(|present| present.eq_ignore_ascii_case(tag))),
-            Subset::Declared(_) => {
-                self.declared_backends(&key.service, instance_tags).contains(key)
-            }
-        }
     }
 
     /// All backends that the tags of one instance declare.
@@ -203,11 +193,7 @@ impl Table {
     }
 
     pub fn backends(&self) -> impl Iterator<Item = &BackendKey> {
-        self.usage.backends_from("")
-    }
-
-    pub fn backends_of<'a>(&'a self, service: &'a str) -> impl Iterator<Item = &'a BackendKey> {
-        self.usage.backends_from(service).take_while(move |key| key.service == service)
+        self.usage.backends()
     }
 
     /// The name is in lower case, and may be a pattern such as `*.example.org`.

@@ -31,6 +31,8 @@ struct Resolver<'a> {
     foreign_names: BTreeSet<Name>,
     /// Of the current route.
     parts_left: usize,
+    /// Of the steps of all routes so far.
+    step_bytes: usize,
 }
 
 impl Resolved {
@@ -41,8 +43,14 @@ impl Resolved {
     }
 
     pub fn of_service(name: &str, service: &Service, settings: &Settings, names: &Names) -> Self {
-        let mut resolver =
-            Resolver { service, settings, names, foreign_names: BTreeSet::new(), parts_left: 0 };
+        let mut resolver = Resolver {
+            service,
+            settings,
+            names,
+            foreign_names: BTreeSet::new(),
+            parts_left: 0,
+            step_bytes: 0,
+        };
         let mut resolved = Resolved::default();
         let mut routes = Vec::<Route>::new();
         // For each Traefik router, the latest version that has it, and its positions in `routes`.
@@ -159,13 +167,14 @@ impl<'a> Resolver<'a> {
                 Part::Closed(problem) => return Err(problem.clone()),
                 Part::Step(step) => {
                     claims::check_step(step, self.settings)?;
-                    steps.push(step.clone());
+                    self.copy(step, steps)?;
                 }
                 Part::Middleware(Reference::Operator(name)) => {
                     let unknown = || Problem::UnknownOperatorMiddleware(name.clone());
-                    steps.extend_from_slice(
-                        self.settings.middlewares.get(name).ok_or_else(unknown)?,
-                    );
+                    let settings = self.settings;
+                    for step in settings.middlewares.get(name).ok_or_else(unknown)? {
+                        self.copy(step, steps)?;
+                    }
                 }
                 Part::Middleware(Reference::Catalog(name)) => {
                     let (inner, own) = self.middleware(name, own)?;
@@ -173,6 +182,16 @@ impl<'a> Resolver<'a> {
                 }
             }
         }
+        Ok(())
+    }
+
+    fn copy(&mut self, step: &Step, steps: &mut Vec<Step>) -> Result<(), Problem> {
+        self.step_bytes = self.step_bytes.saturating_add(step.heap_bytes());
+        if self.step_bytes > STEP_BYTES_PER_SERVICE_MAX {
+            let what = "bytes of middlewares in the routes of the service";
+            return Err(Problem::TooMany { what, max: STEP_BYTES_PER_SERVICE_MAX });
+        }
+        steps.push(step.clone());
         Ok(())
     }
 
@@ -218,3 +237,5 @@ const ROUTES_PER_SERVICE_MAX: usize = 16_384;
 
 /// With those of all chains. It also ends a chain that contains itself.
 const PARTS_PER_ROUTE_MAX: usize = 64;
+/// Each route has its own copy of a middleware, so a few tags could otherwise fill the memory.
+const STEP_BYTES_PER_SERVICE_MAX: usize = 32 << 20;

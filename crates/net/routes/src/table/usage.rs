@@ -72,9 +72,8 @@ impl Usage {
         }
     }
 
-    /// Those of this service and of all after it.
-    pub fn backends_from(&self, service: &str) -> impl Iterator<Item = &BackendKey> {
-        self.backends.range(BackendKey::of(service)..).map(|(key, _)| key)
+    pub fn backends(&self) -> impl Iterator<Item = &BackendKey> {
+        self.backends.keys()
     }
 
     pub fn tls_host(&self, name: &str) -> Option<TlsHost> {

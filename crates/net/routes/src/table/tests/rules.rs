@@ -104,9 +104,9 @@ fn a_fabio_pool_has_the_weights_and_protections_of_its_members() {
         assert_eq!(picks.filter(|position| *position == 0).count(), expected, "{healthy:?}");
     }
     let key = &forward.splits[1].backend;
-    assert!(table.selects(key, &strings(&["urlprefix-a/"])));
-    assert!(table.selects(key, &strings(&["urlprefix-a/", "not yet known"])));
-    assert!(!table.selects(key, &strings(&["urlprefix-b/"])));
+    let declares = |tags: &[&str]| table.declared_backends("old", &strings(tags)).contains(key);
+    assert!(declares(&["urlprefix-a/"]) && declares(&["urlprefix-a/", "not yet known"]));
+    assert!(!declares(&["urlprefix-b/"]));
 }
 
 #[test]
@@ -131,7 +131,7 @@ fn during_a_deployment_the_latest_tags_count_and_all_instances_serve() {
     let new = [ENABLE, RULE, "traefik.http.services.s.loadbalancer.server.port=81", USES_M, prefix];
     register(&mut table, "web", &[&old, &new]);
     assert_eq!(steps(&table), ["add the prefix /v2"]);
-    assert_eq!(Vec::from_iter(table.backends_of("web").map(|key| key.port)), [Some(80), Some(81)]);
+    assert_eq!(Vec::from_iter(table.backends().map(|key| key.port)), [Some(80), Some(81)]);
     assert!(has_warning(&table, &Problem::Disagreement, Effect::Served));
     register(&mut table, "web", &[&new, &old]);
     assert!(steps(&table).is_empty());
@@ -202,6 +202,47 @@ fn a_tcp_route_takes_only_its_listener_and_no_named_https_host() {
             "{server_name:?}"
         );
     }
+}
+
+#[test]
+fn allowed_hosts_give_a_tcp_route_for_any_name_no_https_host() {
+    let mut table = table(json!({"allowed_hosts": ["web.org", "vault.org"]}));
+    register(&mut table, "web", &[&["urlprefix-web.org/"]]);
+    let rule = "traefik.tcp.routers.r.rule=HostSNI(`*`)";
+    register(&mut table, "vault", &[&[ENABLE, rule, "traefik.tcp.routers.r.tls.passthrough=true"]]);
+    let is_taken = |name| {
+        let (listener, client) = ("https", [1; 4].into());
+        table.lookup_tcp(Connection { listener, server_name: Some(name), client }).is_some()
+    };
+    assert_eq!(["web.org", "vault.org"].map(is_taken), [false, true]);
+}
+
+#[test]
+fn middlewares_under_a_misspelled_section_close_only_their_router() {
+    for section in ["https.", "htpp.", ""] {
+        let mut table = table(json!({}));
+        let stray = format!("traefik.{section}routers.r.Middlewares=m");
+        let other = "traefik.http.routers.other.rule=Host(`b`)";
+        register(&mut table, "web", &[&[ENABLE, RULE, other, &stray]]);
+        assert_eq!(["a", "b"].map(|host| destination(&table, host, "/")), ["closed", "web"]);
+    }
+}
+
+#[test]
+fn the_routes_of_a_service_cannot_copy_a_middleware_without_a_limit() {
+    let value = "x".repeat(8000);
+    let header = |number| {
+        format!("traefik.http.middlewares.m.headers.customrequestheaders.x{number}={value}")
+    };
+    let mut tags = Vec::from_iter((0..50).map(header));
+    for host in ["a", "b", "c"] {
+        tags.push(format!("traefik.http.routers.{host}.rule=Host(`{host}`)"));
+        tags.push(format!("traefik.http.routers.{host}.middlewares={}", "m,".repeat(32)));
+    }
+    let mut table = table(json!({}));
+    let tags = Vec::from_iter(tags.iter().map(String::as_str).chain([ENABLE]));
+    register(&mut table, "web", &[&tags]);
+    assert_eq!(["a", "c"].map(|host| destination(&table, host, "/")), ["web", "closed"]);
 }
 
 #[test]

@@ -170,7 +170,8 @@ impl TagSet<'_> {
         split.rewrites.iter().for_each(|rewrite| exchange.rewrite(rewrite));
         let key = &split.backend;
         let own = self.instances.iter().filter(|(name, _)| *name == key.service).zip(1..);
-        let chosen = own.filter(|((_, tags), _)| table.selects(key, tags)).map(|(_, count)| count);
+        let declares = |tags: &[String]| table.declared_backends(&key.service, tags).contains(key);
+        let chosen = own.filter(|((_, tags), _)| declares(tags)).map(|(_, count)| count);
         let number = match Vec::from_iter(chosen).as_slice() {
             [1] => String::new(),
             [count] => format!("#{count}"),

@@ -47,7 +47,7 @@ pub(super) fn read(reader: &Reader<'_>, tags: &[String], declared: &mut Declarat
         Err(problem) => return reader.warn("", problem, Effect::Dropped),
     };
     let mut http = Section::read(Protocol::Http, all.take_below("http"));
-    let tcp = Section::read(Protocol::Tcp, all.take_below("tcp"));
+    let mut tcp = Section::read(Protocol::Tcp, all.take_below("tcp"));
     let udp = all.take_below("udp");
     if !udp.is_empty() {
         reader.warn("", Problem::Unsupported(udp.name("")), Effect::Dropped);
@@ -62,6 +62,12 @@ pub(super) fn read(reader: &Reader<'_>, tags: &[String], declared: &mut Declarat
         http.routers.insert(name.clone(), router);
     }
     if !is_version1 {
+        // In a misspelled section, such as `https`, these were meant to protect a router.
+        let strays = all.take_unknown("middlewares");
+        if !tcp.is_empty() {
+            tcp.strays.extend(strays.iter().cloned());
+        }
+        http.strays.extend(strays);
         all.problems().for_each(|problem| reader.warn("", problem, Effect::Served));
     }
     if !is_only_other {

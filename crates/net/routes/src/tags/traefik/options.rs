@@ -84,6 +84,21 @@ impl<'a> Options<'a> {
         groups.into_values().collect()
     }
 
+    /// Removes the keys that end in `NAME.last`, and returns each name with its problem.
+    pub fn take_unknown(&mut self, last: &str) -> Vec<(String, Problem)> {
+        let mut found = Vec::new();
+        for entry in std::mem::take(&mut self.entries) {
+            let mut words = entry.key.rsplit('.');
+            if words.next().is_some_and(|word| word.trim().eq_ignore_ascii_case(last)) {
+                let name = words.next().unwrap_or_default().to_owned();
+                found.push((name, Problem::UnknownOption(self.name(entry.key))));
+            } else {
+                self.entries.push(entry);
+            }
+        }
+        found
+    }
+
     /// Removes all entries, and returns their keys and values.
     pub fn pairs(&mut self) -> Result<Vec<(&'a str, &'a str)>, Problem> {
         let pair = |entry: Entry<'a>| Ok((entry.key, entry.value.ok_or_else(too_long)?));
