@@ -10,6 +10,7 @@ import { ClusterPage } from './pages/cluster.js';
 import { NodesPage, ServicesPage } from './pages/lists.js';
 import { Account, LoginPage, finishSignOn } from './pages/login.js';
 import { NodePage } from './pages/node.js';
+import { RoutesPage } from './pages/routes.js';
 import { Head, failure } from './parts/basics.js';
 import { Away, Switcher, datacenters } from './parts/datacenter.js';
 import { onDemand } from './parts/demand.js';
@@ -43,7 +44,7 @@ const PAGES = new Map(
     ['mesh', () => MeshPage],
     ['intentions', () => MeshPage],
     ['config', () => ConfigPage],
-    ['balancers', () => BalancersPage],
+    ['balancers', (name) => (name === 'routes' ? RoutesPage : BalancersPage)],
     ['cluster', () => ClusterPage],
     ['datacenters', () => DatacentersPage],
     ['acls', () => AccessPage],

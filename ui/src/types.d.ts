@@ -79,6 +79,25 @@ type Balanced = {
   P99: string;
 };
 type Balancer = { Listen: string; Service: string; Filter: string; Instances: Balanced[] };
+type RouteRow = {
+  Service: string;
+  Origin: string;
+  Protocol: string;
+  Listeners: string[];
+  Condition: string;
+  Steps: string[];
+  Action: string;
+  Closed: boolean;
+};
+type RouteWarning = { Service: string; Subject: string; Problem: string; Effect: string };
+type FrontDoor = {
+  Listeners: { Name: string; Address: string }[];
+  Problems: string[];
+  Routes: RouteRow[];
+  RouteCount: number;
+  Warnings: RouteWarning[];
+  WarningCount: number;
+};
 
 type Connection = { Server: string; Leader: string };
 type RaftServer = { ID: string; Node: string; Address: string; Leader: boolean; Voter: boolean };

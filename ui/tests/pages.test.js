@@ -3,7 +3,7 @@ import assert from 'node:assert/strict';
 import { readFileSync } from 'node:fs';
 import { after, test } from 'node:test';
 
-import { ACL, Agent, until } from './agents.js';
+import { ACL, Agent, newAddress, until } from './agents.js';
 import { assertSound, launch, open } from './browser.js';
 
 const browser = await launch();
@@ -216,6 +216,24 @@ test('the page of load balancers names the built-in one, and only while it runs'
   await other.sees('This agent runs none.');
   assert.equal(await other.getByText('Built-in').count(), 0);
   await Promise.all([page, other].map((it) => it.context().close()));
+});
+
+test('the routes of a front door show their origins and warnings, and can be searched', async (t) => {
+  const hcl = `load_balancer { routes_from_tags = true listen = "${newAddress()}:8080" }`;
+  const agent = await (await Agent.start('dev', { hcl })).ready();
+  t.after(() => agent.kill());
+  const page = await open(browser, agent, 'dc1/balancers');
+  t.after(() => page.context().close());
+  await page.follow('routes');
+  await page.sees('No service has a routing tag yet');
+  const Tags = ['urlprefix-shop.example.org/', 'urlprefix-shop.example.org/admin auth=staff'];
+  await agent.put('agent/service/register', { Name: 'shop', Port: 8500, Tags });
+  await page.sees('tag "urlprefix-shop.example.org/" of "shop"');
+  await page.sees('setting middlewares has no "staff"');
+  assert.equal(await page.locator('tbody .critical').count(), 2);
+  await assertSound(page);
+  await page.getByRole('searchbox', { name: 'Search', exact: true }).fill('nowhere');
+  await page.sees('Nothing matches.');
 });
 
 test('the script of a rare page is loaded by its first visit', async (t) => {

@@ -8,6 +8,8 @@ import { link, named, param, serviceLink, settings } from '../route.js';
 import { clock, number, relative, seconds, t, user } from '../text.js';
 
 const ROWS_MAX = 200;
+/** A front door may have thousands. */
+const SERVICES_MAX = 50;
 /** The service of a balancer that serves whichever one the host of a request names. */
 const BY_HOST = '*';
 /** The filter of the balancer that agents run without being configured to. */
@@ -87,6 +89,14 @@ const howToConfigure = (hasBuiltIn) => html`
   <${Copy} text=${BLOCK_EXAMPLE} />
 `;
 
+/** @param {'' | 'routes'} current */
+export const balancerTabs = (current) => html`
+  <nav class="tabs" aria-label=${t('Load balancers')}>
+    <a href=${link('balancers')} aria-current=${!current && 'true'}>${t('instances')}</a>
+    <a href=${link('balancers/routes')} aria-current=${!!current && 'true'}>${t('routes')}</a>
+  </nav>
+`;
+
 export function BalancersPage() {
   const node = param('node') === settings.node ? '' : param('node');
   const isOwn = !node && may('agent:read');
@@ -109,7 +119,9 @@ export function BalancersPage() {
     if (node) load();
   }, [node]);
   const { data, error, at = 0 } = /** @type {typeof remote} */ (node ? remote : own);
-  const longest = Math.max(0, ...(data?.map((it) => it.Instances.length) ?? []));
+  const found = data?.filter((it) => it.Service.includes(param('search'))) ?? [];
+  const shown = found.slice(0, SERVICES_MAX);
+  const longest = Math.max(0, ...shown.map((it) => it.Instances.length));
   return html`
     <${Head}
       title=${t('Load balancers')}
@@ -121,9 +133,16 @@ export function BalancersPage() {
           <button onClick=${load}>${t('Refresh')}</button>
         `
       }
+      ${
+        (param('search') || found.length > SERVICES_MAX) &&
+        html`
+          <${Field} name="search" label=${t('Search')} />
+        `
+      }
       <${Field} name="node" label=${t('On another node')} onEnter />
     <//>
-    ${!node && lacks('agent:read') && needs('agent:read')} ${refusal({ error })}
+    ${!node && balancerTabs('')} ${!node && lacks('agent:read') && needs('agent:read')}
+    ${refusal({ error })}
     ${
       data?.length === 0 &&
       node &&
@@ -131,7 +150,7 @@ export function BalancersPage() {
         <p class="empty">${t('No load balancer of this node has had a request.')}</p>
       `
     }
-    ${data?.map(({ Listen, Service, Filter, Instances }) => {
+    ${shown.map(({ Listen, Service, Filter, Instances }) => {
       const out = Instances.filter((it) => it.Out);
       const working = Instances.length - out.length;
       const rows = [...out, ...Instances.filter((it) => !it.Out)].slice(
@@ -158,6 +177,12 @@ export function BalancersPage() {
         </section>
       `;
     })}
+    ${
+      found.length > SERVICES_MAX &&
+      html`
+        <p class="quiet">${t('and {n} more', { n: found.length - SERVICES_MAX })}</p>
+      `
+    }
     ${pager(longest, Math.max(0, Math.min(ROWS_MAX, longest - offset())))}
     ${listeners.data?.filter((it) => it.Service === BY_HOST).map(hostListener)}
     ${listeners.data && !listeners.data.some(isConfigured) && howToConfigure(listeners.data.length > 0)}

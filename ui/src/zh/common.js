@@ -320,6 +320,18 @@ export default {
   'Show these services': '查看这些服务',
   'The host of a request names the service, which then appears on this page:':
     '请求的 Host 指定服务，该服务随后会显示在本页：',
+  'matches': '匹配条件',
+  'action': '动作',
+  'closed': '已关闭',
+  'origin': '来源',
+  'settings': '配置',
+  'route': '路由',
+  'routes': '路由',
+  'served': '仍在服务',
+  'left out': '已忽略',
+  'No service has a routing tag yet. To add one:': '还没有服务带有路由标签。添加方法：',
+  'To route by the tags of services, add this to the configuration of a client agent:':
+    '要按服务的标签路由，请在客户端 agent 的配置中添加：',
   'Add a load balancer': '添加负载均衡',
   'To give a service a port of its own, add this to the agent’s configuration:':
     '要为某个服务提供专用端口，请在 agent 的配置中添加：',

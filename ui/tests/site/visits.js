@@ -28,6 +28,7 @@ export const HOSTILE_NAMES = {
 
 export async function startSite(names) {
   const balancer = `load_balancer { service = "search" listen = "${newAddress()}:8080" }
+    load_balancer { routes_from_tags = true listen = "${newAddress()}:8080" }
     acl { tokens { dns = "${ROOT_TOKEN}" } }`;
   const [agent, , down] = await startDatacenters(names.datacenters, (name) =>
     name === names.datacenters[0] ? balancer : '',
@@ -63,6 +64,12 @@ async function addServices(agent, { service, caller, node, identifier, text }) {
       });
     }
   }
+  const Tags = [`urlprefix-${identifier.slice(0, 60)}.example.org/ strip=/${identifier}`];
+  await agent.put('catalog/register', {
+    Node: node,
+    SkipNodeUpdate: true,
+    Service: { Service: 'shop', Port: 8080, Tags: [...Tags, `urlprefix-/admin auth=${text}`] },
+  });
   await agent.put('session/create', { Name: text, Node: node, NodeChecks: [], TTL: '1h' });
   const Failover = { Datacenters: [identifier] };
   for (const query of [
@@ -190,6 +197,7 @@ export function visitsOf({ service, caller, node, folder, identifier }) {
     'entry-edit': { path: address('config', { ...entry, mode: 'edit' }), shows: 'textarea' },
     'entry-new': { path: 'config?mode=new', shows: 'main form' },
     balancers: { path: 'balancers', shows: ROWS },
+    routes: { path: 'balancers/routes', shows: ROWS },
     cluster: { path: 'cluster', shows: ROWS },
     datacenters: { path: 'datacenters', opens: 'td button', shows: '.links td' },
     tokens: { path: 'acls/tokens', shows: ROWS },
