@@ -8,7 +8,7 @@ use std::time::Duration;
 use futures_util::StreamExt as _;
 use serde::de::{DeserializeOwned, IgnoredAny};
 use tokio::time::{Instant, timeout};
-use tribune_api::feed::{Change, Reset, StreamError};
+use tribune_api::feed::{Bookmark, Change, Reset, StreamError};
 use tribune_api::health::CheckServiceNode;
 use tribune_client::raw::{EventParser, RawEvent};
 use tribune_routes::settings::Settings;
@@ -18,6 +18,8 @@ use super::{CatalogError, Reader};
 
 /// An agent sends something every five seconds.
 const SILENCE_MAX: Duration = Duration::from_secs(20);
+/// A client agent hears from its server every five seconds.
+const AGE_MS_MAX: u64 = 15_000;
 /// Far more than one row needs.
 const EVENT_BYTES_MAX: usize = 64 << 20;
 /// A new cluster lists its servers within this time. If it still shows nothing, the token is why.
@@ -30,6 +32,8 @@ struct Collector {
     /// The id of the last event, if that has completed a write or a snapshot.
     whole_until: Option<String>,
     has_seen_instance: bool,
+    /// True if the last bookmark says that the agent's own data may be old.
+    is_cut_off: bool,
 }
 
 /// Follows one stream until it fails. `position` is the id to resume after; empty for a snapshot.
@@ -66,7 +70,9 @@ async fn read(
         if parser.pending_bytes() > EVENT_BYTES_MAX {
             return Err(CatalogError::EventTooLong);
         }
-        if collector.has_seen_instance {
+        if collector.is_cut_off {
+            reader.report(Some(CatalogError::CutOff));
+        } else if collector.has_seen_instance {
             reader.report(None);
         } else if began.elapsed() >= EMPTY_TIME_MAX {
             reader.report(Some(CatalogError::SeesNothing));
@@ -83,6 +89,7 @@ impl Collector {
             update: Update::default(),
             whole_until: None,
             has_seen_instance: false,
+            is_cut_off: false,
         }
     }
 
@@ -111,7 +118,11 @@ impl Collector {
                 !more
             }
             "ready" => true,
-            "bookmark" => self.update.is_empty(),
+            "bookmark" => {
+                let Bookmark { known_leader, last_contact, .. } = decode(&event)?;
+                self.is_cut_off = !known_leader || last_contact > AGE_MS_MAX;
+                self.update.is_empty()
+            }
             "error" => {
                 let StreamError { status, message } = decode(&event)?;
                 return Err(CatalogError::Status { status, message });
@@ -145,6 +156,21 @@ mod tests {
             collector.take().map(|(update, id)| (id, update.rows.len(), update.nodes.len()))
         };
         events.iter().map(add).collect()
+    }
+
+    #[test]
+    fn a_bookmark_tells_whether_the_agent_is_cut_off() {
+        let mut collector = Collector::new(Arc::default());
+        for (data, expected) in [
+            (r#"{"KnownLeader": false}"#, true),
+            (r#"{"KnownLeader": true, "LastContact": 5000}"#, false),
+            (r#"{"KnownLeader": true, "LastContact": 20000}"#, true),
+        ] {
+            collector
+                .add(RawEvent { name: "bookmark".into(), id: None, data: data.into() })
+                .unwrap();
+            assert_eq!(collector.is_cut_off, expected, "{data}");
+        }
     }
 
     #[test]

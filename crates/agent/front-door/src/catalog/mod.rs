@@ -44,6 +44,8 @@ pub(crate) enum CatalogError {
     Status { status: u16, message: String },
     #[error("the agent's response is not valid: {0}")]
     Decode(#[from] serde_json::Error),
+    #[error("the agent has no contact with a leader")]
+    CutOff,
     #[error("the agent is silent")]
     Silent,
     #[error("the agent has closed the connection")]
