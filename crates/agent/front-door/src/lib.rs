@@ -20,7 +20,7 @@ mod observer;
 pub mod report;
 mod tags;
 
-pub use tribune_acme::{Cluster, ClusterRequest};
+pub use tribune_acme::{CertificateFile, Cluster, ClusterRequest, FileReporter};
 
 pub use self::agent_api::{AgentApi, Parts};
 pub use self::certificates::CertificateWork;

@@ -60,13 +60,20 @@ pub struct CertificateFile {
     pub validity: Option<Range<i64>>,
     /// Why the file could not be read.
     pub error: Option<String>,
+    /// True if the balancer does not notice a new content by itself.
+    pub needs_signal: bool,
 }
 
 impl CertificateFile {
     pub fn of_store(store: &CertificateStore) -> Vec<CertificateFile> {
         let file = |FileStatus { path, info, error, .. }| {
             let validity = info.map(|info| info.not_before_s..info.not_after_s);
-            CertificateFile { path: path.display().to_string(), validity, error }
+            CertificateFile {
+                path: path.display().to_string(),
+                validity,
+                error,
+                needs_signal: false,
+            }
         };
         store.files().into_iter().map(file).collect()
     }
@@ -75,7 +82,9 @@ impl CertificateFile {
         let is_ending = self.validity.as_ref().is_some_and(|Range { start, end }| {
             end - now_s <= WARNING_S_MAX.min((end - start) / WARNING_LIFE_PARTS)
         });
-        let unchanged = || format!("nobody has replaced this file of the balancer at {listen}");
+        let note = if self.needs_signal { ", which reads it again only on SIGHUP" } else { "" };
+        let unchanged =
+            || format!("nobody has replaced this file of the balancer at {listen}{note}");
         Some(CertificateTrouble {
             cause: self.error.or_else(|| is_ending.then(unchanged))?,
             name: self.path,
@@ -94,7 +103,8 @@ mod tests {
     fn a_file_is_reported_near_its_end_or_with_an_error() {
         let cause = |life_days: i64, left_days: i64, error: Option<&str>| {
             let (validity, error) = (Some(-life_days * DAY_S..0), error.map(str::to_owned));
-            let file = CertificateFile { path: "a.pem".to_owned(), validity, error };
+            let file =
+                CertificateFile { path: "a.pem".to_owned(), validity, error, needs_signal: false };
             file.trouble(":443", -left_days * DAY_S).map(|trouble| trouble.cause)
         };
         assert_eq!([cause(365, 31, None), cause(8, 3, None)], [None, None]);

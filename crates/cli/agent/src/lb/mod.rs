@@ -24,6 +24,7 @@ use tribune_cli_base::signals::Ends;
 use tribune_cli_base::{Command, Console, Failure, Parsed, Run};
 use tribune_client::Client;
 use tribune_config::runtime::BalancerConfig;
+use tribune_front_door::{CertificateFile, Cluster, FileReporter};
 
 pub const COMMAND: Command = Command {
     name: "lb",
@@ -58,6 +59,8 @@ struct Balancing {
     running: LoadBalancers,
     /// Warns before a certificate of a plain balancer ends.
     expiry: JoinSet<()>,
+    /// Tell `tribune status` the same. A front door has its own.
+    reporters: Vec<FileReporter>,
 }
 
 fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
@@ -73,7 +76,8 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
         let observers = status::Observers::default();
         let running = LoadBalancers::new(Arc::new(client.clone()), observers.clone());
         let (place, expiry) = (Place::default(), JoinSet::new());
-        let mut balancing = Balancing { client, configs, place, running, expiry };
+        let mut balancing =
+            Balancing { client, configs, place, running, expiry, reporters: Vec::new() };
         balancing.place = balancing.read_place().await;
         balancing.apply(balancing.configs.clone(), ENDING_TIME_MAX).await?;
         for (name, address) in balancing.running.addresses() {
@@ -105,7 +109,7 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
             }
         }
         tokio::select! {
-            () = balancing.running.stop() => Ok(()),
+            () = balancing.stop() => Ok(()),
             () = ends.next() => {
                 log.flush();
                 std::process::exit(1);
@@ -130,8 +134,31 @@ impl Balancing {
         let certificates = configs.iter().flat_map(|config| expiry::of_balancer(config.balancer()));
         self.expiry = JoinSet::new();
         self.expiry.spawn(expiry::warn_in_log(certificates.collect()));
+        self.reporters = configs.iter().filter_map(|config| self.reporter(config)).collect();
         self.configs = configs;
         Ok(())
+    }
+
+    fn reporter(&self, config: &BalancerConfig) -> Option<FileReporter> {
+        let file = |used: expiry::UsedCertificate| CertificateFile {
+            path: used.file,
+            validity: Some(used.info.not_before_s..used.info.not_after_s),
+            error: None,
+            needs_signal: true,
+        };
+        let files = Vec::from_iter(expiry::of_balancer(config.balancer()).into_iter().map(file));
+        if files.is_empty() || matches!(config, BalancerConfig::FrontDoor(_)) {
+            return None;
+        }
+        let cluster = Cluster::of_client(self.client.clone());
+        Some(FileReporter::start(cluster, &config.balancer().listen, move || files.clone()))
+    }
+
+    async fn stop(self) {
+        self.running.stop().await;
+        for reporter in self.reporters {
+            reporter.stop().await;
+        }
     }
 
     /// Asks the agent for what the balancers need and do not know yet.
