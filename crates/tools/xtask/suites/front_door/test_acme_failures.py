@@ -1,0 +1,174 @@
+"""Orders that are interrupted, refused or limited, and how `tribune status` shows them."""
+
+import json
+import threading
+from collections.abc import Callable
+from datetime import UTC, datetime, timedelta
+from typing import Any
+
+import pytest
+from authority import Pebble, Relay, Reply, self_signed
+from balancers import (
+    FIRST,
+    HOST,
+    SECOND,
+    keys,
+    problems,
+    register,
+    run,
+    start,
+    wait_for_balancers,
+    wait_for_problem,
+)
+
+from harness import Agent, dev_agent, eventually
+
+
+def record(agent: Agent) -> dict[str, Any]:
+    (key,) = keys(agent, f"/names/{HOST}")
+    return json.loads(agent.run("kv", "get", key).stdout)
+
+
+@pytest.mark.parametrize("step", ["/chalZ/", "/finalize-order/"])
+def test_another_balancer_completes_the_order_of_one_that_is_killed(sandbox, step):
+    reached, killed = threading.Event(), threading.Event()
+
+    def hold_response(path: str, ask: Callable[[], Reply]) -> Reply:
+        reply = ask()
+        if path.startswith(step):
+            reached.set()
+            killed.wait()
+        return reply
+
+    agent, pebble = dev_agent(sandbox), Pebble(sandbox)
+    relay = Relay(sandbox, pebble, hold_response)
+    sandbox.callback(killed.set)
+    pebble.resolve_to(FIRST)
+    both = [start(agent, pebble, it, directory=relay.directory) for it in (FIRST, SECOND)]
+    wait_for_balancers(agent, 2)
+    register(agent, HOST)
+
+    eventually(lambda: reached.is_set() and "set VALID" in pebble.process.log(), step)
+    orderer, survivor = eventually(lambda: sorted(both, key=lambda it: -it.orders()))
+    orderer.process.kill()
+    killed.set()
+    survivor.wait_for_serial()
+    assert (pebble.orders(), pebble.certificates()) == (1, 1)
+
+
+def test_a_name_that_does_not_validate_is_in_the_status_and_restarts_do_not_repeat_it(sandbox):
+    agent, pebble = dev_agent(sandbox), Pebble(sandbox)
+    pebble.resolve_to("127.0.0.99")
+    both = [start(agent, pebble, address) for address in (FIRST, SECOND)]
+    register(agent, HOST)
+
+    problem = wait_for_problem(agent, "cannot validate the name")
+    assert (problem["Severity"], problem["Certificate"]) == ("warning", HOST)
+    assert f"The certificate {HOST} of a load balancer" in agent.run("status", check=False).stdout
+    for balancer in both:
+        balancer.process.stop()
+    # The reports end with their balancers. The servers reuse a diagnosis for a moment.
+    assert agent.api.status("/v1/kv/tribune/certificate-reports/?keys") == 404
+    eventually(lambda: not problems(agent), "a new diagnosis")
+    for balancer in both:
+        balancer.process.start()
+    wait_for_problem(agent, "cannot validate the name")
+    assert pebble.orders() == 2
+
+    pebble.resolve_to(FIRST)
+    agent.run("kv", "delete", *keys(agent, f"/names/{HOST}"))
+    both[1].wait_for_serial()
+    eventually(lambda: not problems(agent), "the problem to end")
+
+
+def test_all_balancers_honour_retry_after(sandbox):
+    def limit_orders(path: str, ask: Callable[[], Reply]) -> Reply:
+        if path != "/order-plz":
+            return ask()
+        problem = {"type": "urn:ietf:params:acme:error:rateLimited", "detail": "too many"}
+        return Reply(429, {"Retry-After": "86400"}, json.dumps(problem).encode())
+
+    agent, pebble = dev_agent(sandbox), Pebble(sandbox)
+    relay = Relay(sandbox, pebble, limit_orders)
+    for address in (FIRST, SECOND):
+        start(agent, pebble, address, directory=relay.directory)
+    register(agent, HOST)
+
+    wait_for_problem(agent, "the CA refuses: too many (rateLimited)")
+    attempts = record(agent)
+    assert attempts["RetryMs"] - attempts["LastAttemptMs"] >= 86_400_000
+    assert relay.paths.count("/order-plz") == 1
+
+
+def test_the_ca_can_ask_for_an_early_renewal(sandbox):
+    def urge_renewal(path: str, ask: Callable[[], Reply]) -> Reply:
+        if path.startswith("/renewal/"):
+            end = datetime.now(UTC) - timedelta(hours=1)
+            window = {"start": (end - timedelta(hours=1)).isoformat(), "end": end.isoformat()}
+            return Reply(200, {}, json.dumps({"suggestedWindow": window}).encode())
+        reply = ask()
+        if path == "/dir":
+            directory = {**json.loads(reply.body), "renewalInfo": f"{relay.url}/renewal"}
+            reply.body = json.dumps(directory).encode()
+        return reply
+
+    # The first question comes after a tenth of this. Without it, no renewal comes in time.
+    agent, pebble = dev_agent(sandbox), Pebble(sandbox, certificateValidityPeriod=150)
+    relay = Relay(sandbox, pebble, urge_renewal)
+    pebble.resolve_to(FIRST)
+    balancer = start(agent, pebble, FIRST, directory=relay.directory)
+    register(agent, HOST)
+    balancer.wait_for_serial(after=balancer.wait_for_serial())
+    assert any(path.startswith("/renewal/") for path in relay.paths)
+
+
+def test_a_renewal_that_fails_is_in_the_status_with_its_cause(sandbox):
+    agent, pebble = dev_agent(sandbox), Pebble(sandbox, certificateValidityPeriod=15)
+    pebble.resolve_to(FIRST)
+    balancer = start(agent, pebble, FIRST)
+    register(agent, HOST)
+    balancer.wait_for_serial()
+    pebble.process.kill()
+    assert wait_for_problem(agent, "the CA is not available")["Expires"]
+
+
+def test_tags_cannot_order_more_than_the_limit(sandbox):
+    agent, pebble = dev_agent(sandbox), Pebble(sandbox)
+    pebble.resolve_to(FIRST)
+    for address in (FIRST, SECOND):
+        start(agent, pebble, address, max_new_certificates=2)
+    register(agent, *(f"{name}.example.test" for name in "abc"))
+    eventually(lambda: pebble.certificates() == 2, "two certificates")
+    wait_for_problem(agent, "max_new_certificates")
+    assert pebble.orders() == 2
+
+
+def test_a_file_that_expires_soon_is_in_the_status_until_it_is_replaced(sandbox):
+    agent = dev_agent(sandbox)
+    self_signed(sandbox, "shop", f"DNS:{HOST}", days=365)
+    certificates = [{"cert_file": "shop.pem", "key_file": "shop.key"}]
+    block = {"listen_https": f"{FIRST}:443", "service": "shop", "certificates": certificates}
+    run(agent, FIRST, block)
+
+    # With no days of validity, it has expired at once.
+    files = ("-in", "shop.pem", "-signkey", "shop.key", "-out", "old.pem")
+    sandbox.run("openssl", "x509", "-days", "0", *files)
+    (sandbox.directory / "old.pem").replace(sandbox.directory / "shop.pem")
+    problem = wait_for_problem(agent, "nobody has replaced")
+    assert problem["Severity"] == "critical"
+    assert problem["Certificate"].endswith("shop.pem")
+
+    sandbox.write("shop.pem", "not a certificate")
+    wait_for_problem(agent, "no certificate")
+    self_signed(sandbox, "shop", f"DNS:{HOST}", days=365)
+    eventually(lambda: not problems(agent), "the problem to end")
+
+
+def test_a_plain_balancer_reports_its_file_too(sandbox):
+    agent = dev_agent(sandbox)
+    self_signed(sandbox, "shop", f"DNS:{HOST}", days=1)
+    files = ("-in", "shop.pem", "-signkey", "shop.key", "-out", "old.pem")
+    sandbox.run("openssl", "x509", "-days", "0", *files)
+    flags = ("-service=shop", f"-listen={FIRST}:443", "-cert-file=old.pem", "-key-file=shop.key")
+    agent.spawn("lb", "lb", *flags)
+    assert wait_for_problem(agent, "nobody has replaced")["Certificate"].endswith("old.pem")
