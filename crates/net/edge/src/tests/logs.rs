@@ -9,7 +9,10 @@ async fn each_request_is_logged_as_its_client_sent_it() {
     let directory = tempfile::tempdir().unwrap();
     let path = directory.path().join("access.log");
     let block = json!({
-        "routes": [{ "path": "/api/", "service": "web", "strip_prefix": true }],
+        "routes": [
+            { "path": "/api/", "service": "web", "strip_prefix": true },
+            { "path": "/gone", "service": "gone" },
+        ],
         "access_log": { "path": path, "format": "json" },
         "request_id": true,
     });
@@ -19,6 +22,7 @@ async fn each_request_is_logged_as_its_client_sent_it() {
     let reply = front.send("POST", "a.example/api/x?token=s3cret", headers, "abc").await;
     let id = reply.header("x-request-id").unwrap();
     assert_eq!((id.len(), reply.received("x-request-id")), (36, Some(id)));
+    assert_eq!(front.get("a.example/gone", "").await.status, 503);
     front.edge.change(load(block).unwrap());
     assert_eq!(front.get("a.example/other", "").await.status, 404);
     assert_eq!(front.get("a b/api/", "").await.status, 400);
@@ -27,7 +31,7 @@ async fn each_request_is_logged_as_its_client_sent_it() {
     let log = std::fs::read_to_string(path).unwrap();
     let lines = Vec::from_iter(log.lines().map(|line| line.parse::<Value>().unwrap()));
     let statuses = Vec::from_iter(lines.iter().map(|line| line.get("status").unwrap()));
-    assert_eq!(statuses, [200, 404, 400]);
+    assert_eq!(statuses, [200, 503, 404, 400]);
     let expected = json!({
         "client": "127.0.0.1", "path": "/api/x?token=REDACTED", "host": "a.example",
         "route": "routes[0]", "service": "web", "request_id": id, "received_bytes": 3,
@@ -37,7 +41,8 @@ async fn each_request_is_logged_as_its_client_sent_it() {
     for (key, value) in expected.as_object().unwrap() {
         assert_eq!(lines[0].get(key), Some(value), "{key}");
     }
-    assert_eq!(lines[1]["error"], "no route matches this host and path");
+    assert_eq!(lines[1]["error"], "the catalog has no instance of gone");
+    assert_eq!((lines[2].get("route"), lines[2].get("error")), (None, None));
 }
 
 #[tokio::test]

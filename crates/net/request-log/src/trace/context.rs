@@ -151,7 +151,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn a_header_is_read_as_it_was_written(trace_id in 1_u128.., parent_id in 1_u64.., flags: u8) {
+        fn a_header_is_read_as_written(trace_id in 1_u128.., parent_id in 1_u64.., flags: u8) {
             let parent = TraceParent { trace_id, parent_id, flags };
             let text = format!("00-{trace_id:032x}-{parent_id:016x}-{flags:02x}");
             prop_assert_eq!(&parent.format()[..], text.as_bytes());
@@ -172,7 +172,8 @@ mod tests {
 
         #[test]
         fn a_state_is_dropped_or_recorded_as_pairs(state in "[ab=, \tB@]{0,12}") {
-            let (span, headers) = pass(&[("traceparent", PARENT), ("tracestate", &state)], 1., true);
+            let sent = [("traceparent", PARENT), ("tracestate", &*state)];
+            let (span, headers) = pass(&sent, 1., true);
             let kept = headers.get(TRACESTATE).map_or("", |value| value.to_str().unwrap());
             prop_assert!(kept.is_empty() || kept == state);
             let members = kept.split(',').map(str::trim).filter(|member| !member.is_empty());
