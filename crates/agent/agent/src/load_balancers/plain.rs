@@ -1,4 +1,4 @@
-//! A load balancer without a table of routes. It follows each of its services with a blocking query.
+//! A load balancer without a table of routes. It follows each service with a blocking query.
 
 use std::net::TcpListener;
 use std::path::PathBuf;

@@ -50,6 +50,7 @@ fn json_describes_the_same_front_door() {
 #[test]
 fn a_mistake_names_its_block_and_its_key() {
     let further = r#"listeners = [{ name = "b" listen = ":81" }]"#;
+    let second = r#"service = "a" listen = ":81""#;
     for (keys, part) in [
         (
             "route_from_tags = true",
@@ -58,9 +59,7 @@ fn a_mistake_names_its_block_and_its_key() {
         (r#"routes { service = "a" filter = "Nope == 1" }"#, "load_balancer[0]: filter: "),
         ("routes_from_tags = true retries = -1", "load_balancer[0]: invalid value"),
         (
-            &format!(
-                "routes_from_tags = true {further} }} load_balancer {{ service = \"a\" listen = \":81\""
-            ),
+            &format!("routes_from_tags = true {further} }} load_balancer {{ {second}"),
             "load_balancer[1]: another load balancer already listens on [::]:81",
         ),
     ] {

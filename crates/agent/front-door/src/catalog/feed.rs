@@ -147,7 +147,7 @@ fn decode<T: DeserializeOwned>(event: &RawEvent) -> Result<T, CatalogError> {
 mod tests {
     use super::*;
 
-    /// For each event: the id to resume after and the counts of rows and nodes, if it completes one.
+    /// For each event that completes an update: its id, and the counts of rows and nodes.
     fn updates(events: &[(&str, &str, &str)]) -> Vec<Option<(String, usize, usize)>> {
         let mut collector = Collector::new(Arc::default());
         let add = |(name, id, data): &(&str, &str, &str)| {

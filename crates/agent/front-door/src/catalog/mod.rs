@@ -1,5 +1,5 @@
 //! Follows the instances that have routing tags, with one request however many services there are.
-//! Invariant: a failure sends no update, so the routes stay while the agent or the servers are down.
+//! Invariant: a failure sends no update, so routes stay while the agent or the servers are down.
 
 mod feed;
 mod lists;

@@ -221,7 +221,8 @@ fn routes_outlast_the_servers_and_the_agent_and_follow_a_restore() {
         [&format!("-listen={separate}"), "-routes-from-tags", &format!("-status-listen={status}")];
     let _lb = start_lb(agent.http, &flags);
     let add = |server: &Agent, name: &'static str| {
-        let service = json!({ "Service": name, "Port": instance(name), "Tags": [format!("urlprefix-/{name}")] });
+        let tags = [format!("urlprefix-/{name}")];
+        let service = json!({ "Service": name, "Port": instance(name), "Tags": tags });
         let row = json!({ "Node": "outside", "Address": "127.0.0.1", "Service": service });
         server.put("/v1/catalog/register", &row.to_string()).expect("a registration");
         for address in [own, separate] {
