@@ -27,7 +27,7 @@ pub(crate) async fn run(shared: Arc<Shared>) {
             }
             Err(error) => {
                 // The presence fails for the same reason, and warns of it.
-                tracing::debug!(%error, "a load balancer cannot read the state of its certificates");
+                tracing::debug!(%error, "a load balancer cannot read the state of its orders");
                 index = 0;
                 sleep(RETRY_PAUSE).await;
             }
