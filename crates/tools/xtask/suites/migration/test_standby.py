@@ -297,6 +297,9 @@ def test_a_stray_cluster_cannot_take_the_agents_during_an_outage(sandbox: Sandbo
         eventually(lambda: not client.offered_servers(), "gossip to notice")
         client.run("join", stray.host)
         eventually(stays_back, "the problem")
+        # A server that is killed before this file is written has never met the other cluster.
+        claim = stray.data_dir / "claim-to-consul-agents.json"
+        eventually(lambda: claim.exists() and "awaits" in claim.read_text(), "the note on disk")
 
         # Nobody names failed servers to a server that restarts.
         fleet.servers[0].kill()
