@@ -120,7 +120,8 @@ impl Tribune {
         }
         Err(Failure::text(format!(
             "These servers in the gossip pool have serve_consul_agents, but are not part of the \
-             cluster at {}: {}. Stop them, and remove them with `tribune force-leave`",
+             cluster at {}, or are former servers of it: {}. Stop them, and remove them with \
+             `tribune force-leave`",
             consul::address(&self.client),
             listed(others.iter().map(|server| &server.name))
         )))

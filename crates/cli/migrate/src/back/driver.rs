@@ -234,6 +234,7 @@ impl Driver {
         console.line("Rehearsing the restore into Consul");
         self.restore(converted).await?;
         fresh::await_ready(&self.consul, &self.directory, &mut self.journal, self.time_max).await?;
+        self.journal.restored_index = fresh::read_committed_index(&self.consul).await?;
         self.adopt_pool_keys().await?;
         if let Some(rest) = NEW_PORT_DELAY.checked_sub(since(self.journal.stopped_ms)) {
             console.line(&format!("Waiting {} until agents accept the new port", seconds(rest)));
@@ -258,6 +259,9 @@ impl Driver {
         let ((), nodes, sessions) =
             tokio::try_join!(restore, count(NODES_PATH), count(SESSIONS_PATH))?;
         self.copied = Some(Counts { nodes, sessions });
+        // A failure must not prolong the gap, and the rehearsal's index is almost as high.
+        let index = fresh::read_committed_index(&self.consul).await.unwrap_or(0);
+        self.journal.restored_index = self.journal.restored_index.max(index);
         self.journal.progress = Progress::Copied;
         self.directory.store(JOURNAL, &self.journal)
     }

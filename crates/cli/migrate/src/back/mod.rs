@@ -101,6 +101,9 @@ struct Journal {
     servers: Servers,
     /// Their Raft ids.
     server_ids: Vec<String>,
+    /// A Raft index that they had committed after the last restore. An id may survive a wipe.
+    #[serde(default)]
+    restored_index: u64,
     paused_ms: u64,
     progress: Progress,
 }
@@ -138,9 +141,7 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
                 console.line("Tribune's servers serve the datacenter. There is nothing to undo.");
                 Ok(())
             }
-            None if report.mode != Mode::Serving => {
-                Err(Failure::text(Halt::NotServing.to_string()))
-            }
+            None if report.mode != Mode::Serving => Err(Failure::text(not_serving(&report))),
             None => Err(Failure::text(
                 "No way back is under way in this directory. Begin one with -prepare",
             )),
@@ -150,6 +151,18 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
 
 const NO_CONSUL_LEADER: &str = "No way back is under way in this directory, and Consul's leader \
     does not answer. To give up an unfinished move, use `migrate run -undo`";
+
+/// Servers that were rebuilt with `start_in_standby` are withdrawn, although no move is under way.
+fn not_serving(report: &ModeReport) -> String {
+    let halt = Halt::NotServing;
+    if report.mode != Mode::Withdrawn || !servers::alive_in_pool(report).is_empty() {
+        return halt.to_string();
+    }
+    format!(
+        "{halt}. If Tribune's servers were rebuilt without data, restore a backup and run \
+         `tribune operator mode -set=serving`"
+    )
+}
 
 /// In the gap of a way back, Consul may have only the older data of the rehearsal.
 pub(crate) fn refuse_if_under_way(directory: &Directory) -> Result<(), Failure> {
@@ -206,7 +219,7 @@ async fn prepare(
     if report.mode != Mode::Serving {
         return Err(Failure::text(match earlier {
             Some(_) => "A way back is under way. Continue it without -prepare, or add -undo".into(),
-            None => Halt::NotServing.to_string(),
+            None => not_serving(report),
         }));
     }
     refuse_tribune_clients(report)?;

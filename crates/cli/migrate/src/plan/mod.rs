@@ -105,7 +105,8 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
         };
         let files = new_config::files(&old, &survey, &layout)?;
         found.extend(new_config::findings(&old));
-        let written = new_config::write(&directory, &files, flags.bool("force"))?;
+        let written = new_config::write(&directory, &files, flags.bool("force"))
+            .inspect_err(|_| console.print(&findings::text(&found)))?;
         // All new servers have the same certificates.
         let first = written.iter().find(|path| path.ends_with(".json"));
         found.extend(first.and_then(|path| certificates::of_server(path)));
