@@ -203,10 +203,6 @@ impl AgentConnection {
                 self.agent.asked_status.notify_one();
                 return answering.reply_status().await;
             }
-            Ok(AgentWork::WhyNoLeader) => {
-                let cause = answering.agent.server.why_no_leader().await;
-                return answering.reply(&Reply::NoLeader(cause)).await;
-            }
             Ok(AgentWork::KnowsTokens) => {
                 return self.agent.knows_tokens.store(true, Ordering::Relaxed);
             }
@@ -257,13 +253,16 @@ impl Answering {
         match work {
             AgentWork::Cancel
             | AgentWork::Status
-            | AgentWork::WhyNoLeader
             | AgentWork::KnowsTokens
             | AgentWork::Follow { .. }
             | AgentWork::Write(..)
             | AgentWork::WriteIfOwner(..)
             | AgentWork::Signal(_)
             | AgentWork::Export(..) => {}
+            AgentWork::WhyNoLeader => {
+                let cause = self.agent.server.why_no_leader().await;
+                self.reply(&Reply::NoLeader(cause)).await;
+            }
             AgentWork::Login(login) => {
                 let outcome = timeout(remaining, self.agent.server.login(*login)).await;
                 self.finish(outcome, Reply::Login).await;
