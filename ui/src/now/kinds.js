@@ -89,7 +89,7 @@ function ofServers({ Kind, Node = '' }) {
 }
 
 /** @param {Problem} problem @returns {Wording | undefined} */
-function ofMove({ Kind, Severity, Node = '', Nodes }) {
+function ofMove({ Kind, Severity, NextStep = '', Node = '', Nodes }) {
   const [names, href] = [Nodes && nameList(Nodes, bold), link('cluster')];
   const living = names
     ? rich('These servers of Consul are alive: {names}.', { names })
@@ -99,7 +99,11 @@ function ofMove({ Kind, Severity, Node = '', Nodes }) {
       return {
         what: t('This cluster is in standby, and accepts no writes.'),
         why: Severity === 'critical' ? t('The gossip pool has no living Consul server.') : living,
-        next: t('If a move is under way, finish or undo it with tribune migrate run or back.'),
+        next: NextStep.includes('backup')
+          ? t(
+              'Move data in with tribune migrate run, or restore a backup and run tribune operator mode -set=serving.',
+            )
+          : t('If a move is under way, finish or undo it with tribune migrate run or back.'),
         href,
       };
     case 'consul-servers':
@@ -110,6 +114,13 @@ function ofMove({ Kind, Severity, Node = '', Nodes }) {
         href,
       };
     case 'consul-agents-unserved':
+      if (NextStep.includes('force-leave')) {
+        return {
+          what: t('Not all servers serve Consul’s agents.'),
+          next: t('Stop the servers of the stray cluster, and run tribune force-leave for each.'),
+          href,
+        };
+      }
       return {
         what: t('Not all servers serve Consul’s agents.'),
         why: names
@@ -129,7 +140,9 @@ function ofMove({ Kind, Severity, Node = '', Nodes }) {
       return {
         what: rich('Consul’s agent on {name} needs a certificate.', { name: bold(Node) }),
         why: t('A server has refused its certificate, or refused to sign a new one.'),
-        next: t('Find its name in the servers’ logs, which say what to change.'),
+        next: t(
+          'After a rebuild, restore the backup. Otherwise, find its name in the servers’ logs.',
+        ),
         href: nodeLink(Node),
       };
   }

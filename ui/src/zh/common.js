@@ -154,8 +154,12 @@ export default {
   'Consul’s agent on {name} needs a certificate.': '{name} 上的 Consul agent 需要证书。',
   'A server has refused its certificate, or refused to sign a new one.':
     '有服务器拒绝了它的证书，或拒绝为它签发新证书。',
-  'Find its name in the servers’ logs, which say what to change.':
-    '请在服务器日志中查找它的名称，日志会说明需要修改什么。',
+  'After a rebuild, restore the backup. Otherwise, find its name in the servers’ logs.':
+    '如果服务器是重建的，请恢复其备份。否则，请在服务器日志中查找它的名称。',
+  'Move data in with tribune migrate run, or restore a backup and run tribune operator mode -set=serving.':
+    '请用 tribune migrate run 迁入数据，或恢复备份后运行 tribune operator mode -set=serving。',
+  'Stop the servers of the stray cluster, and run tribune force-leave for each.':
+    '请停止误入的集群的服务器，并对每台服务器运行 tribune force-leave。',
   'Backups are late.': '备份已逾期。',
   'One every {time}.': '每 {time} 一次。',
   'Certificates of this agent': '此 agent 的证书',

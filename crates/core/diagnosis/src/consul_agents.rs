@@ -9,18 +9,18 @@ use crate::facts::{ConsulFacts, Facts};
 use crate::finding::{Finding, first_names};
 use crate::report::{ProblemKind, Severity};
 use crate::viewer::Viewer;
+use crate::wording;
 
 const STREAMS: &str = "its blocking and cached reads of a service's health fail";
-const UNCERTIFIED: &str =
-    "in the last two minutes, a server has refused its certificate, or refused to sign a new one";
+const UNCERTIFIED: &str = "a server has refused its certificate, or refused to sign a new one. \
+    This is shown for two minutes after the last refusal, even if the agent works again";
 
 pub(crate) fn find(facts: &Facts, viewer: Viewer<'_>) -> Vec<Finding> {
     let (consul, mode) = (&facts.consul, facts.view.mode());
+    let other = other_cluster(consul).filter(|_| viewer.is_operator());
     let of_servers = match mode {
-        _ if !consul.preferred_servers.is_empty() && viewer.is_operator() => {
-            Some(other_cluster(consul))
-        }
-        Some(Mode::Standby | Mode::Withdrawn) => Some(standby(consul, viewer)),
+        _ if other.is_some() && consul.living_servers.is_empty() => None,
+        Some(mode @ (Mode::Standby | Mode::Withdrawn)) => Some(standby(consul, mode, viewer)),
         _ if !consul.living_servers.is_empty() => Some(rivals(consul, viewer)),
         _ => unserved(consul, mode).filter(|_| viewer.is_operator()),
     };
@@ -29,29 +29,43 @@ pub(crate) fn find(facts: &Facts, viewer: Viewer<'_>) -> Vec<Finding> {
         of_clients(ProblemKind::ConsulAgentCertificate, &consul.uncertified, UNCERTIFIED),
     ];
     let of_clients = of_clients.into_iter().flatten().filter(|_| viewer.is_operator());
-    of_servers.into_iter().chain(of_clients).collect()
+    of_servers.into_iter().chain(other).chain(of_clients).collect()
 }
 
 /// It is only a warning while Consul's servers do the work.
-fn standby(consul: &ConsulFacts, viewer: Viewer<'_>) -> Finding {
-    if consul.living_servers.is_empty() {
-        return Finding::critical(ProblemKind::Standby, "").because(
-            "the gossip pool has no living Consul server, so either a move has begun, or the \
-             servers have started empty with start_in_standby: in that case, restore a backup and \
-             run `tribune operator mode -set=serving`",
-        );
+fn standby(consul: &ConsulFacts, mode: Mode, viewer: Viewer<'_>) -> Finding {
+    if !consul.living_servers.is_empty() {
+        return naming_servers(Finding::warning(ProblemKind::Standby, ""), consul, viewer, "");
     }
-    naming_servers(Finding::warning(ProblemKind::Standby, ""), consul, viewer, "")
+    let mut finding = Finding::critical(ProblemKind::Standby, "");
+    let situation = if mode == Mode::Standby {
+        "this cluster was paused, as it is in the gap of a way back"
+    } else if consul.awaits_data {
+        finding.next_step = Some(wording::GET_DATA);
+        "this cluster has received no data"
+    } else {
+        "this cluster has data: unless a move is under way, run \
+         `tribune operator mode -set=serving`"
+    };
+    finding.because(&format!("the gossip pool has no living Consul server, and {situation}"))
 }
 
-fn other_cluster(consul: &ConsulFacts) -> Finding {
+/// It is only a warning while Consul's servers have the agents.
+fn other_cluster(consul: &ConsulFacts) -> Option<Finding> {
+    if consul.preferred_servers.is_empty() {
+        return None;
+    }
     let mut finding = Finding::critical(ProblemKind::ConsulAgentsUnserved, "");
+    finding.next_step = Some(wording::REMOVE_STRAY);
     finding.nodes.clone_from(&consul.preferred_servers);
     let names = first_names(&finding.nodes);
-    finding.because(&format!(
-        "they use another cluster in this gossip pool ({names}), so first make the servers of one \
-         of the two clusters leave it: stop them, and run `tribune force-leave` for each"
-    ))
+    let cause = if consul.living_servers.is_empty() {
+        format!("they use another cluster in this gossip pool ({names})")
+    } else {
+        finding.severity = Severity::Warning;
+        format!("another cluster in this gossip pool ({names}) would get them after a move")
+    };
+    Some(finding.because(&cause))
 }
 
 fn rivals(consul: &ConsulFacts, viewer: Viewer<'_>) -> Finding {

@@ -43,6 +43,11 @@ pub(crate) fn add(
         };
         let key = NodeName::from(agent.name.as_str()).folded().to_string();
         let is_its_loss = |found: &Finding| found.kind == ProblemKind::NodeLost && found.key == key;
+        if agent.is_server && agent.is_of_other_cluster {
+            // Its port works, and the leader soon removes its node. Only its instances matter.
+            findings.retain(|found| !is_its_loss(found) || found.total > 0);
+            continue;
+        }
         // The leader counts a new server as lost if it cannot connect to it.
         let position = agent.is_server.then(|| findings.iter().position(is_its_loss)).flatten();
         let lost = position.map(|at| findings.remove(at));

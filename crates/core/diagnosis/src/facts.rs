@@ -38,6 +38,8 @@ pub struct ConsulFacts {
     pub could_elect: bool,
     pub has_failed_servers: bool,
     pub has_clients: bool,
+    /// True if this cluster is withdrawn, and has received no data.
+    pub awaits_data: bool,
     /// The servers of another Tribune cluster to which this one leaves Consul's agents.
     pub preferred_servers: BTreeSet<String>,
     /// Tribune's living servers with `serve_consul_agents`, and without it.
@@ -165,6 +167,7 @@ pub struct RunningAgent {
     /// True if it is a client agent that reaches no server.
     pub is_cut_off: bool,
     pub is_server: bool,
+    pub is_of_other_cluster: bool,
     /// The `bootstrap_expect` of a server that has one.
     pub expected_servers: Option<usize>,
 }

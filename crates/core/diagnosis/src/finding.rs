@@ -21,6 +21,8 @@ pub(crate) struct Finding {
     pub key: String,
     pub severity: Severity,
     pub cause: String,
+    /// Replaces the one of its kind.
+    pub next_step: Option<&'static str>,
     pub output: String,
     pub since_ms: Option<u64>,
     pub subject: Subject,
@@ -107,7 +109,8 @@ impl Finding {
             ..Problem::default()
         };
         problem.summary = wording::summary(&problem);
-        wording::next_step(problem.kind).clone_into(&mut problem.next_step);
+        let next_step = self.next_step.unwrap_or_else(|| wording::next_step(problem.kind));
+        next_step.clone_into(&mut problem.next_step);
         problem.command = wording::command(&problem, remote).unwrap_or_default();
         problem
     }

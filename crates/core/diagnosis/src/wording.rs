@@ -89,6 +89,11 @@ fn of_balancer_certificate(Problem { subject, nodes, severity, .. }: &Problem) -
     format!("The certificate {certificate} of a load balancer on {nodes} {state}.")
 }
 
+pub(crate) const GET_DATA: &str = "Move data in with tribune migrate run, or restore a backup and \
+    run tribune operator mode -set=serving.";
+pub(crate) const REMOVE_STRAY: &str =
+    "Stop the servers of the stray cluster, and run tribune force-leave for each.";
+
 /// It leads to the command, if the kind has one.
 pub(crate) fn next_step(kind: ProblemKind) -> &'static str {
     match kind {
@@ -98,7 +103,9 @@ pub(crate) fn next_step(kind: ProblemKind) -> &'static str {
         ConsulServers => "Stop them, and keep them from starting again.",
         ConsulAgentsUnserved => "Set serve_consul_agents on every server, and the mode to serving.",
         ConsulAgentStreams => "Set use_streaming_backend = false on Consul's agents.",
-        ConsulAgentCertificate => "Find its name in the servers' logs, which say what to change.",
+        ConsulAgentCertificate => {
+            "After a rebuild, restore the backup. Otherwise, find its name in the servers' logs."
+        }
         ServerUnhealthy => "Start or repair it before you stop any other server.",
         DiskFailing => "Free some space or repair the disk. The server's log has the details.",
         TooFewServers => {

@@ -362,6 +362,14 @@ fn a_new_server_that_answers_only_gossip_is_not_to_be_removed() {
 }
 
 #[test]
+fn a_server_of_another_cluster_is_not_cut_off() {
+    let mut world = World::new();
+    world.agents = vec![RunningAgent { is_server: true, is_of_other_cluster: true, ..agent("s2") }];
+    world.set_node("s2", "serfHealth", "critical");
+    world.expect(&[]);
+}
+
+#[test]
 fn many_agents_that_are_cut_off_are_one_problem() {
     let mut world = World::formed();
     let cut_off = |number| RunningAgent { is_cut_off: true, ..agent(&format!("n{number}")) };

@@ -20,6 +20,21 @@ fn a_standby_is_critical_once_no_cluster_serves() {
 }
 
 #[test]
+fn only_a_standby_without_data_is_told_to_restore_a_backup() {
+    for (mode, awaits_data) in
+        [(Mode::Withdrawn, true), (Mode::Withdrawn, false), (Mode::Standby, false)]
+    {
+        let mut world = World::formed();
+        world.write(Command::System(SystemCommand::Mode(mode)));
+        world.consul.awaits_data = awaits_data;
+        let problem =
+            world.expect(&["critical: This cluster is in standby, and accepts no writes."]);
+        assert_eq!(problem.next_step.contains("restore a backup"), awaits_data, "{problem:?}");
+        assert!(!problem.cause.contains("restore"), "{problem:?}");
+    }
+}
+
+#[test]
 fn consul_agents_are_a_problem_only_if_they_are_not_served() {
     let mut world = World::formed();
     world.consul.has_clients = true;
@@ -56,4 +71,12 @@ fn a_cluster_that_leaves_the_agents_to_another_one_names_it() {
     world.consul.preferred_servers.insert("other1".to_owned());
     let problem = world.expect(&["critical: Not all servers serve Consul's agents."]);
     assert_eq!(problem.nodes.names, ["other1"]);
+    assert!(problem.next_step.contains("force-leave"), "{problem:?}");
+
+    world.write(Command::System(SystemCommand::Mode(Mode::Withdrawn)));
+    world.consul.living_servers.insert("old1".to_owned());
+    world.expect(&[
+        "warning: This cluster is in standby, and accepts no writes.",
+        "warning: Not all servers serve Consul's agents.",
+    ]);
 }

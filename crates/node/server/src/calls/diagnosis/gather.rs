@@ -17,8 +17,8 @@ use tribune_replica::agents::{
     CERTIFICATE_END, CUT_OFF, ENVOY, LOW_SPACE, REFUSED_TOKEN, STREAMING_AGENT, UNCERTIFIED_AGENT,
     server_address,
 };
-use tribune_replica::clusters::OtherServers;
-use tribune_replica::consul_members::{Census, Rivals, is_consul};
+use tribune_replica::clusters::{ClusterTag, OtherServers};
+use tribune_replica::consul_members::{Census, Rivals, awaits_data, is_consul};
 use tribune_replica::disk_health::DiskHealth;
 use tribune_replica::requests::ServerAccess as _;
 use tribune_state::connect::PairSelection;
@@ -119,7 +119,7 @@ pub(super) fn facts(server: &Server, leader: LeaderFacts, checks: &mut NotableCh
         leader,
         agents: agents(server, &view),
         federation: federation(server),
-        consul: consul(server),
+        consul: ConsulFacts { awaits_data: awaits_data(&view), ..consul(server) },
         view,
     }
 }
@@ -135,6 +135,7 @@ fn agents(server: &Server, view: &View) -> Vec<RunningAgent> {
             ..RunningAgent::default()
         }];
     };
+    let own_cluster = view.system().cluster_id;
     let agent = |member: &Member| RunningAgent {
         name: member.name.to_string(),
         build: member.tags.get("build").unwrap_or_default().to_owned(),
@@ -145,6 +146,8 @@ fn agents(server: &Server, view: &View) -> Vec<RunningAgent> {
         has_refused_token: member.tags.get(REFUSED_TOKEN).is_some(),
         is_cut_off: member.tags.get(CUT_OFF).is_some(),
         is_server: server_address(member).is_some(),
+        is_of_other_cluster: !own_cluster.is_nil()
+            && ClusterTag::of(member).cluster().is_some_and(|of| of.id != own_cluster),
         expected_servers: member.tags.get("expect").and_then(|number| number.parse().ok()),
     };
     let members = pool.members_in(&server.profile.datacenter);
@@ -181,6 +184,7 @@ fn consul(server: &Server) -> ConsulFacts {
         not_serving: with_setting(false),
         streaming: named_by(STREAMING_AGENT),
         uncertified: named_by(UNCERTIFIED_AGENT),
+        ..ConsulFacts::default()
     }
 }
 

@@ -129,14 +129,16 @@ fn gauges_of(diagnosis: &Diagnosis) -> Vec<ComputedGauge> {
 }
 
 fn is_fresh(round: &Round, server: &Server) -> bool {
-    let age = round.made_at.elapsed();
+    let (age, now) = (round.made_at.elapsed(), basis(server));
     age < ROUND_AGE_MAX
-        && (age < round.took * OUTDATED_ROUND_FACTOR || round.basis == basis(server))
+        && round.basis.mode == now.mode
+        && (age < round.took * OUTDATED_ROUND_FACTOR || round.basis == now)
 }
 
 fn basis(server: &Server) -> Basis {
-    let (role, catalog_index) = (server.shared.role(), server.view().catalog_index());
-    Basis { leader: role.leader, is_caught_up: role.caught_up, catalog_index }
+    let (role, view) = (server.shared.role(), server.view());
+    let (catalog_index, mode) = (view.catalog_index(), view.mode());
+    Basis { leader: role.leader, is_caught_up: role.caught_up, catalog_index, mode }
 }
 
 fn shared(server: &Server) -> &DiagnosisState {

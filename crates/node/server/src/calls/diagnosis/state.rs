@@ -13,6 +13,7 @@ use tribune_diagnosis::{Audience, Handover, History};
 use tribune_state::Index;
 use tribune_state::acl::RightsId;
 use tribune_state::catalog::CheckRow;
+use tribune_state::system::Mode;
 
 /// The day on which a certificate of this agent expires, while that is soon.
 type CertificateEnd = Box<dyn Fn() -> Option<String> + Send + Sync>;
@@ -62,6 +63,7 @@ pub(super) struct Basis {
     pub leader: u64,
     pub is_caught_up: bool,
     pub catalog_index: Index,
+    pub mode: Option<Mode>,
 }
 
 /// The notable checks of the catalog at one index. An idle server does not look for them again.
