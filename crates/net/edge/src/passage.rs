@@ -13,7 +13,8 @@ use tribune_balancer::Policy;
 use tribune_balancer::proxy::router::{Direction, Dispatch, Forwarding};
 use tribune_balancer::proxy::{Refusal, random, set_path};
 use tribune_routes::model::{
-    Action, Connection, Forward, Headers, Origin, Redirect, Request, Rewrite, Rewritten,
+    Action, Connection, Forward, Headers, Origin, Redirect, RedirectTarget, Redirection, Request,
+    Rewrite, Rewritten, Route, Step,
 };
 use tribune_routes::table::{Entry, Found, LookupError};
 
@@ -145,7 +146,12 @@ impl<'a> Passage<'a> {
                 Err(LookupError::Ambiguous) => return Err(Refusal::ambiguous_path()),
             };
         self.exchange.iter().for_each(|exchange| exchange.set_route(entry));
-        tls::check_client(self.session.tls.as_ref(), routing, &entry.route, &mut head.headers)?;
+        let handshake = self.session.tls.as_ref();
+        if let Err(refusal) = tls::check_client(handshake, routing, &entry.route, &mut head.headers)
+        {
+            self.redirect_to_https(&entry.route, head)?;
+            return Err(refusal);
+        }
         path.map_or(Ok(()), |path| set_path(head, path))?;
         if config.balancer.policy == Policy::Hash {
             let header = |name: &str| head.headers.get(name)?.to_str().ok().map(str::to_owned);
@@ -158,6 +164,22 @@ impl<'a> Passage<'a> {
             headers::set(&mut head.headers, X_REAL_IP, address);
         }
         Ok(Some(entry.clone()))
+    }
+
+    /// A client can show a certificate only over TLS, so the route's redirect comes first.
+    fn redirect_to_https(&self, route: &Route, head: &Parts) -> Result<(), Refusal> {
+        let is_reached = |step: &&Step| !self.is_secure(head) && !step.refuses_client(self.origin);
+        for step in route.steps.iter().take_while(is_reached) {
+            if let Step::Redirect(redirect) = step
+                && matches!(
+                    redirect.target,
+                    RedirectTarget::Https { .. } | RedirectTarget::Scheme { is_https: true, .. }
+                )
+            {
+                self.redirect(redirect, head)?;
+            }
+        }
+        Ok(())
     }
 
     /// Runs the steps up to the next one that may have to wait, and returns that.
@@ -254,6 +276,10 @@ impl<'a> Passage<'a> {
         let found =
             self.with_request(head, self.is_secure(head), |request| redirect.apply(request));
         let Some(redirection) = found else { return Ok(()) };
+        if redirection == Redirection::TOO_LONG {
+            let text = "the URL to redirect to would be too long";
+            return Err(Refusal::new(StatusCode::URI_TOO_LONG, text));
+        }
         let status = StatusCode::from_u16(redirection.status).map_err(|_| closed())?;
         let location = HeaderValue::try_from(redirection.location).map_err(|_| closed())?;
         let text = status.canonical_reason().unwrap_or_default();

@@ -178,6 +178,10 @@ fn parse(server: &AuthServer) -> Result<(Uri, Endpoint), InvalidUrl> {
         (is_url == matches!(server, AuthServer::Url(_))).then_some(())?;
         let authority = uri.authority().map_or("", |authority| authority.as_str());
         let (user, host) = authority.rsplit_once('@').unwrap_or(("", authority));
+        // With a raw `#` or `?` in a password, its start must not be taken for a port.
+        let rest = text.split_once("://").and_then(|(_, rest)| rest.strip_prefix(authority));
+        let is_cut = |rest: &str| is_url && rest.starts_with(['#', '?']) && rest.contains('@');
+        (!rest.is_some_and(is_cut)).then_some(())?;
         // A port that is out of range must not become the usual one.
         (uri.host().unwrap_or_default() == host || uri.port_u16().is_some()).then_some(())?;
         let credentials = STANDARD.encode(Vec::from_iter(percent_decode_str(user)));

@@ -152,3 +152,12 @@ async fn an_authentication_server_behind_its_own_route_is_not_asked_without_end(
     front.edge.change(load(block).unwrap());
     assert_eq!(front.get("a/", "").await.status, 503);
 }
+
+#[test]
+fn a_url_with_a_raw_sign_in_its_password_is_refused_without_showing_it() {
+    for url in ["http://ann:4711#x@sso/", "http://ann:4711?x@sso/"] {
+        let route = json!({ "service": "web", "forward_auth": { "url": url } });
+        let error = load(json!({ "routes": [route] })).err().unwrap().to_string();
+        assert!(error.contains("not a valid address") && !error.contains("4711"), "{error}");
+    }
+}

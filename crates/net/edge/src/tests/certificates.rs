@@ -168,3 +168,30 @@ fn a_file_that_cannot_be_used_is_named() {
         assert!(load(block).err().unwrap().to_string().contains(&empty));
     }
 }
+
+#[tokio::test]
+async fn a_route_that_needs_a_client_certificate_redirects_to_https_first() {
+    let ca = Ca::new(&["a.test"]);
+    let route = |path: &str, redirects: bool, allowed: &str| {
+        json!({
+            "host": "a.test", "path": path, "service": "web", "client_certificate": true,
+            "redirect_to_https": redirects, "allow": [allowed],
+        })
+    };
+    let front = Front::start(json!({
+        "listen_https": "127.0.0.1:8443", "trusted_proxies": ["127.0.0.1"],
+        "certificate_dir": ca.directory(), "client_ca_file": ca.file(),
+        "routes": [
+            route("/a", true, "127.0.0.0/8"),
+            route("/b", false, "127.0.0.0/8"),
+            route("/c", true, "10.0.0.0/8"),
+        ],
+    }));
+    let reply = front.get("a.test/a", "").await;
+    assert_eq!((reply.status, reply.header("location")), (301, Some("https://a.test:8443/a")));
+    for (url, headers) in
+        [("a.test/a", "x-forwarded-proto: https"), ("a.test/b", ""), ("a.test/c", "")]
+    {
+        assert_eq!(front.get(url, headers).await.status, 403, "{url}");
+    }
+}

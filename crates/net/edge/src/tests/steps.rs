@@ -128,3 +128,11 @@ async fn a_body_is_limited_whether_or_not_it_has_a_length() {
     let status = front.edge.status(front.proxy.address());
     assert_eq!(status.first().unwrap().instances.first().unwrap().errors, 0);
 }
+
+#[tokio::test]
+async fn a_redirect_that_would_be_too_long_has_no_location() {
+    let redirect = json!({ "regex": ".+", "to": format!("https://b/{}", "$0".repeat(300)) });
+    let front = Front::start(json!({ "routes": [{ "redirect": redirect }] }));
+    let reply = front.get(&format!("a/{}", "x".repeat(1000)), "").await;
+    assert_eq!((reply.status, reply.header("location")), (414, None));
+}

@@ -122,7 +122,11 @@ impl Newcomer<'_> {
     async fn admit_by_first_byte(mut self) -> Result<Admitted, Rejection> {
         let plain = self.find_route(None).await;
         let name = &self.port.listener.name;
-        if self.port.shared.routing.load().table.has_tls_routes(name) {
+        let expects_tls = match plain {
+            Some(_) => self.port.shared.routing.load().table.has_own_tls_routes(name),
+            None => self.port.shared.routing.load().table.has_tls_routes(name),
+        };
+        if expects_tls {
             let patience = if plain.is_some() { FIRST_BYTE_TIME_MAX } else { Duration::MAX };
             if timeout(patience, self.opening.starts_with_tls()).await.unwrap_or(Ok(false))? {
                 return self.admit_with_tls(plain).await;

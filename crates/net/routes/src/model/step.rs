@@ -281,7 +281,11 @@ impl fmt::Display for AuthServer {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             AuthServer::Url(url) => {
-                let url = url.split(['?', '#']).next().unwrap_or_default();
+                let (url, query) = url.split_once(['?', '#']).unwrap_or((url, ""));
+                // Either side of this `@` may be secret: a password before it, or a query after it.
+                if query.contains('@') {
+                    return write!(out, "{}://...", url.split(':').next().unwrap_or_default());
+                }
                 match url.split_once("://").zip(url.rsplit_once('@')) {
                     Some(((scheme, _), (_, rest))) => write!(out, "{scheme}://{rest}"),
                     None => out.write_str(url),
@@ -298,4 +302,21 @@ impl fmt::Display for AuthServer {
 pub fn is_token(text: &str) -> bool {
     let fits = |byte: u8| byte.is_ascii_alphanumeric() || b"!#$%&'*+-.^_`|~".contains(&byte);
     !text.is_empty() && text.bytes().all(fits)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_url_shows_no_part_of_its_password_or_query() {
+        for (url, shown) in [
+            ("http://ann:se#same@sso/a", "http://..."),
+            ("https://ann:se?same@sso/a", "https://..."),
+            ("http://sso/a?key=se@same", "http://..."),
+            ("http://ann:se/sa@me@sso/a?sesame", "http://sso/a"),
+        ] {
+            assert_eq!(AuthServer::Url(url.to_owned()).to_string(), shown);
+        }
+    }
 }

@@ -1,6 +1,8 @@
 //! Holds a route from tags to what the operator allows: listeners, hosts, files and servers.
 
-use crate::model::{Action, AuthServer, Condition, Problem, Route, Step, Transport};
+use crate::model::{
+    Action, AuthServer, Condition, HeaderEdit, Problem, Route, Step, Transport, User,
+};
 use crate::settings::{AllowedHosts, Claim, Settings};
 
 /// Replaces the names of listeners, and confines the route to the allowed hosts. False if nothing
@@ -38,6 +40,16 @@ pub(super) fn admit(route: &mut Route, settings: &Settings, problems: &mut Vec<P
 /// Checks a step that tags have written, as opposed to one of the operator's middlewares.
 pub(super) fn check_step(step: &Step, settings: &Settings) -> Result<(), Problem> {
     match step {
+        _ if changes_via(step) => Err(Problem::Invalid {
+            option: "Via".to_owned(),
+            reason: "the balancer finds loops by this header, so a tag cannot change it".to_owned(),
+        }),
+        Step::BasicAuth(auth) if auth.users.iter().any(is_too_slow) => Err(Problem::Invalid {
+            option: "users".to_owned(),
+            reason: format!(
+                "a hash in a tag may have a bcrypt cost of {TAG_BCRYPT_COST_MAX} at most"
+            ),
+        }),
         Step::BasicAuth(auth) => match &auth.users_file {
             Some(file) if !settings.tags.allowed_user_files.contains(file) => {
                 Err(Problem::NotAllowed { setting: "allowed_user_files", value: file.clone() })
@@ -53,6 +65,26 @@ pub(super) fn check_step(step: &Step, settings: &Settings) -> Result<(), Problem
         },
         _ => Ok(()),
     }
+}
+
+fn changes_via(step: &Step) -> bool {
+    let is_via = |name: &str| name.trim().eq_ignore_ascii_case("via");
+    // The next proxy removes the headers that `Connection` lists.
+    let changes = |edit: &HeaderEdit| {
+        is_via(&edit.name)
+            || edit.name == "connection" && edit.value.expose().split(',').any(is_via)
+    };
+    match step {
+        Step::RequestHeaders(edits) => edits.iter().any(changes),
+        Step::BasicAuth(auth) => auth.user_header.as_deref().is_some_and(is_via),
+        Step::ForwardAuth(auth) => auth.response_headers.iter().map(String::as_str).any(is_via),
+        _ => false,
+    }
+}
+
+fn is_too_slow(user: &User) -> bool {
+    let cost = user.hash.expose().strip_prefix("$2").and_then(|rest| rest.split('$').nth(1));
+    cost.and_then(|cost| cost.parse::<u32>().ok()).is_some_and(|cost| cost > TAG_BCRYPT_COST_MAX)
 }
 
 /// Checks that the balancer has what the route needs.
@@ -148,3 +180,6 @@ fn without_hosts(condition: &Condition, is_refused: &dyn Fn(&str) -> bool) -> Op
 fn refused_host(name: &str) -> Problem {
     Problem::NotAllowed { setting: "allowed_hosts", value: name.to_owned() }
 }
+
+/// The highest that common tools choose by default. The logins of all routes share a few threads.
+const TAG_BCRYPT_COST_MAX: u32 = 12;

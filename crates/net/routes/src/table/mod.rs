@@ -30,7 +30,7 @@ use self::names::Names;
 use self::resolve::Resolved;
 pub use self::service::Registration;
 use self::service::Service;
-use self::usage::Usage;
+use self::usage::{Usage, is_unplaced_tls};
 use crate::model::{BackendKey, Connection, Request, Warning};
 use crate::settings::Settings;
 
@@ -61,7 +61,6 @@ struct Group {
 pub struct Changes {
     pub routes_added: Vec<Arc<Entry>>,
     pub routes_removed: Vec<Arc<Entry>>,
-    pub backends_added: Vec<BackendKey>,
     pub backends_removed: Vec<BackendKey>,
     /// New and changed ones.
     pub tls_hosts_set: Vec<TlsHost>,
@@ -110,13 +109,14 @@ impl Table {
     pub fn set_settings(&mut self, settings: Arc<Settings>) -> Changes {
         self.settings = settings;
         let mut stale = BTreeSet::from([OPERATOR.to_owned()]);
+        let mut changes = Changes::default();
         for (name, old) in &self.services.clone() {
             let new = Service::read(name, &old.registrations(), &self.settings, None);
-            self.replace_service(name, new);
+            self.replace_service(name, new, &mut changes.warnings);
             stale.insert(name.clone());
         }
         let groups = self.groups.keys().cloned().collect();
-        self.refresh(&stale, groups)
+        self.refresh(&stale, groups, changes)
     }
 
     /// Takes all instances of a service, whatever their health; none if the service is gone.
@@ -126,8 +126,9 @@ impl Table {
         }
         let old = self.services.get(name).map(Arc::as_ref);
         let new = Service::read(name, instances, &self.settings, old);
-        let stale = self.replace_service(name, new);
-        self.refresh(&stale, BTreeSet::new())
+        let mut changes = Changes::default();
+        let stale = self.replace_service(name, new, &mut changes.warnings);
+        self.refresh(&stale, BTreeSet::new(), changes)
     }
 
     /// Finds the route of a request. It allocates only for a path with several spellings.
@@ -157,8 +158,14 @@ impl Table {
     pub fn lookup_tcp(&self, connection: Connection<'_>) -> Option<&Arc<Entry>> {
         let listener = self.settings.listener(connection.listener)?;
         let request = Request::from(connection);
+        // Tags that name no listener must not make the clients of a plain route wait.
+        let has_plain_route = listener.is_tcp
+            && connection.server_name.is_some()
+            && self.lookup_tcp(Connection { server_name: None, ..connection }).is_some();
         let takes = |entry: &Entry| {
-            listener.carries(entry.route.transport) && entry.route.matches(&request)
+            listener.carries(entry.route.transport)
+                && entry.route.matches(&request)
+                && !(has_plain_route && is_unplaced_tls(&entry.route))
         };
         let entry = self.tcp.find(request.host, "", takes)?;
         if listener.is_tcp {
@@ -180,6 +187,11 @@ impl Table {
     /// True if a TCP route on this listener waits for the client to start with TLS.
     pub fn has_tls_routes(&self, listener: &str) -> bool {
         self.usage.has_tls_routes(listener)
+    }
+
+    /// The same for a client that a plain TCP route would take.
+    pub fn has_own_tls_routes(&self, listener: &str) -> bool {
+        self.usage.has_own_tls_routes(listener)
     }
 
     /// All backends that the tags of one instance declare.
@@ -225,7 +237,12 @@ impl Table {
     }
 
     /// Returns the services whose routes must be resolved again.
-    fn replace_service(&mut self, name: &str, new: Service) -> BTreeSet<String> {
+    fn replace_service(
+        &mut self,
+        name: &str,
+        new: Service,
+        warnings: &mut Vec<Warning>,
+    ) -> BTreeSet<String> {
         let new = Arc::new(new);
         let old = match new.is_gone() {
             true => self.services.remove(name),
@@ -235,13 +252,17 @@ impl Table {
         if old.versions == new.versions {
             return BTreeSet::new();
         }
-        let mut stale = self.names.redefine(name, &old, &new);
+        let mut stale = self.names.redefine(name, &old, &new, warnings);
         stale.insert(name.to_owned());
         stale
     }
 
-    fn refresh(&mut self, stale: &BTreeSet<String>, mut keys: BTreeSet<Arc<MatchKey>>) -> Changes {
-        let mut changes = Changes::default();
+    fn refresh(
+        &mut self,
+        stale: &BTreeSet<String>,
+        mut keys: BTreeSet<Arc<MatchKey>>,
+        mut changes: Changes,
+    ) -> Changes {
         for name in stale {
             self.resolve(name, &mut keys, &mut changes.warnings);
         }

@@ -45,8 +45,15 @@ impl Names {
         if all.all(|other| other == first) { Ok(first) } else { Err(Undefined::Ambiguous) }
     }
 
-    /// Returns the services that use a name whose meaning has changed.
-    pub fn redefine(&mut self, service: &str, old: &Service, new: &Service) -> BTreeSet<String> {
+    /// Returns the services that use a name whose meaning has changed. `warnings` gets the names
+    /// on which this service starts a disagreement.
+    pub fn redefine(
+        &mut self,
+        service: &str,
+        old: &Service,
+        new: &Service,
+        warnings: &mut Vec<Warning>,
+    ) -> BTreeSet<String> {
         let (old, mut new) = (definitions(old), definitions(new));
         let mut affected = BTreeSet::new();
         for name in BTreeSet::from_iter(old.keys().chain(new.keys()).cloned()) {
@@ -57,6 +64,11 @@ impl Names {
             let users = self.users.get(&name).cloned();
             let before = users.as_ref().map(|_| self.definition(&name).cloned());
             let mut definers = self.definitions.remove(&name).unwrap_or_default();
+            // One other is enough: if the others disagree, that has been reported.
+            let other = definers.iter().find(|(other, _)| other.as_str() != service);
+            if other.zip(definition.as_ref()).is_some_and(|((_, other), own)| **other != *own) {
+                warnings.extend(ambiguity(&name, service));
+            }
             match definition {
                 Some(definition) => definers.insert(service.to_owned(), Arc::new(definition)),
                 None => definers.remove(service),
@@ -89,18 +101,22 @@ impl Names {
     pub fn warnings(&self) -> Vec<Warning> {
         let mut warnings = Vec::new();
         for (name, definers) in &self.definitions {
-            let (Name::Middleware(text) | Name::Router { name: text, .. }) = name else { continue };
             if self.definition(name).is_err() {
-                warnings.extend(definers.keys().map(|service| Warning {
-                    service: service.clone(),
-                    subject: text.clone(),
-                    problem: Problem::AmbiguousName(text.clone()),
-                    effect: Effect::Served,
-                }));
+                warnings.extend(definers.keys().filter_map(|service| ambiguity(name, service)));
             }
         }
         warnings
     }
+}
+
+fn ambiguity(name: &Name, service: &str) -> Option<Warning> {
+    let (Name::Middleware(text) | Name::Router { name: text, .. }) = name else { return None };
+    Some(Warning {
+        service: service.to_owned(),
+        subject: text.clone(),
+        problem: Problem::AmbiguousName(text.clone()),
+        effect: Effect::Served,
+    })
 }
 
 /// The latest definition of each name.

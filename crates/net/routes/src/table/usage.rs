@@ -5,14 +5,16 @@ use std::collections::BTreeMap;
 
 use super::maps::OrdMap;
 use super::{Changes, Entry, TlsHost};
-use crate::model::{BackendKey, Condition, Step, Transport};
+use crate::model::{BackendKey, Condition, Route, Step, Transport};
 
 #[derive(Clone, Default)]
 pub(super) struct Usage {
     backends: OrdMap<BackendKey, isize>,
     hosts: OrdMap<String, HostUsage>,
-    /// The TCP routes for TLS, by listener. Those for all listeners have an empty name.
+    /// The TCP routes for TLS, by listener. The operator's for all listeners have an empty name.
     tls_routes: OrdMap<String, isize>,
+    /// Those that are [`is_unplaced_tls`].
+    unplaced_tls_routes: isize,
     /// The routes that need a client certificate, and whose hosts `hosts` cannot tell.
     hostless_certificate_routes: isize,
 }
@@ -43,10 +45,8 @@ impl Usage {
         for (entry, step) in added.chain(removed) {
             let route = &entry.route;
             for key in route.action.backends().chain(route.steps.iter().filter_map(Step::backend)) {
-                match add(&mut self.backends, key, step) {
-                    0 => changes.backends_removed.push(key.clone()),
-                    1 if step > 0 => changes.backends_added.push(key.clone()),
-                    _ => {}
+                if add(&mut self.backends, key, step) == 0 {
+                    changes.backends_removed.push(key.clone());
                 }
             }
             for host in &entry.tls_hosts {
@@ -56,7 +56,9 @@ impl Usage {
             if route.tls.needs_client_certificate && !has_simple_hosts(&route.condition) {
                 self.hostless_certificate_routes += step;
             }
-            if matches!(route.transport, Transport::TlsTerminated | Transport::TlsPassthrough) {
+            if is_unplaced_tls(route) {
+                self.unplaced_tls_routes += step;
+            } else if is_tls(route) {
                 let everywhere = route.listeners.is_empty().then(String::new);
                 for listener in route.listeners.iter().chain(&everywhere) {
                     add(&mut self.tls_routes, listener, step);
@@ -103,6 +105,10 @@ impl Usage {
     }
 
     pub fn has_tls_routes(&self, listener: &str) -> bool {
+        self.unplaced_tls_routes > 0 || self.has_own_tls_routes(listener)
+    }
+
+    pub fn has_own_tls_routes(&self, listener: &str) -> bool {
         self.tls_routes.contains_key(listener) || self.tls_routes.contains_key("")
     }
 
@@ -119,6 +125,15 @@ impl Usage {
             self.hosts.remove(&host.name);
         }
     }
+}
+
+/// True for a TCP route for TLS from tags that name no listener.
+pub(super) fn is_unplaced_tls(route: &Route) -> bool {
+    is_tls(route) && route.listeners.is_empty() && route.origin.service().is_some()
+}
+
+fn is_tls(route: &Route) -> bool {
+    matches!(route.transport, Transport::TlsTerminated | Transport::TlsPassthrough)
 }
 
 /// True if it matches only whole names, and patterns such as `*.example.org`.

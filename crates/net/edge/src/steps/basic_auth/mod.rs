@@ -1,13 +1,15 @@
 //! Asks for a user name and a password.
 //!
-//! Slow hashes run on other threads, a few at a time, and the routes take turns. A password that
-//! was accepted is not hashed again, so logged-in users never wait behind somebody who guesses.
+//! Slow hashes run on other threads, a few at a time, and the routes take turns; all routes from the
+//! tags of one service count as one. A password that was accepted is not hashed again, so logged-in
+//! users never wait behind somebody who guesses.
 //! Source: RFC 7617.
 
 mod hash;
 mod users;
 
-use std::sync::Arc;
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
 
 use base64::Engine as _;
@@ -26,6 +28,7 @@ pub(crate) use self::users::UserFiles;
 pub use self::users::UsersError;
 use self::users::{Users, UsersFile};
 use super::headers::{remove_spellings, set};
+use crate::lock;
 
 pub(crate) struct BasicAuth {
     users: Users,
@@ -37,10 +40,16 @@ pub(crate) struct BasicAuth {
     waiting: Semaphore,
     /// Only one of them competes with other routes.
     turn: Arc<Semaphore>,
+    /// The one whose tags have the route.
+    service: Option<String>,
 }
 
 /// Room for the slow hashes of a whole front door.
-pub(crate) struct Hashers(Arc<Semaphore>);
+pub(crate) struct Hashers {
+    threads: Arc<Semaphore>,
+    /// By service, while one of its routes waits or hashes.
+    turns: Mutex<BTreeMap<String, Weak<Semaphore>>>,
+}
 
 struct Credentials {
     user: String,
@@ -64,6 +73,7 @@ impl BasicAuth {
             user_header: auth.user_header.as_ref().and_then(|name| name.parse().ok()),
             waiting: Semaphore::new(WAITING_LOGINS_MAX),
             turn: Arc::new(Semaphore::new(1)),
+            service: origin.service().map(String::from),
         }
     }
 
@@ -117,20 +127,38 @@ impl BasicAuth {
         if let Some(is_valid) = hash.verify_quickly(&password) {
             return Some(is_valid);
         }
-        let hasher = hashers.0.clone().acquire_owned().await.ok()?;
+        let service_turn = match &self.service {
+            Some(service) => Some(hashers.turn_of(service).acquire_owned().await.ok()?),
+            None => None,
+        };
+        let hasher = hashers.threads.clone().acquire_owned().await.ok()?;
         // The work goes on if the client leaves, so it keeps the permits.
         let verify = move || {
-            let _permits = (turn, hasher);
+            let _permits = (turn, service_turn, hasher);
             hash.verify(&password)
         };
         spawn_blocking(verify).await.ok()
     }
 }
 
+impl Hashers {
+    fn turn_of(&self, service: &str) -> Arc<Semaphore> {
+        let mut turns = lock(&self.turns);
+        if let Some(turn) = turns.get(service).and_then(Weak::upgrade) {
+            return turn;
+        }
+        turns.retain(|_, turn| turn.strong_count() > 0);
+        let turn = Arc::new(Semaphore::new(1));
+        turns.insert(service.to_owned(), Arc::downgrade(&turn));
+        turn
+    }
+}
+
 impl Default for Hashers {
     fn default() -> Hashers {
         let cores = std::thread::available_parallelism().map_or(1, usize::from);
-        Hashers(Arc::new(Semaphore::new(cores.div_ceil(CORES_PER_HASHER))))
+        let threads = Arc::new(Semaphore::new(cores.div_ceil(CORES_PER_HASHER)));
+        Hashers { threads, turns: Mutex::default() }
     }
 }
 
@@ -163,3 +191,31 @@ const LOGIN_TIME_MAX: Duration = Duration::from_secs(10);
 const CORES_PER_HASHER: usize = 4;
 /// In base64. The time for an MD5 hash grows with the password.
 const CREDENTIALS_BYTES_MAX: usize = 2048;
+
+#[cfg(test)]
+mod tests {
+    use std::pin::pin;
+    use std::task::{Context, Waker};
+
+    use super::*;
+
+    #[tokio::test]
+    async fn the_routes_of_one_service_share_one_turn() {
+        let hashers = Hashers { threads: Arc::new(Semaphore::new(1)), turns: Mutex::default() };
+        let route = |service: &str| {
+            let origin = Origin::Settings { position: 0 };
+            let auth = BasicAuth::new(&Default::default(), &origin, &mut UserFiles::default());
+            BasicAuth { service: Some(service.to_owned()), ..auth }
+        };
+        let hash =
+            || Arc::new(PasswordHash::parse("$apr1$Zx3.k9/q$9v0zz2TJUix7DJfR3yC/R.").unwrap());
+        let (busy, other) = (route("busy"), route("other"));
+        let turn = hashers.turn_of("busy").acquire_owned().await.unwrap();
+        let mut waiting = pin!(busy.verify_slowly(hash(), b"wrong".to_vec(), &hashers));
+        assert!(waiting.as_mut().poll(&mut Context::from_waker(Waker::noop())).is_pending());
+        assert_eq!(Arc::strong_count(turn.semaphore()), 2);
+        assert_eq!(other.verify_slowly(hash(), b"secret".to_vec(), &hashers).await, Some(true));
+        drop(turn);
+        assert_eq!(waiting.await, Some(false));
+    }
+}

@@ -112,7 +112,8 @@ proptest! {
         for (service, instances) in &changes {
             let report = set(&mut stepwise, service, instances);
             prop_assert!(report.backends_removed.iter().all(|key| backends.remove(key)));
-            prop_assert!(report.backends_added.into_iter().all(|key| backends.insert(key)));
+            let added = report.routes_added.iter().flat_map(|entry| entry.route.action.backends());
+            backends.extend(added.cloned());
             prop_assert!(report.tls_hosts_removed.iter().all(|name| hosts.remove(name)));
             hosts.extend(report.tls_hosts_set.into_iter().map(|host| host.name));
         }

@@ -186,10 +186,10 @@ fn a_tcp_route_takes_only_its_listener_and_no_named_https_host() {
         let passthrough = format!("traefik.tcp.routers.{service}.tls.passthrough=true");
         register(&mut table, service, &[&[ENABLE, &rule, &passthrough]]);
     }
-    assert!(table.has_tls_routes("db"));
+    assert!(table.has_tls_routes("db") && !table.has_own_tls_routes("db"));
     for (listener, server_name, expected) in [
         ("db", None, Some("db")),
-        ("db", Some("own.org"), Some("named")),
+        ("db", Some("own.org"), Some("db")),
         ("http", None, None),
         ("https", Some("other.org"), Some("all")),
         ("https", Some("Web.org"), None),
@@ -202,6 +202,10 @@ fn a_tcp_route_takes_only_its_listener_and_no_named_https_host() {
             "{server_name:?}"
         );
     }
+    register(&mut table, "db", &[]);
+    let (listener, server_name, client) = ("db", Some("own.org"), [1; 4].into());
+    let found = table.lookup_tcp(Connection { listener, server_name, client });
+    assert_eq!(found.unwrap().route.origin.service(), Some("named"));
 }
 
 #[test]
@@ -263,4 +267,38 @@ fn a_change_reports_only_what_differs_and_leaves_clones_alone() {
     assert_eq!((changes.routes_added.len(), changes.routes_removed.len()), (1, 1));
     assert_eq!(table.lookup(&request("a.org", "/")).unwrap().entry.attached(), Some(&7_u8));
     assert_eq!([&before, &table].map(|table| destination(table, "b.org", "/")), ["web", "NoRoute"]);
+}
+
+#[test]
+fn a_tag_can_neither_change_via_nor_ask_for_a_very_slow_hash() {
+    for (options, expected) in [
+        (&["headers.customrequestheaders.Via="][..], "closed"),
+        (&["headers.customrequestheaders.via=1.1 other"], "closed"),
+        (&["headers.customrequestheaders.Connection=close, Via"], "closed"),
+        (&["headers.customrequestheaders.Connection=Upgrade"], "web"),
+        (&["headers.customresponseheaders.Via="], "web"),
+        (&["basicauth.users=a:{SHA}x", "basicauth.headerfield=Via"], "closed"),
+        (&["forwardauth.address=http://sso/", "forwardauth.authresponseheaders=Via"], "closed"),
+        (&["forwardauth.address=http://sso/"], "web"),
+        (&["basicauth.users=a:$2y$12$x"], "web"),
+        (&["basicauth.users=a:$2y$12$x,b:$2a$13$x"], "closed"),
+    ] {
+        let mut table = table(json!({"allowed_auth_urls": ["http://sso"]}));
+        let own = options.iter().map(|option| format!("traefik.http.middlewares.m.{option}"));
+        let own = Vec::from_iter(own);
+        let tags = [ENABLE, RULE, USES_M].into_iter().chain(own.iter().map(String::as_str));
+        register(&mut table, "web", &[&Vec::from_iter(tags)]);
+        assert_eq!(destination(&table, "a", "/"), expected, "{options:?}");
+    }
+}
+
+#[test]
+fn a_change_reports_a_name_that_it_makes_ambiguous() {
+    let mut table = table(json!({}));
+    for (service, prefix, count) in [("a", 1, 0), ("b", 1, 0), ("c", 2, 1), ("c", 2, 0)] {
+        let tag = format!("traefik.http.middlewares.m.addprefix.prefix=/{prefix}");
+        let warnings = register(&mut table, service, &[&[ENABLE, &tag]]).warnings;
+        let problem = Problem::AmbiguousName("m".into());
+        assert_eq!(warnings.iter().filter(|warning| warning.problem == problem).count(), count);
+    }
 }
