@@ -1,6 +1,6 @@
 //! Asks for a user name and a password.
 //!
-//! Slow hashes run on other threads, a few at a time, and the routes take turns; all routes from the
+//! Slow hashes run on other threads, a few at a time, and the routes take turns; those from the
 //! tags of one service count as one. A password that was accepted is not hashed again, so logged-in
 //! users never wait behind somebody who guesses.
 //! Source: RFC 7617.
