@@ -8,12 +8,14 @@ use std::task::{Context, Poll, ready};
 
 use bytes::Bytes;
 use hyper::body::{Body, Frame, SizeHint};
-use hyper::header::{CONTENT_TYPE, HeaderMap, HeaderName, HeaderValue};
+use hyper::header::{CONTENT_LENGTH, CONTENT_TYPE, HeaderMap, HeaderName, HeaderValue};
+use hyper::{Response, StatusCode, Version};
 
+use super::head::headers::{has_other_coding, prepare_answer};
 use super::instance::errors::BoxError;
 use super::instance::login::Logins;
 use super::instance::upstream::{InstanceBody, Upstreams};
-use super::refusal::Failure;
+use super::refusal::{Failure, Refusal};
 use super::router::Exchange;
 use super::services::Service;
 use super::upload::RequestBody;
@@ -155,6 +157,27 @@ impl Body for WatchedBody<'_> {
     fn size_hint(&self) -> SizeHint {
         self.body.size_hint()
     }
+}
+
+/// The answer of an instance, for the client.
+pub(super) fn pass_on(
+    mut answer: Response<InstanceBody>,
+    lease: Lease,
+) -> Result<Response<AnswerBody>, Refusal> {
+    if has_other_coding(answer.headers(), &["chunked", "identity"]) {
+        let text = "the instance's response uses a transfer coding other than chunked";
+        return Err(Refusal::failed(StatusCode::BAD_GATEWAY, text.to_owned(), Failure::Broken));
+    }
+    prepare_answer(answer.headers_mut());
+    // Clients with HTTP/2 would miss the body. Source: RFC 9110, section 8.6.
+    if answer.status() == StatusCode::NO_CONTENT {
+        answer.headers_mut().remove(CONTENT_LENGTH);
+    }
+    let (mut parts, body) = answer.into_parts();
+    // An old instance makes no old client. hyper knows which clients need HTTP/1.0.
+    parts.version = Version::HTTP_11;
+    let body = AnswerBody::of_instance(body, &parts.headers, lease);
+    Ok(Response::from_parts(parts, body))
 }
 
 fn is_cancellation(error: &BoxError) -> bool {

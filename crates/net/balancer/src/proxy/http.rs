@@ -1,17 +1,14 @@
 //! Passes requests of HTTP/1.1 and HTTP/2 on to instances.
 
 use std::cell::{OnceCell, RefCell};
-use std::collections::BTreeMap;
 use std::future::{pending, poll_fn};
 use std::rc::Rc;
-use std::sync::{Arc, Weak};
+use std::sync::Arc;
 use std::task::Poll;
 use std::time::Duration;
 
-use bytes::Bytes;
 use hyper::body::Body as _;
-use hyper::header::{CONTENT_ENCODING, CONTENT_LENGTH, HeaderMap};
-use hyper::http::request::Parts;
+use hyper::header::{CONTENT_LENGTH, HeaderMap};
 use hyper::{Request, Response, StatusCode, Version};
 use hyper_util::rt::TokioIo;
 use tokio::sync::watch;
@@ -19,16 +16,16 @@ use tokio::time::sleep;
 use tokio_util::task::TaskTracker;
 
 use super::Shared;
-use super::body::{AnswerBody, Lease};
+use super::body::{AnswerBody, Lease, pass_on};
 use super::connection::{Client, Clients, Decider, Interim, Way};
-use super::head::headers::{has_other_coding, prepare_answer};
 use super::head::hops::answer_as_last;
 use super::head::prepare::{Route, prepare};
 use super::instance::retries::Delivery;
-use super::instance::upstream::{InstanceBody, Upstreams};
+use super::instance::routed::{Current, RoutedUpstreams};
+use super::instance::upstream::InstanceBody;
 use super::refusal::{Failure, Refusal};
 use super::router::metered::MeteredClient;
-use super::router::{Addresses, Backend, Dispatch, Exchange, Family, director, requests};
+use super::router::{Dispatch, Exchange, director, requests};
 use super::rules::Rules;
 use super::upload::{Deadline, RequestBody};
 
@@ -40,22 +37,7 @@ pub(super) struct Worker {
     pub connections: TaskTracker,
     changes: RefCell<watch::Receiver<Arc<Rules>>>,
     current: RefCell<Rc<Current>>,
-    /// For the families of a router's backends, by their addresses in memory.
-    routed: RefCell<BTreeMap<usize, Routed>>,
-}
-
-/// The rules in force, and this thread's connections for them.
-struct Current {
-    rules: Arc<Rules>,
-    upstreams: Rc<Upstreams>,
-}
-
-type Routed = (Weak<Family>, Rc<Current>);
-
-/// One client's connections to the backends with a preamble. They end with the client's.
-pub(super) struct OwnUpstreams {
-    addresses: Addresses,
-    routed: RefCell<BTreeMap<usize, Routed>>,
+    routed: RoutedUpstreams,
 }
 
 /// What a client gets for a request.
@@ -88,47 +70,19 @@ impl Answer {
     }
 }
 
-impl Current {
-    fn new(rules: Arc<Rules>) -> Rc<Current> {
-        let upstreams = Rc::new(Upstreams::new(rules.dialer()));
-        Rc::new(Current { rules, upstreams })
-    }
-
-    /// Forgets unused services, and closes the idle connections to instances that are gone.
-    fn close_unused(&self, family: Option<&Family>) {
-        self.rules.services.forget_unused();
-        let addresses = self.rules.services.addresses();
-        self.upstreams.retain(|address| {
-            addresses.contains(address) || family.is_some_and(|family| family.has_address(address))
-        });
-    }
-}
-
-impl OwnUpstreams {
-    pub fn new(addresses: Addresses) -> OwnUpstreams {
-        OwnUpstreams { addresses, routed: RefCell::default() }
-    }
-
-    pub fn close_unused(&self) {
-        close_unused_of(&mut self.routed.borrow_mut());
-    }
-}
-
-/// Closes the idle connections to instances that are gone, and forgets backends that are gone.
-fn close_unused_of(routed: &mut BTreeMap<usize, Routed>) {
-    routed.retain(|_, (family, current)| {
-        let family = family.upgrade();
-        current.close_unused(family.as_deref());
-        family.is_some()
-    });
-}
-
 impl Worker {
     pub fn new(shared: Arc<Shared>, connections: TaskTracker) -> Worker {
         let mut changes = shared.rules.subscribe();
         let current = RefCell::new(Current::new(changes.borrow_and_update().clone()));
         let (clients, changes) = (Clients::default(), RefCell::new(changes));
-        Worker { shared, clients, connections, changes, current, routed: RefCell::default() }
+        Worker {
+            shared,
+            clients,
+            connections,
+            changes,
+            current,
+            routed: RoutedUpstreams::default(),
+        }
     }
 
     fn current(&self) -> Rc<Current> {
@@ -139,22 +93,12 @@ impl Worker {
         self.current.borrow().clone()
     }
 
-    fn of_backend(&self, backend: &Backend, client: &Client) -> Rc<Current> {
-        let (own, family) = (&client.own_upstreams, backend.family());
-        let new = || {
-            let upstreams = Rc::new(Upstreams::new(backend.dialer(own.addresses)));
-            (Arc::downgrade(family), Rc::new(Current { rules: backend.rules.clone(), upstreams }))
-        };
-        let routed = if backend.preamble.is_some() { &own.routed } else { &self.routed };
-        routed.borrow_mut().entry(Arc::as_ptr(family).addr()).or_insert_with(new).1.clone()
-    }
-
     /// Closes the idle connections to instances that are gone, and forgets unused services.
     pub async fn close_unused(self: Rc<Self>) {
         loop {
             sleep(CLOSE_UNUSED_INTERVAL).await;
             self.current().close_unused(None);
-            close_unused_of(&mut self.routed.borrow_mut());
+            self.routed.close_unused();
             self.clients.close_unused();
         }
     }
@@ -238,15 +182,15 @@ impl Worker {
                 let settings = &current.rules.settings;
                 let (backend, route) =
                     requests::prepare(session.clone(), settings, &mut parts, client)?;
-                current = self.of_backend(&backend, client);
+                current = self.routed.of_backend(&backend, &client.own_upstreams);
                 route
             }
             Decider::Director(_, decides) => {
                 let (settings, request) = (&current.rules.settings, (&mut parts, &body));
-                let dispatch = Dispatch { worker: self, client, interim, exchange };
+                let dispatch = Dispatch { routed: &self.routed, client, interim, exchange };
                 let (backend, route) =
                     director::prepare(decides, settings, request, dispatch).await?;
-                current = self.of_backend(&backend, client);
+                current = self.routed.of_backend(&backend, &client.own_upstreams);
                 route
             }
         };
@@ -279,39 +223,6 @@ impl Worker {
         }
         *deadline = limit;
         pass_on(answer, lease)
-    }
-
-    /// Sends a request without a body on behalf of a client, and reads the whole response.
-    pub async fn call(
-        &self,
-        (backend, route): (&Backend, &Route),
-        head: Parts,
-        (client, interim): (&Client, &Interim<'_>),
-        body_bytes_max: usize,
-    ) -> Result<Response<Bytes>, Refusal> {
-        let current = self.of_backend(backend, client);
-        route.service.retries.earn();
-        let delivery = Delivery {
-            settings: &current.rules.settings,
-            upstreams: &current.upstreams,
-            route,
-            // A connection that it logs in ends with the call.
-            logins: &Rc::default(),
-            interim,
-            deadline: None,
-        };
-        let mut request = Request::from_parts(head, RequestBody::default());
-        let (answer, lease) = delivery.run(&mut request).await?;
-        let broken = |text| Refusal::failed(StatusCode::BAD_GATEWAY, text, Failure::Broken);
-        if answer.status() == StatusCode::SWITCHING_PROTOCOLS {
-            return Err(broken("the instance switched protocols without being asked".to_owned()));
-        }
-        let (mut head, body) = pass_on(answer, lease)?.into_parts();
-        let body = body.collect(body_bytes_max).await.map_err(|why| broken(why.to_string()))?;
-        if body.is_none() {
-            head.headers.remove(CONTENT_ENCODING);
-        }
-        Ok(Response::from_parts(head, body.unwrap_or_default()))
     }
 
     /// Connects a client to an instance for another protocol.
@@ -369,27 +280,6 @@ impl Drop for WaitingClient<'_> {
             exchange.note_departure(self.body.time_since_upload());
         }
     }
-}
-
-/// The answer of an instance, for the client.
-fn pass_on(
-    mut answer: Response<InstanceBody>,
-    lease: Lease,
-) -> Result<Response<AnswerBody>, Refusal> {
-    if has_other_coding(answer.headers(), &["chunked", "identity"]) {
-        let text = "the instance's response uses a transfer coding other than chunked";
-        return Err(Refusal::failed(StatusCode::BAD_GATEWAY, text.to_owned(), Failure::Broken));
-    }
-    prepare_answer(answer.headers_mut());
-    // Clients with HTTP/2 would miss the body. Source: RFC 9110, section 8.6.
-    if answer.status() == StatusCode::NO_CONTENT {
-        answer.headers_mut().remove(CONTENT_LENGTH);
-    }
-    let (mut parts, body) = answer.into_parts();
-    // An old instance makes no old client. hyper knows which clients need HTTP/1.0.
-    parts.version = Version::HTTP_11;
-    let body = AnswerBody::of_instance(body, &parts.headers, lease);
-    Ok(Response::from_parts(parts, body))
 }
 
 /// How long an idle connection to an instance that is gone may stay open.

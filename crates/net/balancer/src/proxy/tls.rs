@@ -10,7 +10,6 @@ use tokio::time::timeout;
 use tokio_rustls::{TlsAcceptor, TlsConnector, client, server};
 use tokio_util::either::Either;
 
-use super::router::ServerNameSource;
 use super::socket::{Probe, Socket};
 use crate::settings::Protocol;
 
@@ -22,6 +21,9 @@ pub struct TlsConfigs {
     /// How instances are verified. Without it, they are reached without TLS.
     pub of_instances: Option<Arc<ClientConfig>>,
 }
+
+/// Gives the server name for the next handshake, if it knows one.
+pub type ServerNameSource = Arc<dyn Fn() -> Option<ServerName<'static>> + Send + Sync>;
 
 /// The connection of a client.
 pub(super) type ClientStream = Either<Socket, Box<server::TlsStream<Socket>>>;

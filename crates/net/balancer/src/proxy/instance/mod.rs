@@ -5,4 +5,5 @@ pub mod dialer;
 pub mod errors;
 pub mod login;
 pub mod retries;
+pub mod routed;
 pub mod upstream;

@@ -9,13 +9,13 @@ use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use rustls::ClientConfig;
-use rustls::pki_types::ServerName;
 use tokio::sync::mpsc;
 use tribune_api::balancing::{BalancedInstance, BalancedService};
 
 use super::Addresses;
 use crate::proxy::instance::dialer::Dialer;
 use crate::proxy::services::{Service, now};
+use crate::proxy::tls::ServerNameSource;
 use crate::proxy::{Instances, Rules, TlsConfigs};
 use crate::{Instance, LoadBalancer, Selection};
 
@@ -36,9 +36,6 @@ pub struct Backend {
     /// In place of `instance_server_name`, for a name that can change.
     pub server_name: Option<ServerNameSource>,
 }
-
-/// Gives the server name for the next handshake, if it knows one.
-pub type ServerNameSource = Arc<dyn Fn() -> Option<ServerName<'static>> + Send + Sync>;
 
 /// Backends that reach their instances in the same way. They share settings and connections, so
 /// each of them costs little. All must have the same `preamble` and `server_name`.

@@ -8,19 +8,22 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use hyper::header::CONTENT_ENCODING;
 use hyper::http::request::Parts;
-use hyper::{Response, Version};
+use hyper::{Request, Response, StatusCode, Version};
 
 use super::{Backend, Exchange};
 use crate::LoadBalancer;
+use crate::proxy::body::pass_on;
 use crate::proxy::connection::{Client, Interim};
 use crate::proxy::head::forwarded::origin;
 use crate::proxy::head::hops::answer_as_last;
 use crate::proxy::head::prepare::{
     InstanceHost, Route, add_hop, is_grpc, prepare_head, prepare_http2,
 };
-use crate::proxy::http::Worker;
-use crate::proxy::refusal::Refusal;
+use crate::proxy::instance::retries::Delivery;
+use crate::proxy::instance::routed::RoutedUpstreams;
+use crate::proxy::refusal::{Failure, Refusal};
 use crate::proxy::services::random;
 use crate::proxy::upload::RequestBody;
 use crate::route::BY_HOST;
@@ -60,7 +63,7 @@ pub struct Forwarding {
 /// What a director can do while it decides on one request.
 #[derive(Clone, Copy)]
 pub struct Dispatch<'a> {
-    pub(in crate::proxy) worker: &'a Worker,
+    pub(in crate::proxy) routed: &'a RoutedUpstreams,
     pub(in crate::proxy) client: &'a Client,
     pub(in crate::proxy) interim: &'a Interim<'a>,
     pub(in crate::proxy) exchange: &'a OnceCell<Rc<dyn Exchange>>,
@@ -90,8 +93,29 @@ impl Dispatch<'_> {
         body_bytes_max: usize,
     ) -> Result<Response<Bytes>, Refusal> {
         let route = Route { key: random(), ..route_to(backend, &mut head, false)? };
-        let interim = self.interim.silent();
-        self.worker.call((backend, &route), head, (self.client, &interim), body_bytes_max).await
+        let current = self.routed.of_backend(backend, &self.client.own_upstreams);
+        route.service.retries.earn();
+        let delivery = Delivery {
+            settings: &current.rules.settings,
+            upstreams: &current.upstreams,
+            route: &route,
+            // A connection that it logs in ends with the call.
+            logins: &Rc::default(),
+            interim: &self.interim.silent(),
+            deadline: None,
+        };
+        let mut request = Request::from_parts(head, RequestBody::default());
+        let (answer, lease) = delivery.run(&mut request).await?;
+        let broken = |text| Refusal::failed(StatusCode::BAD_GATEWAY, text, Failure::Broken);
+        if answer.status() == StatusCode::SWITCHING_PROTOCOLS {
+            return Err(broken("the instance switched protocols without being asked".to_owned()));
+        }
+        let (mut head, body) = pass_on(answer, lease)?.into_parts();
+        let body = body.collect(body_bytes_max).await.map_err(|why| broken(why.to_string()))?;
+        if body.is_none() {
+            head.headers.remove(CONTENT_ENCODING);
+        }
+        Ok(Response::from_parts(head, body.unwrap_or_default()))
     }
 }
 

@@ -6,11 +6,12 @@ pub(super) mod admission;
 mod backend;
 pub(super) mod director;
 mod edits;
+mod exchange;
 pub(super) mod metered;
 pub(super) mod requests;
 
 use std::io;
-use std::net::{IpAddr, SocketAddr};
+use std::net::IpAddr;
 use std::pin::Pin;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -24,16 +25,17 @@ use tokio::time::timeout;
 
 use self::acceptance::WatchedInstance;
 pub use self::admission::{Admission, Admitted, Arrival};
-pub use self::backend::{Backend, Family, ServerNameSource};
+pub use self::backend::{Backend, Family};
 pub use self::director::{Direction, Director, Dispatch, Forwarding};
 pub use self::edits::HeaderChange;
+pub use self::exchange::{Addresses, Exchange, RetryPolicy};
 use self::metered::MeteredClient;
-use super::refusal::{Failure, Refusal};
+use super::refusal::Refusal;
 pub use super::services::now;
 pub use super::socket::Socket;
+pub use super::tls::ServerNameSource;
 use super::tls::{ClientStream, instance_probe, socket_of};
 use super::{tcp, tunnel};
-use crate::Instance;
 
 /// Decides for one listener.
 pub trait Router: Send + Sync {
@@ -53,13 +55,6 @@ pub trait Router: Send + Sync {
         addresses: Addresses,
         tls: io::Result<Option<&ServerConnection>>,
     ) -> Option<Rc<dyn Session>>;
-}
-
-/// The two ends of a client's connection.
-#[derive(Clone, Copy, Debug)]
-pub struct Addresses {
-    pub client: SocketAddr,
-    pub local: SocketAddr,
 }
 
 /// Decides for one connection.
@@ -89,51 +84,12 @@ pub trait Session {
     }
 }
 
-/// A request or a connection under way, until it is dropped.
-pub trait Exchange {
-    /// The client gets this response. A connection has 200 if it has reached an instance.
-    fn answer(&self, status: StatusCode, headers: &mut HeaderMap, problem: &str);
-
-    /// The instances have failed: before `answer` if that is the balancer's own, or after it if the
-    /// body does not reach its end.
-    fn fail(&self, _failure: Failure) {}
-
-    /// The client has left before `answer`, or has closed its side and may still wait. The argument
-    /// is the time since the end of its body: zero during the upload, and None without a body.
-    fn note_departure(&self, _since_upload: Option<Duration>) {}
-
-    fn note_trailers(&self, _trailers: &HeaderMap) {}
-
-    /// An attempt at this instance begins.
-    fn note_instance(&self, _instance: &Instance) {}
-
-    /// The client has sent a part of its body, or of its data in a tunnel.
-    fn note_received(&self, _bytes: usize) {}
-
-    /// The same for a part that the client gets.
-    fn note_sent(&self, _bytes: usize) {}
-
-    /// For a whole connection, after `answer`. The instance accepts it with its first bytes or an
-    /// orderly close. It refuses it with a reset, a TLS alert, or an end without `close_notify`.
-    fn note_acceptance(&self, _is_accepted: bool) {}
-}
-
 pub struct Choice {
     pub backend: Arc<Backend>,
     /// Requests with the same one go to the same instance, if the policy is to hash.
     pub key: u64,
     pub exchange: Rc<dyn Exchange>,
     pub retries: Option<Arc<RetryPolicy>>,
-}
-
-/// The retries that a route asks for, beyond those that are safe.
-#[derive(Debug)]
-pub struct RetryPolicy {
-    pub count: u32,
-    /// Of HTTP or of gRPC, whose codes are below 100.
-    pub statuses: Vec<u64>,
-    /// True to repeat any request that an instance has ended without a response.
-    pub on_reset: bool,
 }
 
 /// Passes a whole connection on.
