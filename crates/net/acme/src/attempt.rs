@@ -19,11 +19,10 @@ use tribune_client::txn;
 use crate::ca::{self, Transport, order};
 use crate::cluster::{Consistency, lock, read_secret, to_json};
 use crate::error::AcmeError;
-use crate::records::{
-    CertificateSecret, ChallengeKind, Issued, Ledger, NameRecord, OpenChallenge, OrderSecret,
-    Snapshot, Versioned,
-};
+use crate::records::{CertificateSecret, ChallengeKind, OpenChallenge, OrderSecret, Versioned};
+use crate::schedule::{Issued, Ledger, NameRecord};
 use crate::shared::Shared;
+use crate::snapshot::Snapshot;
 
 /// After this time, a later attempt continues the order.
 const ATTEMPT_TIME_MAX: Duration = Duration::from_secs(180);

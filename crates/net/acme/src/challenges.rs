@@ -7,7 +7,8 @@ use ring::digest::{SHA256, digest};
 use rustls::pki_types::PrivatePkcs8KeyDer;
 use rustls::sign::CertifiedKey;
 
-use crate::records::{ChallengeKind, OpenChallenge, Presence, Snapshot};
+use crate::records::{ChallengeKind, OpenChallenge, Presence};
+use crate::snapshot::Snapshot;
 use crate::store::{Answers, Store};
 
 pub(crate) struct Responder {

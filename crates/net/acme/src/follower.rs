@@ -6,8 +6,8 @@ use tokio::time::sleep;
 
 use crate::challenges::Responder;
 use crate::cluster::{Consistency, RETRY_PAUSE, to_json};
-use crate::records::Snapshot;
 use crate::shared::Shared;
+use crate::snapshot::Snapshot;
 
 /// Never returns. While the cluster does not answer, the last snapshot stays.
 pub(crate) async fn run(shared: Arc<Shared>) {

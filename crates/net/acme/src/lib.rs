@@ -8,6 +8,7 @@
 //! history is off, and is part of no error, log line or status.
 
 #![forbid(unsafe_code)]
+#![deny(clippy::indexing_slicing, clippy::string_slice)]
 
 mod attempt;
 mod ca;
@@ -22,6 +23,7 @@ mod orders;
 mod records;
 mod schedule;
 mod shared;
+mod snapshot;
 mod status;
 mod store;
 

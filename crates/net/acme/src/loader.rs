@@ -9,8 +9,10 @@ use tribune_client::txn;
 
 use crate::cluster::{Consistency, RETRY_PAUSE, read_secret, to_json};
 use crate::error::AcmeError;
-use crate::records::{CertificateSecret, NameRecord, Snapshot, Versioned};
+use crate::records::{CertificateSecret, Versioned};
+use crate::schedule::NameRecord;
 use crate::shared::Shared;
+use crate::snapshot::Snapshot;
 use crate::store::Certificate;
 
 /// Nothing announces that a file has started or stopped to cover a name.

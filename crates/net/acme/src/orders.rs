@@ -15,9 +15,10 @@ use crate::ca::{Transport, renewal_window};
 use crate::cluster::{Consistency, RETRY_PAUSE, to_json};
 use crate::error::AcmeError;
 use crate::loader::FILES_PAUSE;
-use crate::records::{NameRecord, Snapshot, Versioned};
-use crate::schedule::{Situation, Step, plan};
+use crate::records::Versioned;
+use crate::schedule::{NameRecord, Situation, Step, plan};
 use crate::shared::Shared;
+use crate::snapshot::Snapshot;
 
 /// A slow validation holds up no other name, and the CA gets only a few requests a second.
 const STEPS_AT_ONCE_MAX: usize = 4;

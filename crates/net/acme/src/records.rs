@@ -2,9 +2,9 @@
 //!
 //! Every balancer follows `state/`, which is small and has no secret. It reads a key of `private/`
 //! only when it needs it. Balancers of different versions share these keys, so fields are only
-//! ever added.
+//! ever added. That also holds for the records that `schedule` defines.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use ring::digest::{SHA256, digest};
 use serde::de::DeserializeOwned;
@@ -38,7 +38,7 @@ impl Keys {
         format!("{}state/balancers/", self.folder)
     }
 
-    /// A [`NameRecord`].
+    /// A [`NameRecord`](crate::schedule::NameRecord).
     pub fn name(&self, name: &str) -> String {
         format!("{}state/names/{name}", self.folder)
     }
@@ -72,49 +72,6 @@ impl Keys {
     }
 }
 
-/// All of `state/` at one index.
-#[derive(Debug, Default)]
-pub(crate) struct Snapshot {
-    pub names: BTreeMap<String, Versioned<NameRecord>>,
-    pub orders: BTreeMap<String, OrderLock>,
-    pub balancers: Vec<Presence>,
-    pub ledger: Ledger,
-}
-
-impl Snapshot {
-    /// A damaged value counts as an empty one, and the next write replaces it.
-    pub fn parse(folder: &str, pairs: Vec<KvPair>) -> Snapshot {
-        let mut snapshot = Snapshot::default();
-        for pair in pairs {
-            let path = pair.key.strip_prefix(folder).unwrap_or_default();
-            let is_held = !pair.session.is_empty();
-            match path.split_once('/').unwrap_or((path, "")) {
-                ("names", name) => {
-                    snapshot.names.insert(name.to_owned(), Versioned::or_default(Some(&pair)));
-                }
-                ("orders", name) if is_held => {
-                    let Versioned { value: challenge, index } = Versioned::or_default(Some(&pair));
-                    let lock = OrderLock { session: pair.session.clone(), index, challenge };
-                    snapshot.orders.insert(name.to_owned(), lock);
-                }
-                ("balancers", _) if is_held => {
-                    snapshot.balancers.push(Versioned::or_default(Some(&pair)).value);
-                }
-                ("ledger", "") => snapshot.ledger = Versioned::or_default(Some(&pair)).value,
-                _ => {}
-            }
-        }
-        snapshot
-    }
-
-    /// True if the challenge is known, and every running balancer answers it.
-    pub fn is_answered_by_all(&self, token: &str) -> bool {
-        let mut open = self.orders.values().flat_map(|lock| &lock.challenge);
-        open.any(|challenge| challenge.token == token)
-            && self.balancers.iter().all(|balancer| balancer.tokens.contains(token))
-    }
-}
-
 /// A value with the index of its last change, which is 0 if its key does not exist.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Versioned<T> {
@@ -127,54 +84,6 @@ impl<T: DeserializeOwned + Default> Versioned<T> {
         let value = pair.and_then(|pair| serde_json::from_slice(&pair.value.0).ok());
         Versioned { value: value.unwrap_or_default(), index: pair.map_or(0, |it| it.modify_index) }
     }
-}
-
-#[derive(Debug)]
-pub(crate) struct OrderLock {
-    pub session: String,
-    pub index: u64,
-    pub challenge: Option<OpenChallenge>,
-}
-
-/// The certificate of a name, and the attempts since that was issued.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default, rename_all = "PascalCase")]
-pub(crate) struct NameRecord {
-    pub certificate: Option<Issued>,
-    /// The attempts that the CA has refused. They count against its limits.
-    pub refusals: usize,
-    /// The attempts since then that got no verdict, including the one under way.
-    pub outages: usize,
-    pub last_attempt_ms: u64,
-    pub retry_ms: u64,
-    /// Empty while failures are followed by a quick retry.
-    pub error: String,
-    /// The one that has worked, or is tried next.
-    pub challenge: Option<ChallengeKind>,
-}
-
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default, rename_all = "PascalCase")]
-pub(crate) struct Issued {
-    pub serial: String,
-    pub not_before_ms: u64,
-    pub not_after_ms: u64,
-    /// By the clock of the balancer.
-    pub received_ms: u64,
-    pub renew_ms: u64,
-    /// Its identifier for the CA's renewal information. Source: RFC 9773, section 4.1.
-    pub renewal_id: Option<String>,
-    /// When to ask for that information next.
-    pub ask_ms: u64,
-}
-
-/// What all balancers have used of the CA's limits.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default, rename_all = "PascalCase")]
-pub(crate) struct Ledger {
-    pub orders_ms: Vec<u64>,
-    pub new_names_ms: BTreeMap<String, u64>,
-    pub paused_until_ms: u64,
 }
 
 /// A running balancer.
@@ -237,38 +146,7 @@ pub(crate) fn short_hash(text: &str) -> u32 {
 
 #[cfg(test)]
 mod tests {
-    use tribune_api::json::Base64;
-
     use super::*;
-
-    fn snapshot(rows: &[(&str, &str, &str)]) -> Snapshot {
-        let pair = |(key, session, value): &(&str, &str, &str)| KvPair {
-            key: format!("s/{key}"),
-            session: (*session).to_owned(),
-            value: Base64(value.as_bytes().to_vec().into()),
-            modify_index: 7,
-            ..KvPair::default()
-        };
-        Snapshot::parse("s/", rows.iter().map(pair).collect())
-    }
-
-    #[test]
-    fn a_challenge_waits_for_every_running_balancer() {
-        let order = ("orders/a.test", "1", r#"{"Kind": "http-01", "Token": "t", "Answer": "t.k"}"#);
-        let ready = ("balancers/1", "1", r#"{"Tokens": ["t"]}"#);
-        assert!(snapshot(&[order, ready]).is_answered_by_all("t"));
-        assert!(!snapshot(&[order, ready, ("balancers/2", "2", "{}")]).is_answered_by_all("t"));
-        assert!(snapshot(&[order, ready, ("balancers/2", "", "{}")]).is_answered_by_all("t"));
-        assert!(!snapshot(&[]).is_answered_by_all("t"));
-    }
-
-    #[test]
-    fn a_damaged_record_keeps_its_index_and_a_key_without_a_session_is_no_lock() {
-        let snapshot = snapshot(&[("names/a.test", "", "{"), ("orders/a.test", "", "null")]);
-        let record = &snapshot.names["a.test"];
-        assert_eq!((&record.value, record.index), (&NameRecord::default(), 7));
-        assert!(snapshot.orders.is_empty());
-    }
 
     #[test]
     fn each_directory_has_its_own_folder() {

@@ -10,7 +10,9 @@ use tribune_diagnosis::balancers::REPORT_PREFIX;
 use crate::cluster::{self, Cluster, Consistency, HeldKey, to_json};
 use crate::config::Config;
 use crate::error::AcmeError;
-use crate::records::{Ledger, Snapshot, Versioned};
+use crate::records::Versioned;
+use crate::schedule::Ledger;
+use crate::snapshot::Snapshot;
 use crate::store::Store;
 
 /// Each conflict means that another order has changed the ledger, and few run at once.

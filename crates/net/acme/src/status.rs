@@ -11,9 +11,9 @@ use tribune_diagnosis::balancers::{CertificateTrouble, TROUBLES_MAX};
 
 use crate::cluster::{HeldKey, to_json};
 use crate::error::AcmeError;
-use crate::records::Snapshot;
 use crate::schedule::next_order;
 use crate::shared::Shared;
+use crate::snapshot::Snapshot;
 
 pub(crate) const REPORT_PURPOSE: &str = "report its certificates to `tribune status`";
 const REPORT_PAUSE: Duration = Duration::from_secs(2);
@@ -89,7 +89,8 @@ pub(crate) fn report(key: &HeldKey, mut troubles: Vec<CertificateTrouble>) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::records::{Issued, NameRecord, Versioned};
+    use crate::records::Versioned;
+    use crate::schedule::{Issued, NameRecord};
 
     #[test]
     fn a_certificate_has_a_problem_only_once_its_renewal_does_not_work() {

@@ -14,7 +14,8 @@ use tokio::time::sleep;
 use super::Transport;
 use super::transport::detail;
 use crate::error::AcmeError;
-use crate::records::{CertificateSecret, ChallengeKind, Issued, OpenChallenge};
+use crate::records::{CertificateSecret, ChallengeKind, OpenChallenge};
+use crate::schedule::Issued;
 use crate::store::Certificate;
 
 const POLL_PAUSE_MIN: Duration = Duration::from_millis(200);

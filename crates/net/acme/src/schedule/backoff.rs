@@ -1,8 +1,11 @@
 //! How the record of a name changes with each attempt.
 
-use super::{DAY_MS, HOUR_MS, MINUTE_MS, SECOND_MS};
+use serde::{Deserialize, Serialize};
+
+use super::renewal::Issued;
+use super::units::{DAY_MS, HOUR_MS, MINUTE_MS, SECOND_MS};
 use crate::error::AcmeError;
-use crate::records::{ChallengeKind, Issued, NameRecord};
+use crate::records::ChallengeKind;
 
 /// The CA allows five failed validations of a name in an hour, and one a day for ever. The first
 /// pause is short, because the next attempt uses the other challenge.
@@ -27,6 +30,23 @@ const OUTAGE_PAUSES_MS: &[u64] =
 const QUICK_PAUSE_MS_MAX: u64 = 10 * SECOND_MS;
 /// No limit of the CA lasts longer.
 const RETRY_AFTER_MS_MAX: u64 = 7 * DAY_MS;
+
+/// The certificate of a name, and the attempts since that was issued.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub(crate) struct NameRecord {
+    pub certificate: Option<Issued>,
+    /// The attempts that the CA has refused. They count against its limits.
+    pub refusals: usize,
+    /// The attempts since then that got no verdict, including the one under way.
+    pub outages: usize,
+    pub last_attempt_ms: u64,
+    pub retry_ms: u64,
+    /// Empty while failures are followed by a quick retry.
+    pub error: String,
+    /// The one that has worked, or is tried next.
+    pub challenge: Option<ChallengeKind>,
+}
 
 impl NameRecord {
     pub fn due_ms(&self) -> u64 {

@@ -1,9 +1,12 @@
 //! The limits that all names share. Tags choose the names, so a mistake in one service must not
 //! use up what the CA allows.
 
-use super::{DAY_MS, HOUR_MS};
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+
+use super::units::{DAY_MS, HOUR_MS};
 use crate::error::AcmeError;
-use crate::records::Ledger;
 
 /// The CA allows an account 300 orders in three hours.
 pub(super) const ORDERS_MAX: usize = 250;
@@ -16,6 +19,15 @@ const PAUSE_MS_MAX: u64 = HOUR_MS;
 pub(crate) struct Hold {
     pub until_ms: u64,
     pub reason: AcmeError,
+}
+
+/// What all balancers have used of the CA's limits.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub(crate) struct Ledger {
+    pub orders_ms: Vec<u64>,
+    pub new_names_ms: BTreeMap<String, u64>,
+    pub paused_until_ms: u64,
 }
 
 impl Ledger {

@@ -8,16 +8,16 @@ mod ledger;
 mod renewal;
 #[cfg(test)]
 mod tests;
+mod units;
 
 use std::collections::BTreeSet;
 
-pub(crate) use self::ledger::Hold;
-use crate::records::{Ledger, NameRecord, Snapshot};
+pub(crate) use self::backoff::NameRecord;
+pub(crate) use self::ledger::{Hold, Ledger};
+pub(crate) use self::renewal::Issued;
+pub(crate) use self::units::DAY_MS;
+use crate::snapshot::Snapshot;
 
-pub(crate) const SECOND_MS: u64 = 1000;
-const MINUTE_MS: u64 = 60 * SECOND_MS;
-pub(crate) const HOUR_MS: u64 = 60 * MINUTE_MS;
-pub(crate) const DAY_MS: u64 = 24 * HOUR_MS;
 /// The keys of a name stay this long after its certificate has expired and its last attempt.
 const KEPT_DAYS: u64 = 30;
 

@@ -2,13 +2,30 @@
 
 use std::ops::Range;
 
-use super::{DAY_MS, HOUR_MS, MINUTE_MS};
-use crate::records::{Issued, short_hash};
+use serde::{Deserialize, Serialize};
+
+use super::units::{DAY_MS, HOUR_MS, MINUTE_MS};
+use crate::records::short_hash;
 
 /// The CA's own pause between questions counts within these bounds. Source: RFC 9773, 4.3.2.
 const ASK_PAUSE_MS_MIN: u64 = MINUTE_MS;
 const ASK_PAUSE_MS_MAX: u64 = DAY_MS;
 const ASK_PAUSE_MS: u64 = 6 * HOUR_MS;
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub(crate) struct Issued {
+    pub serial: String,
+    pub not_before_ms: u64,
+    pub not_after_ms: u64,
+    /// By the clock of the balancer.
+    pub received_ms: u64,
+    pub renew_ms: u64,
+    /// Its identifier for the CA's renewal information. Source: RFC 9773, section 4.1.
+    pub renewal_id: Option<String>,
+    /// When to ask for that information next.
+    pub ask_ms: u64,
+}
 
 impl Issued {
     /// It is renewed with a third of its life left. If this machine's clock is far ahead, every

@@ -1,9 +1,11 @@
 //! The decisions, over weeks of simulated time.
 
 use super::ledger::{NAMES_WINDOW_MS, ORDERS_MAX, ORDERS_WINDOW_MS};
+use super::units::{HOUR_MS, MINUTE_MS, SECOND_MS};
 use super::*;
 use crate::error::AcmeError;
-use crate::records::{ChallengeKind, Issued, OrderLock, Versioned};
+use crate::records::{ChallengeKind, Versioned};
+use crate::snapshot::OrderLock;
 
 const START_MS: u64 = 20_000 * DAY_MS;
 

@@ -1,0 +1,94 @@
+//! What a balancer reads from the shared keys in `state/`.
+
+use std::collections::BTreeMap;
+
+use tribune_api::kv::KvPair;
+
+use crate::records::{OpenChallenge, Presence, Versioned};
+use crate::schedule::{Ledger, NameRecord};
+
+/// All of `state/` at one index.
+#[derive(Debug, Default)]
+pub(crate) struct Snapshot {
+    pub names: BTreeMap<String, Versioned<NameRecord>>,
+    pub orders: BTreeMap<String, OrderLock>,
+    pub balancers: Vec<Presence>,
+    pub ledger: Ledger,
+}
+
+impl Snapshot {
+    /// A damaged value counts as an empty one, and the next write replaces it.
+    pub fn parse(folder: &str, pairs: Vec<KvPair>) -> Snapshot {
+        let mut snapshot = Snapshot::default();
+        for pair in pairs {
+            let path = pair.key.strip_prefix(folder).unwrap_or_default();
+            let is_held = !pair.session.is_empty();
+            match path.split_once('/').unwrap_or((path, "")) {
+                ("names", name) => {
+                    snapshot.names.insert(name.to_owned(), Versioned::or_default(Some(&pair)));
+                }
+                ("orders", name) if is_held => {
+                    let Versioned { value: challenge, index } = Versioned::or_default(Some(&pair));
+                    let lock = OrderLock { session: pair.session.clone(), index, challenge };
+                    snapshot.orders.insert(name.to_owned(), lock);
+                }
+                ("balancers", _) if is_held => {
+                    snapshot.balancers.push(Versioned::or_default(Some(&pair)).value);
+                }
+                ("ledger", "") => snapshot.ledger = Versioned::or_default(Some(&pair)).value,
+                _ => {}
+            }
+        }
+        snapshot
+    }
+
+    /// True if the challenge is known, and every running balancer answers it.
+    pub fn is_answered_by_all(&self, token: &str) -> bool {
+        let mut open = self.orders.values().flat_map(|lock| &lock.challenge);
+        open.any(|challenge| challenge.token == token)
+            && self.balancers.iter().all(|balancer| balancer.tokens.contains(token))
+    }
+}
+
+#[derive(Debug)]
+pub(crate) struct OrderLock {
+    pub session: String,
+    pub index: u64,
+    pub challenge: Option<OpenChallenge>,
+}
+
+#[cfg(test)]
+mod tests {
+    use tribune_api::json::Base64;
+
+    use super::*;
+
+    fn snapshot(rows: &[(&str, &str, &str)]) -> Snapshot {
+        let pair = |(key, session, value): &(&str, &str, &str)| KvPair {
+            key: format!("s/{key}"),
+            session: (*session).to_owned(),
+            value: Base64(value.as_bytes().to_vec().into()),
+            modify_index: 7,
+            ..KvPair::default()
+        };
+        Snapshot::parse("s/", rows.iter().map(pair).collect())
+    }
+
+    #[test]
+    fn a_challenge_waits_for_every_running_balancer() {
+        let order = ("orders/a.test", "1", r#"{"Kind": "http-01", "Token": "t", "Answer": "t.k"}"#);
+        let ready = ("balancers/1", "1", r#"{"Tokens": ["t"]}"#);
+        assert!(snapshot(&[order, ready]).is_answered_by_all("t"));
+        assert!(!snapshot(&[order, ready, ("balancers/2", "2", "{}")]).is_answered_by_all("t"));
+        assert!(snapshot(&[order, ready, ("balancers/2", "", "{}")]).is_answered_by_all("t"));
+        assert!(!snapshot(&[]).is_answered_by_all("t"));
+    }
+
+    #[test]
+    fn a_damaged_record_keeps_its_index_and_a_key_without_a_session_is_no_lock() {
+        let snapshot = snapshot(&[("names/a.test", "", "{"), ("orders/a.test", "", "null")]);
+        let record = &snapshot.names["a.test"];
+        assert_eq!((&record.value, record.index), (&NameRecord::default(), 7));
+        assert!(snapshot.orders.is_empty());
+    }
+}
