@@ -134,8 +134,8 @@ impl Edge {
     /// Waits until a backend needs instances that [`Edge::set_service`] does not bring. Only one
     /// task may wait.
     pub async fn next_feed(&self) -> Feed {
-        let state = Arc::downgrade(&self.state);
-        poll_fn(|context| lock(&self.state).backends.poll_feed(context, &state)).await
+        let demand = poll_fn(|context| lock(&self.state).backends.poll_demand(context)).await;
+        Feed::new(demand, Arc::downgrade(&self.state))
     }
 
     pub fn table(&self) -> Table {

@@ -6,10 +6,9 @@ use std::time::{Duration, Instant};
 
 use tokio::sync::watch;
 use tribune_api::health::CheckServiceNode;
-use tribune_balancer::LoadBalancer;
 use tribune_balancer::proxy::Instances;
-use tribune_routes::model::{BackendKey, Subset};
 
+use super::source::{Demand, Source};
 use super::{Backends, Rows};
 use crate::edge::State;
 use crate::lock;
@@ -18,18 +17,6 @@ use crate::lock;
 pub struct Feed {
     source: Source,
     receiver: Receiver,
-}
-
-/// The instances that a query asks for.
-#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Source {
-    pub service: String,
-    /// Empty for the agent's own.
-    pub datacenter: String,
-    pub tags: Vec<String>,
-    pub filter: String,
-    /// True for the service's members of the mesh: `health/connect` instead of `health/service`.
-    pub is_mesh: bool,
 }
 
 enum Receiver {
@@ -42,23 +29,15 @@ enum Receiver {
 }
 
 impl Feed {
-    pub(super) fn of_backends(
-        source: Source,
-        needed: watch::Receiver<()>,
-        state: Weak<Mutex<State>>,
-    ) -> Feed {
-        Feed { source, receiver: Receiver::Backends { needed, state } }
-    }
-
-    pub(super) fn of_host(instances: Instances, balancer: &LoadBalancer) -> Feed {
-        let source = Source {
-            service: instances.service().to_owned(),
-            datacenter: balancer.datacenter.clone(),
-            tags: balancer.tags.clone(),
-            filter: balancer.filter.clone(),
-            is_mesh: false,
-        };
-        Feed { source, receiver: Receiver::Host(instances) }
+    pub(crate) fn new(demand: Demand, state: Weak<Mutex<State>>) -> Feed {
+        match demand {
+            Demand::Backends { source, needed } => {
+                Feed { source, receiver: Receiver::Backends { needed, state } }
+            }
+            Demand::Host { source, instances } => {
+                Feed { source, receiver: Receiver::Host(instances) }
+            }
+        }
     }
 
     pub fn source(&self) -> &Source {
@@ -123,19 +102,6 @@ impl Feed {
         let state = state.upgrade()?;
         let mut state = lock(&state);
         needed.has_changed().is_ok().then(|| state.update_backends(update))
-    }
-}
-
-impl Source {
-    /// None if the rows that declare the backend are also its instances.
-    pub(super) fn of(key: &BackendKey, datacenter: &str) -> Option<Source> {
-        let (tags, filter) = match &key.subset {
-            Subset::Declared(_) if !key.is_mesh => return None,
-            Subset::Declared(_) | Subset::All => (Vec::new(), String::new()),
-            Subset::Selected { tags, filter } => (tags.clone(), filter.clone()),
-        };
-        let (service, datacenter) = (key.service.clone(), datacenter.to_owned());
-        Some(Source { service, datacenter, tags, filter, is_mesh: key.is_mesh })
     }
 }
 

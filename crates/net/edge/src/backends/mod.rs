@@ -5,10 +5,11 @@
 mod families;
 mod feed;
 mod rows;
+mod source;
 pub(crate) mod status;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
-use std::sync::{Arc, Mutex, Weak};
+use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
@@ -24,11 +25,12 @@ use tribune_routes::model::{BackendKey, Subset};
 use tribune_routes::table::Table;
 
 use self::families::Families;
-pub use self::feed::{Feed, Source};
+pub use self::feed::Feed;
 use self::rows::Declaring;
 pub(crate) use self::rows::Rows;
+use self::source::Demand;
+pub use self::source::Source;
 use crate::config::Config;
-use crate::edge::State;
 
 pub(crate) struct Backends {
     families: Families,
@@ -179,23 +181,18 @@ impl Backends {
         }
     }
 
-    pub fn poll_feed(
-        &mut self,
-        context: &mut Context<'_>,
-        state: &Weak<Mutex<State>>,
-    ) -> Poll<Feed> {
+    pub fn poll_demand(&mut self, context: &mut Context<'_>) -> Poll<Demand> {
         while let Some(source) = self.new_sources.pop_front() {
             if let Some(followed) = self.followed.get(&source)
                 && followed.needed.is_closed()
             {
-                return Feed::of_backends(source, followed.needed.subscribe(), state.clone())
-                    .into();
+                return Demand::Backends { source, needed: followed.needed.subscribe() }.into();
             }
         }
         if let Some(named) = &mut self.named_by_host
             && let Poll::Ready(Some(instances)) = named.poll_recv(context)
         {
-            return Feed::of_host(instances, &self.families.config().balancer).into();
+            return Demand::of_host(instances, &self.families.config().balancer).into();
         }
         self.owner = Some(context.waker().clone());
         Poll::Pending

@@ -1,0 +1,51 @@
+//! Which instances the backends need from the catalog.
+
+use tokio::sync::watch;
+use tribune_balancer::LoadBalancer;
+use tribune_balancer::proxy::Instances;
+use tribune_routes::model::{BackendKey, Subset};
+
+/// The instances that a query asks for.
+#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Source {
+    pub service: String,
+    /// Empty for the agent's own.
+    pub datacenter: String,
+    pub tags: Vec<String>,
+    pub filter: String,
+    /// True for the service's members of the mesh: `health/connect` instead of `health/service`.
+    pub is_mesh: bool,
+}
+
+impl Source {
+    /// None if the rows that declare the backend are also its instances.
+    pub(super) fn of(key: &BackendKey, datacenter: &str) -> Option<Source> {
+        let (tags, filter) = match &key.subset {
+            Subset::Declared(_) if !key.is_mesh => return None,
+            Subset::Declared(_) | Subset::All => (Vec::new(), String::new()),
+            Subset::Selected { tags, filter } => (tags.clone(), filter.clone()),
+        };
+        let (service, datacenter) = (key.service.clone(), datacenter.to_owned());
+        Some(Source { service, datacenter, tags, filter, is_mesh: key.is_mesh })
+    }
+}
+
+/// A source that has no feed yet.
+pub(crate) enum Demand {
+    Backends { source: Source, needed: watch::Receiver<()> },
+    Host { source: Source, instances: Instances },
+}
+
+impl Demand {
+    /// For a service that the host of a request has named.
+    pub(super) fn of_host(instances: Instances, balancer: &LoadBalancer) -> Demand {
+        let source = Source {
+            service: instances.service().to_owned(),
+            datacenter: balancer.datacenter.clone(),
+            tags: balancer.tags.clone(),
+            filter: balancer.filter.clone(),
+            is_mesh: false,
+        };
+        Demand::Host { source, instances }
+    }
+}
