@@ -24,7 +24,7 @@ use crate::{backends, check, tags};
 /// It serves until it is dropped, and then completes its requests, which may take long.
 pub struct FrontDoor {
     ports: Vec<Port>,
-    /// Those of listeners that a reload has removed or changed.
+    /// The listeners that a reload has removed or changed, until their requests end.
     replaced: Vec<Proxy>,
     edge: Edge,
     api: Arc<dyn AgentApi>,

@@ -8,7 +8,7 @@ use tribune_watch::{Runner, WatchPlan};
 
 use crate::agent_api::{AgentApi, PAUSE_MAX};
 
-/// Takes the answers of `health/service`. The methods are those of [`Instances`].
+/// Takes the answers of `health/service`. The methods work as in [`Instances`].
 pub trait InstanceSink: Sync {
     fn missing_nodes(&self, answer: &[u8]) -> BTreeSet<String>;
 

@@ -65,7 +65,7 @@ pub struct UrlReport {
     pub explanation: Explanation,
     /// The one for its host, with TLS.
     pub certificate: Option<CertificateRow>,
-    /// Those of the route, if the request gets that far.
+    /// The route's instances, if the request gets that far.
     pub backends: Vec<BalancedService>,
 }
 

@@ -55,7 +55,7 @@ pub struct ReplicaConfig {
 /// The configuration entries that a new cluster gets by itself, so that nobody would miss them.
 #[derive(Clone, Debug, Default)]
 pub struct AutomaticEntries {
-    /// Those of `config_entries.bootstrap` when this server started.
+    /// The entries in `config_entries.bootstrap` when this server started.
     pub bootstrap: EntryTables,
     /// True in a secondary datacenter, which copies the entries of the primary instead.
     pub are_copies: bool,

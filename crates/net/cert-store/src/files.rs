@@ -56,7 +56,7 @@ pub struct LoadedFiles {
     named: Vec<WatchedPair>,
     directory: Option<PathBuf>,
     directory_error: Option<String>,
-    /// Those of the directory, by their certificate file.
+    /// The pairs in the directory, by their certificate file.
     found: BTreeMap<PathBuf, WatchedPair>,
 }
 

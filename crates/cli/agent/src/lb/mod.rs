@@ -175,7 +175,7 @@ impl Balancing {
         place
     }
 
-    /// Waits until the agent has told more of the place.
+    /// Waits until more of this machine's place is known.
     async fn new_place(&self) -> Place {
         while self.lacks_node() || self.lacks_datacenter() {
             sleep(Duration::from_secs(1)).await;

@@ -338,8 +338,8 @@ impl Driver {
         let (servers, port) = (reach::raft_servers(&self.consul).await?, self.journal.gossip_port);
         self.list_servers(&servers).await?;
         console.line("Checking that agents reach Consul's servers");
-        let (consul, witness) = (&self.consul, &self.tribune.client);
-        JoinedServers { consul, witness, servers: &servers, port }.verify(console).await?;
+        let (consul, observer) = (&self.consul, &self.tribune.client);
+        JoinedServers { consul, observer, servers: &servers, port }.verify(console).await?;
         self.directory.remove(JOURNAL)?;
         console.line("Consul's servers serve the datacenter. You can stop Tribune's servers.");
         console

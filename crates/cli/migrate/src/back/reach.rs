@@ -55,7 +55,7 @@ pub(super) async fn check_from_here(consul: &Client, port: u16) -> Result<(), Fa
 pub(super) struct JoinedServers<'a> {
     pub consul: &'a Client,
     /// One of Tribune's servers, as another member of the pool.
-    pub witness: &'a Client,
+    pub observer: &'a Client,
     pub servers: &'a Servers,
     pub port: u16,
 }
@@ -70,7 +70,7 @@ impl JoinedServers<'_> {
     async fn check_tcp(&self) -> Result<(), Failure> {
         let joins = self.servers.iter().map(async |(name, raft_address)| {
             let address = SocketAddr::new(raft_address.ip(), self.port);
-            let join = self.witness.put(&format!("/v1/agent/join/{address}"), "");
+            let join = self.observer.put(&format!("/v1/agent/join/{address}"), "");
             join.timeout(JOIN_TIME_MAX).await.err().map(|_| name)
         });
         let closed = Vec::from_iter(join_all(joins).await.into_iter().flatten());
@@ -86,7 +86,7 @@ impl JoinedServers<'_> {
         let has_all = |members: &[Member]| are_all_alive(self.servers, members);
         let began = Instant::now();
         while began.elapsed() < SETTLE_TIME_MAX {
-            let members = consul::members(self.witness).await?;
+            let members = consul::members(self.observer).await?;
             if has_all(&members) && has_all(&consul::members(self.consul).await?) {
                 return Ok(members);
             }

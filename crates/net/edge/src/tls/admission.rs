@@ -127,8 +127,8 @@ impl Newcomer<'_> {
             None => self.port.shared.routing.load().table.has_tls_routes(name),
         };
         if expects_tls {
-            let patience = if plain.is_some() { FIRST_BYTE_TIME_MAX } else { Duration::MAX };
-            if timeout(patience, self.opening.starts_with_tls()).await.unwrap_or(Ok(false))? {
+            let wait_max = if plain.is_some() { FIRST_BYTE_TIME_MAX } else { Duration::MAX };
+            if timeout(wait_max, self.opening.starts_with_tls()).await.unwrap_or(Ok(false))? {
                 return self.admit_with_tls(plain).await;
             }
         }

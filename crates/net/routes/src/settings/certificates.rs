@@ -4,7 +4,7 @@ use super::block::{Block, SettingsError};
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct TlsSettings {
-    /// First that of `cert_file` and `key_file`, and then those of `certificates`.
+    /// First `cert_file` with `key_file`, and then the list `certificates`.
     pub certificates: Vec<CertificateFiles>,
     pub certificate_dir: Option<String>,
     /// The CAs of the clients' certificates.

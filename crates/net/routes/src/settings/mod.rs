@@ -32,7 +32,7 @@ use crate::model::{Redirect, RedirectStatus, RedirectTarget, Route, Step};
 pub struct Settings {
     /// All of them: `listen`, `listen_https`, and then `listeners`.
     pub listeners: Vec<Listener>,
-    /// Those of `routes`, and last the one for `service`.
+    /// The list `routes`, and last the route for `service`.
     pub routes: Vec<Route>,
     pub middlewares: BTreeMap<String, Vec<Step>>,
     pub routes_from_tags: bool,
