@@ -67,6 +67,16 @@ async fn conditional_writes_send_their_conditions() {
     assert_eq!(fake.seen.lock().unwrap()[1].body.as_ref(), b"2");
 }
 
+/// Agents refuse a read that is both.
+#[tokio::test]
+async fn a_path_that_asks_for_a_consistent_read_does_not_become_stale() {
+    let fake = Fake::script(vec![respond(200, 0, "[]"), respond(200, 0, "[]")]).await;
+    let client = Client::new(Config { stale: true, ..Config::new(&fake.address) }).unwrap();
+    client.get("/v1/kv/a?at=1&consistent").await.unwrap();
+    client.get("/v1/kv/a?at=1").await.unwrap();
+    assert_eq!(fake.lines(), ["GET /v1/kv/a?at=1&consistent", "GET /v1/kv/a?at=1&stale"]);
+}
+
 /// As `consul watch -datacenter` needs it.
 #[tokio::test]
 async fn options_are_appended_to_a_path_with_a_query() {

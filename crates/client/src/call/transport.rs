@@ -154,7 +154,11 @@ impl Transport {
                 call.query.push((name, value.clone()));
             }
         }
-        let is_read = call.method == "GET" && !is_set(&call, "consistent");
+        // The path of a caller may have a query already.
+        let mut in_path = call.path.split_once('?').unwrap_or_default().1.split('&');
+        let is_consistent = is_set(&call, "consistent")
+            || in_path.any(|param| param.split('=').next() == Some("consistent"));
+        let is_read = call.method == "GET" && !is_consistent;
         if config.stale && is_read && !is_set(&call, "stale") {
             call = call.with_bare("stale");
         }
