@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use serde_json::Value as Json;
 use tribune_balancer::LoadBalancer;
-use tribune_routes::model::{Action, Subset};
+use tribune_routes::model::{Action, InstanceProtocol, Subset};
 use tribune_routes::settings::{self as front_door, SplitBlock};
 use tribune_state::filter::{Filter, FilterError, INSTANCE};
 
@@ -45,8 +45,15 @@ impl BalancerConfig {
     /// # Errors
     /// The first setting that cannot be used.
     pub fn parse(block: &Json) -> Result<BalancerConfig, BalancerError> {
-        let SplitBlock { front_door, rest } = front_door::Settings::split(block)?;
-        let balancer = LoadBalancer::parse(&rest)?;
+        let SplitBlock { front_door, mut rest } = front_door::Settings::split(block)?;
+        // The balancer accepts `instance_ca_file` and its relatives only with `instance_tls`.
+        let only_routes_have_tls = front_door.as_ref().is_some_and(may_choose_instance_tls)
+            && matches!(rest.get("instance_tls"), None | Some(Json::Bool(false)));
+        if only_routes_have_tls && let Some(keys) = rest.as_object_mut() {
+            keys.insert("instance_tls".to_owned(), true.into());
+        }
+        let mut balancer = LoadBalancer::parse(&rest)?;
+        balancer.instance_tls &= !only_routes_have_tls;
         check_filter(&balancer.filter)?;
         let Some(settings) = front_door else { return Ok(BalancerConfig::Plain(balancer)) };
         for route in &settings.routes {
@@ -126,6 +133,12 @@ pub(crate) fn read(
         }
     }
     (plain, front_doors)
+}
+
+/// True if a route may reach its instances over TLS, whatever `instance_tls` says.
+fn may_choose_instance_tls(settings: &front_door::Settings) -> bool {
+    let mut backends = settings.routes.iter().flat_map(|route| route.action.backends());
+    settings.routes_from_tags || backends.any(|key| key.protocol == InstanceProtocol::Https)
 }
 
 fn check_filter(filter: &str) -> Result<(), BalancerError> {

@@ -69,6 +69,19 @@ fn a_mistake_names_its_block_and_its_key() {
 }
 
 #[test]
+fn routes_that_choose_tls_can_have_a_ca_without_instance_tls() {
+    let with_ca = |keys: &str| block(&format!(r#"listen = ":80" instance_ca_file = "c" {keys}"#));
+    let route = r#"routes { service = "a" instance_protocol = "https" }"#;
+    for keys in ["routes_from_tags = true", route] {
+        let config = with_ca(keys).unwrap();
+        let balancer = &config.front_doors[0].balancer;
+        assert_eq!((&*balancer.instance_ca_file, balancer.instance_tls), ("c", false));
+    }
+    let error = with_ca(r#"service = "a" request_id = true"#).unwrap_err();
+    assert!(error.contains("has no effect without instance_tls"), "{error}");
+}
+
+#[test]
 fn the_shown_block_has_no_secret() {
     let config = block(
         r#"listen = ":80"
