@@ -37,8 +37,8 @@ struct Collector {
 }
 
 /// Follows one stream until it fails. `position` is the id to resume after; empty for a snapshot.
-pub(super) async fn follow(reader: &Reader, position: &mut String) -> CatalogError {
-    match read(reader, position).await {
+pub(super) async fn follow(reader: &Reader, position: &mut String, is_stale: bool) -> CatalogError {
+    match read(reader, position, is_stale).await {
         Ok(never) => match never {},
         Err(error) => error,
     }
@@ -47,10 +47,12 @@ pub(super) async fn follow(reader: &Reader, position: &mut String) -> CatalogErr
 async fn read(
     reader: &Reader,
     position: &mut String,
+    is_stale: bool,
 ) -> Result<std::convert::Infallible, CatalogError> {
     let mut params = vec![("topic", "services".to_owned()), ("topic", "nodes".to_owned())];
     let optional = [("from", position.clone()), ("dc", reader.datacenter.clone())];
     params.extend(optional.into_iter().filter(|(_, value)| !value.is_empty()));
+    params.extend(is_stale.then(|| ("stale", "true".to_owned())));
     let opened = timeout(SILENCE_MAX, reader.api.stream("/v1/feed", params)).await;
     let mut parts = opened.map_err(|_| CatalogError::Silent)??;
     let (mut parser, began) = (EventParser::default(), Instant::now());
@@ -63,6 +65,10 @@ async fn read(
         while let Some(event) = parser.next_event() {
             collector.add(event)?;
             if let Some((update, id)) = collector.take() {
+                // A server that has never had a leader has an empty catalog.
+                if is_stale && position.is_empty() && !collector.has_seen_instance {
+                    return Err(CatalogError::CutOff);
+                }
                 reader.send(update).await;
                 *position = id;
             }
@@ -145,7 +151,64 @@ fn decode<T: DeserializeOwned>(event: &RawEvent) -> Result<T, CatalogError> {
 
 #[cfg(test)]
 mod tests {
+    use bytes::Bytes;
+    use futures_util::future::BoxFuture;
+    use futures_util::stream;
+    use tokio::sync::{mpsc, watch};
+    use tribune_client::Error;
+    use tribune_client::raw::Fetched;
+    use tribune_state::acl::AgentTokens;
+
     use super::*;
+    use crate::agent_api::{AgentApi, Parts};
+
+    /// Answers only a stale read of the feed. Its value is the events of the snapshot's rows.
+    struct AgentWithoutLeader(&'static str);
+
+    fn no_leader() -> Error {
+        Error::refusal(500, b"No cluster leader")
+    }
+
+    impl AgentApi for AgentWithoutLeader {
+        fn fetch(&self, _: String) -> BoxFuture<'_, Result<Fetched, Error>> {
+            Box::pin(async { Err(no_leader()) })
+        }
+
+        fn stream(
+            &self,
+            _: &'static str,
+            params: Vec<(&'static str, String)>,
+        ) -> BoxFuture<'_, Result<Parts, Error>> {
+            let reset = "event: reset\nid: 0\ndata: {}\n\n";
+            let ready = "event: ready\nid: 1-a\ndata: {}\n\n";
+            let part = Ok(Bytes::from([reset, self.0, ready].concat()));
+            let parts: Parts = stream::iter([part]).chain(stream::pending()).boxed();
+            let is_stale = params.iter().any(|(name, _)| *name == "stale");
+            Box::pin(async move { if is_stale { Ok(parts) } else { Err(no_leader()) } })
+        }
+
+        fn tokens(&self) -> watch::Receiver<AgentTokens> {
+            watch::channel(AgentTokens::default()).1
+        }
+
+        fn cluster(&self) -> crate::Cluster {
+            crate::Cluster::new(|_| async { Err(no_leader()) })
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn without_a_leader_the_first_snapshot_comes_from_a_server_that_has_a_catalog() {
+        let row = "event: instance\ndata: {\"Index\": 1, \"Name\": \"w\", \"More\": true}\n\n";
+        for (rows, expected) in [(row, true), ("", false)] {
+            let (news, mut received) = mpsc::channel(1);
+            let (settings, datacenter, problem) = Default::default();
+            let api = Arc::new(AgentWithoutLeader(rows));
+            let reader = tokio::spawn(Reader { api, settings, datacenter, news, problem }.run());
+            let update = timeout(SILENCE_MAX, received.recv()).await;
+            assert_eq!(matches!(update, Ok(Some(_))), expected, "{rows}");
+            reader.abort();
+        }
+    }
 
     /// For each event that completes an update: its id, and the counts of rows and nodes.
     fn updates(events: &[(&str, &str, &str)]) -> Vec<Option<(String, usize, usize)>> {

@@ -79,7 +79,12 @@ impl Reader {
     }
 
     async fn read(&self, position: &mut String) -> Result<(), CatalogError> {
-        let error = feed::follow(self, position).await;
+        let mut error = feed::follow(self, position, false).await;
+        // Without a leader, the catalog of any server is better than none.
+        if position.is_empty() && error.status() == Some(500) {
+            self.report(Some(error));
+            error = feed::follow(self, position, true).await;
+        }
         if error.status() != Some(404) {
             return Err(error);
         }
