@@ -7,17 +7,12 @@ use tokio::task::JoinSet;
 use tokio::time::sleep;
 use tribune_api::time::GoTime;
 use tribune_base::task::boxed;
-use tribune_cert_store::{CertificateStore, FileStatus, now_s};
+use tribune_cert_store::{CertificateStore, FileStatus, is_near_end, now_s};
 use tribune_diagnosis::balancers::{CertificateTrouble, REPORT_PREFIX};
 
 use crate::cluster::{Cluster, HeldKey};
 use crate::loader::FILES_PAUSE;
 use crate::status::{REPORT_PURPOSE, report};
-
-/// As for the certificates of agents. Other programs renew a short certificate with a third of its
-/// life left, so that one is reported with a quarter.
-const WARNING_S_MAX: i64 = 30 * 24 * 3600;
-const WARNING_LIFE_PARTS: i64 = 4;
 
 /// It uses the cluster only while there is something to report, and works until it is dropped.
 pub struct FileReporter {
@@ -79,9 +74,7 @@ impl CertificateFile {
     }
 
     fn trouble(self, listen: &str, now_s: i64) -> Option<CertificateTrouble> {
-        let is_ending = self.validity.as_ref().is_some_and(|Range { start, end }| {
-            end - now_s <= WARNING_S_MAX.min((end - start) / WARNING_LIFE_PARTS)
-        });
+        let is_ending = self.validity.as_ref().is_some_and(|validity| is_near_end(validity, now_s));
         let note = if self.needs_signal { ", which reads it again only on SIGHUP" } else { "" };
         let unchanged =
             || format!("nobody has replaced this file of the balancer at {listen}{note}");

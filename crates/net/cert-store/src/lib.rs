@@ -13,6 +13,7 @@ mod layout;
 #[cfg(test)]
 mod tests;
 
+use std::ops::Range;
 use std::sync::mpsc::{self, RecvTimeoutError};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, Weak};
 use std::time::{Duration, Instant};
@@ -90,10 +91,13 @@ impl CertificateStore {
         self.issuer.get()?.challenge_certificate(server_name)
     }
 
-    /// True if a file has a certificate for the name that is valid now.
+    /// True if a file has a certificate for the name that is valid now, and not near its end.
     pub fn has_file_for(&self, name: &str) -> bool {
         let now_s = now_s();
-        self.index.load().covering(name).any(|certificate| certificate.is_valid_at(now_s))
+        self.index.load().covering(name).any(|certificate| {
+            let validity_s = certificate.info.not_before_s..certificate.info.not_after_s;
+            certificate.is_valid_at(now_s) && !is_near_end(&validity_s, now_s)
+        })
     }
 
     pub fn files(&self) -> Vec<FileStatus> {
@@ -177,11 +181,21 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
+/// True if a certificate should have been replaced by now.
+pub fn is_near_end(validity_s: &Range<i64>, now_s: i64) -> bool {
+    let Range { start, end } = *validity_s;
+    end - now_s <= NEAR_END_S_MAX.min((end - start) / NEAR_END_LIFE_PARTS)
+}
+
 /// In seconds since 1970.
 pub fn now_s() -> i64 {
     i64::try_from(wall_ms() / 1000).unwrap_or(i64::MAX)
 }
 
+/// As for the certificates of agents. Other programs renew a short certificate with a third of its
+/// life left, so that one is near its end with a quarter.
+const NEAR_END_S_MAX: i64 = 30 * 24 * 3600;
+const NEAR_END_LIFE_PARTS: i64 = 4;
 const CHECK_INTERVAL_MIN: Duration = Duration::from_secs(1);
 const CHECK_INTERVAL_MAX: Duration = Duration::from_secs(30);
 /// With thousands of files, the checks take at most about 1 % of a core.

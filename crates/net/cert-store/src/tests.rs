@@ -122,6 +122,20 @@ fn the_most_exact_and_then_the_newest_valid_certificate_wins() {
 }
 
 #[test]
+fn a_file_near_its_end_is_served_but_needs_a_successor() {
+    let (directory, key) = (Directory::new(), KeyPair::generate().unwrap());
+    let mut params = CertificateParams::new(["a.test".to_owned()]).unwrap();
+    params.distinguished_name.push(rcgen::DnType::CommonName, "ending");
+    let tomorrow = Duration::from_secs(now_s().unsigned_abs() + 24 * 3600);
+    params.not_after = date_time_ymd(1970, 1, 1) + tomorrow;
+    directory.write("ending.crt", &params.self_signed(&key).unwrap().pem());
+    directory.write("ending.key", &key.serialize_pem());
+    let store = unwatched(&directory.files());
+    assert_eq!(served(&store, "a.test"), "ending");
+    assert!(!store.has_file_for("a.test"));
+}
+
+#[test]
 fn an_issued_certificate_comes_between_valid_and_expired_files() {
     struct ForAll(Arc<CertifiedKey>);
     impl Issuer for ForAll {
