@@ -41,8 +41,10 @@ pub fn of_agent() -> Option<TraceSettings> {
     Some(TraceSettings { service_name: None, ..settings })
 }
 
-/// The variables may be meant for another program, so a fault in them does not stop a proxy.
+/// The variables may be meant for the application. So they count only with `TRIBUNE_PROXY_TRACES`,
+/// and a fault in them does not stop a proxy.
 pub fn of_environment(lookup: &dyn Fn(&str) -> Option<String>) -> Option<TraceSettings> {
+    lookup("TRIBUNE_PROXY_TRACES").filter(|flag| flag.trim().eq_ignore_ascii_case("true"))?;
     traces_of_environment(lookup, None).inspect_err(warn).ok()?
 }
 
@@ -159,5 +161,23 @@ impl Exchange for TracedExchange {
 impl Drop for TracedExchange {
     fn drop(&mut self) {
         self.session.end(&self.record);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_variables_of_an_application_do_not_turn_traces_on() {
+        let is_on = |flag: Option<&str>| {
+            let lookup = |name: &str| match name {
+                "OTEL_EXPORTER_OTLP_ENDPOINT" => Some("http://127.0.0.1:4317".to_owned()),
+                "TRIBUNE_PROXY_TRACES" => flag.map(str::to_owned),
+                _ => None,
+            };
+            of_environment(&lookup).is_some()
+        };
+        assert_eq!([None, Some("false"), Some("true")].map(is_on), [false, false, true]);
     }
 }

@@ -50,6 +50,7 @@ def start_sidecars(agent: Agent, collector: Collector) -> Process:
     agent.api.register("web", 1, Connect={"SidecarService": {"Proxy": {"Upstreams": upstreams}}})
     agent.api.register("api", APPLICATION, Connect={"SidecarService": {}})
     variables = {
+        "TRIBUNE_PROXY_TRACES": "true",
         "OTEL_EXPORTER_OTLP_ENDPOINT": collector.url,
         "OTEL_EXPORTER_OTLP_HEADERS": "authorization=Bearer%20mesh",
         "OTEL_TRACES_SAMPLER": "parentbased_always_off",
