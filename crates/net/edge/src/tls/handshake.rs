@@ -1,10 +1,11 @@
 //! What a client has shown in its handshake, and what follows for each of its requests. One
 //! connection can carry requests for many hosts, and outlasts changes of the routes.
 
+use std::sync::Arc;
+
 use hyper::StatusCode;
 use hyper::header::{HeaderMap, HeaderValue};
 use rustls::ServerConnection;
-use std::sync::Arc;
 use tribune_balancer::matcher::host;
 use tribune_balancer::proxy::Refusal;
 use tribune_cert_store::now_s;
