@@ -201,9 +201,11 @@ pub(crate) async fn change_key(
 /// The agent asks all members by gossip, and fails if it misses one by chance. Every operation on
 /// the keys can be repeated.
 async fn keyring(client: &Client, method: &'static str, body: &Value) -> Result<Value, Error> {
+    // The WAN pool takes long to notice that the old servers have stopped. Only a list can skip it.
+    let params = Vec::from_iter((method == "GET").then_some(("local-only", "true")));
     let mut attempts = 1;
     loop {
-        match raw::send(client, method, "/v1/operator/keyring", "", body).await {
+        match raw::send_with(client, method, ("/v1/operator/keyring", ""), &params, body).await {
             Err(error) if error.status() == Some(500) && attempts < KEYRING_ATTEMPTS_MAX => {
                 attempts += 1;
             }
