@@ -6,12 +6,12 @@ use std::collections::BTreeMap;
 
 use tribune_gossip::Tags;
 use tribune_replica::agents::{
-    CERTIFICATE_END, CUT_OFF, ENVOY, LOW_SPACE, REFUSED_TOKEN, SILENT_PROXIES, STREAMING_AGENT,
-    UNCERTIFIED_AGENT,
+    CERTIFICATE_END, CERTIFIED_AGENT, CUT_OFF, ENVOY, LOW_SPACE, REFUSED_TOKEN, SILENT_PROXIES,
+    STREAMING_AGENT, UNCERTIFIED_AGENT,
 };
 
 /// In the order in which they get the room that is left.
-const OPTIONAL_TAGS: [&str; 8] = [
+const OPTIONAL_TAGS: [&str; 9] = [
     CUT_OFF,
     LOW_SPACE,
     REFUSED_TOKEN,
@@ -20,6 +20,7 @@ const OPTIONAL_TAGS: [&str; 8] = [
     SILENT_PROXIES,
     STREAMING_AGENT,
     UNCERTIFIED_AGENT,
+    CERTIFIED_AGENT,
 ];
 
 #[derive(Debug)]

@@ -8,27 +8,26 @@ use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 use tribune_gossip::Members;
 use tribune_gossip_driver::Stopped;
-use tribune_replica::agents::{STREAMING_AGENT, UNCERTIFIED_AGENT};
+use tribune_replica::agents::{CERTIFIED_AGENT, STREAMING_AGENT, UNCERTIFIED_AGENT};
 use tribune_replica::consul_members::is_consul;
 
 use crate::LanPool;
+use crate::certificate_refusals::{CertificateRefusals, CertificateTags, Proof};
 
-/// An agent that is refused soon tries again. It is named for this long after its last try.
-const AGENT_SHOWN_FOR: Duration = Duration::from_secs(120);
+/// An agent that is refused soon tries again. It is named at most this long after its last try.
+pub(crate) const AGENT_SHOWN_FOR: Duration = Duration::from_secs(120);
 /// Each change of a tag goes to the whole pool, so changes are at least this far apart.
 const PUBLISH_INTERVAL: Duration = Duration::from_secs(2);
 /// The tags have no room for more. The log names every agent.
-const NAMES_MAX: usize = 32;
-
-/// The time of each agent's last try, by its name.
-type Refusals = BTreeMap<String, Instant>;
+pub(crate) const NAMES_MAX: usize = 32;
 
 /// The agents with each problem.
 #[derive(Debug)]
 pub struct RefusedAgents {
     members: watch::Receiver<Members>,
-    streaming: watch::Sender<Refusals>,
-    uncertified: watch::Sender<Refusals>,
+    /// The time of each agent's last try, by its name.
+    streaming: watch::Sender<BTreeMap<String, Instant>>,
+    uncertified: watch::Sender<CertificateRefusals>,
 }
 
 impl RefusedAgents {
@@ -39,48 +38,84 @@ impl RefusedAgents {
 
     /// A peer has tried to stream from this server, which cannot serve that.
     pub fn note_streaming(&self, address: IpAddr) {
-        self.note(&self.streaming, address);
+        let Some(name) = self.agent_at(address) else { return };
+        self.streaming.send_modify(|known| {
+            if known.len() < NAMES_MAX || known.contains_key(&name) {
+                known.insert(name, Instant::now());
+            }
+        });
     }
 
-    /// This server has refused the certificate of a peer, or refused to sign one for it.
+    /// This server has refused the certificate of a peer, or refused to sign its first one.
     pub fn note_uncertified(&self, address: IpAddr) {
-        self.note(&self.uncertified, address);
+        self.refuse(address, Proof::Connected);
+    }
+
+    /// This server has refused to renew the certificate of a peer, which may still be valid.
+    pub fn note_unrenewed(&self, address: IpAddr) {
+        self.refuse(address, Proof::Signed);
+    }
+
+    /// This server has admitted a peer's connection for calls.
+    pub fn note_connected(&self, address: IpAddr) {
+        self.uncertified
+            .send_modify(|known| known.prove(address, Proof::Connected, Instant::now()));
+    }
+
+    /// This server has given a peer a certificate for itself.
+    pub fn note_signed(&self, address: IpAddr) {
+        self.uncertified.send_modify(|known| known.prove(address, Proof::Signed, Instant::now()));
+    }
+
+    fn refuse(&self, address: IpAddr, needs: Proof) {
+        if let Some(name) = self.agent_at(address) {
+            self.uncertified
+                .send_modify(|known| known.refuse(&name, address, needs, Instant::now()));
+        }
     }
 
     /// Anybody can connect, so only one of Consul's members is noted.
-    fn note(&self, refusals: &watch::Sender<Refusals>, address: IpAddr) {
+    fn agent_at(&self, address: IpAddr) -> Option<String> {
         let members = self.members.borrow();
         let mut found =
             members.values().filter(|member| member.address.ip().to_canonical() == address);
-        if let Some(agent) = found.find(|member| is_consul(member)) {
-            refusals.send_modify(|known| {
-                if known.len() < NAMES_MAX || known.contains_key(&*agent.name) {
-                    known.insert(agent.name.to_string(), Instant::now());
-                }
-            });
-        }
+        found.find(|member| is_consul(member)).map(|agent| agent.name.to_string())
     }
 }
 
 /// Keeps the tags current, until the pool stops.
 pub(crate) async fn publish(pool: &LanPool) -> Result<((), ()), Stopped> {
-    tokio::try_join!(
-        name_agents(pool, STREAMING_AGENT, &pool.refused.streaming),
-        name_agents(pool, UNCERTIFIED_AGENT, &pool.refused.uncertified)
-    )
+    tokio::try_join!(publish_streaming(pool), publish_certificates(pool))
 }
 
-/// Lists the agents with one problem in a tag, one name on each line.
-async fn name_agents(
-    pool: &LanPool,
-    tag: &'static str,
-    refusals: &watch::Sender<Refusals>,
-) -> Result<(), Stopped> {
+async fn publish_streaming(pool: &LanPool) -> Result<(), Stopped> {
+    let refusals = &pool.refused.streaming;
     while refusals.subscribe().wait_for(|known| !known.is_empty()).await.is_ok() {
         refusals.send_modify(|known| known.retain(|_, tried| tried.elapsed() < AGENT_SHOWN_FOR));
-        let names = Vec::from_iter(refusals.borrow().keys().cloned()).join("\n");
-        pool.set_tags([(tag, Some(names.as_str()).filter(|names| !names.is_empty()))]).await?;
+        let names = Vec::from_iter(refusals.borrow().keys().cloned());
+        pool.set_tags([(STREAMING_AGENT, tag_value(&names).as_deref())]).await?;
         sleep(PUBLISH_INTERVAL).await;
     }
     Ok(())
+}
+
+async fn publish_certificates(pool: &LanPool) -> Result<(), Stopped> {
+    let refusals = &pool.refused.uncertified;
+    while refusals.subscribe().wait_for(|known| !known.is_empty()).await.is_ok() {
+        let mut tags = CertificateTags::default();
+        refusals.send_modify(|known| {
+            tags = known.update(&pool.members.borrow(), &pool.name, Instant::now());
+        });
+        pool.set_tags([
+            (UNCERTIFIED_AGENT, tag_value(&tags.uncertified).as_deref()),
+            (CERTIFIED_AGENT, tag_value(&tags.certified).as_deref()),
+        ])
+        .await?;
+        sleep(PUBLISH_INTERVAL).await;
+    }
+    Ok(())
+}
+
+fn tag_value(lines: &[String]) -> Option<String> {
+    (!lines.is_empty()).then(|| lines.join("\n"))
 }

@@ -13,7 +13,7 @@ use crate::wording;
 
 const STREAMS: &str = "its blocking and cached reads of a service's health fail";
 const UNCERTIFIED: &str = "a server has refused its certificate, or refused to sign a new one. \
-    This is shown for two minutes after the last refusal, even if the agent works again";
+    This is shown until the agent succeeds, or for two minutes after the last refusal";
 
 pub(crate) fn find(facts: &Facts, viewer: Viewer<'_>) -> Vec<Finding> {
     let (consul, mode) = (&facts.consul, facts.view.mode());
@@ -43,9 +43,12 @@ fn standby(consul: &ConsulFacts, mode: Mode, viewer: Viewer<'_>) -> Finding {
     } else if consul.awaits_data {
         finding.next_step = Some(wording::GET_DATA);
         "this cluster has received no data"
+    } else if consul.has_failed_servers {
+        "Consul's failed servers may have newer data than this cluster: unless a move is under \
+         way, start them"
     } else {
-        "this cluster has data: unless a move is under way, run \
-         `tribune operator mode -set=serving`"
+        "this cluster has data: if no move is under way, and Consul has not served since that data \
+         was current, run `tribune operator mode -set=serving`"
     };
     finding.because(&format!("the gossip pool has no living Consul server, and {situation}"))
 }

@@ -52,6 +52,10 @@ pub const STREAMING_AGENT: &str = "tribune_streams";
 /// same form.
 pub const UNCERTIFIED_AGENT: &str = "tribune_uncertified";
 
+/// On a server: those of Consul's agents that work again, although another server still names them
+/// as uncertified. Each line has `c` (it has connected) or `s` (it got a signature), and a name.
+pub const CERTIFIED_AGENT: &str = "tribune_certified";
+
 /// The tag with the day on which a certificate of the agent expires, while that is soon.
 pub const CERTIFICATE_END: &str = "cert_end";
 

@@ -17,6 +17,9 @@ fn a_standby_is_critical_once_no_cluster_serves() {
     world.consul.living_servers.clear();
     let problem = world.expect(&["critical: This cluster is in standby, and accepts no writes."]);
     assert!(problem.cause.ends_with("`tribune operator mode -set=serving`"), "{}", problem.cause);
+    world.consul.has_failed_servers = true;
+    let problem = world.expect(&["critical: This cluster is in standby, and accepts no writes."]);
+    assert!(problem.cause.ends_with("start them"), "{}", problem.cause);
 }
 
 #[test]

@@ -63,8 +63,7 @@ pub(super) async fn serve_all(
 ) -> io::Result<()> {
     let mut calls = Calls::new(connection, stream);
     while calls.reader.has_more().await? {
-        // A stream that waits for its next call needs little memory.
-        Box::pin(calls.serve_next()).await?;
+        calls.serve_next().await?;
     }
     calls.writer.shutdown().await
 }
@@ -157,7 +156,12 @@ fn report(connection: &Connection, method: &str, error: Option<&RpcError>, began
             (Warning::Arguments, "with arguments that are too large")
         }
         Some(RpcError::Uncertified(why)) => {
-            port.handle.api().membership.lan.refused.note_uncertified(from.ip());
+            let refused = &port.handle.api().membership.lan.refused;
+            if peer.purpose == Purpose::Certificate {
+                refused.note_uncertified(from.ip());
+            } else {
+                refused.note_unrenewed(from.ip());
+            }
             let why = why.replace(char::is_control, " ");
             let text = format!("refused to sign a certificate for a Consul agent: {why:.512}");
             return port.warn(Warning::Uncertified, from.ip(), &text);

@@ -127,7 +127,10 @@ impl Port {
         address.set_ip(address.ip().to_canonical());
         let peer = Arc::new(Peer { address, purpose: protocol.purpose() });
         let work = match protocol {
-            ConsulProtocol::Calls => boxed(multiplex::serve(self, peer, stream)),
+            ConsulProtocol::Calls => {
+                self.handle.api().membership.lan.refused.note_connected(address.ip());
+                boxed(multiplex::serve(self, peer, stream))
+            }
             ConsulProtocol::Snapshot => boxed(snapshot::serve(self, peer, stream)),
             ConsulProtocol::AutoEncrypt => boxed(async move {
                 timeout(AUTO_ENCRYPT_TIME_MAX, calls::serve_one(&self, &peer, stream)).await?

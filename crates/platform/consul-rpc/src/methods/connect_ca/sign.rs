@@ -172,6 +172,7 @@ async fn sign_for_agent(
         error => HttpError::from(error).into(),
     })?;
     let (issued, agent_uri) = issued(context, pem, index).await?;
+    context.home.membership.lan.refused.note_signed(context.peer.address.ip());
     if !left_out.is_empty() {
         tracing::warn!(
             node,

@@ -1,0 +1,207 @@
+//! Decides which of Consul's agents a server names as needing a certificate. It is pure.
+//!
+//! A broken agent tries every server, but a repaired one connects to only one. So that server names
+//! it in a tag of its own, until the others have dropped it.
+//! Invariant: no proof outlives a later refusal by the same server.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
+
+use tokio::time::Instant;
+use tribune_gossip::{MemberStatus, Members};
+use tribune_replica::agents::{CERTIFIED_AGENT, UNCERTIFIED_AGENT};
+use tribune_replica::consul_members::is_consul;
+
+use crate::refused_agents::{AGENT_SHOWN_FOR, NAMES_MAX};
+
+/// As many as a server has connections. The refusals of further agents expire.
+const PROOFS_MAX: usize = 8192;
+
+/// What shows that an agent works again. The greater one also stands for the lesser.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Proof {
+    Connected,
+    /// An agent whose renewal fails still connects, until its certificate expires.
+    Signed,
+}
+
+impl Proof {
+    /// Its line in the tag [`CERTIFIED_AGENT`].
+    fn line(self, name: &str) -> String {
+        match self {
+            Proof::Connected => format!("c {name}"),
+            Proof::Signed => format!("s {name}"),
+        }
+    }
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct CertificateRefusals {
+    /// By name: the last refusal, and the proof that ends it.
+    refused: BTreeMap<String, (Instant, Proof)>,
+    /// By address, since a search of the pool for each connection would take too long.
+    proofs: BTreeMap<IpAddr, (Instant, Proof)>,
+    /// The agents whose proofs are in the tag.
+    announced: BTreeSet<IpAddr>,
+}
+
+/// The lines of a server's two tags.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub(crate) struct CertificateTags {
+    pub uncertified: Vec<String>,
+    pub certified: Vec<String>,
+}
+
+impl CertificateRefusals {
+    pub fn is_empty(&self) -> bool {
+        self.refused.is_empty() && self.proofs.is_empty() && self.announced.is_empty()
+    }
+
+    pub fn refuse(&mut self, name: &str, address: IpAddr, needs: Proof, now: Instant) {
+        self.proofs.remove(&address);
+        if self.refused.len() < NAMES_MAX || self.refused.contains_key(name) {
+            self.refused.insert(name.to_owned(), (now, needs));
+        }
+    }
+
+    pub fn prove(&mut self, address: IpAddr, proof: Proof, now: Instant) {
+        let has_room = self.proofs.len() < PROOFS_MAX;
+        if self.proofs.get(&address).map_or(has_room, |(_, known)| proof >= *known) {
+            self.proofs.insert(address, (now, proof));
+        }
+    }
+
+    /// Drops what has expired or is repaired, and returns the tags of the server `own_name`.
+    pub fn update(&mut self, members: &Members, own_name: &str, now: Instant) -> CertificateTags {
+        let is_recent = |at: &Instant| now.duration_since(*at) < AGENT_SHOWN_FOR;
+        self.proofs.retain(|_, (at, _)| is_recent(at));
+        let address_of = |name: &str| {
+            let agent = members.get(name).filter(|member| is_consul(member))?;
+            Some(agent.address.ip().to_canonical())
+        };
+        let of_others = lines_of_others(members, own_name, CERTIFIED_AGENT);
+        self.refused.retain(|name, (at, needs)| {
+            let Some(address) = address_of(name) else { return false };
+            let is_announced = |proof: Proof| of_others.contains(proof.line(name).as_str());
+            let is_repaired = self.proofs.get(&address).is_some_and(|(_, proof)| proof >= needs)
+                || is_announced(*needs)
+                || is_announced(Proof::Signed);
+            is_recent(at) && !is_repaired
+        });
+
+        let (mut certified, mut announced) = (Vec::new(), BTreeSet::new());
+        for name in lines_of_others(members, own_name, UNCERTIFIED_AGENT) {
+            if let Some(address) = address_of(name)
+                && let Some((_, proof)) = self.proofs.get(&address)
+            {
+                certified.push(proof.line(name));
+                announced.insert(address);
+            }
+        }
+        // A proof is used once, so that it does not hide the next refusal by another server.
+        for address in self.announced.difference(&announced) {
+            self.proofs.remove(address);
+        }
+        self.announced = announced;
+        CertificateTags { uncertified: self.refused.keys().cloned().collect(), certified }
+    }
+}
+
+fn lines_of_others<'a>(members: &'a Members, own_name: &str, tag: &str) -> BTreeSet<&'a str> {
+    let others = members.values().filter(|member| &*member.name != own_name);
+    let living = others.filter(|member| member.status == MemberStatus::Alive);
+    living.filter_map(|member| member.tags.get(tag)).flat_map(str::lines).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use tribune_gossip::{Member, NodeDescription, NodeName, Tags};
+
+    use super::Proof::{Connected, Signed};
+    use super::*;
+
+    const AGENT: IpAddr = IpAddr::V4(std::net::Ipv4Addr::new(10, 0, 0, 1));
+    const SERVERS: [&str; 2] = ["s0", "s1"];
+
+    /// Two servers, and Consul's agent `web`.
+    struct World {
+        servers: [CertificateRefusals; 2],
+        members: Members,
+        now: Instant,
+    }
+
+    impl World {
+        fn new() -> World {
+            let (servers, members) = Default::default();
+            let mut world = World { servers, members, now: Instant::now() };
+            world.set_tags("web", [("build", "1.8.7:".to_owned())]);
+            world
+        }
+
+        fn set_tags<const N: usize>(&mut self, name: &str, tags: [(&str, String); N]) {
+            let tags = tags.into_iter().map(|(tag, value)| (tag.to_owned(), value)).collect();
+            let name = NodeName::from(name);
+            let description = NodeDescription {
+                name: name.clone(),
+                address: (AGENT, 8301).into(),
+                tags: Tags::new(&tags).unwrap(),
+                versions: [1, 5, 2, 2, 5, 4],
+            };
+            let status = MemberStatus::Alive;
+            self.members.insert(name, Member { description: description.into(), status });
+        }
+
+        /// Whether any server names the agent once their tags have settled.
+        fn is_named(&mut self) -> bool {
+            let mut named = [false; 2];
+            for server in [0, 1].repeat(3) {
+                let tags = self.servers[server].update(&self.members, SERVERS[server], self.now);
+                named[server] = tags.uncertified == ["web"];
+                let [refused, certified] = [tags.uncertified, tags.certified].map(|l| l.join("\n"));
+                let tags = [(UNCERTIFIED_AGENT, refused), (CERTIFIED_AGENT, certified)];
+                self.set_tags(SERVERS[server], tags);
+            }
+            named.contains(&true)
+        }
+    }
+
+    #[test]
+    fn a_proof_on_any_server_ends_a_refusal_but_not_the_next_one() {
+        for (needs, proof, stays) in [
+            (Connected, Connected, false),
+            (Connected, Signed, false),
+            (Signed, Connected, true),
+            (Signed, Signed, false),
+        ] {
+            for server in [0, 1] {
+                let mut world = World::new();
+                world.servers[0].refuse("web", AGENT, needs, world.now);
+                assert!(world.is_named());
+                world.servers[server].prove(AGENT, proof, world.now);
+                world.servers[server].prove(AGENT, Connected, world.now);
+                assert_eq!(world.is_named(), stays, "{needs:?} {proof:?} {server}");
+                world.servers[0].refuse("web", AGENT, needs, world.now);
+                assert!(world.is_named(), "{needs:?} {proof:?} {server}");
+            }
+        }
+    }
+
+    #[test]
+    fn everything_expires() {
+        let mut world = World::new();
+        world.servers[0].refuse("web", AGENT, Signed, world.now);
+        world.servers[1].prove(AGENT, Connected, world.now);
+        assert!(world.is_named());
+        world.now += AGENT_SHOWN_FOR;
+        assert!(!world.is_named());
+        assert!(world.servers.iter().all(CertificateRefusals::is_empty));
+    }
+
+    #[test]
+    fn an_agent_that_tribune_has_replaced_is_not_named() {
+        let mut world = World::new();
+        world.servers[0].refuse("web", AGENT, Connected, world.now);
+        world.set_tags("web", [("build", "2.1.0:v0.5.0:tribune".to_owned())]);
+        assert!(!world.is_named());
+    }
+}
