@@ -19,7 +19,7 @@ pub struct ModeReport {
     pub has_leader: bool,
     /// The index of the backup that was last restored as a whole, since the first standby.
     pub restored_backup_index: Option<u64>,
-    /// Tribune's servers, by name.
+    /// Tribune's servers in the pool, by name, without failed ones that this cluster has removed.
     pub servers: Vec<ModeServer>,
     /// Consul's servers in the pool that have not left it, by name.
     pub consul_servers: Vec<ConsulServer>,

@@ -15,6 +15,7 @@ use tribune_cluster::{Cluster, ClusterError, ClusterStatus as _, Consistency, Re
 use tribune_gossip::{Member, MemberStatus, Members};
 use tribune_gossip_driver::PoolHandle;
 use tribune_replica::agents::{ROLE, ROLE_SERVER, SERVES_CONSUL, TRIBUNE_ROLE, server_address};
+use tribune_replica::clusters::ClusterTag;
 use tribune_replica::consul_members::{Census, ConsulServer, Duty, awaits_data};
 use tribune_state::acl::Resource;
 use tribune_state::level::LEVEL_STANDBY;
@@ -263,7 +264,10 @@ fn report(server: &Server) -> ModeReport {
         address: server.address.map(|address| address.to_string()).unwrap_or_default(),
         alive: server.is_alive,
     };
-    let pool = server.profile.calls.lan.as_ref();
+    let view = server.view();
+    let current = Vec::from_iter(view.current_servers().map(|row| row.name.as_str()));
+    let listed =
+        |pool: &PoolHandle| reported_servers(&pool.watch().borrow(), pool.name(), &current);
     ModeReport {
         mode: match duty.mode {
             None | Some(Mode::Serving) => api::Mode::Serving,
@@ -274,7 +278,7 @@ fn report(server: &Server) -> ModeReport {
         accepts_writes: duty.accepts_writes(),
         has_leader: server.contact().known_leader,
         restored_backup_index: row.and_then(|row| row.restored_backup).map(|index| index.0),
-        servers: pool.map(|pool| servers(&pool.watch().borrow())).unwrap_or_default(),
+        servers: server.profile.calls.lan.as_ref().map(listed).unwrap_or_default(),
         consul_servers: census.consul_servers.iter().map(consul_server).collect(),
         consul_clients: census.consul_clients.len() as u64,
         tribune_agents: census.tribune_agents,
@@ -284,6 +288,21 @@ fn report(server: &Server) -> ModeReport {
 fn census(server: &Server) -> Census {
     let count = |pool: &PoolHandle| Census::of(&pool.watch().borrow(), &server.profile.datacenter);
     server.profile.calls.lan.as_ref().map(count).unwrap_or_default()
+}
+
+/// Leaves out the failed servers that this cluster has removed, or that never had a cluster. Neither
+/// has a claim against it, and `migrate` takes each listed server outside Raft for a rival.
+fn reported_servers(members: &Members, own_name: &str, current: &[&str]) -> Vec<ModeServer> {
+    let tag = |name: &str| members.get(name).map(ClusterTag::of).unwrap_or_default();
+    let cluster = |name: &str| tag(name).cluster().map(|cluster| cluster.id);
+    let is_harmless = |name: &str| {
+        tag(name) == ClusterTag::Empty
+            || cluster(name).is_some_and(|id| cluster(own_name) == Some(id))
+    };
+    let is_current = |name: &str| current.iter().any(|own| own.eq_ignore_ascii_case(name));
+    let mut found = servers(members);
+    found.retain(|server| server.alive || is_current(&server.name) || !is_harmless(&server.name));
+    found
 }
 
 /// Tribune's servers that have not left.
@@ -308,6 +327,8 @@ pub(super) fn servers(members: &Members) -> Vec<ModeServer> {
 
 #[cfg(test)]
 mod tests {
+    use tribune_gossip::{NodeDescription, NodeName, Tags};
+
     use super::*;
 
     fn consul_server(name: &str, is_alive: bool) -> ConsulServer {
@@ -337,6 +358,40 @@ mod tests {
                 .map(|servers| Vec::from_iter(servers.iter().map(|server| server.name.as_str())));
             assert_eq!(names, expected, "{change:?}");
         }
+    }
+
+    #[test]
+    fn a_replaced_server_is_not_reported_but_one_of_another_cluster_is() {
+        use MemberStatus::{Alive, Failed};
+        const OWN: &str = "00000000-0000-0000-0000-00000000000a";
+        const OTHER: &str = "00000000-0000-0000-0000-00000000000b";
+        let member = |(name, cluster, status): (&str, &str, MemberStatus)| {
+            let tags = [(ROLE, ROLE_SERVER), ("port", "8300"), ("cluster", cluster)];
+            let tags = tags.map(|(name, value)| (name.to_owned(), value.to_owned()));
+            let name = NodeName::from(name);
+            let description = NodeDescription {
+                name: name.clone(),
+                address: ([10, 0, 0, 1], 8301).into(),
+                tags: Tags::new(&tags.into()).unwrap(),
+                versions: [1, 5, 2, 2, 5, 4],
+            };
+            (name, Member { description: description.into(), status })
+        };
+        let members = Members::from(
+            [
+                ("own", OWN, Alive),
+                ("down", OWN, Failed),
+                ("joining", OWN, Alive),
+                ("replaced", OWN, Failed),
+                ("empty", "none", Failed),
+                ("stray", OTHER, Failed),
+                ("unknown", "", Failed),
+            ]
+            .map(member),
+        );
+        let reported = reported_servers(&members, "own", &["own", "down"]);
+        let names = Vec::from_iter(reported.iter().map(|server| server.name.as_str()));
+        assert_eq!(names, ["down", "joining", "own", "stray", "unknown"]);
     }
 
     #[tokio::test]
