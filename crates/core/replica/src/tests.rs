@@ -756,7 +756,7 @@ fn on_server(service: Option<&str>, check: &str) -> Register {
     Register { node, skip_node_update: false, service, checks }
 }
 
-fn root() -> CaRoot {
+pub(crate) fn root() -> CaRoot {
     CaRoot {
         id: "root".to_owned(),
         name: String::new(),

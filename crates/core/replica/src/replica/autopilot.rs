@@ -206,7 +206,7 @@ fn common_level(replica: &ReplicaState, members: &Members, added: &[ServerRow]) 
         let row = own_row.filter(|server| server.raft_id == *id);
         let level = row.or(replica.log.view().server(*id))?.level;
         // A member that was rolled back has introduced itself before its row can change.
-        Some(replica.membership.level_of(*id).map_or(level, |introduced| introduced.min(level)))
+        Some(replica.membership.met.level_of(*id).map_or(level, |introduced| introduced.min(level)))
     });
     let levels = levels.chain(added.iter().map(|row| Some(row.level)));
     levels.min().flatten().map(|level| level.min(LEVEL_MAX))

@@ -43,7 +43,8 @@ pub(super) fn wanted(replica: &ReplicaState, members: &Members) -> WantedCluster
 /// Why a server without data does not start a cluster now.
 pub(super) fn obstacle(replica: &ReplicaState, members: &Members) -> Option<Obstacle> {
     let membership = &replica.membership;
-    formation(replica, members)?.obstacle(membership.introduced(), |name| membership.has_met(name))
+    formation(replica, members)?
+        .obstacle(membership.introduced(), |name| membership.met.has_met(name))
 }
 
 /// What this server says of its cluster.

@@ -66,7 +66,7 @@ pub(super) fn forward(replica: &mut ReplicaState, effects: &mut Vec<Effect>) {
 /// The highest level that the leader is known to support. The state alone does not tell: that of a
 /// new member is empty until it has copied the data.
 pub(super) fn leader_level(replica: &ReplicaState) -> Level {
-    let introduced = replica.membership.level_of(replica.log.consensus.leader());
+    let introduced = replica.membership.met.level_of(replica.log.consensus.leader());
     replica.log.view().system().level.max(introduced.unwrap_or_default())
 }
 

@@ -75,7 +75,7 @@ pub(super) fn receive(
     let servers = [cluster::own_servers(replica), cluster::servers_of(replica, hello.cluster_id)];
     let comparison = foreign_servers::compare(own_hello, &hello, servers);
     if is_direct {
-        replica.membership.meet(&hello, now);
+        replica.membership.met.meet(&hello, now);
     }
     match comparison {
         Comparison::Same => {}
@@ -112,7 +112,7 @@ pub(super) fn receive(
 
 /// Reports a server that does not belong here.
 fn refuse(replica: &mut ReplicaState, hello: &Hello, why: Refusal, effects: &mut Vec<Effect>) {
-    if replica.membership.refuse(hello, &why, replica.clock.now()) {
+    if replica.membership.refused.record(hello, &why, replica.clock.now()) {
         let server = Box::new(hello.server.clone());
         effects.push(Effect::Notice(Notice::Refused { server, why }));
     }
@@ -162,7 +162,7 @@ fn judge(replica: &mut ReplicaState, now: Duration, effects: &mut Vec<Effect>) {
             }
         }
     }
-    for (to, body) in replica.membership.refusals(now) {
+    for (to, body) in replica.membership.refused.refusals(now) {
         replica.outbox.send(to, body);
     }
 }
@@ -221,7 +221,8 @@ pub(super) fn tick(replica: &mut ReplicaState, effects: &mut Vec<Effect>) -> Res
     if let Some(servers) = replica.membership.connections(now, &view, &members) {
         effects.push(Effect::Connect(servers));
     }
-    effects.extend(replica.membership.changed_names(&view, &members).map(Effect::Members));
+    effects
+        .extend(replica.membership.published.changed_names(&view, &members).map(Effect::Members));
     no_leader::publish(replica, &members, tag, obstacle, effects);
     register(replica, now, effects);
     Ok(())

@@ -22,9 +22,10 @@ pub(super) fn publish(
     obstacle: Option<Obstacle>,
     effects: &mut Vec<Effect>,
 ) {
-    effects.extend(replica.membership.changed_cluster(tag).map(Effect::Cluster));
+    effects.extend(replica.membership.published.changed_cluster(tag).map(Effect::Cluster));
     let cause = (replica.log.consensus.leader() == 0).then(|| cause(replica, members, obstacle));
-    let (is_changed, is_due) = replica.membership.changed_no_leader(replica.clock.now(), &cause);
+    let (is_changed, is_due) =
+        replica.membership.published.changed_no_leader(replica.clock.now(), &cause);
     if is_due {
         effects.extend(cause.clone().map(|cause| Effect::Notice(Notice::NoLeader(cause))));
     }

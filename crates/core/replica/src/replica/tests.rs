@@ -3,17 +3,17 @@
 
 use std::collections::BTreeMap;
 
-use tribune_state::connect::CaRoot;
 use tribune_state::kv::{KvCommand, KvSet};
 use tribune_state::level::LEVEL_MAX;
 use tribune_state::system::ServerRow;
-use tribune_state::{Command, Index, Key, NodeName, Restore, Secret, Source};
+use tribune_state::{Command, Key, NodeName, Restore, Source};
 use uuid::Uuid;
 
 use super::*;
 use crate::clusters::{ClusterId, ClusterTag};
 use crate::consul_members::Program;
 use crate::disk_health::DiskHealth;
+use crate::tests::root;
 use crate::{PoolMember, PoolStatus, RaftMessage, RequestId, SnapshotOrder};
 
 /// The time that a message takes.
@@ -200,24 +200,6 @@ fn load(order: &SnapshotOrder) -> Box<RestoredState> {
     restore.load(&records).expect("a snapshot");
     let (store, members) = (restore.finish().expect("complete"), order.members.clone());
     Box::new(RestoredState { store, term: order.term, members, ..RestoredState::default() })
-}
-
-fn root() -> CaRoot {
-    CaRoot {
-        id: "root".to_owned(),
-        name: String::new(),
-        serial_number: 1,
-        signing_key_id: String::new(),
-        not_before_s: 0,
-        not_after_s: 1,
-        root_cert: String::new(),
-        signing_key: Secret::new(String::new()),
-        private_key_type: String::new(),
-        private_key_bits: 0,
-        active: true,
-        create_index: Index(0),
-        modify_index: Index(0),
-    }
 }
 
 #[test]

@@ -5,46 +5,34 @@
 //! same servers, and [`crate::bootstrap`] has no objection. Then it adds the others.
 //! Invariant: no server stays ignored because of an introduction that is out of date.
 
+mod met;
+mod published;
+mod refused;
+
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use tribune_state::level::Level;
-use tribune_state::{NodeName, View};
+use tribune_state::View;
 use uuid::Uuid;
 
+use self::met::MetServers;
+use self::published::DriverState;
+use self::refused::RefusedServers;
 use crate::bootstrap::WantedCluster;
-use crate::clusters::ClusterTag;
 use crate::consensus::members::Members;
-use crate::effect::MemberNames;
 use crate::foreign_servers::Refusal;
-use crate::message::{Hello, MessageBody, ServerMessage};
-use crate::no_leader::NoLeaderCause;
+use crate::message::{Hello, ServerMessage};
 use crate::processes::Processes;
 
 /// A server that was not heard for this time counts as gone.
 pub(crate) const GONE_AFTER: Duration = Duration::from_secs(3);
 
-/// A refused server is reported again if it was silent for this time.
-const REPORT_AGAIN_AFTER: Duration = Duration::from_secs(60);
-
-/// The operator learns why there is no leader if that does not change for this time. An election is
-/// over earlier.
-const REPORT_NO_LEADER_AFTER: Duration = Duration::from_secs(5);
-
 /// The maximum number of servers that are known without being members.
 const OTHERS_MAX: usize = 64;
-
-/// The maximum number of servers that are remembered after they introduced themselves. Beyond it,
-/// the one that did so first is forgotten.
-const MET_MAX: usize = 256;
 
 /// If a server is still heard this time after one that shares its name, both run. What an ended
 /// process has sent arrives earlier.
 const BOTH_RUN_AFTER: Duration = Duration::from_secs(1);
-
-/// A server that is ignored for this time is asked for a new introduction. Until then, one of the
-/// two may just be about to learn the id of their new cluster.
-const ASK_AFTER: Duration = Duration::from_millis(200);
 
 /// The servers that this one knows.
 #[derive(Debug, Default)]
@@ -53,18 +41,15 @@ pub(crate) struct Membership {
     own: Option<Hello>,
     /// The last introduction of each server that is not a member.
     others: BTreeMap<u64, Introduction>,
-    /// The refused servers, by Raft id.
-    refused: BTreeMap<u64, RefusedServer>,
-    /// All servers that ever introduced themselves, by Raft id.
-    met: BTreeMap<u64, MetServer>,
+    pub refused: RefusedServers,
+    pub met: MetServers,
     /// The process that speaks for each server.
     pub processes: Processes,
     /// Why the cluster does not accept this server, as far as it was reported.
     pub refused_by: Option<Refusal>,
     /// When it last said so.
     pub refused_at: Duration,
-    /// What the driver knows.
-    published: DriverState,
+    pub published: DriverState,
     /// When this server last introduced itself, and when it last compared its registration.
     pub introduced_at: Duration,
     pub registered_at: Option<Duration>,
@@ -74,48 +59,12 @@ pub(crate) struct Membership {
     pub is_removed: bool,
 }
 
-/// What the driver knows.
-#[derive(Debug, Default)]
-struct DriverState {
-    /// The servers that it keeps connections to.
-    connected: Vec<(u64, String)>,
-    names: MemberNames,
-    /// True once it has the introduction of this server.
-    is_introduced: bool,
-    /// The cluster of this server.
-    cluster: Option<ClusterTag>,
-    /// Why there is no leader.
-    no_leader: Option<NoLeaderCause>,
-    /// Since when that has not changed, and whether the operator knows it.
-    no_leader_since: Duration,
-    is_no_leader_reported: bool,
-}
-
 #[derive(Debug)]
 struct Introduction {
     hello: Hello,
     /// When it came, and when the first one of the same process did.
     at: Duration,
     since: Duration,
-}
-
-/// A server that has introduced itself.
-#[derive(Debug)]
-struct MetServer {
-    /// The introduction that came last. The server may have sent a later one.
-    hello: Hello,
-    at: Duration,
-    /// When it was first ignored since it was last asked for a new introduction.
-    ignored_at: Option<Duration>,
-}
-
-/// A server that does not belong here.
-#[derive(Debug)]
-struct RefusedServer {
-    process: u64,
-    /// When it was last refused.
-    at: Duration,
-    why: Refusal,
 }
 
 impl Membership {
@@ -142,29 +91,8 @@ impl Membership {
     /// has a leader does not repeat its introduction. So either side may be wrong about the other.
     /// The server gets the introduction of this one, and its own back, which asks for a new one.
     pub fn ignore(&mut self, id: u64, now: Duration) -> Option<[Hello; 2]> {
-        let (own_hello, met) = (self.own.as_ref()?, self.met.get_mut(&id)?);
-        if now < *met.ignored_at.get_or_insert(now) + ASK_AFTER {
-            return None;
-        }
-        met.ignored_at = None;
-        Some([own_hello.clone(), met.hello.clone()])
-    }
-
-    /// Records a server that has introduced itself.
-    pub fn meet(&mut self, hello: &Hello, now: Duration) {
-        let id = hello.server.raft_id;
-        let ignored_at = self.met.get(&id).and_then(|met| met.ignored_at);
-        self.met.insert(id, MetServer { hello: hello.clone(), at: now, ignored_at });
-        if self.met.len() > MET_MAX {
-            let first = self.met.iter().min_by_key(|(_, met)| met.at).map(|(id, _)| *id);
-            first.and_then(|id| self.met.remove(&id));
-        }
-    }
-
-    /// True if a server with this name has ever introduced itself.
-    pub fn has_met(&self, name: &NodeName) -> bool {
-        let name = name.folded();
-        self.met.values().any(|met| met.hello.server.name.folded() == name)
+        let own_hello = self.own.as_ref()?;
+        Some([own_hello.clone(), self.met.ignore(id, now)?.clone()])
     }
 
     /// True for a server that is no member and names no cluster, while this one has one. If it has
@@ -173,7 +101,7 @@ impl Membership {
     fn is_outsider(&self, id: u64, view: &View, members: &Members) -> bool {
         !members.contains(id)
             && !view.system().cluster_id.is_nil()
-            && self.met.get(&id).is_some_and(|met| met.hello.cluster_id.is_nil())
+            && self.met.named_cluster(id).is_some_and(|cluster| cluster.is_nil())
     }
 
     /// A server that has formed a cluster of the size that this one expects, and has its leader.
@@ -185,26 +113,14 @@ impl Membership {
         })
     }
 
-    /// The highest level that a server supports, by its last introduction.
-    pub fn level_of(&self, id: u64) -> Option<Level> {
-        self.met.get(&id).map(|met| met.hello.server.level)
-    }
-
     fn known_cluster(&self, id: u64) -> Option<Uuid> {
-        self.met.get(&id).map(|met| met.hello.cluster_id).filter(|cluster| !cluster.is_nil())
+        self.met.named_cluster(id).filter(|cluster| !cluster.is_nil())
     }
 
     /// The cluster of a leader, or else the one that this server has named before.
     pub fn cluster_of(&self, leader: u64) -> Option<Uuid> {
         let named = self.own.as_ref().map(|hello| hello.cluster_id).filter(|id| !id.is_nil());
         self.known_cluster(leader).or(named)
-    }
-
-    /// The cluster that the voters name. Unlike a learner, a voter cannot have joined another one.
-    fn cluster_of_voters(&self, members: &Members) -> Option<Uuid> {
-        let voters = members.voters.iter().filter_map(|id| self.met.get(id));
-        let named = voters.filter(|met| met.hello.is_member && !met.hello.cluster_id.is_nil());
-        named.max_by_key(|met| (met.hello.has_leader, met.at)).map(|met| met.hello.cluster_id)
     }
 
     /// True if a member runs alongside a new server that shares its name, address or id. Otherwise
@@ -236,39 +152,6 @@ impl Membership {
         }
     }
 
-    /// Records that a server was refused. True if the operator does not know it yet.
-    pub fn refuse(&mut self, hello: &Hello, why: &Refusal, now: Duration) -> bool {
-        let (id, process) = (hello.server.raft_id, hello.process);
-        let known = self.refused.get(&id);
-        let is_new = known.is_none_or(|known| known.process != process || known.why != *why);
-        if self.refused.len() < OTHERS_MAX || known.is_some() {
-            self.refused.insert(id, RefusedServer { process, at: now, why: why.clone() });
-        }
-        is_new
-    }
-
-    /// The messages to servers that cannot know why they were refused. Any of them may be lost, so
-    /// they are repeated for some time.
-    pub fn refusals(&self, now: Duration) -> Vec<(u64, MessageBody)> {
-        let is_due = |refused: &RefusedServer| {
-            now < refused.at + GONE_AFTER
-                && matches!(
-                    refused.why,
-                    Refusal::OldData
-                        | Refusal::InUse { .. }
-                        | Refusal::Removed
-                        | Refusal::OldVersion
-                        | Refusal::Unformed
-                )
-        };
-        let refused = self.refused.iter().filter(|(_, refused)| is_due(refused));
-        let body = |refused: &RefusedServer| MessageBody::Refuse {
-            process: refused.process,
-            why: refused.why.clone(),
-        };
-        refused.map(|(id, refused)| (*id, body(refused))).collect()
-    }
-
     /// Forgets servers that are gone, and updates the introduction of this server. Returns it if it
     /// has changed. `wanted` is the cluster that a server without data wants to join.
     pub fn tick(
@@ -287,14 +170,14 @@ impl Membership {
             })
         };
         self.others.retain(|id, peer| now < peer.at + GONE_AFTER || is_moving(id, &peer.hello));
-        self.refused.retain(|_, refused| now < refused.at + REPORT_AGAIN_AFTER);
+        self.refused.expire(now);
         // A leader repeats this. Without one, the other server may have been this one before.
         let is_repeated = matches!(self.refused_by, Some(Refusal::InUse { .. }));
         if is_repeated && now >= self.refused_at + GONE_AFTER * 2 {
             self.refused_by = None;
         }
         // A member that has named the wrong cluster would never hear a leader who corrects it.
-        let of_voters = self.cluster_of_voters(members).filter(|_| !has_leader);
+        let of_voters = self.met.cluster_of_voters(members).filter(|_| !has_leader);
         let wanted_id = wanted.id.map(|named| of_voters.unwrap_or(named));
         let own_hello = self.own.as_mut()?;
         let without_cluster = self.others.iter().filter(|(_, Introduction { hello, .. })| {
@@ -403,49 +286,6 @@ impl Membership {
         self.own.as_ref().is_some_and(|own| !own.has_leader)
             && silence.as_millis() / GONE_AFTER.as_millis() % 2 == 1
     }
-
-    /// The cluster of this server, if the driver does not know it yet.
-    pub fn changed_cluster(&mut self, tag: ClusterTag) -> Option<ClusterTag> {
-        let is_changed = self.published.cluster.replace(tag) != Some(tag);
-        is_changed.then_some(tag)
-    }
-
-    /// Why there is no leader, if that has changed. The second value is true once the operator
-    /// should know it.
-    pub fn changed_no_leader(
-        &mut self,
-        now: Duration,
-        cause: &Option<NoLeaderCause>,
-    ) -> (bool, bool) {
-        let published = &mut self.published;
-        let is_changed = published.no_leader != *cause;
-        if is_changed {
-            published.no_leader.clone_from(cause);
-            (published.no_leader_since, published.is_no_leader_reported) = (now, false);
-        }
-        let is_due = cause.is_some() && now >= published.no_leader_since + REPORT_NO_LEADER_AFTER;
-        let is_new = is_due && !std::mem::replace(&mut published.is_no_leader_reported, is_due);
-        (is_changed, is_new)
-    }
-
-    /// The names of the members, if they have changed. A server that is alone has no others to
-    /// report.
-    pub fn changed_names(&mut self, view: &View, members: &Members) -> Option<MemberNames> {
-        if members.is_changing() {
-            return None;
-        }
-        let names = |ids: &[u64]| {
-            let rows = view.servers().filter(|row| ids.contains(&row.raft_id));
-            let mut names: Vec<_> = rows.map(|row| row.name.to_string()).collect();
-            names.sort();
-            names
-        };
-        let names =
-            MemberNames { voters: names(&members.voters), learners: names(&members.learners) };
-        let is_changed = self.published.names != names && members.only().is_none();
-        self.published.names.clone_from(&names);
-        is_changed.then_some(names)
-    }
 }
 
 #[cfg(test)]
@@ -454,25 +294,6 @@ mod tests {
     use tribune_state::{Command, Entry, LogIndex, Stamp, Store};
 
     use super::*;
-
-    #[test]
-    fn new_voters_are_reported_when_the_old_ones_are_not_needed_any_more() {
-        let mut store = Store::default();
-        for raft_id in 1..=3 {
-            let address = format!("node{raft_id}");
-            let (name, node_id) = (address.as_str().into(), uuid::Uuid::from_u128(raft_id.into()));
-            let row = ServerRow { raft_id, name, node_id, address, ..ServerRow::default() };
-            let command = Command::System(SystemCommand::PutServer(Box::new(row)));
-            store.apply(&Entry { at: LogIndex(raft_id), stamp: Stamp::default(), command });
-        }
-        let (mut membership, view) = (Membership::new(None), store.view());
-        let after = Members::of_voters(&[1, 2, 3]);
-        let during = Members { old_voters: vec![1], ..after.clone() };
-        assert_eq!(membership.changed_names(&view, &during), None);
-        assert_eq!([1, 2].map(|id| during.is_voter(id)), [true, false]);
-        let names = membership.changed_names(&view, &after).map(|names| names.voters);
-        assert_eq!(names.unwrap_or_default(), ["node1", "node2", "node3"]);
-    }
 
     #[test]
     fn the_refusal_for_a_running_server_ends_if_it_is_not_repeated() {
