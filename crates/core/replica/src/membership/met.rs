@@ -8,7 +8,7 @@ use tribune_state::NodeName;
 use tribune_state::level::Level;
 use uuid::Uuid;
 
-use crate::consensus::members::Members;
+use super::GONE_AFTER;
 use crate::message::Hello;
 
 /// The maximum number of servers that are remembered after they introduced themselves. Beyond it,
@@ -63,11 +63,14 @@ impl MetServers {
         self.by_id.get(&id).map(|met| met.hello.cluster_id)
     }
 
-    /// The cluster that the voters name. Unlike a learner, a voter cannot have joined another one.
-    pub fn cluster_of_voters(&self, members: &Members) -> Option<Uuid> {
-        let voters = members.voters.iter().filter_map(|id| self.by_id.get(id));
-        let named = voters.filter(|met| met.hello.is_member && !met.hello.cluster_id.is_nil());
-        named.max_by_key(|met| (met.hello.has_leader, met.at)).map(|met| met.hello.cluster_id)
+    /// The cluster that these servers name as its members. If they differ, a recent introduction
+    /// counts most, and then one from a server that has a leader.
+    pub fn cluster_named_by(&self, ids: impl Iterator<Item = u64>, now: Duration) -> Option<Uuid> {
+        let servers = ids.filter_map(|id| self.by_id.get(&id));
+        let named = servers.filter(|met| met.hello.is_member && !met.hello.cluster_id.is_nil());
+        let best =
+            named.max_by_key(|met| (now < met.at + GONE_AFTER, met.hello.has_leader, met.at));
+        best.map(|met| met.hello.cluster_id)
     }
 
     /// Records that a server is ignored. Returns its last introduction if it is time to ask for a

@@ -117,10 +117,17 @@ impl Membership {
         self.met.named_cluster(id).filter(|cluster| !cluster.is_nil())
     }
 
-    /// The cluster of a leader, or else the one that this server has named before.
-    pub fn cluster_of(&self, leader: u64) -> Option<Uuid> {
+    /// The cluster that this server names while its state has no id: that of its leader, or else
+    /// the one that it has named before. That may be a wrong guess from gossip, which keeps it from
+    /// hearing the next leader. So without a leader that it hears, it names only what that leader
+    /// or the voters confirm. Unlike a learner, they cannot have joined another cluster.
+    pub fn cluster_to_name(&self, leader: u64, members: &Members, now: Duration) -> Option<Uuid> {
         let named = self.own.as_ref().map(|hello| hello.cluster_id).filter(|id| !id.is_nil());
-        self.known_cluster(leader).or(named)
+        let named = self.known_cluster(leader).or(named)?;
+        if self.is_alive(leader, now) {
+            return Some(named);
+        }
+        self.met.cluster_named_by(members.voters.iter().copied().chain([leader]), now)
     }
 
     /// True if a member runs alongside a new server that shares its name, address or id. Otherwise
@@ -176,16 +183,13 @@ impl Membership {
         if is_repeated && now >= self.refused_at + GONE_AFTER * 2 {
             self.refused_by = None;
         }
-        // A member that has named the wrong cluster would never hear a leader who corrects it.
-        let of_voters = self.met.cluster_of_voters(members).filter(|_| !has_leader);
-        let wanted_id = wanted.id.map(|named| of_voters.unwrap_or(named));
         let own_hello = self.own.as_mut()?;
         let without_cluster = self.others.iter().filter(|(_, Introduction { hello, .. })| {
             !hello.is_member && hello.bootstrap_expect == own_hello.bootstrap_expect
         });
         let known = Some(view.system().cluster_id).filter(|id| !id.is_nil());
         let mut next = Hello {
-            cluster_id: known.or(wanted_id).unwrap_or_default(),
+            cluster_id: known.or(wanted.id).unwrap_or_default(),
             recoveries: view.system().recoveries.clone(),
             has_leader,
             is_member: *members != Members::default(),

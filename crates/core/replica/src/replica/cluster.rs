@@ -36,7 +36,8 @@ pub(super) fn wanted(replica: &ReplicaState, members: &Members) -> WantedCluster
     if let Some(forming) = formation(replica, members) {
         return forming.wanted_cluster();
     }
-    let id = replica.membership.cluster_of(replica.log.consensus.leader());
+    let (leader, now) = (replica.log.consensus.leader(), replica.clock.now());
+    let id = replica.membership.cluster_to_name(leader, members, now);
     WantedCluster { id, is_joining: false }
 }
 

@@ -246,6 +246,30 @@ fn a_member_that_named_the_old_cluster_and_missed_the_id_of_the_new_one_returns(
 }
 
 #[test]
+fn a_learner_that_named_the_old_cluster_and_lost_the_first_leader_returns() {
+    for reconnects in [false, true] {
+        let mut network = Network::new(3);
+        network.gossip(2, OLD);
+        network.connect();
+        network.run_until_voters_at(1);
+        network.is_lost = |message| message.from == 2 || message.to == 2;
+        network.run(10);
+        // A learner never forgets its leader.
+        let learner = &network.server(2).replica;
+        assert!(learner.members().learners.contains(&2));
+        assert_eq!(learner.state.role.leader, 1);
+        network.is_lost = |message| message.from == 1 || message.to == 1;
+        if reconnects {
+            network.connect();
+        }
+        network.run(10);
+        assert_eq!(network.server(2).replica.state.role.leader, 3);
+        network.is_lost = |_| false;
+        network.assert_one_cluster();
+    }
+}
+
+#[test]
 fn servers_of_different_clusters_go_on_ignoring_each_other() {
     let mut network = Network::new(1);
     network.run(2);
