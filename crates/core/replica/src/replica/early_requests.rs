@@ -7,14 +7,20 @@ use std::time::Duration;
 
 use tribune_state::codec::encoded_bytes;
 
+use crate::consensus::message::RaftMessage;
 use crate::leader::proposals::PENDING_BYTES_MAX;
 use crate::message::LeaderRequest;
+
+/// The maximum number of requests to confirm reads that wait. Their servers send further ones again.
+const READS_MAX: usize = 1024;
 
 /// The requests with their senders and their times of arrival.
 #[derive(Debug, Default)]
 pub(super) struct EarlyRequests {
     requests: Vec<(u64, Duration, LeaderRequest)>,
     bytes: usize,
+    /// The requests to confirm reads, with their senders.
+    reads: Vec<(u64, RaftMessage)>,
 }
 
 impl EarlyRequests {
@@ -27,9 +33,22 @@ impl EarlyRequests {
         }
     }
 
-    /// Removes all requests, and returns them with the time that they have left.
+    /// Keeps a request to confirm reads, if there is room.
+    pub fn keep_read(&mut self, from: u64, message: RaftMessage) {
+        if self.reads.len() < READS_MAX {
+            self.reads.push((from, message));
+        }
+    }
+
+    /// Removes the requests to confirm reads, and returns them.
+    pub fn take_reads(&mut self) -> Vec<(u64, RaftMessage)> {
+        std::mem::take(&mut self.reads)
+    }
+
+    /// Removes all other requests, and returns them with the time that they have left.
     pub fn take(&mut self, now: Duration) -> impl Iterator<Item = (u64, LeaderRequest)> + use<> {
-        std::mem::take(self).requests.into_iter().map(move |(from, came_at, mut request)| {
+        self.bytes = 0;
+        std::mem::take(&mut self.requests).into_iter().map(move |(from, came_at, mut request)| {
             let waited_ms = u64::try_from(now.saturating_sub(came_at).as_millis());
             request.remaining_ms =
                 request.remaining_ms.saturating_sub(waited_ms.unwrap_or(u64::MAX));

@@ -241,7 +241,11 @@ fn receive(
             replica.log.apply.chain_check.receive(message.from, &raft, members)?;
             replica.leadership.succession.receive(&raft);
             autopilot::record_answer(replica, message.from, &raft);
-            replica.log.consensus.receive(message.from, raft);
+            if raft.kind == MessageKind::ReadIndex && role::holds_reads(replica) {
+                replica.requests.early.keep_read(message.from, raft);
+            } else {
+                replica.log.consensus.receive(message.from, raft);
+            }
         }
         MessageBody::Hello(hello) => members::receive(replica, message.from, *hello, effects)?,
         MessageBody::Refuse { process, why } => {
@@ -349,6 +353,11 @@ fn confirm_reads(replica: &mut ReplicaState, now: Duration) {
         let number = replica.requests.reads.next_number();
         replica.leadership.lease.renew(number, driver_now);
         replica.log.consensus.confirm_read(number);
+    }
+    if replica.leads() && !role::holds_reads(replica) {
+        for (from, message) in replica.requests.early.take_reads() {
+            replica.log.consensus.receive(from, message);
+        }
     }
     if (replica.role.is_leader || replica.requests.can_ask_leader(now, &replica.log))
         && let Some(number) = replica.requests.reads.begin(now)

@@ -52,6 +52,17 @@ pub(super) fn registered_through(replica: &ReplicaState) -> u64 {
     if replica.role.is_leader { replica.leadership.tasks.state.registered_through } else { 0 }
 }
 
+/// True while this server is elected, but must not confirm the reads of others. Raft would confirm
+/// them while a new cluster forms, before the leader's first entries can put it in standby. Unlike
+/// its own reads, it cannot name a later index for them: a follower takes that index as committed.
+pub(super) fn holds_reads(replica: &ReplicaState) -> bool {
+    let consensus = &replica.log.consensus;
+    if replica.leads() {
+        return consensus.committed() < registered_through(replica);
+    }
+    consensus.is_elected() && replica.log.view().system().cluster_id.is_nil()
+}
+
 /// Starts or ends the leader's tasks; true if one of them happened. They start when the leader
 /// has applied an entry of its own term. `is_idle` is true if consensus knows what is applied.
 /// Until then, Raft reports a pending change of the members, which keeps the level from rising.

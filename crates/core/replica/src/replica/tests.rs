@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use tribune_state::kv::{KvCommand, KvSet};
 use tribune_state::level::LEVEL_MAX;
-use tribune_state::system::ServerRow;
+use tribune_state::system::{Mode, ServerRow};
 use tribune_state::{Command, Key, NodeName, Restore, Source};
 use uuid::Uuid;
 
@@ -29,6 +29,8 @@ struct Server {
     introduction: Option<ServerMessage>,
     snapshot: Option<SnapshotOrder>,
     has_written: bool,
+    /// The mode in the state that answered each read.
+    read_modes: Vec<Option<Mode>>,
 }
 
 /// Servers without data, with the Raft ids 1 to 3. The first one starts the cluster.
@@ -38,12 +40,20 @@ struct Network {
     is_lost: fn(&ServerMessage) -> bool,
     /// The number of introductions that the replicas have sent themselves.
     hellos: usize,
+    /// True if the servers have `start_in_standby`.
+    asks_for_standby: bool,
 }
 
 impl Network {
     fn new(bootstrap_expect: u32) -> Network {
         let servers = (1..=3).map(|id| (id, Server::new(id, bootstrap_expect))).collect();
-        Network { servers, now: Duration::ZERO, is_lost: |_| false, hellos: 0 }
+        Network {
+            servers,
+            now: Duration::ZERO,
+            is_lost: |_| false,
+            hellos: 0,
+            asks_for_standby: false,
+        }
     }
 
     fn server(&mut self, id: u64) -> &mut Server {
@@ -63,7 +73,7 @@ impl Network {
             certificate_end: None,
             program: Program::Tribune,
             has_met_servers: false,
-            asks_for_standby: false,
+            asks_for_standby: self.asks_for_standby,
         };
         let others = (1..=3).filter(|other| *other != id);
         let agents = others.map(|other| (name(other), member(other))).collect();
@@ -134,6 +144,10 @@ impl Network {
             Effect::Reply { request: RequestId(1), result } => {
                 self.server(id).has_written = result.is_ok();
             }
+            Effect::ReadReady { result: Ok(_), .. } => {
+                let server = self.server(id);
+                server.read_modes.push(server.replica.view().mode());
+            }
             Effect::Stop(fatal) => panic!("server {id} stopped: {fatal}"),
             _ => {}
         }
@@ -182,7 +196,14 @@ impl Server {
             ..ReplicaConfig::default()
         };
         let replica = Replica::in_memory(config, Duration::ZERO).expect("starts");
-        Server { replica, inputs: vec![], introduction: None, snapshot: None, has_written: false }
+        Server {
+            replica,
+            inputs: vec![],
+            introduction: None,
+            snapshot: None,
+            has_written: false,
+            read_modes: vec![],
+        }
     }
 }
 
@@ -266,6 +287,24 @@ fn a_learner_that_named_the_old_cluster_and_lost_the_first_leader_returns() {
         assert_eq!(network.server(2).replica.state.role.leader, 3);
         network.is_lost = |_| false;
         network.assert_one_cluster();
+    }
+}
+
+#[test]
+fn no_server_answers_a_read_before_its_new_cluster_is_in_standby() {
+    let mut network = Network { asks_for_standby: true, ..Network::new(3) };
+    (1..=3).for_each(|id| network.gossip(id, ClusterTag::Empty));
+    network.connect();
+    for number in 1..=300 {
+        for server in network.servers.values_mut() {
+            let (request, query) = (RequestId(number), bytes::Bytes::new());
+            server.inputs.push(Input::Read { request, query });
+        }
+        network.round();
+    }
+    network.run(1);
+    for (id, server) in &network.servers {
+        assert_eq!(server.read_modes, [Some(Mode::Withdrawn); 300], "server {id}");
     }
 }
 
