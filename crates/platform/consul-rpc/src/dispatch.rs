@@ -183,11 +183,16 @@ async fn wait(
 /// If it still does not serve them, or is stopping.
 pub(crate) async fn await_duty(home: &Api) -> Result<(), RpcError> {
     let mut answers = home.membership.lan.answers_consul_agents();
-    let serves = async { answers.wait_for(|answers| *answers).await.is_ok() };
-    if home.lifecycle.ending.is_cancelled() || timeout(HOLD_TIME_MAX, serves).await != Ok(true) {
+    if home.lifecycle.ending.is_cancelled() {
         return Err(NO_LEADER);
     }
-    Ok(())
+    if *answers.borrow() {
+        return Ok(());
+    }
+    match timeout(HOLD_TIME_MAX, answers.wait_for(|answers| *answers)).await {
+        Ok(Ok(_)) => Ok(()),
+        Ok(Err(_)) | Err(_) => Err(NO_LEADER),
+    }
 }
 
 fn find(name: &str, peer: &Peer) -> Result<&'static Method, RpcError> {

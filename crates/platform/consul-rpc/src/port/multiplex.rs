@@ -3,18 +3,19 @@
 //!
 //! Source: the specification of yamux.
 
+use std::convert::Infallible;
 use std::future::poll_fn;
 use std::io;
-use std::pin::pin;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use futures_util::AsyncWriteExt as _;
+use tokio::sync::oneshot;
 use tokio::task::JoinSet;
-use tokio::time::{Instant, MissedTickBehavior, interval_at, sleep};
+use tokio::time::sleep;
 use tokio_util::compat::FuturesAsyncReadCompatExt as _;
-use tokio_util::task::TaskTracker;
+use tokio_util::task::{AbortOnDropHandle, TaskTracker};
 use tribune_base::task::boxed;
 use tribune_rpc::Stream;
 
@@ -36,27 +37,48 @@ pub(super) async fn serve(port: Arc<Port>, peer: Arc<Peer>, stream: Stream) -> i
     let (send_credit, has_received) =
         (Some(socket.send_credit.clone()), socket.has_received.clone());
     let connection = Arc::new(Connection { port, peer, calls: TaskTracker::new(), send_credit });
-    let Connection { port, peer, calls, .. } = &*connection;
+    let (close, closing) = oneshot::channel();
+    // In a task of their own, frames do not pay for polling the rare events below.
+    let frames = tokio::spawn(boxed(carry_frames(connection.clone(), socket, closing)));
+    let mut frames = AbortOnDropHandle::new(frames);
+    tokio::select! {
+        ended = &mut frames => return ended?,
+        () = silence(&has_received) => return Err(io::Error::other("the agent does not answer")),
+        () = drained(&connection) => drop(close),
+    }
+    frames.await?
+}
+
+/// Returns once the server stops, and all calls have their reply.
+async fn drained(Connection { port, calls, .. }: &Connection) {
+    port.ending.cancelled().await;
+    sleep(FAREWELL_TIME).await;
+    calls.close();
+    calls.wait().await;
+}
+
+/// Returns after a whole interval in which nothing has arrived.
+async fn silence(has_received: &AtomicBool) {
+    sleep(SILENCE_INTERVAL).await;
+    while has_received.swap(false, Ordering::Relaxed) {
+        sleep(SILENCE_INTERVAL).await;
+    }
+}
+
+/// Runs yamux and starts the task of each stream, until the sender of `closing` is dropped.
+async fn carry_frames(
+    connection: Arc<Connection>,
+    socket: Socket,
+    mut closing: oneshot::Receiver<Infallible>,
+) -> io::Result<()> {
+    let Connection { port, peer, .. } = &*connection;
     let mut session = yamux::Connection::new(socket, settings(), yamux::Mode::Server);
-    let mut silence = interval_at(Instant::now() + SILENCE_INTERVAL, SILENCE_INTERVAL);
-    silence.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    let mut drained = pin!(async {
-        port.ending.cancelled().await;
-        sleep(FAREWELL_TIME).await;
-        calls.close();
-        calls.wait().await;
-    });
     let (mut streams, limits) = (JoinSet::new(), port.streams.of_connection(peer.address.ip()));
     loop {
         let next = tokio::select! {
             biased;
             next = poll_fn(|context| session.poll_next_inbound(context)) => next,
-            Some(_) = streams.join_next() => continue,
-            () = &mut drained => break,
-            _ = silence.tick() => match has_received.swap(false, Ordering::Relaxed) {
-                true => continue,
-                false => return Err(io::Error::other("the agent does not answer")),
-            },
+            _ = &mut closing => break,
         };
         let Some(stream) = next.transpose().map_err(io::Error::other)? else { return Ok(()) };
         while streams.try_join_next().is_some() {}

@@ -18,8 +18,8 @@ use tribune_rpc::Stream;
 const QUEUED_BYTES_MAX: usize = 256 << 10;
 /// So many bytes are written without waiting for more.
 const WRITE_BYTES_MAX: usize = 64 << 10;
-/// The size of each buffer of an idle connection.
-const IDLE_BYTES_MAX: usize = 2 << 10;
+/// The only buffer of an idle connection. It fits a few calls.
+const READ_BYTES: usize = 2 << 10;
 /// The first bytes of a ping: the version, its type, and the flag SYN.
 const PING_START: [u8; 4] = [0, 2, 0, 1];
 
@@ -38,7 +38,7 @@ pub(super) struct Socket {
 impl Socket {
     pub fn new(stream: Stream) -> Socket {
         Socket {
-            stream: BufReader::with_capacity(IDLE_BYTES_MAX, stream),
+            stream: BufReader::with_capacity(READ_BYTES, stream),
             unsent: Vec::new(),
             needs_flush: false,
             is_first_frame: true,
@@ -69,7 +69,8 @@ impl futures_util::AsyncRead for Socket {
         buffer: &mut [u8],
     ) -> Poll<io::Result<usize>> {
         if self.poll_send(context)?.is_ready() {
-            self.unsent.shrink_to(IDLE_BYTES_MAX);
+            // The next connection gets the same memory, while it is in the processor's cache.
+            self.unsent = Vec::new();
         }
         let mut buffer = ReadBuf::new(buffer);
         ready!(Pin::new(&mut self.stream).poll_read(context, &mut buffer))?;
