@@ -86,20 +86,41 @@ impl<S: Read + Write> ConsulAgent<S> {
 
     /// Reads the next reply of a stream. Only this stream gets more window meanwhile.
     pub fn reply(&mut self, id: StreamId) -> Result<CallResult> {
+        self.reply_with_bytes(id).map(|(result, _)| result)
+    }
+
+    /// The same, with the reply as it has arrived.
+    pub fn reply_with_bytes(&mut self, id: StreamId) -> Result<(CallResult, Vec<u8>)> {
         loop {
-            let stream = self.stream(id)?;
-            let mut rest = &stream.received[..];
+            let received = &mut self.stream(id)?.received;
+            let mut rest = &received[..];
             if let Ok(result) = unpack_reply(&mut rest) {
-                stream.received = rest.to_vec();
-                return Ok(result);
+                let rest = rest.to_vec();
+                received.truncate(received.len() - rest.len());
+                return Ok((result, std::mem::replace(received, rest)));
             }
-            ensure!(!stream.is_closed, "the server has closed the stream");
-            if stream.consumed_bytes >= FIRST_WINDOW_BYTES / 2 {
-                let bytes = std::mem::take(&mut stream.consumed_bytes);
-                self.send_frame(WINDOW_UPDATE, 0, id, bytes, &[])?;
-            }
-            self.receive_frame()?;
+            self.receive_more(id)?;
         }
+    }
+
+    /// Reads a reply that is known in advance, which is much faster than decoding it.
+    pub fn expect_bytes(&mut self, id: StreamId, expected: &[u8]) -> Result<()> {
+        while self.stream(id)?.received.len() < expected.len() {
+            self.receive_more(id)?;
+        }
+        let received = std::mem::take(&mut self.stream(id)?.received);
+        ensure!(received == expected, "the reply differs from the expected one");
+        Ok(())
+    }
+
+    fn receive_more(&mut self, id: StreamId) -> Result<()> {
+        let stream = self.stream(id)?;
+        ensure!(!stream.is_closed, "the server has closed the stream");
+        if stream.consumed_bytes >= FIRST_WINDOW_BYTES / 2 {
+            let bytes = std::mem::take(&mut stream.consumed_bytes);
+            self.send_frame(WINDOW_UPDATE, 0, id, bytes, &[])?;
+        }
+        self.receive_frame()
     }
 
     /// Closes this side of a stream.

@@ -89,10 +89,17 @@ async fn over_rpc(
         agents.push((agent, streams));
     }
     measure(server, async || {
-        let mut index = Value::Null;
+        // As over HTTP, the client must not compete with the server by decoding each reply.
+        let (mut index, mut first) = (Value::Null, Vec::new());
         for (agent, streams) in &mut agents {
             for stream in streams {
-                index = agent.reply(*stream)?.map_err(|error| anyhow!(error))?["Index"].take();
+                if first.is_empty() {
+                    let (reply, bytes) = agent.reply_with_bytes(*stream)?;
+                    (index, first) =
+                        (reply.map_err(|error| anyhow!(error))?["Index"].take(), bytes);
+                } else {
+                    agent.expect_bytes(*stream, &first)?;
+                }
             }
         }
         let call = pack_call(method, &arguments(&index))?;
