@@ -11,7 +11,7 @@ use crate::consensus::message::RaftMessage;
 use crate::leader::proposals::PENDING_BYTES_MAX;
 use crate::message::LeaderRequest;
 
-/// The maximum number of requests to confirm reads that wait. Their servers send further ones again.
+/// The maximum number of waiting requests to confirm reads. Any others are sent again later.
 const READS_MAX: usize = 1024;
 
 /// The requests with their senders and their times of arrival.
