@@ -19,7 +19,7 @@ use tribune_client::{Client, Config, Error, raw};
 use crate::failed;
 
 /// For questions that an agent answers from its memory.
-const ANSWER_TIME_MAX: Duration = Duration::from_secs(10);
+pub(crate) const ANSWER_TIME_MAX: Duration = Duration::from_secs(10);
 /// The longest time without any bytes of a snapshot. Consul first writes all of it to its disk.
 const SILENCE_MAX: Duration = Duration::from_secs(300);
 const KEYRING_ATTEMPTS_MAX: u32 = 5;
@@ -243,4 +243,19 @@ pub(crate) fn changed(client: &Client, change: impl FnOnce(&mut Config)) -> Resu
     let mut config = raw::config(client).clone();
     change(&mut config);
     Client::new(config)
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+    use crate::testing::{agent, client};
+
+    #[tokio::test]
+    async fn the_gossip_keys_are_listed_without_asking_the_wan_pool() {
+        let pool = json!({ "Keys": { "a": 3, "b": 3 }, "PrimaryKeys": { "b": 3 } });
+        let consul = client(agent(json!({ "/v1/operator/keyring?local-only=true": [pool] })));
+        assert_eq!(gossip_keys(&consul).await.ok().unwrap(), ["b", "a"]);
+    }
 }

@@ -120,15 +120,15 @@ impl Tribune {
         }
         Err(Failure::text(format!(
             "These servers in the gossip pool have serve_consul_agents, but are not part of the \
-             cluster at {}, or are former servers of it: {}. Stop them, and remove them with \
+             cluster at {}: {}. Stop them, and remove them with \
              `tribune force-leave`",
             consul::address(&self.client),
             listed(others.iter().map(|server| &server.name))
         )))
     }
 
-    /// A report lists all of Tribune's servers in the pool. This removes those outside the Raft of
-    /// this cluster, and returns them.
+    /// A report also lists the servers of other clusters in the pool. This removes those outside
+    /// the Raft of this cluster, and returns them.
     async fn take_foreign_servers(
         &self,
         report: &mut ModeReport,

@@ -6,7 +6,8 @@ use std::net::{SocketAddr, TcpListener};
 use serde_json::Value;
 use tribune_client::{Client, Config};
 
-/// Answers until the test process ends. `answers` has the JSON for each path; others get 404.
+/// Answers until the test process ends. `answers` has the JSON for each path, with its
+/// parameters if they matter; others get 404. A number is the status of an error.
 pub(crate) fn agent(answers: Value) -> SocketAddr {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let address = listener.local_addr().unwrap();
@@ -15,8 +16,11 @@ pub(crate) fn agent(answers: Value) -> SocketAddr {
             let mut reader = BufReader::new(stream.unwrap());
             let lines = reader.by_ref().lines().map_while(Result::ok);
             let head = String::from_iter(lines.take_while(|line| !line.is_empty()));
-            let answer = &answers[head.split([' ', '?']).nth(1).unwrap_or_default()];
-            let (status, body) = (if answer.is_null() { 404 } else { 200 }, answer.to_string());
+            let target = head.split(' ').nth(1).unwrap_or_default();
+            let path = target.split('?').next().unwrap_or_default();
+            let answer = answers.get(target).unwrap_or(&answers[path]);
+            let status = if answer.is_null() { 404 } else { answer.as_u64().unwrap_or(200) };
+            let body = answer.to_string();
             let fields = format!("Connection: close\r\nContent-Length: {}", body.len());
             // The client may be gone.
             let _ = write!(reader.get_mut(), "HTTP/1.1 {status} -\r\n{fields}\r\n\r\n{body}");

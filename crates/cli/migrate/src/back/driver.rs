@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use futures_util::future::join_all;
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 use tokio::time::sleep;
 use tribune_api::operator::RaftConfiguration;
 use tribune_api::operator::mode::{Mode, ModeReport};
@@ -19,7 +19,7 @@ use tribune_state::catalog::SERVER_SERVICE;
 
 use super::decision::{self, Facts, Progress, Step};
 use super::reach::{self, JoinedServers};
-use super::{JOURNAL, Journal, fresh};
+use super::{JOURNAL, Journal, fresh, marker};
 use crate::consul::{self, AgentInfo, KeyChange, Member};
 use crate::directory::Directory;
 use crate::servers::{self, POLL_INTERVAL, Servers};
@@ -68,7 +68,7 @@ pub(super) async fn run(
     console.line("Checking both clusters");
     let report = super::report(&tribune, journal.progress).await?;
     if report.mode == Mode::Serving {
-        super::refuse_tribune_clients(&report)?;
+        super::refuse_tribune_clients(&tribune, &report).await?;
         tribune.refuse_other_clusters().await?;
     }
     let time_max = crate::timeout(flags, false)?;
@@ -145,7 +145,7 @@ async fn check(
     if must_be_apart && !fresh::is_apart(consul, report).await? {
         return Err(not_apart());
     }
-    let version = fresh::adopt(consul, &info, journal).await?;
+    let version = fresh::adopt(consul, &info, report, journal).await?;
     directory.store(JOURNAL, journal)?;
     Ok(version)
 }
@@ -232,9 +232,9 @@ impl Driver {
         let converted = self.convert(self.tribune.snapshot().await?).await?;
         super::show_losses(console, &converted.losses);
         console.line("Rehearsing the restore into Consul");
+        self.forget_marker()?;
         self.restore(converted).await?;
         fresh::await_ready(&self.consul, &self.directory, &mut self.journal, self.time_max).await?;
-        self.journal.restored_index = fresh::read_committed_index(&self.consul).await?;
         self.adopt_pool_keys().await?;
         if let Some(rest) = NEW_PORT_DELAY.checked_sub(since(self.journal.stopped_ms)) {
             console.line(&format!("Waiting {} until agents accept the new port", seconds(rest)));
@@ -249,6 +249,11 @@ impl Driver {
         if self.copies > COPIES_MAX {
             return Err(Failure::text("Consul lacks nodes or sessions after each restore"));
         }
+        if !self.is_rehearsed {
+            // The servers may have been wiped since an earlier process gave them the keys.
+            self.adopt_pool_keys().await?;
+        }
+        self.forget_marker()?;
         let restore = async {
             console.line("Saving a snapshot of Tribune");
             let converted = self.convert(self.tribune.snapshot().await?).await?;
@@ -259,11 +264,18 @@ impl Driver {
         let ((), nodes, sessions) =
             tokio::try_join!(restore, count(NODES_PATH), count(SESSIONS_PATH))?;
         self.copied = Some(Counts { nodes, sessions });
-        // A failure must not prolong the gap, and the rehearsal's index is almost as high.
-        let index = fresh::read_committed_index(&self.consul).await.unwrap_or(0);
-        self.journal.restored_index = self.journal.restored_index.max(index);
+        marker::create(&self.consul, &self.journal.id).await?;
+        self.journal.is_marked = true;
         self.journal.progress = Progress::Copied;
         self.directory.store(JOURNAL, &self.journal)
+    }
+
+    /// Comes before anything that removes the marker, so that a kill causes no false refusal.
+    fn forget_marker(&mut self) -> Result<(), Failure> {
+        if std::mem::take(&mut self.journal.is_marked) {
+            self.directory.store(JOURNAL, &self.journal)?;
+        }
+        Ok(())
     }
 
     async fn convert(&self, archive: Bytes) -> Result<Converted, Failure> {
@@ -280,10 +292,13 @@ impl Driver {
         restored.map(drop).map_err(failed("Cannot restore into Consul"))
     }
 
-    /// Every agent must answer for this, so it comes before the gap. From here on, only their port
-    /// keeps Consul's servers apart.
+    /// Every agent must answer for this, so it comes before the gap if it can. From here on, only
+    /// their port keeps Consul's servers apart.
     async fn adopt_pool_keys(&self) -> Result<(), Failure> {
         let Some(temporary) = &self.journal.temporary_key else { return Ok(()) };
+        if !consul::gossip_keys(&self.consul).await?.contains(temporary) {
+            return Ok(());
+        }
         let mut keys = consul::gossip_keys(&self.tribune.client).await?;
         keys.retain(|key| key != temporary);
         self.change_keys(KeyChange::Install, &keys).await?;
@@ -340,6 +355,8 @@ impl Driver {
         console.line("Checking that agents reach Consul's servers");
         let (consul, observer) = (&self.consul, &self.tribune.client);
         JoinedServers { consul, observer, servers: &servers, port }.verify(console).await?;
+        self.forget_marker()?;
+        marker::remove(&self.consul, &self.journal.id).await?;
         self.directory.remove(JOURNAL)?;
         console.line("Consul's servers serve the datacenter. You can stop Tribune's servers.");
         console
@@ -375,8 +392,13 @@ impl Driver {
             let body = serde_json::to_vec(&registration).map_err(failed(cannot))?;
             self.consul.put("/v1/catalog/register", body).await.map_err(failed(cannot))?;
         }
-        for server in self.tribune.report().await?.servers {
-            let service = ServerDeregistration { node: server.name, service_id: SERVER_SERVICE };
+        let ours = self.tribune.report().await?.tribune_agents;
+        let path = format!("/v1/catalog/service/{SERVER_SERVICE}");
+        let instances: Vec<ServerInstance> = consul::read(&self.consul, &path).await?;
+        for ServerInstance { node } in
+            instances.into_iter().filter(|listed| ours.contains(&listed.node))
+        {
+            let service = ServerDeregistration { node, service_id: SERVER_SERVICE };
             let body = serde_json::to_vec(&service).map_err(failed(cannot))?;
             self.consul.put("/v1/catalog/deregister", body).await.map_err(failed(cannot))?;
         }
@@ -399,6 +421,12 @@ struct ServerRegistration<'a> {
 struct ServerService {
     service: &'static str,
     port: u16,
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "PascalCase")]
+struct ServerInstance {
+    node: String,
 }
 
 #[derive(Serialize)]

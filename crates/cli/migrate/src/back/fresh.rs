@@ -14,8 +14,9 @@ use tribune_archive::ConsulVersion;
 use tribune_cli_base::Failure;
 use tribune_client::{Client, Token, raw};
 
-use super::{JOURNAL, Journal};
-use crate::consul::{self, AgentInfo, Member, Stats};
+use super::decision::Progress;
+use super::{JOURNAL, Journal, marker};
+use crate::consul::{self, AgentInfo, Member};
 use crate::directory::Directory;
 use crate::plan::survey::NewToken;
 use crate::servers::{self, Liveness, POLL_INTERVAL, Servers};
@@ -23,13 +24,14 @@ use crate::{failed, listed};
 
 /// Whoever creates this key may restore. The restore removes it.
 const CLAIM_PATH: &str = "/v1/kv/tribune-migrate-back";
-/// A follower that has missed the restore gets the leader's snapshot within this time.
-const CATCH_UP_TIME_MAX: Duration = Duration::from_secs(10);
 
 pub(super) async fn is_apart(consul: &Client, report: &ModeReport) -> Result<bool, Failure> {
-    let members = consul::members(consul).await?;
+    Ok(!sees_pool(consul).await? && servers::alive_in_pool(report).is_empty())
+}
+
+async fn sees_pool(consul: &Client) -> Result<bool, Failure> {
     let is_foreign = |member: &Member| !member.is_server() || member.has_tribune_tag();
-    Ok(!members.iter().any(is_foreign) && servers::alive_in_pool(report).is_empty())
+    Ok(consul::members(consul).await?.iter().any(is_foreign))
 }
 
 /// The running servers that no `back` has adopted yet. They may refuse the operator's token, so it
@@ -68,7 +70,8 @@ pub(super) async fn warning_of_absent(new_servers: &Servers) -> Option<String> {
     })
 }
 
-/// Waits until the cluster is healthy, and accepts the operator's token.
+/// Waits until the cluster is healthy, and accepts the operator's token. After the join, a leader
+/// is enough: it may have added Tribune's servers to Raft, and only the last step removes those.
 pub(super) async fn await_ready(
     consul: &Client,
     directory: &Directory,
@@ -83,7 +86,12 @@ pub(super) async fn await_ready(
             Err(error) if error.status() == Some(403) => {
                 add_token(consul, directory, journal).await?
             }
-            Err(error) if error.status() == Some(429) => "a server is unhealthy".to_owned(),
+            Err(error) if error.status() == Some(429) => {
+                if journal.progress.may_be_in_pool() && sees_pool(consul).await? {
+                    return Ok(());
+                }
+                "a server is unhealthy".to_owned()
+            }
             Err(error) => error.to_string(),
         };
         if began.elapsed() > time_max {
@@ -152,17 +160,20 @@ async fn add_token(
 pub(super) async fn adopt(
     consul: &Client,
     tribune: &AgentInfo,
+    report: &ModeReport,
     journal: &mut Journal,
 ) -> Result<ConsulVersion, Failure> {
     let raft: RaftConfiguration = consul::read(consul, "/v1/operator/raft/configuration").await?;
     let are_known = raft.servers.iter().any(|server| journal.server_ids.contains(&server.id));
     if journal.progress.may_be_in_pool()
-        && !(are_known && reaches_index(consul, journal.restored_index).await?)
+        && !(are_known && have_data(consul, report, journal).await?)
     {
-        return Err(Failure::text(
-            "These are not the Consul servers that got Tribune's data. If those are lost, return \
-             to Tribune with -undo -force, and begin again with -prepare",
-        ));
+        return Err(Failure::text(format!(
+            "These are not the Consul servers that got Tribune's data: those have the prepared \
+             query {}. If they are lost, return to Tribune with -undo -force, and begin again \
+             with -prepare",
+            marker::name(&journal.id)
+        )));
     }
     if !are_known {
         let info: AgentInfo = consul::read(consul, "/v1/agent/self").await?;
@@ -205,35 +216,21 @@ pub(super) async fn adopt(
     oldest.ok_or_else(|| Failure::text("Consul's servers must run version 1.8 or later"))
 }
 
-/// An index that no restart or election takes back.
-pub(super) async fn read_committed_index(consul: &Client) -> Result<u64, Failure> {
-    let info: AgentInfo = consul::read(consul, "/v1/agent/self").await?;
-    Ok(committed_index(&info.stats))
-}
-
-async fn reaches_index(consul: &Client, index: u64) -> Result<bool, Failure> {
-    let began = Instant::now();
-    loop {
-        let info: AgentInfo = consul::read(consul, "/v1/agent/self").await?;
-        let has_reached = stored_index(&info.stats) >= index;
-        if has_reached || began.elapsed() > CATCH_UP_TIME_MAX {
-            return Ok(has_reached);
-        }
-        sleep(10 * POLL_INTERVAL).await;
+/// Whether servers with the known ids have kept the copy, or are about to get it again.
+async fn have_data(
+    consul: &Client,
+    report: &ModeReport,
+    journal: &Journal,
+) -> Result<bool, Failure> {
+    if journal.is_marked {
+        marker::exists(consul, &journal.id).await
+    } else if journal.progress == Progress::Joined {
+        // All checks had passed, and the marker was being removed.
+        Ok(true)
+    } else {
+        // A repeated copy was interrupted, and only servers that are apart get another.
+        is_apart(consul, report).await
     }
-}
-
-fn committed_index(stats: &Stats) -> u64 {
-    raft_index(stats, "commit_index").max(raft_index(stats, "last_snapshot_index"))
-}
-
-/// What is on the server's disk. Its commit index begins again at 0 after a restart.
-fn stored_index(stats: &Stats) -> u64 {
-    raft_index(stats, "last_log_index").max(raft_index(stats, "last_snapshot_index"))
-}
-
-fn raft_index(stats: &Stats, name: &str) -> u64 {
-    stats.raft.get(name).and_then(|text| text.parse().ok()).unwrap_or(0)
 }
 
 /// Only the server of `-http-addr` is checked: the HTTP API of the others need not be reachable.
@@ -298,24 +295,6 @@ async fn claim(consul: &Client, raft: &RaftConfiguration, id: &str) -> Result<()
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn a_wipe_takes_the_index_back_and_a_restart_does_not() {
-        let stats = |indexes: [u64; 3]| {
-            let names = ["commit_index", "last_log_index", "last_snapshot_index"].map(String::from);
-            let raft = names.into_iter().zip(indexes.map(|index| index.to_string())).collect();
-            Stats { raft, ..Stats::default() }
-        };
-        let restored = committed_index(&stats([901, 903, 900]));
-        for (after, indexes, has_data) in [
-            ("a restart", [0, 903, 900], true),
-            ("the loss of uncommitted entries", [0, 901, 900], true),
-            ("a snapshot from the leader", [0, 12, 950], true),
-            ("a wipe", [14, 14, 0], false),
-        ] {
-            assert_eq!(stored_index(&stats(indexes)) >= restored, has_data, "{after}");
-        }
-    }
 
     #[test]
     fn only_another_host_with_another_port_may_be_in_the_pool() {

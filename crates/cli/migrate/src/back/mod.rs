@@ -7,6 +7,7 @@
 mod decision;
 mod driver;
 mod fresh;
+mod marker;
 mod reach;
 #[cfg(test)]
 mod tests;
@@ -101,9 +102,9 @@ struct Journal {
     servers: Servers,
     /// Their Raft ids.
     server_ids: Vec<String>,
-    /// A Raft index that they had committed after the last restore. An id may survive a wipe.
+    /// True only while they have the marker of the copy.
     #[serde(default)]
-    restored_index: u64,
+    is_marked: bool,
     paused_ms: u64,
     progress: Progress,
 }
@@ -188,9 +189,17 @@ async fn report(tribune: &Tribune, progress: Progress) -> Result<ModeReport, Fai
 }
 
 /// Tribune's client agents cannot use Consul's servers.
-fn refuse_tribune_clients(report: &ModeReport) -> Result<(), Failure> {
-    let is_client = |name: &&String| report.servers.iter().all(|server| server.name != **name);
-    let clients = Vec::from_iter(report.tribune_agents.iter().filter(is_client));
+async fn refuse_tribune_clients(tribune: &Tribune, report: &ModeReport) -> Result<(), Failure> {
+    let mut clients = BTreeSet::from_iter(&report.tribune_agents);
+    clients.retain(|name| report.servers.iter().all(|server| server.name != **name));
+    if !clients.is_empty() {
+        // The report leaves out servers that were replaced.
+        for member in consul::members(&tribune.client).await? {
+            if member.is_server() {
+                clients.remove(&member.name);
+            }
+        }
+    }
     if clients.is_empty() {
         return Ok(());
     }
@@ -222,7 +231,7 @@ async fn prepare(
             None => not_serving(report),
         }));
     }
-    refuse_tribune_clients(report)?;
+    refuse_tribune_clients(tribune, report).await?;
     tribune.refuse_other_clusters().await?;
     // Gossip needs some seconds to notice a stop.
     let mut alive = servers::probe(&servers::alive_in_pool(report), flags.list("stopped")).await;

@@ -4,13 +4,15 @@ use std::io::{empty, sink};
 
 use serde_json::{Value, json};
 use tokio::net::TcpSocket;
-use tribune_api::operator::mode::{ModeServer, PATH};
+use tribune_api::operator::mode::{ConsulServer, ModeServer, PATH};
 use tribune_cli_base::flags;
 
 use super::*;
 use crate::testing::{agent, client};
 
 const RAFT_PATH: &str = "/v1/operator/raft/configuration";
+const HEALTH_PATH: &str = "/v1/operator/autopilot/health";
+const KEYS_PATH: &str = "/v1/operator/keyring?local-only=true";
 
 /// The cluster has the server `own`, and one of Consul's agents needs it.
 fn cluster(mode: Mode) -> ModeReport {
@@ -30,19 +32,32 @@ fn outcome(
     progress: Option<Progress>,
 ) -> (String, Option<Progress>) {
     let tribune = agent(json!({ PATH: report, RAFT_PATH: { "Servers": [{ "Node": "own" }] } }));
+    let journal = progress.map(|progress| Journal { progress, ..Journal::default() });
+    run_against((command, own_flags), Agents { tribune, consul: agent(Value::Null) }, journal)
+}
+
+struct Agents {
+    tribune: SocketAddr,
+    consul: SocketAddr,
+}
+
+fn run_against(
+    (command, own_flags): (&Command, &str),
+    Agents { tribune, consul }: Agents,
+    journal: Option<Journal>,
+) -> (String, Option<Progress>) {
     let temporary = tempfile::tempdir().unwrap();
     let mut words = Vec::from_iter(own_flags.split_whitespace().map(String::from));
     words.extend([
         "-timeout=1ms".to_owned(),
         format!("-tribune-addr={tribune}"),
-        format!("-http-addr={}", agent(Value::Null)),
+        format!("-http-addr={consul}"),
         format!("-dir={}", temporary.path().display()),
     ]);
     let flags = flags::parse(&command.all_flags(), &words).unwrap();
     // Only the command takes the directory's lock: a process that another test forks inherits it.
     let path = temporary.path().join(JOURNAL);
-    if let Some(progress) = progress {
-        let journal = Journal { progress, ..Journal::default() };
+    if let Some(journal) = journal {
         std::fs::write(&path, serde_json::to_vec(&journal).unwrap()).unwrap();
     }
     let Run::Flags(run) = command.run else { panic!("a command with flags") };
@@ -141,8 +156,101 @@ async fn empty_servers_cannot_replace_those_that_got_the_data() {
     {
         let mut journal =
             Journal { progress, server_ids: vec!["old".into()], ..Journal::default() };
-        let failure = fresh::adopt(&consul, &AgentInfo::default(), &mut journal).await.unwrap_err();
-        assert_eq!(failure.text.unwrap().contains("-undo -force"), is_refused, "{progress:?}");
+        assert_eq!(is_taken_for_wiped(&consul, &mut journal).await, is_refused, "{progress:?}");
+    }
+}
+
+async fn is_taken_for_wiped(consul: &Client, journal: &mut Journal) -> bool {
+    let adopted =
+        fresh::adopt(consul, &AgentInfo::default(), &ModeReport::default(), journal).await;
+    adopted.is_err_and(|failure| failure.text.unwrap().contains("-undo -force"))
+}
+
+#[tokio::test]
+async fn servers_with_the_same_ids_need_the_marker_of_this_way_back() {
+    use Progress::{Copied, Joined};
+    // Servers with a client agent among their members are in the pool.
+    for (progress, is_marked, marker_of, other_member, is_refused) in [
+        (Joined, true, "this", "node", false),
+        (Joined, true, "earlier", "node", true),
+        (Copied, true, "earlier", "consul", true),
+        (Copied, false, "earlier", "consul", false),
+        (Copied, false, "earlier", "node", true),
+        (Joined, false, "earlier", "node", false),
+    ] {
+        let consul = client(agent(json!({
+            RAFT_PATH: { "Servers": [{ "ID": "fixed" }] },
+            "/v1/query": [{ "ID": "1", "Name": marker::name(marker_of) }],
+            "/v1/agent/members": [{ "Tags": { "role": other_member } }],
+        })));
+        let (id, server_ids) = ("this".to_owned(), vec!["fixed".to_owned()]);
+        let mut journal = Journal { id, server_ids, progress, is_marked, ..Journal::default() };
+        assert_eq!(is_taken_for_wiped(&consul, &mut journal).await, is_refused, "{journal:?}");
+    }
+}
+
+/// The error of a run that continues in the gap. Consul refuses all changes, which ends that run.
+fn continued(progress: Progress, mode: Mode, mut consul: Value) -> String {
+    let keys = json!([{ "Keys": { "of-pool": 1 } }]);
+    let tribune = agent(json!({
+        PATH: cluster(mode), KEYS_PATH: keys, "/v1/agent/self": {}, "/v1/agent/members": [],
+    }));
+    consul[RAFT_PATH] = json!({ "Servers": [{ "ID": "known" }] });
+    let (temporary_key, server_ids) = (Some("temporary".into()), vec!["known".into()]);
+    let journal = Journal { progress, temporary_key, server_ids, ..Journal::default() };
+    run_against((&COMMAND, ""), Agents { tribune, consul: agent(consul) }, Some(journal)).0
+}
+
+fn member(role: &str) -> Value {
+    json!({ "Tags": { "role": role, "build": "1.8.7:" } })
+}
+
+#[test]
+fn servers_that_were_wiped_in_the_gap_get_the_keys_of_the_pool_again() {
+    for (key, expected) in [("temporary", true), ("of-pool", false)] {
+        let consul = json!({
+            HEALTH_PATH: {},
+            KEYS_PATH: [{ "Keys": { key: 1 } }],
+            "/v1/agent/members": [member("consul")],
+        });
+        let error = continued(Progress::Pausing, Mode::Standby, consul);
+        assert_eq!(error.contains("Cannot change the gossip keys"), expected, "{key}: {error}");
+    }
+}
+
+#[test]
+fn after_the_join_an_unhealthy_peer_does_not_hold_up_the_last_step() {
+    for (progress, other, waits) in
+        [(Progress::Joined, "node", false), (Progress::Copied, "consul", true)]
+    {
+        let members = [member("consul"), member(other)];
+        let consul = json!({ HEALTH_PATH: 429, "/v1/agent/members": members });
+        let error = continued(progress, Mode::Withdrawn, consul);
+        assert_eq!(error.contains("is not ready"), waits, "{error}");
+    }
+}
+
+#[tokio::test]
+async fn a_replaced_server_is_not_taken_for_a_client_agent() {
+    let member = |name, role| json!({ "Name": name, "Tags": { "role": role } });
+    let members = [member("replaced", "consul"), member("web", "node")];
+    let tribune = Tribune::new(client(agent(json!({ "/v1/agent/members": members }))));
+    let tribune_agents = ["own", "replaced", "web"].map(String::from).into();
+    let report = ModeReport { tribune_agents, ..cluster(Mode::Serving) };
+    let refusal = refuse_tribune_clients(&tribune, &report).await.unwrap_err().text.unwrap();
+    assert!(refusal.contains("servers: web."), "{refusal}");
+}
+
+#[test]
+fn only_a_cluster_that_may_have_been_rebuilt_is_told_to_restore_a_backup() {
+    let running = ConsulServer { address: "10.0.0.1:8300".into(), alive: true, name: "old".into() };
+    for (report, expected) in [
+        (cluster(Mode::Withdrawn), true),
+        (cluster(Mode::Standby), false),
+        (ModeReport { consul_servers: vec![running], ..cluster(Mode::Withdrawn) }, false),
+    ] {
+        let (error, _) = outcome((&COMMAND, "-prepare"), &report, None);
+        assert_eq!(error.contains("restore a backup"), expected, "{error}");
     }
 }
 

@@ -1,13 +1,17 @@
 """Lost machines and wrong settings. Each test continues where the last one ended."""
 
+import json
+import uuid
 from collections.abc import Iterator
 
 import pytest
 from fleet import leader, running_fleet
-from node import Program
+from node import Node, Program
 
 from harness import DEADLINE_SECONDS, Sandbox, eventually
 from migration import PAGE, Migration
+
+FAILED = 4
 
 
 @pytest.fixture(scope="module")
@@ -92,3 +96,54 @@ def test_a_closed_gossip_port_is_never_a_success(sandbox: Sandbox) -> None:
 
         migration.go_back()
         eventually(lambda: client.api.get("/v1/kv/kept"), "a read")
+        assert client.api.get("/v1/query") == []
+        listed = {instance["Node"] for instance in client.api.get("/v1/catalog/service/consul")}
+        assert listed == {server.name for server in migration.consul_servers}
+
+
+def replace_last_server(migration: Migration) -> None:
+    """Leaves it in the pool as failed."""
+    first, second, lost = migration.tribune_servers
+    new = migration.fleet.new_node(Program.TRIBUNE, "t4")
+    config = (lost.config_dir / "t3.json").read_text().replace(f'"{lost.host}"', f'"{new.host}"')
+    own = {"node_name": new.name, "data_dir": str(new.data_dir), "client_addr": new.host}
+    new.configure("t4.json", json.loads(config) | own)
+    lost.kill()
+    new.start()
+    peers = sorted(f"{server.host}:8300" for server in (first, second, new))
+    eventually(lambda: sorted(first.api.get("/v1/status/peers")) == peers, "the replacement")
+    eventually(lambda: lost.name not in first.live_members(), "gossip to notice")
+    statuses = {member["Name"]: member["Status"] for member in first.api.get("/v1/agent/members")}
+    assert statuses[lost.name] == FAILED
+    migration.tribune_servers = [first, second, new]
+
+
+def wipe(servers: list[Node]) -> None:
+    for server in servers:
+        server.kill()
+    for server in servers:
+        server.data_dir.rename(server.data_dir.with_name("lost"))
+        server.start()
+
+
+def test_a_replaced_server_is_no_obstacle_but_wiped_ones_are(sandbox: Sandbox) -> None:
+    with running_fleet(sandbox, Program.CONSUL, servers=3, clients=1, is_secure=False) as fleet:
+        migration = Migration(fleet)
+        migration.start_tribune_servers()
+        migration.move()
+        replace_last_server(migration)
+        for server in migration.consul_servers:
+            server.configure("id.json", {"node_id": str(uuid.uuid4())})
+        migration.start_empty_consul_servers()
+        back, (client,), api = PAGE.block("back"), fleet.clients, migration.consul_servers[0].api
+        with migration.firewall("from", client.host, "ipproto", "udp", "dport", "8311"):
+            assert "do not answer them by UDP" in migration.refusal(back)
+
+        def write() -> int:
+            api.put("/v1/kv/index", uuid.uuid4().bytes)
+            return int(api.get("/v1/kv/index")[0]["ModifyIndex"])
+
+        index = eventually(write, "a write")
+        wipe(migration.consul_servers)
+        eventually(lambda: any(write() > index for _ in range(index)), "a higher index")
+        assert "not the Consul servers that got Tribune's data" in migration.refusal(back)

@@ -42,6 +42,12 @@ def test_a_new_server_cannot_have_the_address_of_an_old_one(migration: Migration
     assert "another address" in migration.refusal(command("plan", flag))
 
 
+def test_a_plan_shows_its_findings_although_it_keeps_a_changed_file(migration: Migration) -> None:
+    output = migration.refusal(command("plan", "-data-dir=/elsewhere"))
+    assert "exists with other content" in output
+    assert "Not checked:" in output
+
+
 def test_a_stop_command_ends_with_the_move(migration: Migration) -> None:
     fifo = migration.fleet.sandbox.directory / "fifo"
     # `cat` ends only when no process of the stop command has the pipe open.

@@ -1,0 +1,68 @@
+//! Marks Consul's servers as those that got Tribune's data, until the way back is complete.
+//!
+//! Their ids do not show that, since a `node_id` in their files survives a wipe, and neither does
+//! their index, which empty servers soon reach. The marker is a prepared query with the random id
+//! of the way back. A key would wake watches, and a tool that synchronizes keys might delete it.
+
+use serde::{Deserialize, Serialize};
+use tribune_cli_base::Failure;
+use tribune_client::{Client, raw};
+use tribune_state::catalog::SERVER_SERVICE;
+
+use crate::consul::{self, ANSWER_TIME_MAX};
+use crate::failed;
+
+const PATH: &str = "/v1/query";
+
+#[derive(Serialize)]
+#[serde(rename_all = "PascalCase")]
+struct NewQuery {
+    name: String,
+    service: QueriedService,
+}
+
+#[derive(Serialize)]
+#[serde(rename_all = "PascalCase")]
+struct QueriedService {
+    service: &'static str,
+}
+
+#[derive(Deserialize)]
+struct StoredQuery {
+    #[serde(rename = "ID")]
+    id: String,
+    #[serde(rename = "Name")]
+    name: String,
+}
+
+/// The next restore removes it.
+pub(super) async fn create(consul: &Client, journal_id: &str) -> Result<(), Failure> {
+    let cannot = "Cannot create a prepared query that marks Consul's servers";
+    let service = QueriedService { service: SERVER_SERVICE };
+    let query = serde_json::to_value(NewQuery { name: name(journal_id), service });
+    let query = query.map_err(failed(cannot))?;
+    let created = raw::send(consul, "POST", PATH, "", &query).await;
+    created.map(drop).map_err(failed(cannot))
+}
+
+pub(super) async fn exists(consul: &Client, journal_id: &str) -> Result<bool, Failure> {
+    Ok(find(consul, journal_id).await?.is_some())
+}
+
+pub(super) async fn remove(consul: &Client, journal_id: &str) -> Result<(), Failure> {
+    let Some(query) = find(consul, journal_id).await? else { return Ok(()) };
+    let removed = consul.delete(&format!("{PATH}/{}", query.id)).timeout(ANSWER_TIME_MAX).await;
+    removed.map(drop).map_err(failed(format!("Cannot delete the prepared query {}", query.name)))
+}
+
+/// The read is consistent, since a new leader may not have applied the marker yet.
+async fn find(consul: &Client, journal_id: &str) -> Result<Option<StoredQuery>, Failure> {
+    let body = consul.get(PATH).consistent().timeout(ANSWER_TIME_MAX).await;
+    let queries = body.and_then(|body| consul::decode::<Option<Vec<StoredQuery>>>(PATH, &body));
+    let queries = queries.map_err(failed("Cannot list Consul's prepared queries"))?;
+    Ok(queries.into_iter().flatten().find(|query| query.name == name(journal_id)))
+}
+
+pub(super) fn name(journal_id: &str) -> String {
+    format!("tribune-migrate-back-{journal_id}")
+}
