@@ -79,6 +79,37 @@ async fn standby_is_the_cause_of_a_failure_only_while_a_leader_answers() {
 }
 
 #[tokio::test]
+async fn an_agent_that_asks_why_there_is_no_leader_is_served_meanwhile() {
+    use tokio::io::AsyncWriteExt as _;
+    use tribune_rpc::agent_message::{AgentRequest, AgentWork, AnswerHead, decode_begin, encode};
+    use tribune_rpc::{Stream, frame};
+
+    use crate::client_agents::{AgentsMemory, serve_agent};
+
+    let (server, stopped) = start(ServerConfig { bootstrap_expect: 3, ..config() }, None).unwrap();
+    let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let mut agent = tokio::net::TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
+    // Both have arrived before the server reads, so only the order of its work counts.
+    let mut requests = Vec::new();
+    for (number, work) in [(1, AgentWork::WhyNoLeader), (2, AgentWork::Status)] {
+        let work = encode(&work).into();
+        let request = AgentRequest { number, answered: 0, remaining_ms: 60_000, work };
+        assert!(frame::put_frame(&mut requests, &encode(&request)));
+    }
+    agent.write_all(&requests).await.unwrap();
+    let stream = Stream::Plain(listener.accept().await.unwrap().0);
+    let serving = tokio::spawn(serve_agent(server, AgentsMemory::new(), stream, 1));
+    let mut answered = Vec::new();
+    while !answered.contains(&1) {
+        let answer = frame::read_frame(&mut agent).await.unwrap();
+        answered.push(decode_begin::<AnswerHead>(&answer).unwrap().0.number);
+    }
+    assert!(answered.contains(&2), "{answered:?}");
+    serving.abort();
+    stopped.stop().await.expect("stops");
+}
+
+#[tokio::test]
 async fn a_client_can_read_its_own_write() {
     let (server, stopped) = start(config(), None).expect("starts");
     for n in 0..300 {

@@ -290,8 +290,8 @@ fn census(server: &Server) -> Census {
     server.profile.calls.lan.as_ref().map(count).unwrap_or_default()
 }
 
-/// Leaves out the failed servers that this cluster has removed, or that never had a cluster. Neither
-/// has a claim against it, and `migrate` takes each listed server outside Raft for a rival.
+/// Leaves out the failed servers that this cluster has removed, or that never had a cluster.
+/// Neither has a claim against it, and `migrate` takes each listed server outside Raft for a rival.
 fn reported_servers(members: &Members, own_name: &str, current: &[&str]) -> Vec<ModeServer> {
     let tag = |name: &str| members.get(name).map(ClusterTag::of).unwrap_or_default();
     let cluster = |name: &str| tag(name).cluster().map(|cluster| cluster.id);

@@ -253,6 +253,16 @@ def wait_until_reported(server: Node, agent: Node, cause: str) -> None:
     assert any(cause in line and f"node={agent.name}" in line for line in lines), lines
 
 
+def repair(server: Node, agent: Node) -> None:
+    """The problem must end well before the two minutes after which a refusal expires."""
+    restart_refused(agent, {})
+    eventually(
+        lambda: "needs a certificate" not in str(server.api.get("/v1/status/problems")),
+        "the problem to end",
+        timeout=90,
+    )
+
+
 @pytest.mark.parametrize("kind", [{"bits": 1024}, {"digest": "sha1"}])
 def test_status_names_an_agent_with_a_weak_certificate(fleet: Fleet, kind: dict[str, Any]) -> None:
     (server,), (agent,) = fleet.servers, fleet.clients
@@ -265,6 +275,21 @@ def test_status_names_an_agent_that_gets_no_new_certificate(fleet: Fleet) -> Non
     (agent,) = fleet.start_clients(1)
     restart_refused(agent, {"acl": {"tokens": {"agent": fleet.dns_token}}})
     wait_until_reported(fleet.servers[0], agent, "refused to sign")
+    repair(fleet.servers[0], agent)
+
+
+def test_all_servers_drop_an_agent_that_has_connected_to_one(sandbox: Sandbox) -> None:
+    with running_fleet(sandbox, Program.TRIBUNE, servers=3, clients=1) as fleet:
+        (agent,) = fleet.clients
+        restart_refused(agent, certificate(fleet.sandbox, name="client.dc1.consul", bits=1024))
+
+        def is_refused_by_all() -> bool:
+            agent.run("catalog", "nodes", check=False)
+            return all(WEAK in server.process.log() for server in fleet.servers)
+
+        eventually(is_refused_by_all, "the agent to try each server")
+        wait_until_reported(fleet.servers[0], agent, WEAK)
+        repair(fleet.servers[0], agent)
 
 
 def test_names_that_could_pass_for_a_server_are_left_out(fleet: Fleet) -> None:
