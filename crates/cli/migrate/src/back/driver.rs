@@ -150,6 +150,21 @@ async fn check(
     Ok(version)
 }
 
+/// Removes the traces of a way back whose checks have passed.
+pub(super) async fn conclude(
+    console: &mut Console,
+    directory: &Directory,
+    journal: &Journal,
+    consul: &Client,
+) -> Result<(), Failure> {
+    marker::remove(consul, &journal.id).await?;
+    directory.remove(JOURNAL)?;
+    let port = journal.gossip_port;
+    console.line("Consul's servers serve the datacenter. You can stop Tribune's servers.");
+    console.line(&format!("Add Consul's servers to each agent's retry_join, as ADDRESS:{port}."));
+    Ok(())
+}
+
 fn incomplete(failure: Failure, progress: Progress) -> Failure {
     let undo =
         if progress == Progress::Joined { "" } else { ", or add -undo to stay with Tribune" };
@@ -355,13 +370,9 @@ impl Driver {
         console.line("Checking that agents reach Consul's servers");
         let (consul, observer) = (&self.consul, &self.tribune.client);
         JoinedServers { consul, observer, servers: &servers, port }.verify(console).await?;
-        self.forget_marker()?;
-        marker::remove(&self.consul, &self.journal.id).await?;
-        self.directory.remove(JOURNAL)?;
-        console.line("Consul's servers serve the datacenter. You can stop Tribune's servers.");
-        console
-            .line(&format!("Add Consul's servers to each agent's retry_join, as ADDRESS:{port}."));
-        Ok(())
+        self.journal.is_verified = true;
+        self.directory.store(JOURNAL, &self.journal)?;
+        conclude(console, &self.directory, &self.journal, &self.consul).await
     }
 
     /// Consul's leader adds Tribune's servers to Raft if it learns of them before they withdraw.

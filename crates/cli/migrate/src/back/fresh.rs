@@ -222,15 +222,10 @@ async fn have_data(
     report: &ModeReport,
     journal: &Journal,
 ) -> Result<bool, Failure> {
-    if journal.is_marked {
-        marker::exists(consul, &journal.id).await
-    } else if journal.progress == Progress::Joined {
-        // All checks had passed, and the marker was being removed.
-        Ok(true)
-    } else {
-        // A repeated copy was interrupted, and only servers that are apart get another.
-        is_apart(consul, report).await
-    }
+    // If a repeated copy was interrupted, servers that are apart get another.
+    let awaits_copy = !journal.is_marked && journal.progress == Progress::Copied;
+    Ok(awaits_copy && is_apart(consul, report).await?
+        || marker::exists(consul, &journal.id).await?)
 }
 
 /// Only the server of `-http-addr` is checked: the HTTP API of the others need not be reachable.

@@ -105,6 +105,9 @@ struct Journal {
     /// True only while they have the marker of the copy.
     #[serde(default)]
     is_marked: bool,
+    /// All checks have passed, and only the marker remains to be removed.
+    #[serde(default)]
+    is_verified: bool,
     paused_ms: u64,
     progress: Progress,
 }
@@ -129,6 +132,9 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
             Some(journal) if flags.bool("undo") => {
                 let tribune = tribune.with_retries(crate::timeout(flags, false)?);
                 undo(console, flags, &directory, journal, &tribune, &consul).await
+            }
+            Some(journal) if journal.is_verified => {
+                driver::conclude(console, &directory, &journal, &consul).await
             }
             Some(journal) => driver::run(console, flags, directory, journal, tribune, consul).await,
             None if has_returned && !flags.bool("undo") => {
@@ -177,9 +183,15 @@ pub(crate) fn refuse_if_under_way(directory: &Directory) -> Result<(), Failure> 
 }
 
 /// A new move ends a way back that has only failed its last checks.
-pub(crate) fn forget_if_joined(directory: &Directory) -> Result<(), Failure> {
+pub(crate) async fn forget_if_joined(
+    directory: &Directory,
+    consul: &Client,
+) -> Result<(), Failure> {
     match directory.load::<Journal>(JOURNAL)? {
-        Some(journal) if journal.progress == Progress::Joined => directory.remove(JOURNAL),
+        Some(journal) if journal.progress == Progress::Joined => {
+            marker::remove(consul, &journal.id).await?;
+            directory.remove(JOURNAL)
+        }
         _ => Ok(()),
     }
 }

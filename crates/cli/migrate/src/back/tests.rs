@@ -176,7 +176,8 @@ async fn servers_with_the_same_ids_need_the_marker_of_this_way_back() {
         (Copied, true, "earlier", "consul", true),
         (Copied, false, "earlier", "consul", false),
         (Copied, false, "earlier", "node", true),
-        (Joined, false, "earlier", "node", false),
+        (Copied, false, "this", "node", false),
+        (Joined, false, "earlier", "consul", true),
     ] {
         let consul = client(agent(json!({
             RAFT_PATH: { "Servers": [{ "ID": "fixed" }] },
@@ -196,6 +197,7 @@ fn continued(progress: Progress, mode: Mode, mut consul: Value) -> String {
         PATH: cluster(mode), KEYS_PATH: keys, "/v1/agent/self": {}, "/v1/agent/members": [],
     }));
     consul[RAFT_PATH] = json!({ "Servers": [{ "ID": "known" }] });
+    consul["/v1/query"] = json!([{ "ID": "1", "Name": marker::name("") }]);
     let (temporary_key, server_ids) = (Some("temporary".into()), vec!["known".into()]);
     let journal = Journal { progress, temporary_key, server_ids, ..Journal::default() };
     run_against((&COMMAND, ""), Agents { tribune, consul: agent(consul) }, Some(journal)).0
@@ -227,6 +229,39 @@ fn after_the_join_an_unhealthy_peer_does_not_hold_up_the_last_step() {
         let consul = json!({ HEALTH_PATH: 429, "/v1/agent/members": members });
         let error = continued(progress, Mode::Withdrawn, consul);
         assert_eq!(error.contains("is not ready"), waits, "{error}");
+    }
+}
+
+/// The journal of a way back whose servers have joined, and those servers. They answer a request
+/// to delete the marker with `deletion`, and nothing else.
+fn joined_with_marker(deletion: &Value) -> (Journal, SocketAddr) {
+    let queries = json!([{ "ID": "1", "Name": marker::name("") }]);
+    let consul = agent(json!({ "/v1/query": queries, "/v1/query/1": deletion }));
+    (Journal { progress: Progress::Joined, ..Journal::default() }, consul)
+}
+
+#[test]
+fn after_the_last_check_a_rerun_only_removes_the_marker() {
+    for (deletion, left) in [(json!(500), Some(Progress::Joined)), (json!(true), None)] {
+        let (journal, consul) = joined_with_marker(&deletion);
+        let agents = Agents { tribune: agent(json!({ PATH: cluster(Mode::Withdrawn) })), consul };
+        let journal = Journal { is_verified: true, ..journal };
+        let (error, after) = run_against((&COMMAND, ""), agents, Some(journal));
+        assert_eq!((error.contains("Cannot delete"), after), (left.is_some(), left), "{error}");
+    }
+}
+
+#[tokio::test]
+async fn a_new_move_forgets_a_way_back_only_together_with_its_marker() {
+    for (deletion, is_forgotten) in [(json!(500), false), (json!(true), true)] {
+        let (journal, consul) = joined_with_marker(&deletion);
+        let temporary = tempfile::tempdir().unwrap();
+        let words = [format!("-dir={}", temporary.path().display())];
+        let directory = Directory::open(&flags::parse(&COMMAND.all_flags(), &words).unwrap());
+        let directory = directory.unwrap();
+        directory.store(JOURNAL, &journal).unwrap();
+        assert_eq!(forget_if_joined(&directory, &client(consul)).await.is_ok(), is_forgotten);
+        assert_eq!(directory.load::<Journal>(JOURNAL).unwrap().is_none(), is_forgotten);
     }
 }
 

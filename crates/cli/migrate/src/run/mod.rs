@@ -134,7 +134,7 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
         } else {
             console.line("Checking both clusters");
             journal = check(console, flags, &tribune, &routes).await?;
-            crate::back::forget_if_joined(&directory)?;
+            crate::back::forget_if_joined(&directory, &routes.entry).await?;
             directory.store(JOURNAL, &journal)?;
         }
         Driver::new(flags, directory, journal, tribune, routes)?.run(console).await
