@@ -34,10 +34,12 @@ impl CallOptions {
     /// If one of them has another type.
     pub fn of(arguments: &[u8]) -> Result<CallOptions, CodecError> {
         let mut rest = arguments;
-        let Head::Bytes(_) = read_head(&mut rest)? else { return msgpack::decode(arguments) };
+        let Head::Bytes(_) = read_head(&mut rest)? else {
+            return msgpack::decode_nonzero(arguments);
+        };
         loop {
             match split_value(rest)? {
-                (last, []) => return msgpack::decode(last),
+                (last, []) => return msgpack::decode_nonzero(last),
                 (_, later) => rest = later,
             }
         }

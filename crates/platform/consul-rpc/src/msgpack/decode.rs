@@ -6,6 +6,7 @@
 
 use std::collections::BTreeMap;
 
+use rmp::Marker;
 use serde::de::value::MapDeserializer;
 use serde::de::{self, DeserializeOwned, DeserializeSeed, Deserializer, IntoDeserializer, Visitor};
 use tribune_api::acl::Variables;
@@ -29,11 +30,13 @@ pub(super) struct Decoder<'de> {
     pub items_bytes: usize,
     /// True while the value of a field is a time. Its type asks only for a string.
     wants_time: bool,
+    /// True if a field that is false, 0 or an empty string keeps its default, as one that is nil.
+    pub skips_zeros: bool,
 }
 
 impl<'de> Decoder<'de> {
     pub fn new(input: &'de [u8]) -> Decoder<'de> {
-        Decoder { input, depth: 0, items_bytes: 0, wants_time: false }
+        Decoder { input, depth: 0, items_bytes: 0, wants_time: false, skips_zeros: false }
     }
 
     /// # Errors
@@ -51,9 +54,37 @@ impl<'de> Decoder<'de> {
     /// Reads the next value if it is nil.
     #[inline]
     fn takes_nil(&mut self) -> bool {
-        let rest = self.input.strip_prefix(&[rmp::Marker::Null.to_u8()]);
+        let rest = self.input.strip_prefix(&[Marker::Null.to_u8()]);
         self.input = rest.unwrap_or(self.input);
         rest.is_some()
+    }
+
+    /// Reads the value of a field if that keeps its default.
+    #[inline]
+    fn takes_default(&mut self) -> bool {
+        let Some((first, rest)) = self.input.split_first() else { return false };
+        let is_default = match Marker::from_u8(*first) {
+            Marker::Null => true,
+            Marker::False | Marker::FixPos(0) | Marker::FixStr(0) => self.skips_zeros,
+            _ => false,
+        };
+        if is_default {
+            self.input = rest;
+        }
+        is_default
+    }
+
+    /// Reads the name of a field, which is nearly always a short string.
+    #[inline]
+    fn field_name(&mut self) -> Result<&'de [u8], CodecError> {
+        if let Some((first, rest)) = self.input.split_first()
+            && let Marker::FixStr(length) = Marker::from_u8(*first)
+            && let Some((name, rest)) = rest.split_at_checked(length.into())
+        {
+            self.input = rest;
+            return Ok(name);
+        }
+        self.string(&"the name of a field")
     }
 
     /// Reads a string. Nil is an empty one.
@@ -323,10 +354,12 @@ impl Fields<'_, '_> {
     fn advance(&mut self) -> Result<Option<&'static str>, CodecError> {
         while self.pairs.advance() {
             let decoder = &mut *self.pairs.decoder;
-            let sent = decoder.string(&"the name of a field")?;
+            let sent = decoder.field_name()?;
+            if decoder.takes_default() {
+                continue;
+            }
             match self.names.iter().find(|name| name.as_bytes() == sent) {
                 None => decoder.skip()?,
-                Some(_) if decoder.takes_nil() => {}
                 Some(name) => return Ok(Some(name)),
             }
         }

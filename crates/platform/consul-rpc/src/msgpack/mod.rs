@@ -48,7 +48,18 @@ pub fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, CodecError> {
     Decoder::new(bytes).value()
 }
 
-/// The same, with the memory of the lists and maps in the value.
+/// The same for a struct whose defaults are all zero. It is faster, since most fields of a call are
+/// zero, and their names need no lookup.
+///
+/// # Errors
+/// As [`decode()`].
+pub fn decode_nonzero<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, CodecError> {
+    let mut decoder = Decoder::new(bytes);
+    decoder.skips_zeros = true;
+    decoder.value()
+}
+
+/// [`decode()`], with the memory of the lists and maps in the value.
 ///
 /// # Errors
 /// As [`decode()`].

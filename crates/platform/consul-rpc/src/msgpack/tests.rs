@@ -146,3 +146,17 @@ proptest! {
         let _ = CallOptions::of(&bytes);
     }
 }
+
+#[test]
+fn only_the_faster_decoding_takes_a_zero_for_an_absent_field() {
+    #[derive(Debug, Default, PartialEq, Deserialize)]
+    #[serde(default)]
+    struct Texts {
+        empty: Option<String>,
+        full: Option<String>,
+    }
+    let bytes = encode(&json!({ "empty": "", "full": "x", "other": 0 })).unwrap();
+    let texts =
+        |empty: Option<&str>| Texts { empty: empty.map(Into::into), full: Some("x".into()) };
+    assert_eq!((decode(&bytes), decode_nonzero(&bytes)), (Ok(texts(Some(""))), Ok(texts(None))));
+}
