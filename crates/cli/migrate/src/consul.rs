@@ -24,6 +24,7 @@ pub(crate) const ANSWER_TIME_MAX: Duration = Duration::from_secs(10);
 const SILENCE_MAX: Duration = Duration::from_secs(300);
 const KEYRING_ATTEMPTS_MAX: u32 = 5;
 const ALIVE: i64 = 1;
+const LEAVING: i64 = 2;
 const LEFT: i64 = 3;
 
 /// The answer of `agent/self`.
@@ -89,6 +90,11 @@ impl Member {
         self.status == ALIVE
     }
 
+    /// It still answers gossip, but the agent has heard that a member of its name leaves.
+    pub fn is_leaving(&self) -> bool {
+        self.status == LEAVING
+    }
+
     pub fn has_left(&self) -> bool {
         self.status == LEFT
     }
@@ -144,6 +150,14 @@ pub(crate) fn decode<T: DeserializeOwned>(path: &str, body: &[u8]) -> Result<T, 
 /// As [`get`], with an error for the operator.
 pub(crate) async fn read<T: DeserializeOwned>(client: &Client, path: &str) -> Result<T, Failure> {
     get(client, path).await.map_err(failed(format!("Cannot read {path} from {}", address(client))))
+}
+
+/// As [`failed`], and names the permission if the token was refused.
+pub(crate) fn failed_without(what: &str, permission: &str) -> impl FnOnce(Error) -> Failure {
+    move |error| match error.status() {
+        Some(403) => Failure::text(format!("{what}: {error}. Your token needs {permission}")),
+        _ => failed(what)(error),
+    }
 }
 
 pub(crate) async fn members(client: &Client) -> Result<Vec<Member>, Failure> {

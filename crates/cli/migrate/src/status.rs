@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use serde::Serialize;
-use tribune_api::operator::mode::{Mode, ModeReport};
+use tribune_api::operator::mode::{Mode, ModeReport, ModeServer};
 use tribune_cli_base::console::runtime;
 use tribune_cli_base::output::{self, FORMAT_FLAG, table};
 use tribune_cli_base::{Command, Console, Failure, Parsed, Run};
@@ -26,12 +26,17 @@ at -http-addr, which must be Tribune's.
     ..Command::FOR_AGENT
 };
 
+const FOREIGN_ADVICE: &str = "The gossip pool has servers of another cluster. Unless they are just \
+    joining this one, stop them, and remove them with `tribune force-leave`.\n";
+
 #[derive(Debug, Serialize)]
 #[serde(rename_all = "PascalCase")]
 struct Status {
     mode: Mode,
     accepts_writes: bool,
     tribune_servers: Vec<Agent>,
+    /// Tribune's servers in the pool that are not part of this cluster.
+    foreign_servers: Vec<Agent>,
     consul_servers: Vec<Agent>,
     tribune_clients: Vec<Agent>,
     consul_clients: Vec<Agent>,
@@ -53,15 +58,23 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
         Some(_) => Tribune::open(console, flags)?,
         None => Tribune::new(console.client(flags)?),
     };
-    let status = runtime()?.block_on(async {
-        let report = tribune.report().await?;
-        Ok(status(&report, &consul::members(&tribune.client).await?))
-    })?;
+    let status = runtime()?.block_on(observe(&tribune))?;
     output::show(console, as_json, &status, text);
     Ok(())
 }
 
-fn status(report: &ModeReport, members: &[Member]) -> Status {
+async fn observe(tribune: &Tribune) -> Result<Status, Failure> {
+    let report = tribune.report().await?;
+    let mut own = report.clone();
+    let mut foreign = tribune.take_foreign_servers(&mut own).await?;
+    if own.servers.is_empty() {
+        // The cluster has not formed yet, so any of them may become part of it.
+        foreign.clear();
+    }
+    Ok(status(&report, &foreign, &consul::members(&tribune.client).await?))
+}
+
+fn status(report: &ModeReport, foreign: &[ModeServer], members: &[Member]) -> Status {
     let is_server = |member: &Member| {
         member.is_server() || report.servers.iter().any(|server| server.name == member.name)
     };
@@ -78,10 +91,13 @@ fn status(report: &ModeReport, members: &[Member]) -> Status {
             alive: member.is_alive(),
         }))
     };
+    let is_foreign = |agent: &Agent| foreign.iter().any(|server| server.name == agent.name);
+    let (foreign_servers, tribune_servers) = agents(true, true).into_iter().partition(is_foreign);
     Status {
         mode: report.mode,
         accepts_writes: report.accepts_writes,
-        tribune_servers: agents(true, true),
+        tribune_servers,
+        foreign_servers,
         consul_servers: agents(false, true),
         tribune_clients: agents(true, false),
         consul_clients: agents(false, false),
@@ -99,6 +115,7 @@ fn text(status: &Status) -> String {
         vec![["Node", "Address", "Status", "Runs", "Consul version"].map(String::from).to_vec()];
     for (runs, agents) in [
         ("Tribune server", &status.tribune_servers),
+        ("Tribune server of another cluster", &status.foreign_servers),
         ("Consul server", &status.consul_servers),
         ("Consul client", &status.consul_clients),
     ] {
@@ -108,9 +125,40 @@ fn text(status: &Status) -> String {
         }));
     }
     let (left, moved) = (status.consul_clients.len(), status.tribune_clients.len());
+    let advice = match status.foreign_servers.is_empty() {
+        true => "",
+        false => FOREIGN_ADVICE,
+    };
     format!(
-        "{mode}\nClient agents that still run Consul: {left} of {}\n\n{}",
+        "{mode}\n{advice}Client agents that still run Consul: {left} of {}\n\n{}",
         left + moved,
         table(&rows)
     )
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+    use tribune_api::operator::mode::PATH;
+
+    use super::*;
+    use crate::testing::{agent, client};
+
+    #[tokio::test]
+    async fn a_server_outside_a_cluster_that_has_formed_belongs_to_another() {
+        let servers = json!([{ "Name": "own" }, { "Name": "stray" }]);
+        for (in_raft, expected) in
+            [(json!([{ "Node": "own" }]), vec!["stray"]), (json!([]), vec![])]
+        {
+            let tribune = Tribune::new(client(agent(json!({
+                PATH: { "Servers": servers, "TribuneAgents": ["own", "stray"] },
+                "/v1/agent/members": servers,
+                "/v1/operator/raft/configuration": { "Servers": in_raft },
+            }))));
+            let text = text(&observe(&tribune).await.unwrap());
+            let rows = text.lines().filter(|line| line.contains("server of another cluster"));
+            let names = Vec::from_iter(rows.filter_map(|row| row.split(' ').next()));
+            assert_eq!(names, expected, "{text}");
+        }
+    }
 }

@@ -129,7 +129,7 @@ impl Tribune {
 
     /// A report also lists the servers of other clusters in the pool. This removes those outside
     /// the Raft of this cluster, and returns them.
-    async fn take_foreign_servers(
+    pub async fn take_foreign_servers(
         &self,
         report: &mut ModeReport,
     ) -> Result<Vec<ModeServer>, Failure> {

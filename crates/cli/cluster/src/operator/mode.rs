@@ -12,7 +12,8 @@ pub const COMMAND: Command = Command {
     help: "
 Shows whether the cluster serves or is in standby, and which servers Consul's
 agents use. `{program} migrate` changes the mode during a move. With -set you
-change it yourself, and no data is moved.
+change it yourself, and no data is moved. So -set=serving is refused if Consul
+may have newer data.
 
     $ {program} operator mode
     $ {program} operator mode -set=serving
@@ -25,7 +26,10 @@ change it yourself, and no data is moved.
              agents drop the servers).",
         ),
         Flag::list("stopped", "With -set: one of Consul's servers that you have stopped."),
-        Flag::bool("force", "With -set=serving: serve even if no data has been moved here."),
+        Flag::bool(
+            "force",
+            "With -set=serving: serve even if this cluster has no data, or older data than Consul.",
+        ),
     ],
     run: Run::Flags(run),
     ..Command::FOR_SERVERS
@@ -37,19 +41,59 @@ const NAMES: [(&str, Mode); 3] =
 fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     flags.no_words()?;
     let (as_json, change, client) = (wants_json(flags)?, change(flags)?, console.client(flags)?);
-    let found = match change {
+    let read =
+        || decode(console.wait(raw::get(&client, PATH, "", &[]), "Error querying the mode")?);
+    let report = match change {
         Some(change) => {
+            if change.mode == Mode::Serving && !flags.bool("force") {
+                refuse_old_data(&read()?)?;
+            }
             let params = Vec::from_iter(flags.bool("force").then_some(("force", "true")));
             let body = json!(change);
             let put = raw::send_with(&client, "PUT", (PATH, ""), &params, &body);
-            console.wait(put, "Error changing the mode")?
+            decode(console.wait(put, "Error changing the mode")?)?
         }
-        None => console.wait(raw::get(&client, PATH, "", &[]), "Error querying the mode")?,
+        None => read()?,
     };
-    let report = serde_json::from_value(found)
-        .map_err(|why| Failure::text(format!("Error reading the mode: {why}")))?;
     show(console, as_json, &report, text);
     Ok(())
+}
+
+fn decode(answer: serde_json::Value) -> Result<ModeReport, Failure> {
+    serde_json::from_value(answer)
+        .map_err(|why| Failure::text(format!("Error reading the mode: {why}")))
+}
+
+/// Fails if serving could lose writes that Consul has accepted.
+///
+/// Gossip forgets Consul's servers at a restart, so the indexes matter too. They continue across a
+/// move and a way back: a backup from before the withdrawal has a lower index than the withdrawal.
+/// A rebuilt cluster withdraws with one of its first entries, so its backup has a higher one.
+fn refuse_old_data(report: &ModeReport) -> Result<(), Failure> {
+    if !report.has_leader {
+        return Err(Failure::text(
+            "The mode is unchanged: there is no leader to confirm that this cluster's data is \
+             current. Try again once it has one",
+        ));
+    }
+    let reason = match (report.mode, report.restored_backup_index) {
+        (Mode::Serving, _) => return Ok(()),
+        (Mode::Withdrawn, None) => "it has received no data since it withdrew",
+        (Mode::Withdrawn, Some(restored)) if restored < report.index => {
+            "its data is from before it withdrew"
+        }
+        _ if !report.consul_servers.is_empty() => {
+            "Consul's servers in its gossip pool may have newer data"
+        }
+        _ => return Ok(()),
+    };
+    Err(Failure::text(format!(
+        "The mode is unchanged: this cluster may lack writes that Consul has accepted, because \
+         {reason}.\n\
+         To keep those writes, start Consul's servers and run `tribune migrate run`. If the \
+         servers are lost, restore their latest snapshot first.\n\
+         To serve with only the data that this cluster has now, if any, add -force"
+    )))
 }
 
 fn change(flags: &Parsed) -> Result<Option<ModeChange>, Failure> {
@@ -88,4 +132,39 @@ fn text(report: &ModeReport) -> String {
         rows.push(row([&server.name, &server.address, "Consul", status(server.alive), &is_used]));
     }
     format!("{head}\n{}", table(&rows))
+}
+
+#[cfg(test)]
+mod tests {
+    use tribune_api::operator::mode::ConsulServer;
+
+    use super::*;
+
+    #[test]
+    fn serving_is_refused_if_consul_may_have_newer_data() {
+        use Mode::{Serving, Standby, Withdrawn};
+        for (situation, mode, restored_backup_index, listed, expected) in [
+            ("went back", Withdrawn, Some(40), 3, Some("before it withdrew")),
+            ("went back and restarted", Withdrawn, Some(40), 0, Some("before it withdrew")),
+            ("never moved", Withdrawn, None, 0, Some("has received no data")),
+            ("undone move", Withdrawn, Some(900), 3, Some("newer data")),
+            ("joined in the gap", Standby, Some(40), 3, Some("newer data")),
+            ("rebuilt and restored", Withdrawn, Some(900), 0, None),
+            ("paused", Standby, Some(40), 0, None),
+            ("already serving", Serving, None, 1, None),
+        ] {
+            let report = ModeReport {
+                mode,
+                index: 100,
+                has_leader: true,
+                restored_backup_index,
+                consul_servers: vec![ConsulServer::default(); listed],
+                ..ModeReport::default()
+            };
+            let refusal = refuse_old_data(&report).err().and_then(|failure| failure.text);
+            assert_eq!(refusal.is_some(), expected.is_some(), "{situation}");
+            assert!(refusal.unwrap_or_default().contains(expected.unwrap_or("")), "{situation}");
+            assert!(refuse_old_data(&ModeReport { has_leader: false, ..report }).is_err());
+        }
+    }
 }

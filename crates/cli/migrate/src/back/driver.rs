@@ -165,12 +165,16 @@ pub(super) async fn conclude(
     Ok(())
 }
 
+/// Adds the usual advice, unless the failure has its own about an undo.
 fn incomplete(failure: Failure, progress: Progress) -> Failure {
+    let text = failure.text.unwrap_or_default();
+    if text.contains("-undo") {
+        return Failure::text(format!("{text}.\nThe way back is not complete"));
+    }
     let undo =
         if progress == Progress::Joined { "" } else { ", or add -undo to stay with Tribune" };
     Failure::text(format!(
-        "{}.\nThe way back is not complete. Run this command again to continue it{undo}",
-        failure.text.unwrap_or_default()
+        "{text}.\nThe way back is not complete. Run this command again to continue it{undo}"
     ))
 }
 
@@ -242,7 +246,8 @@ impl Driver {
         Ok(nodes >= wanted.nodes && sessions >= wanted.sessions)
     }
 
-    /// Data that Consul cannot restore then fails before the gap.
+    /// Data that Consul cannot restore then fails before the gap, and so does a token that lacks a
+    /// permission. Only after a restore does Consul give the token its real policies.
     async fn rehearse(&mut self, console: &mut Console) -> Result<(), Failure> {
         let converted = self.convert(self.tribune.snapshot().await?).await?;
         super::show_losses(console, &converted.losses);
@@ -250,6 +255,8 @@ impl Driver {
         self.forget_marker()?;
         self.restore(converted).await?;
         fresh::await_ready(&self.consul, &self.directory, &mut self.journal, self.time_max).await?;
+        marker::rehearse(&self.consul, &self.journal.id).await?;
+        reach::rehearse_join(&self.consul, self.journal.gossip_port).await?;
         self.adopt_pool_keys().await?;
         if let Some(rest) = NEW_PORT_DELAY.checked_sub(since(self.journal.stopped_ms)) {
             console.line(&format!("Waiting {} until agents accept the new port", seconds(rest)));

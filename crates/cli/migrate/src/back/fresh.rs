@@ -14,7 +14,7 @@ use tribune_archive::ConsulVersion;
 use tribune_cli_base::Failure;
 use tribune_client::{Client, Token, raw};
 
-use super::decision::Progress;
+use super::decision::{self, Contact, Progress};
 use super::{JOURNAL, Journal, marker};
 use crate::consul::{self, AgentInfo, Member};
 use crate::directory::Directory;
@@ -168,10 +168,14 @@ pub(super) async fn adopt(
     if journal.progress.may_be_in_pool()
         && !(are_known && have_data(consul, report, journal).await?)
     {
+        let is_apart = is_apart(consul, report).await.unwrap_or(false);
+        let contact = if is_apart { Contact::Apart } else { Contact::Joined };
+        let needs_force = !decision::can_undo(report.mode, contact, journal.progress);
+        let undo = if needs_force { "-undo -force" } else { "-undo" };
         return Err(Failure::text(format!(
             "These are not the Consul servers that got Tribune's data: those have the prepared \
-             query {}. If they are lost, return to Tribune with -undo -force, and begin again \
-             with -prepare",
+             query {}. Name one of them with -http-addr. If they are lost, return to Tribune with \
+             {undo}, and begin again with -prepare",
             marker::name(&journal.id)
         )));
     }

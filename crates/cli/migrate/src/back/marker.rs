@@ -13,6 +13,7 @@ use crate::consul::{self, ANSWER_TIME_MAX};
 use crate::failed;
 
 const PATH: &str = "/v1/query";
+const PERMISSION: &str = "query:write for the prefix tribune-migrate-back-";
 
 #[derive(Serialize)]
 #[serde(rename_all = "PascalCase")]
@@ -42,7 +43,14 @@ pub(super) async fn create(consul: &Client, journal_id: &str) -> Result<(), Fail
     let query = serde_json::to_value(NewQuery { name: name(journal_id), service });
     let query = query.map_err(failed(cannot))?;
     let created = raw::send(consul, "POST", PATH, "", &query).await;
-    created.map(drop).map_err(failed(cannot))
+    created.map(drop).map_err(consul::failed_without(cannot, PERMISSION))
+}
+
+/// Uses another name, since servers with the data of a rehearsal must never have the marker.
+pub(super) async fn rehearse(consul: &Client, journal_id: &str) -> Result<(), Failure> {
+    let id = format!("{journal_id}-rehearsal");
+    create(consul, &id).await?;
+    remove(consul, &id).await
 }
 
 pub(super) async fn exists(consul: &Client, journal_id: &str) -> Result<bool, Failure> {

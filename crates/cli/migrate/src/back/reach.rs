@@ -51,6 +51,22 @@ pub(super) async fn check_from_here(consul: &Client, port: u16) -> Result<(), Fa
     )))
 }
 
+/// Joins one of Consul's new servers to another, or to itself, which changes nothing. It shows
+/// whether the token may join them to the pool.
+pub(super) async fn rehearse_join(consul: &Client, port: u16) -> Result<(), Failure> {
+    let members = consul::members(consul).await?;
+    let mut new = members.iter().filter(|member| member.is_alive() && member.port == port);
+    let Some(address) = new.find_map(Member::gossip_address) else { return Ok(()) };
+    let joined = consul.put(&format!("/v1/agent/join/{address}"), "").timeout(JOIN_TIME_MAX).await;
+    match joined {
+        Err(error) if error.status() == Some(403) => {
+            let cannot = "Cannot rehearse the join of Consul's servers";
+            Err(consul::failed_without(cannot, "agent:write for the server of -http-addr")(error))
+        }
+        _ => Ok(()),
+    }
+}
+
 /// Consul's servers, once they have joined the pool.
 pub(super) struct JoinedServers<'a> {
     pub consul: &'a Client,
@@ -81,13 +97,19 @@ impl JoinedServers<'_> {
     }
 
     /// Agents remember that servers of these names have left, and may convince the new ones of it.
-    /// Returns the members as Tribune's server sees them.
+    /// Tribune's server may believe it too, which keeps no agent from them. Returns the members
+    /// that answer its gossip.
     async fn await_alive(&self) -> Result<Vec<Member>, Failure> {
-        let has_all = |members: &[Member]| are_all_alive(self.servers, members);
         let began = Instant::now();
         while began.elapsed() < SETTLE_TIME_MAX {
-            let members = consul::members(self.observer).await?;
-            if has_all(&members) && has_all(&consul::members(self.consul).await?) {
+            let mut members = consul::members(self.observer).await?;
+            members.retain(|member| {
+                member.is_alive() || member.is_leaving() && self.servers.contains_key(&member.name)
+            });
+            let is_listed = |name: &String| members.iter().any(|member| member.name == *name);
+            if self.servers.keys().all(is_listed)
+                && are_all_alive(self.servers, &consul::members(self.consul).await?)
+            {
                 return Ok(members);
             }
             sleep(10 * POLL_INTERVAL).await;
@@ -99,9 +121,8 @@ impl JoinedServers<'_> {
     }
 
     async fn check_udp(&self, console: &mut Console, members: &[Member]) -> Result<(), Failure> {
-        let alive = members.iter().filter(|member| member.is_alive());
         let is_client = |member: &&Member| !member.is_server() && !member.has_tribune_tag();
-        let (total, clients) = (alive.clone().count(), alive.filter(is_client).count());
+        let (total, clients) = (members.len(), members.iter().filter(is_client).count());
         let mut silent = total;
         for _ in 0..ROLL_CALLS_MAX {
             silent = silent.min(total.saturating_sub(count_replies(self.consul).await?));
@@ -195,6 +216,31 @@ mod tests {
             let members = pool.iter().map(|(name, status)| json!({"Name": name, "Status": status}));
             let members: Vec<Member> = serde_json::from_value(members.collect()).unwrap();
             assert_eq!(are_all_alive(&servers, &members), expected, "{pool:?}");
+        }
+    }
+
+    #[tokio::test]
+    async fn a_server_that_only_tribune_takes_for_leaving_counts_as_alive() {
+        let listing = |status: u8| {
+            let members = json!([{"Name": "s1", "Status": status}, {"Name": "web", "Status": 2}]);
+            client(agent(json!({ "/v1/agent/members": members })))
+        };
+        let servers = Servers::from([("s1".to_owned(), ([127, 0, 0, 1], 8300).into())]);
+        let (consul, observer) = (&listing(1), &listing(2));
+        let joined = JoinedServers { consul, observer, servers: &servers, port: 8311 };
+        let members = joined.await_alive().await.unwrap();
+        assert_eq!(Vec::from_iter(members.iter().map(|member| member.name.as_str())), ["s1"]);
+    }
+
+    #[tokio::test]
+    async fn a_token_that_may_not_join_fails_the_rehearsal() {
+        for (answer, is_refused) in [(json!(403), true), (json!(true), false)] {
+            let consul = client(agent(json!({
+                "/v1/agent/members": [{"Addr": "127.0.0.1", "Port": 8311, "Status": 1}],
+                "/v1/agent/join/127.0.0.1:8311": answer,
+            })));
+            let error = rehearse_join(&consul, 8311).await.err().and_then(|failure| failure.text);
+            assert_eq!(error.map(|text| text.contains("agent:write")), is_refused.then_some(true));
         }
     }
 

@@ -163,7 +163,7 @@ async fn empty_servers_cannot_replace_those_that_got_the_data() {
 async fn is_taken_for_wiped(consul: &Client, journal: &mut Journal) -> bool {
     let adopted =
         fresh::adopt(consul, &AgentInfo::default(), &ModeReport::default(), journal).await;
-    adopted.is_err_and(|failure| failure.text.unwrap().contains("-undo -force"))
+    adopted.is_err_and(|failure| failure.text.unwrap().contains("These are not the Consul"))
 }
 
 #[tokio::test]
@@ -218,6 +218,33 @@ fn servers_that_were_wiped_in_the_gap_get_the_keys_of_the_pool_again() {
         let error = continued(Progress::Pausing, Mode::Standby, consul);
         assert_eq!(error.contains("Cannot change the gossip keys"), expected, "{key}: {error}");
     }
+}
+
+#[test]
+fn wiped_servers_get_one_advice_that_needs_force_only_after_the_join() {
+    for (progress, advice) in
+        [(Progress::Copied, "with -undo, and"), (Progress::Joined, "with -undo -force, and")]
+    {
+        let tribune = agent(json!({ PATH: cluster(Mode::Withdrawn), "/v1/agent/self": {} }));
+        let consul = agent(json!({
+            HEALTH_PATH: {}, RAFT_PATH: { "Servers": [] }, "/v1/agent/members": [member("consul")],
+        }));
+        let journal = Journal { progress, ..Journal::default() };
+        let (error, _) = run_against((&COMMAND, ""), Agents { tribune, consul }, Some(journal));
+        assert!(error.contains(advice) && !error.contains("again to continue"), "{error}");
+        assert_eq!(error.matches("-undo").count(), 1, "{error}");
+    }
+}
+
+#[tokio::test]
+async fn the_rehearsal_of_the_marker_names_the_missing_permission() {
+    let refusing = client(agent(json!({ "/v1/query": 403 })));
+    let error = marker::rehearse(&refusing, "this").await.unwrap_err().text.unwrap();
+    assert!(error.contains("needs query:write"), "{error}");
+    let query = |id, name| json!({ "ID": id, "Name": marker::name(name) });
+    let queries = [query("1", "this"), query("2", "this-rehearsal")];
+    let consul = client(agent(json!({ "/v1/query": queries, "/v1/query/2": true })));
+    assert_eq!(marker::rehearse(&consul, "this").await, Ok(()));
 }
 
 #[test]

@@ -147,3 +147,6 @@ def test_a_replaced_server_is_no_obstacle_but_wiped_ones_are(sandbox: Sandbox) -
         wipe(migration.consul_servers)
         eventually(lambda: any(write() > index for _ in range(index)), "a higher index")
         assert "not the Consul servers that got Tribune's data" in migration.refusal(back)
+
+        tribune, serve = migration.tribune_servers[0], ("operator", "mode", "-set=serving")
+        assert "from before it withdrew" in tribune.run(*serve, check=False).stderr
