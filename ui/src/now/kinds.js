@@ -96,6 +96,16 @@ function ofMove({ Kind, Severity, NextStep = '', Node = '', Nodes }) {
     : t('Consul’s servers are in the gossip pool.');
   switch (Kind) {
     case 'standby':
+      if (NextStep.includes('way back')) {
+        return {
+          what: t('This cluster is in standby, and accepts no writes.'),
+          why: t('The mode is withdrawn, and Consul’s servers are in the gossip pool.'),
+          next: t(
+            'If a move is under way, finish or undo it with tribune migrate run or back. If the way back is complete, you can stop this cluster’s servers.',
+          ),
+          href,
+        };
+      }
       return {
         what: t('This cluster is in standby, and accepts no writes.'),
         why: Severity === 'critical' ? t('The gossip pool has no living Consul server.') : living,
@@ -117,7 +127,9 @@ function ofMove({ Kind, Severity, NextStep = '', Node = '', Nodes }) {
       if (NextStep.includes('force-leave')) {
         return {
           what: t('Not all servers serve Consul’s agents.'),
-          next: t('Stop the servers of the stray cluster, and run tribune force-leave for each.'),
+          next: t(
+            'If the cluster that you asked is the stray one, stop its servers, and run tribune force-leave for each. Keep the other cluster running.',
+          ),
           href,
         };
       }
@@ -195,7 +207,8 @@ function ofDatacenters({ Kind, Datacenter = '' }) {
 }
 
 /** @param {Problem} problem @returns {Wording | undefined} */
-function ofNodes({ Kind, Node = '', Service, Check = '', Output = '', Total = 0, Nodes }) {
+function ofNodes(problem) {
+  const { Kind, Node = '', Service, Check = '', Output = '', Total = 0, Nodes } = problem;
   const [name, href] = [bold(Node), nodeLink(Node)];
   switch (Kind) {
     case 'node-lost':
@@ -205,7 +218,11 @@ function ofNodes({ Kind, Node = '', Service, Check = '', Output = '', Total = 0,
           { name, n: Total },
         ),
         why: t('Its agent does not answer.'),
-        next: t('Start its agent again. If the machine is gone for good, remove the node.'),
+        next: problem.NextStep?.includes('standby')
+          ? t(
+              'The catalog does not change in standby. Once this cluster serves, start the agent or run tribune force-leave.',
+            )
+          : t('Start its agent again. If the machine is gone for good, remove the node.'),
         href,
       };
     case 'node-cut-off':

@@ -158,8 +158,14 @@ export default {
     '如果服务器是重建的，请恢复其备份。否则，请在服务器日志中查找它的名称。',
   'Move data in with tribune migrate run, or restore a backup and run tribune operator mode -set=serving.':
     '请用 tribune migrate run 迁入数据，或恢复备份后运行 tribune operator mode -set=serving。',
-  'Stop the servers of the stray cluster, and run tribune force-leave for each.':
-    '请停止误入的集群的服务器，并对每台服务器运行 tribune force-leave。',
+  'If the cluster that you asked is the stray one, stop its servers, and run tribune force-leave for each. Keep the other cluster running.':
+    '如果当前查询的集群是误入的，请停止其服务器，并对每台服务器运行 tribune force-leave。请让另一个集群继续运行。',
+  'The mode is withdrawn, and Consul’s servers are in the gossip pool.':
+    '当前模式为 withdrawn，且 gossip 池中有 Consul 服务器。',
+  'If a move is under way, finish or undo it with tribune migrate run or back. If the way back is complete, you can stop this cluster’s servers.':
+    '如果迁移正在进行，请用 tribune migrate run 或 back 完成或撤销。如果已完成回迁，可以停止此集群的服务器。',
+  'The catalog does not change in standby. Once this cluster serves, start the agent or run tribune force-leave.':
+    '待命期间目录不会变化。此集群恢复服务后，请启动该 agent 或运行 tribune force-leave。',
   'Backups are late.': '备份已逾期。',
   'One every {time}.': '每 {time} 一次。',
   'Certificates of this agent': '此 agent 的证书',

@@ -1,5 +1,7 @@
 //! The problems of a move from Consul: a standby, Consul's servers in the pool, and Consul's client
 //! agents that are not served. A client agent of Consul is not a problem in itself.
+//!
+//! Invariant: if the next step is to stop servers, the problem's nodes are only those servers.
 
 use std::collections::BTreeSet;
 
@@ -17,10 +19,10 @@ const UNCERTIFIED: &str = "a server has refused its certificate, or refused to s
 
 pub(crate) fn find(facts: &Facts, viewer: Viewer<'_>) -> Vec<Finding> {
     let (consul, mode) = (&facts.consul, facts.view.mode());
-    let other = other_cluster(consul).filter(|_| viewer.is_operator());
+    let other = other_cluster(facts).filter(|_| viewer.is_operator());
     let of_servers = match mode {
         _ if other.is_some() && consul.living_servers.is_empty() => None,
-        Some(mode @ (Mode::Standby | Mode::Withdrawn)) => Some(standby(consul, mode, viewer)),
+        Some(mode @ (Mode::Standby | Mode::Withdrawn)) => Some(standby(facts, mode, viewer)),
         _ if !consul.living_servers.is_empty() => Some(rivals(consul, viewer)),
         _ => unserved(consul, mode).filter(|_| viewer.is_operator()),
     };
@@ -33,10 +35,24 @@ pub(crate) fn find(facts: &Facts, viewer: Viewer<'_>) -> Vec<Finding> {
 }
 
 /// It is only a warning while Consul's servers do the work.
-fn standby(consul: &ConsulFacts, mode: Mode, viewer: Viewer<'_>) -> Finding {
-    if !consul.living_servers.is_empty() {
-        return naming_servers(Finding::warning(ProblemKind::Standby, ""), consul, viewer, "");
+fn standby(facts: &Facts, mode: Mode, viewer: Viewer<'_>) -> Finding {
+    let consul = &facts.consul;
+    let mut finding = match consul.living_servers.is_empty() {
+        true => without_consul(consul, mode),
+        false => naming_servers(Finding::warning(ProblemKind::Standby, ""), consul, viewer, ""),
+    };
+    if mode != Mode::Withdrawn {
+        return finding;
     }
+    if consul.could_elect && !consul.awaits_data {
+        finding.next_step = Some(wording::STOP_AFTER_WAY_BACK);
+        finding.nodes = if viewer.is_operator() { own_servers(facts) } else { BTreeSet::new() };
+    }
+    let cause = format!("the mode is withdrawn: {}", finding.cause);
+    finding.because(&cause)
+}
+
+fn without_consul(consul: &ConsulFacts, mode: Mode) -> Finding {
     let mut finding = Finding::critical(ProblemKind::Standby, "");
     let situation = if mode == Mode::Standby {
         "this cluster was paused, as it is in the gap of a way back"
@@ -54,21 +70,34 @@ fn standby(consul: &ConsulFacts, mode: Mode, viewer: Viewer<'_>) -> Finding {
 }
 
 /// It is only a warning while Consul's servers have the agents.
-fn other_cluster(consul: &ConsulFacts) -> Option<Finding> {
+fn other_cluster(facts: &Facts) -> Option<Finding> {
+    let consul = &facts.consul;
     if consul.preferred_servers.is_empty() {
         return None;
     }
     let mut finding = Finding::critical(ProblemKind::ConsulAgentsUnserved, "");
     finding.next_step = Some(wording::REMOVE_STRAY);
-    finding.nodes.clone_from(&consul.preferred_servers);
-    let names = first_names(&finding.nodes);
+    finding.nodes = own_servers(facts);
+    let (names, own) = (first_names(&consul.preferred_servers), first_names(&finding.nodes));
     let cause = if consul.living_servers.is_empty() {
-        format!("they use another cluster in this gossip pool ({names})")
+        format!(
+            "they use another cluster in this gossip pool ({names}), \
+             not the cluster that you asked ({own})"
+        )
     } else {
         finding.severity = Severity::Warning;
-        format!("another cluster in this gossip pool ({names}) would get them after a move")
+        format!(
+            "another cluster in this gossip pool ({names}) would get them after a move, \
+             not the cluster that you asked ({own})"
+        )
     };
     Some(finding.because(&cause))
+}
+
+/// A server that has moved to the other cluster may still be a member of this one.
+fn own_servers(facts: &Facts) -> BTreeSet<String> {
+    let names = facts.view.current_servers().map(|server| server.name.to_string());
+    names.filter(|name| !facts.consul.preferred_servers.contains(name)).collect()
 }
 
 fn rivals(consul: &ConsulFacts, viewer: Viewer<'_>) -> Finding {

@@ -19,6 +19,13 @@ pub(crate) fn add(
     history: &History,
     viewer: Viewer<'_>,
 ) {
+    // A server without a vote starts no election, so it can keep a dead leader in mind.
+    let is_silent = history.silent_since_ms.is_some_and(|ms| facts.now_ms >= ms + UNHEALTHY_MS_MIN);
+    if is_silent {
+        let mut finding = Finding::critical(ProblemKind::NoLeader, "");
+        finding.note_time(history.silent_since_ms);
+        findings.push(finding.because("the last known leader does not answer"));
+    }
     if let Some(cause) = &facts.leader.absence {
         // The cause names the lost servers. Their nodes stay listed if services ran on them.
         let is_server =

@@ -91,8 +91,12 @@ fn of_balancer_certificate(Problem { subject, nodes, severity, .. }: &Problem) -
 
 pub(crate) const GET_DATA: &str = "Move data in with tribune migrate run, or restore a backup and \
     run tribune operator mode -set=serving.";
-pub(crate) const REMOVE_STRAY: &str =
-    "Stop the servers of the stray cluster, and run tribune force-leave for each.";
+pub(crate) const REMOVE_STRAY: &str = "If the cluster that you asked is the stray one, stop its \
+    servers, and run tribune force-leave for each. Keep the other cluster running.";
+pub(crate) const STOP_AFTER_WAY_BACK: &str = "If a move is under way, finish or undo it with \
+    tribune migrate run or back. If the way back is complete, you can stop this cluster's servers.";
+pub(crate) const REMOVE_AFTER_STANDBY: &str = "The catalog does not change in standby. Once this \
+    cluster serves, start the agent or run tribune force-leave.";
 
 /// It leads to the command, if the kind has one.
 pub(crate) fn next_step(kind: ProblemKind) -> &'static str {
@@ -164,6 +168,7 @@ pub(crate) fn command(problem: &Problem, remote: Option<&str>) -> Option<String>
             command_line("status", Some(format!("-datacenter={datacenter}")), &[])
         }
         DatacenterNameShared | PrimaryDisputed => of_agent("operator datacenters"),
+        NodeLost if problem.next_step == REMOVE_AFTER_STANDBY => None,
         NodeLost if remote.is_none() => command_line("force-leave", None, &[node]),
         ServiceFailing => of_servers("why service", &[service]),
         CheckFlapping if !service.is_empty() => of_servers("why service", &[service]),

@@ -12,10 +12,11 @@ export default {
   "the server {name} does not have the data of this agent's cluster":
     '服务器 {name} 没有此 agent 所属集群的数据',
   'this agent cannot get a certificate: {cause}': '此 agent 无法获取证书：{cause}',
-  'they use another cluster in this gossip pool ({names})':
-    '它们正在使用此 gossip 池中的另一个集群（{names}）',
-  'another cluster in this gossip pool ({names}) would get them after a move':
-    '迁移后，它们会改用此 gossip 池中的另一个集群（{names}）',
+  'they use another cluster in this gossip pool ({names}), not the cluster that you asked ({own})':
+    '它们正在使用此 gossip 池中的另一个集群（{names}），而不是当前查询的集群（{own}）',
+  'another cluster in this gossip pool ({names}) would get them after a move, not the cluster that you asked ({own})':
+    '迁移后，它们会改用此 gossip 池中的另一个集群（{names}），而不是当前查询的集群（{own}）',
+  'the last known leader does not answer': '最后已知的 leader 没有响应',
   'an election is under way': '正在选举',
   'the cluster refuses this server: {output}': '集群拒绝了此服务器：{output}',
   'this server has no data, and no other agent has answered yet: check retry_join, the network, and that all agents have the same encrypt key':

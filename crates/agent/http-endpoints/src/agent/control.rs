@@ -11,11 +11,13 @@ use tokio::time::{Instant, timeout, timeout_at};
 use tribune_api::flags::parse_bool;
 use tribune_api::messages;
 use tribune_base::task::boxed;
-use tribune_http_api::options::parse_u64;
+use tribune_http_api::options::{self, parse_u64};
 use tribune_http_api::{Api, Call, HttpError, lookup};
 use tribune_http_server::Reply;
 use tribune_replica::agents::is_server;
+use tribune_state::catalog::{CatalogCommand, CheckStatus, Deregister, SERF_HEALTH};
 use tribune_state::system::{LeaveReason, SystemInfo};
+use tribune_state::{Command, Outcome, query};
 
 use crate::operator;
 
@@ -107,7 +109,7 @@ fn has_port(name: &str) -> bool {
 }
 
 /// Removes an agent that is gone from the gossip pool, and a server from the cluster too. One that
-/// runs stays.
+/// runs stays. A lost node that this agent's pool does not list is removed from the catalog.
 ///
 /// Source: transcripts/agent/node.txt; Consul 2.1 documentation, "Agent HTTP API".
 pub async fn force_leave(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
@@ -119,14 +121,17 @@ pub async fn force_leave(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> 
     let has_left_wan = wan_pool.force_leave(&name, datacenter, is_pruned).await;
     let member = pool.members().into_iter().find(|member| *member.name == *name);
     if let Some(member) = member.filter(|_| !wan) {
-        if is_server(&member)
-            && let Some(raft_id) = raft_id(&*lookup::system(&api).await?, &name)
-        {
-            let reason = if is_pruned { LeaveReason::Pruned } else { LeaveReason::Gone };
-            operator::let_leave(&api, &call, raft_id, reason).await?;
+        if is_server(&member) {
+            remove_server(&api, &call, &name).await?;
         }
         let left = pool.force_leave(&name, is_pruned).await;
         left.map_err(|error| HttpError::internal(error.to_string()))?;
+        return Ok(Reply::done());
+    }
+    // Gossip does not name failed members to an agent that has started since.
+    if !wan && is_lost(&api, &call, &name).await {
+        remove_server(&api, &call, &name).await?;
+        remove_node(&api, &call, &name).await?;
         return Ok(Reply::done());
     }
     if has_left_wan {
@@ -135,6 +140,30 @@ pub async fn force_leave(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> 
     // Consul searches the pool of all datacenters, and shows an empty name.
     let shown = if wan { "" } else { name.as_str() };
     Err(HttpError::internal(messages::no_such_member(shown)))
+}
+
+/// False if the catalog cannot be read, or the caller may not see the node.
+async fn is_lost(api: &Api, call: &Call, name: &str) -> bool {
+    let checks = lookup::ask(api, &call.caller, query::node_checks(name.into())).await;
+    checks.is_ok_and(|checks| {
+        let mut critical = checks.iter().filter(|check| check.status == CheckStatus::Critical);
+        critical.any(|check| check.id.as_str() == SERF_HEALTH)
+    })
+}
+
+async fn remove_server(api: &Api, call: &Call, name: &str) -> Result<(), HttpError> {
+    let Some(raft_id) = raft_id(&*lookup::system(api).await?, name) else { return Ok(()) };
+    let reason = if call.params.has("prune") { LeaveReason::Pruned } else { LeaveReason::Gone };
+    operator::let_leave(api, call, raft_id, reason).await
+}
+
+async fn remove_node(api: &Api, call: &Call, name: &str) -> Result<(), HttpError> {
+    let node = Deregister { node: name.into(), service_id: None, check_id: None };
+    let command = Command::Catalog(CatalogCommand::Deregister(node));
+    match api.cluster.propose(command, options::write(call, &api.config)?).await? {
+        Outcome::Refused(why) => Err(HttpError::internal(why.to_string())),
+        _ => Ok(()),
+    }
 }
 
 /// The Raft id of a server that is or was in the cluster. The only server of a cluster may not be

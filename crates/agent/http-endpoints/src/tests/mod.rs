@@ -44,6 +44,24 @@ async fn unknown_paths_and_methods_have_the_answers_of_consul() {
 }
 
 #[tokio::test]
+async fn force_leave_removes_a_node_outside_the_pool_only_if_it_is_lost() {
+    let api = api("");
+    for (check, status, is_lost) in [
+        ("disk", "critical", false),
+        ("serfHealth", "passing", false),
+        ("serfHealth", "critical", true),
+    ] {
+        let check = format!(r#"{{"CheckID":"{check}","Name":"c","Status":"{status}"}}"#);
+        let node = format!(r#"{{"Node":"gone","Address":"10.0.0.9","Check":{check}}}"#);
+        assert_eq!(ask(&api, "PUT /v1/catalog/register", &node).await.0, 200);
+        let (code, text) = ask(&api, "PUT /v1/agent/force-leave/gone", "").await;
+        assert_eq!(code, if is_lost { 200 } else { 500 }, "{check}: {text}");
+        let (_, nodes) = ask(&api, "GET /v1/catalog/nodes", "").await;
+        assert_eq!(nodes.contains("gone"), !is_lost, "{check}");
+    }
+}
+
+#[tokio::test]
 async fn answers_have_the_allow_and_default_policy_headers() {
     let api = api("");
     for (method, status) in [(Method::OPTIONS, S::OK), (Method::HEAD, S::METHOD_NOT_ALLOWED)] {

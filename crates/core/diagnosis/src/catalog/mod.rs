@@ -13,12 +13,14 @@ use tribune_mesh_model::stream::NOTE_START;
 use tribune_state::View;
 use tribune_state::acl::Resource;
 use tribune_state::catalog::{CheckRow, CheckStatus};
+use tribune_state::system::Mode;
 
 use self::standing::Standing;
 use crate::facts::Facts;
 use crate::finding::{Finding, cut_name};
 use crate::report::{ProblemKind, Subject};
 use crate::viewer::Viewer;
+use crate::wording;
 
 /// The type of a check that repeats the status of others.
 const ALIAS: &str = "alias";
@@ -39,10 +41,20 @@ pub(crate) fn find(facts: &Facts, viewer: Viewer<'_>) -> Vec<Finding> {
     let mut standing = Standing::new(facts, viewer);
     let echoes = aliases::take(&mut standing);
     let mut findings = nodes::find(&standing);
+    if is_frozen(facts) {
+        for lost in findings.iter_mut().filter(|node| node.kind == ProblemKind::NodeLost) {
+            lost.next_step = Some(wording::REMOVE_AFTER_STANDBY);
+        }
+    }
     findings.extend(instances::find(&standing));
     aliases::add_effects(&mut findings, &echoes, &standing);
     findings.extend(refused_tokens(facts, viewer));
     findings
+}
+
+/// True while the cluster applies no write, so that no node returns or is removed.
+fn is_frozen(facts: &Facts) -> bool {
+    matches!(facts.view.mode(), Some(Mode::Standby | Mode::Withdrawn)) || facts.consul.could_elect
 }
 
 fn refused_tokens<'a>(facts: &'a Facts, viewer: Viewer<'a>) -> impl Iterator<Item = Finding> {

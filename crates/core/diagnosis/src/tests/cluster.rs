@@ -74,6 +74,22 @@ fn what_the_leader_does_not_tell_is_not_well() {
     assert_eq!(world.diagnose().unchecked[0].summary, format!("{areas}: there is no leader"));
 }
 
+#[test]
+fn a_leader_that_stays_silent_is_a_problem() {
+    let mut world = World::formed();
+    let reason = UncheckedReason::LeaderSilent;
+    let (servers, refusals, calls) = (Err(reason), Err(reason), Err(reason));
+    world.leader = LeaderFacts { absence: None, servers, refusals, calls };
+    world.expect(&[]);
+    world.now_ms += 4000;
+    let problem = world.expect(&[
+        "critical: The servers have no leader, or this one cannot reach it, so writes fail.",
+    ]);
+    assert_eq!(problem.cause, "the last known leader does not answer");
+    world.leader.servers = Ok(Vec::new());
+    world.expect(&[]);
+}
+
 fn probe_west(world: &mut World, outcome: ProbeOutcome) {
     let probe = Some(Probe { asked_at_ms: world.now_ms, outcome });
     world.federation.others = vec![OtherDatacenter { name: "west".to_owned(), probe }];

@@ -1,9 +1,54 @@
 //! The problems during and after a move from Consul.
 
 use tribune_state::Command;
-use tribune_state::system::{Mode, SystemCommand};
+use tribune_state::system::{Mode, ServerRow, SystemCommand};
 
 use super::World;
+
+fn add_server(world: &mut World, raft_id: u64, name: &str) {
+    let node_id = format!("{raft_id:032}").parse().unwrap();
+    let address = format!("10.0.0.{raft_id}:8300");
+    let server = ServerRow { raft_id, node_id, address, name: name.into(), ..ServerRow::default() };
+    world.write(Command::System(SystemCommand::PutServer(Box::new(server))));
+}
+
+#[test]
+fn after_the_way_back_only_the_own_servers_are_listed_to_be_stopped() {
+    for (mode, awaits_data, may_stop) in [
+        (Mode::Withdrawn, false, true),
+        (Mode::Withdrawn, true, false),
+        (Mode::Standby, false, false),
+    ] {
+        let mut world = World::formed();
+        add_server(&mut world, 1, "new1");
+        world.write(Command::System(SystemCommand::Mode(mode)));
+        world.consul.living_servers.insert("old1".to_owned());
+        (world.consul.could_elect, world.consul.awaits_data) = (true, awaits_data);
+        let problem = world.diagnose().problems.remove(0);
+        assert_eq!(problem.cause.contains("withdrawn"), mode == Mode::Withdrawn, "{problem:?}");
+        assert_eq!(problem.next_step.contains("stop"), may_stop, "{problem:?}");
+        assert_eq!(problem.nodes.names, [if may_stop { "new1" } else { "old1" }]);
+        assert_eq!(world.diagnose_with(&[]).problems[0].nodes.count, 0);
+    }
+}
+
+#[test]
+fn a_lost_node_has_a_command_only_while_the_catalog_can_change() {
+    for (mode, could_elect, command) in [
+        (Mode::Serving, false, "tribune force-leave n1"),
+        (Mode::Serving, true, ""),
+        (Mode::Standby, false, ""),
+        (Mode::Withdrawn, false, ""),
+    ] {
+        let mut world = World::formed();
+        world.set_node("n1", "serfHealth", "critical");
+        world.write(Command::System(SystemCommand::Mode(mode)));
+        world.consul.could_elect = could_elect;
+        let lost = world.diagnose().problems.pop().unwrap();
+        assert_eq!((lost.id.as_str(), lost.command.as_str()), ("node-lost/n1", command));
+        assert_eq!(lost.next_step.contains("standby"), command.is_empty(), "{lost:?}");
+    }
+}
 
 #[test]
 fn a_standby_is_critical_once_no_cluster_serves() {
@@ -11,9 +56,10 @@ fn a_standby_is_critical_once_no_cluster_serves() {
     world.write(Command::System(SystemCommand::Mode(Mode::Withdrawn)));
     world.consul.living_servers.insert("old1".to_owned());
     let problem = world.expect(&["warning: This cluster is in standby, and accepts no writes."]);
-    assert_eq!(problem.cause, "the gossip pool has living servers of Consul: old1");
+    let cause = "the mode is withdrawn: the gossip pool has living servers of Consul";
+    assert_eq!(problem.cause, format!("{cause}: old1"));
     let for_others = world.diagnose_with(&[]).problems;
-    assert_eq!(for_others[0].cause, "the gossip pool has living servers of Consul");
+    assert_eq!(for_others[0].cause, cause);
     world.consul.living_servers.clear();
     let problem = world.expect(&["critical: This cluster is in standby, and accepts no writes."]);
     assert!(problem.cause.ends_with("`tribune operator mode -set=serving`"), "{}", problem.cause);
@@ -71,9 +117,13 @@ fn only_an_operator_learns_whose_certificate_is_refused() {
 #[test]
 fn a_cluster_that_leaves_the_agents_to_another_one_names_it() {
     let mut world = World::formed();
+    add_server(&mut world, 1, "stray1");
+    add_server(&mut world, 2, "other1");
     world.consul.preferred_servers.insert("other1".to_owned());
     let problem = world.expect(&["critical: Not all servers serve Consul's agents."]);
-    assert_eq!(problem.nodes.names, ["other1"]);
+    assert_eq!(problem.nodes.names, ["stray1"]);
+    let clusters = "(other1), not the cluster that you asked (stray1)";
+    assert!(problem.cause.ends_with(clusters), "{problem:?}");
     assert!(problem.next_step.contains("force-leave"), "{problem:?}");
 
     world.write(Command::System(SystemCommand::Mode(Mode::Withdrawn)));
