@@ -331,7 +331,10 @@ pub(crate) fn merge(state: &mut State, other: &SerfState<'_>) -> Result<(), Wire
         } else if state.nodes.get(node).is_none_or(Node::is_gone) {
             // Later than the intent that made it leave, since that one may be known.
             let time = time.saturating_add(2);
-            on_leave_intent(state, &LeaveIntent { time, node, prune: false });
+            // If a member that this node has never seen appears, it has returned.
+            if state.members.listed.contains_key(node) {
+                on_leave_intent(state, &LeaveIntent { time, node, prune: false });
+            }
         }
     }
     Ok(())

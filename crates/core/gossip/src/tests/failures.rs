@@ -2,10 +2,11 @@
 
 use std::time::Duration;
 
-use super::world::{World, address, name, seconds};
+use super::world::{World, address, config, name, seconds};
 use super::{seeds, state_envelope};
 use crate::member::MemberStatus::Failed;
 use crate::wire::message::{self, Message};
+use crate::wire::serf::SerfState;
 use crate::*;
 
 #[test]
@@ -163,4 +164,19 @@ fn news_is_not_spent_on_nodes_that_have_stopped_for_good() {
             assert_eq!(world.nodes[at].user_events.len(), 1, "SEED={seed} node {at}");
         }
     }
+}
+
+/// A server of Consul may return without an intent that is later than its leave.
+#[test]
+fn a_member_that_left_before_this_node_started_is_alive_when_it_returns() {
+    let mut world = World::new(0);
+    world.start(1);
+    let left =
+        SerfState { status_times: vec![("n1", 900)], left: vec!["n1"], ..Default::default() };
+    members::merge(&mut world.nodes[0].pool.state, &left).unwrap();
+    let pool = world.pool(config(1));
+    let at = world.add(pool, address(1));
+    world.join(at, 0);
+    world.run_until(seconds(1.0), |world| world.status(0, "n1").is_some());
+    assert_eq!(world.status(0, "n1"), Some(MemberStatus::Alive));
 }
