@@ -120,8 +120,8 @@ impl Tribune {
         }
         Err(Failure::text(format!(
             "These servers in the gossip pool have serve_consul_agents, but are not part of the \
-             cluster at {}: {}. Stop them, and remove them with \
-             `tribune force-leave`",
+             cluster at {}: {}. Check that this is the cluster that you mean. If so, stop \
+             them, and remove them with `tribune force-leave`",
             consul::address(&self.client),
             listed(others.iter().map(|server| &server.name))
         )))

@@ -56,6 +56,8 @@ pub struct ConsulFacts {
 pub struct LeaderFacts {
     /// Why there is no leader; none if there is one.
     pub absence: Option<String>,
+    /// The time since its last message to this server; zero on the leader itself.
+    pub last_contact_ms: u64,
     pub servers: Result<Vec<ServerHealth>, UncheckedReason>,
     /// The reports of the nodes that cannot apply their keys.
     pub refusals: Result<Vec<HeldReport>, UncheckedReason>,
@@ -67,6 +69,7 @@ impl LeaderFacts {
         let reason = UncheckedReason::NoLeader;
         LeaderFacts {
             absence: Some(cause),
+            last_contact_ms: 0,
             servers: Err(reason),
             refusals: Err(reason),
             calls: Err(reason),

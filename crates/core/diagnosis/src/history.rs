@@ -26,8 +26,6 @@ pub struct History {
     unhealthy_since_ms: BTreeMap<String, u64>,
     /// Since when there has been a leader without a gap, as far as this server has seen.
     led_since_ms: Option<u64>,
-    /// Since when the leader has answered nothing.
-    pub(crate) silent_since_ms: Option<u64>,
     broken: BTreeSet<Dependency>,
     recovered_at_ms: BTreeMap<Dependency, u64>,
 }
@@ -60,8 +58,6 @@ impl History {
         let now_ms = facts.now_ms;
         let has_leader = facts.leader.absence.is_none();
         self.led_since_ms = has_leader.then(|| self.led_since_ms.unwrap_or(now_ms));
-        self.silent_since_ms =
-            facts.leader.is_silent().then(|| self.silent_since_ms.unwrap_or(now_ms));
         let unhealthy = facts.leader.servers.iter().flatten().filter(|server| !server.is_healthy);
         let unhealthy = unhealthy.map(|server| {
             let since_ms = self.unhealthy_since_ms.get(&server.name).copied();

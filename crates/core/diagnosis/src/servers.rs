@@ -20,10 +20,10 @@ pub(crate) fn add(
     viewer: Viewer<'_>,
 ) {
     // A server without a vote starts no election, so it can keep a dead leader in mind.
-    let is_silent = history.silent_since_ms.is_some_and(|ms| facts.now_ms >= ms + UNHEALTHY_MS_MIN);
-    if is_silent {
+    let last_contact_ms = facts.leader.last_contact_ms;
+    if facts.leader.is_silent() && last_contact_ms >= UNHEALTHY_MS_MIN {
         let mut finding = Finding::critical(ProblemKind::NoLeader, "");
-        finding.note_time(history.silent_since_ms);
+        finding.note_time(Some(facts.now_ms.saturating_sub(last_contact_ms)));
         findings.push(finding.because("the last known leader does not answer"));
     }
     if let Some(cause) = &facts.leader.absence {

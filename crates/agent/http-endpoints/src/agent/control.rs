@@ -11,6 +11,7 @@ use tokio::time::{Instant, timeout, timeout_at};
 use tribune_api::flags::parse_bool;
 use tribune_api::messages;
 use tribune_base::task::boxed;
+use tribune_cluster::Read;
 use tribune_http_api::options::{self, parse_u64};
 use tribune_http_api::{Api, Call, HttpError, lookup};
 use tribune_http_server::Reply;
@@ -130,8 +131,12 @@ pub async fn force_leave(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> 
     }
     // Gossip does not name failed members to an agent that has started since.
     if !wan && is_lost(&api, &call, &name).await {
-        remove_server(&api, &call, &name).await?;
-        remove_node(&api, &call, &name).await?;
+        let system = lookup::system(&api).await?;
+        // The leader removes the node of a server, unless it still runs.
+        match system.servers.iter().any(|server| server.name.as_str() == name) {
+            true => remove_server(&api, &call, &name).await?,
+            false => remove_node(&api, &call, &name).await?,
+        }
         return Ok(Reply::done());
     }
     if has_left_wan {
@@ -144,7 +149,7 @@ pub async fn force_leave(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> 
 
 /// False if the catalog cannot be read, or the caller may not see the node.
 async fn is_lost(api: &Api, call: &Call, name: &str) -> bool {
-    let checks = lookup::ask(api, &call.caller, query::node_checks(name.into())).await;
+    let checks = api.cluster.read(query::node_checks(name.into()), Read::of(&call.caller)).await;
     checks.is_ok_and(|checks| {
         let mut critical = checks.iter().filter(|check| check.status == CheckStatus::Critical);
         critical.any(|check| check.id.as_str() == SERF_HEALTH)

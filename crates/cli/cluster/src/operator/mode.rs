@@ -82,6 +82,13 @@ fn refuse_old_data(report: &ModeReport) -> Result<(), Failure> {
         (Mode::Withdrawn, Some(restored)) if restored < report.index => {
             "its data is from before it withdrew"
         }
+        (Mode::Standby, _) if !report.consul_servers.is_empty() => {
+            return Err(Failure::text(
+                "The mode is unchanged: Consul's servers in the gossip pool may have newer data.\n\
+                 If a way back is under way, continue it or undo it. If Consul has accepted no \
+                 writes since this cluster was paused, add -force",
+            ));
+        }
         _ if !report.consul_servers.is_empty() => {
             "Consul's servers in its gossip pool may have newer data"
         }
@@ -148,7 +155,7 @@ mod tests {
             ("went back and restarted", Withdrawn, Some(40), 0, Some("before it withdrew")),
             ("never moved", Withdrawn, None, 0, Some("has received no data")),
             ("undone move", Withdrawn, Some(900), 3, Some("newer data")),
-            ("joined in the gap", Standby, Some(40), 3, Some("newer data")),
+            ("joined in the gap", Standby, Some(40), 3, Some("since this cluster was paused")),
             ("rebuilt and restored", Withdrawn, Some(900), 0, None),
             ("paused", Standby, Some(40), 0, None),
             ("already serving", Serving, None, 1, None),

@@ -66,6 +66,7 @@ pub(super) async fn run(
     consul: Client,
 ) -> Result<(), Failure> {
     console.line("Checking both clusters");
+    journal.is_verified = false;
     let report = super::report(&tribune, journal.progress).await?;
     if report.mode == Mode::Serving {
         super::refuse_tribune_clients(&tribune, &report).await?;
@@ -157,8 +158,12 @@ pub(super) async fn conclude(
     journal: &Journal,
     consul: &Client,
 ) -> Result<(), Failure> {
-    marker::remove(consul, &journal.id).await?;
+    let had_marker = marker::remove(consul, &journal.id).await?;
     directory.remove(JOURNAL)?;
+    if !had_marker {
+        console.line("The way back had passed its checks, and nothing is left to clean up.");
+        return Ok(());
+    }
     let port = journal.gossip_port;
     console.line("Consul's servers serve the datacenter. You can stop Tribune's servers.");
     console.line(&format!("Add Consul's servers to each agent's retry_join, as ADDRESS:{port}."));

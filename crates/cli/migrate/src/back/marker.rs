@@ -50,17 +50,19 @@ pub(super) async fn create(consul: &Client, journal_id: &str) -> Result<(), Fail
 pub(super) async fn rehearse(consul: &Client, journal_id: &str) -> Result<(), Failure> {
     let id = format!("{journal_id}-rehearsal");
     create(consul, &id).await?;
-    remove(consul, &id).await
+    remove(consul, &id).await.map(drop)
 }
 
 pub(super) async fn exists(consul: &Client, journal_id: &str) -> Result<bool, Failure> {
     Ok(find(consul, journal_id).await?.is_some())
 }
 
-pub(super) async fn remove(consul: &Client, journal_id: &str) -> Result<(), Failure> {
-    let Some(query) = find(consul, journal_id).await? else { return Ok(()) };
+/// False if there was none.
+pub(super) async fn remove(consul: &Client, journal_id: &str) -> Result<bool, Failure> {
+    let Some(query) = find(consul, journal_id).await? else { return Ok(false) };
     let removed = consul.delete(&format!("{PATH}/{}", query.id)).timeout(ANSWER_TIME_MAX).await;
-    removed.map(drop).map_err(failed(format!("Cannot delete the prepared query {}", query.name)))
+    removed.map_err(failed(format!("Cannot delete the prepared query {}", query.name)))?;
+    Ok(true)
 }
 
 /// The read is consistent, since a new leader may not have applied the marker yet.

@@ -133,7 +133,8 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
                 let tribune = tribune.with_retries(crate::timeout(flags, false)?);
                 undo(console, flags, &directory, journal, &tribune, &consul).await
             }
-            Some(journal) if journal.is_verified => {
+            // Servers that were wiped since then are not in the pool.
+            Some(journal) if journal.is_verified && has_returned => {
                 driver::conclude(console, &directory, &journal, &consul).await
             }
             Some(journal) => driver::run(console, flags, directory, journal, tribune, consul).await,

@@ -271,11 +271,23 @@ fn joined_with_marker(deletion: &Value) -> (Journal, SocketAddr) {
 fn after_the_last_check_a_rerun_only_removes_the_marker() {
     for (deletion, left) in [(json!(500), Some(Progress::Joined)), (json!(true), None)] {
         let (journal, consul) = joined_with_marker(&deletion);
-        let agents = Agents { tribune: agent(json!({ PATH: cluster(Mode::Withdrawn) })), consul };
+        let running =
+            ConsulServer { address: "10.0.0.1:8300".into(), alive: true, name: "new".into() };
+        let report = ModeReport { consul_servers: vec![running], ..cluster(Mode::Withdrawn) };
+        let agents = Agents { tribune: agent(json!({ PATH: report })), consul };
         let journal = Journal { is_verified: true, ..journal };
         let (error, after) = run_against((&COMMAND, ""), agents, Some(journal));
         assert_eq!((error.contains("Cannot delete"), after), (left.is_some(), left), "{error}");
     }
+}
+
+#[test]
+fn an_earlier_check_does_not_count_once_the_servers_are_gone_from_the_pool() {
+    let (journal, consul) = joined_with_marker(&json!(true));
+    let agents = Agents { tribune: agent(json!({ PATH: cluster(Mode::Withdrawn) })), consul };
+    let journal = Journal { is_verified: true, ..journal };
+    let (error, after) = run_against((&COMMAND, ""), agents, Some(journal));
+    assert_eq!((error.is_empty(), after), (false, Some(Progress::Joined)), "{error}");
 }
 
 #[tokio::test]

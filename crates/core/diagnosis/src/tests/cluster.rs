@@ -79,9 +79,12 @@ fn a_leader_that_stays_silent_is_a_problem() {
     let mut world = World::formed();
     let reason = UncheckedReason::LeaderSilent;
     let (servers, refusals, calls) = (Err(reason), Err(reason), Err(reason));
-    world.leader = LeaderFacts { absence: None, servers, refusals, calls };
+    world.leader = LeaderFacts { absence: None, last_contact_ms: 100, servers, refusals, calls };
     world.expect(&[]);
-    world.now_ms += 4000;
+    // A busy leader answers too late, but still sends its heartbeats.
+    world.now_ms += 10_000;
+    world.expect(&[]);
+    world.leader.last_contact_ms = 4000;
     let problem = world.expect(&[
         "critical: The servers have no leader, or this one cannot reach it, so writes fail.",
     ]);

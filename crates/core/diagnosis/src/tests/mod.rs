@@ -46,6 +46,7 @@ struct World {
 impl World {
     fn new() -> World {
         let leader = LeaderFacts {
+            last_contact_ms: 0,
             absence: None,
             servers: Ok(Vec::new()),
             refusals: Ok(Vec::new()),

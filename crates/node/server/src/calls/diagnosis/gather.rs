@@ -63,6 +63,7 @@ async fn ask_leader(server: &Server) -> LeaderFacts {
     );
     LeaderFacts {
         absence: None,
+        last_contact_ms: server.contact().last_contact_ms,
         servers: members.and_then(|outcome| match outcome {
             SignalOutcome::Members(members) => Ok(health_of(&members)),
             _ => Err(UncheckedReason::OldServers),
