@@ -6,14 +6,17 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
+use std::time::Duration;
 
 use tokio::time::Instant;
 use tribune_gossip::{MemberStatus, Members};
 use tribune_replica::agents::{CERTIFIED_AGENT, UNCERTIFIED_AGENT};
 use tribune_replica::consul_members::is_consul;
 
-use crate::refused_agents::{AGENT_SHOWN_FOR, NAMES_MAX};
-
+/// An agent that is refused soon tries again. It is named at most this long after its last try.
+pub(crate) const AGENT_SHOWN_FOR: Duration = Duration::from_secs(120);
+/// The tags have no room for more. The log names every agent.
+pub(crate) const NAMES_MAX: usize = 32;
 /// As many as a server has connections. The refusals of further agents expire.
 const PROOFS_MAX: usize = 8192;
 

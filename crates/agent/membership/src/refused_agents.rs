@@ -12,14 +12,12 @@ use tribune_replica::agents::{CERTIFIED_AGENT, STREAMING_AGENT, UNCERTIFIED_AGEN
 use tribune_replica::consul_members::is_consul;
 
 use crate::LanPool;
-use crate::certificate_refusals::{CertificateRefusals, CertificateTags, Proof};
+use crate::certificate_refusals::{
+    AGENT_SHOWN_FOR, CertificateRefusals, CertificateTags, NAMES_MAX, Proof,
+};
 
-/// An agent that is refused soon tries again. It is named at most this long after its last try.
-pub(crate) const AGENT_SHOWN_FOR: Duration = Duration::from_secs(120);
 /// Each change of a tag goes to the whole pool, so changes are at least this far apart.
 const PUBLISH_INTERVAL: Duration = Duration::from_secs(2);
-/// The tags have no room for more. The log names every agent.
-pub(crate) const NAMES_MAX: usize = 32;
 
 /// The agents with each problem.
 #[derive(Debug)]

@@ -27,8 +27,8 @@ at -http-addr, which must be Tribune's.
 };
 
 const FOREIGN_ADVICE: &str = "The gossip pool has servers of another cluster. Unless they are just \
-    joining this one, one of the two clusters is a stray. `tribune status` on it says that Consul's \
-    agents use the other.\n";
+    joining this one, one of the two clusters is a stray. `tribune status` on it says that \
+    Consul's agents use the other.\n";
 
 #[derive(Debug, Serialize)]
 #[serde(rename_all = "PascalCase")]
