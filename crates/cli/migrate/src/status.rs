@@ -107,6 +107,9 @@ fn status(report: &ModeReport, foreign: &[ModeServer], members: &[Member]) -> St
 
 fn text(status: &Status) -> String {
     let mode = match (status.mode, status.accepts_writes) {
+        (Mode::Serving, true) if !status.foreign_servers.is_empty() => {
+            "This cluster accepts writes."
+        }
         (Mode::Serving, true) => "Tribune's servers serve the datacenter.",
         (Mode::Serving, false) => "Tribune refuses writes while Consul's servers run. Stop them.",
         (Mode::Standby, _) => "Tribune is in standby: it refuses writes.",

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use tokio::net::{TcpStream, lookup_host};
 use tokio::sync::oneshot;
-use tokio::time::{Instant, timeout, timeout_at};
+use tokio::time::{Instant, sleep, timeout, timeout_at};
 use tribune_api::flags::parse_bool;
 use tribune_api::messages;
 use tribune_base::task::boxed;
@@ -130,13 +130,13 @@ pub async fn force_leave(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> 
         return Ok(Reply::done());
     }
     // Gossip does not name failed members to an agent that has started since.
+    if !wan && is_other_server(&api, &name).await {
+        // The leader removes its node too.
+        remove_server(&api, &call, &name).await?;
+        return Ok(Reply::done());
+    }
     if !wan && is_lost(&api, &call, &name).await {
-        let system = lookup::system(&api).await?;
-        // The leader removes the node of a server, unless it still runs.
-        match system.servers.iter().any(|server| server.name.as_str() == name) {
-            true => remove_server(&api, &call, &name).await?,
-            false => remove_node(&api, &call, &name).await?,
-        }
+        remove_node(&api, &call, &name).await?;
         return Ok(Reply::done());
     }
     if has_left_wan {
@@ -145,6 +145,13 @@ pub async fn force_leave(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> 
     // Consul searches the pool of all datacenters, and shows an empty name.
     let shown = if wan { "" } else { name.as_str() };
     Err(HttpError::internal(messages::no_such_member(shown)))
+}
+
+/// True for a member of the cluster other than this agent.
+async fn is_other_server(api: &Api, name: &str) -> bool {
+    let system = lookup::system(api).await;
+    name != api.config.node.name.as_str()
+        && system.is_ok_and(|system| system.servers.iter().any(|row| row.name.as_str() == name))
 }
 
 /// False if the catalog cannot be read, or the caller may not see the node.
@@ -156,10 +163,18 @@ async fn is_lost(api: &Api, call: &Call, name: &str) -> bool {
     })
 }
 
+/// The leader keeps a server that runs, and needs a moment to notice that one has stopped.
 async fn remove_server(api: &Api, call: &Call, name: &str) -> Result<(), HttpError> {
     let Some(raft_id) = raft_id(&*lookup::system(api).await?, name) else { return Ok(()) };
     let reason = if call.params.has("prune") { LeaveReason::Pruned } else { LeaveReason::Gone };
-    operator::let_leave(api, call, raft_id, reason).await
+    let deadline = Instant::now() + STOP_NOTICED_TIME_MAX;
+    while matches!(operator::let_leave(api, call, raft_id, reason).await?, Outcome::Flag(false))
+        && Instant::now() < deadline
+        && is_other_server(api, name).await
+    {
+        sleep(STOP_POLL_INTERVAL).await;
+    }
+    Ok(())
 }
 
 async fn remove_node(api: &Api, call: &Call, name: &str) -> Result<(), HttpError> {
@@ -179,6 +194,9 @@ fn raft_id(system: &SystemInfo, name: &str) -> Option<u64> {
     servers.find(|row| row.name.as_str() == name).map(|row| row.raft_id)
 }
 
+/// The leader takes a server for stopped after three seconds of silence.
+const STOP_NOTICED_TIME_MAX: Duration = Duration::from_secs(4);
+const STOP_POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// The default ports of gossip.
 const SERF_PORT: u16 = 8301;
 const SERF_WAN_PORT: u16 = 8302;

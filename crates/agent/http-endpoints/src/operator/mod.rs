@@ -101,12 +101,12 @@ pub async fn let_leave(
     call: &Call,
     raft_id: u64,
     reason: LeaveReason,
-) -> Result<(), HttpError> {
+) -> Result<Outcome, HttpError> {
     let write = options::write(call, &api.config)?;
     let command = Command::System(SystemCommand::Leave { raft_id, reason });
     match api.cluster.propose(command, write).await? {
         Outcome::Refused(why) => Err(HttpError::internal(why.to_string())),
-        _ => Ok(()),
+        outcome => Ok(outcome),
     }
 }
 

@@ -97,9 +97,9 @@ fn refuse_old_data(report: &ModeReport) -> Result<(), Failure> {
     Err(Failure::text(format!(
         "The mode is unchanged: this cluster may lack writes that Consul has accepted, because \
          {reason}.\n\
-         To keep those writes, start Consul's servers and run `tribune migrate run`. If the \
-         servers are lost, restore their latest snapshot first.\n\
-         To serve with only the data that this cluster has now, if any, add -force"
+         To keep those writes, start Consul's servers and run `tribune migrate run`. If they are \
+         lost, or you have rebuilt this cluster, restore the snapshot with the newest data.\n\
+         If you have done that, or want to serve whatever this cluster has now, add -force"
     )))
 }
 

@@ -165,3 +165,19 @@ fn the_smaller_side_of_a_split_says_how_old_its_state_is() {
         hosts.cluster.wait_for_all();
     }
 }
+
+#[test]
+fn one_force_leave_removes_a_server_that_has_just_stopped() {
+    let mut cluster = Cluster::start("");
+    let leader = cluster.leader(&[0, 1, 2]);
+    let voters = |cluster: &Cluster, asked: usize| {
+        let members = cluster.agents[asked].get("/v1/operator/raft/configuration")?;
+        anyhow::Ok(members.matches(r#""Voter":true"#).count())
+    };
+    wait_until_equal("the voters", &3, || voters(&cluster, leader)).expect("in time");
+    let stopped = (leader + 1) % 3;
+    cluster.agents.remove(stopped).process.kill();
+    let path = format!("/v1/agent/force-leave/node{}", stopped + 1);
+    cluster.agents[0].put(&path, "").expect("accepted");
+    wait_until_equal("the voters", &2, || voters(&cluster, 0)).expect("in time");
+}
