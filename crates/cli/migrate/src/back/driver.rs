@@ -14,7 +14,7 @@ use tribune_api::operator::mode::{Mode, ModeReport};
 use tribune_archive::{ConsulVersion, Converted};
 use tribune_base::clock::wall_ms;
 use tribune_cli_base::{Console, Failure, Parsed};
-use tribune_client::Client;
+use tribune_client::{Client, Error};
 use tribune_state::catalog::SERVER_SERVICE;
 
 use super::decision::{self, Facts, Progress, Step};
@@ -33,6 +33,9 @@ const JOIN_TIME_MAX: Duration = Duration::from_secs(1);
 const COPIES_MAX: u32 = 3;
 /// Consul 1.8.7 refuses another port for a member during 30 s after it has failed.
 const NEW_PORT_DELAY: Duration = Duration::from_secs(33);
+/// The tries of one restore, and the pause between them.
+const RESTORES_MAX: u32 = 4;
+const ELECTION_PAUSE: Duration = Duration::from_secs(1);
 const NODES_PATH: &str = "/v1/catalog/nodes";
 const SESSIONS_PATH: &str = "/v1/session/list";
 
@@ -171,6 +174,20 @@ pub(super) async fn conclude(
 }
 
 /// Adds the usual advice, unless the failure has its own about an undo.
+/// Consul may change its leader after a restore, and fails the next one meanwhile.
+pub(super) async fn despite_election<T>(
+    pause: Duration,
+    restore: impl AsyncFn() -> Result<T, Error>,
+) -> Result<T, Error> {
+    for _ in 1..RESTORES_MAX {
+        match restore().await {
+            Err(error) if error.status() == Some(500) => sleep(pause).await,
+            result => return result,
+        }
+    }
+    restore().await
+}
+
 fn incomplete(failure: Failure, progress: Progress) -> Failure {
     let text = failure.text.unwrap_or_default();
     if text.contains("-undo") {
@@ -315,7 +332,9 @@ impl Driver {
     }
 
     async fn restore(&self, converted: Converted) -> Result<(), Failure> {
-        let restored = self.consul.snapshot().restore(Cursor::new(converted.archive)).await;
+        let archive = Bytes::from(converted.archive);
+        let restore = async || self.consul.snapshot().restore(Cursor::new(archive.clone())).await;
+        let restored = despite_election(ELECTION_PAUSE, restore).await;
         restored.map(drop).map_err(failed("Cannot restore into Consul"))
     }
 

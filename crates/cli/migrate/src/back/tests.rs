@@ -1,6 +1,8 @@
 //! The commands against agents whose answers never change.
 
+use std::cell::Cell;
 use std::io::{empty, sink};
+use std::time::Duration;
 
 use serde_json::{Value, json};
 use tokio::net::TcpSocket;
@@ -301,6 +303,24 @@ async fn a_new_move_forgets_a_way_back_only_together_with_its_marker() {
         directory.store(JOURNAL, &journal).unwrap();
         assert_eq!(forget_if_joined(&directory, &client(consul)).await.is_ok(), is_forgotten);
         assert_eq!(directory.load::<Journal>(JOURNAL).unwrap().is_none(), is_forgotten);
+    }
+}
+
+#[tokio::test]
+async fn a_restore_is_repeated_only_after_an_error_of_the_server_and_not_forever() {
+    let consul = client(agent(json!({ "/election": 500, "/denied": 403, "/done": true })));
+    for (first, later, expected) in [
+        ("/election", "/done", (true, 2)),
+        ("/denied", "/done", (false, 1)),
+        ("/election", "/election", (false, 4)),
+    ] {
+        let tries = Cell::new(0);
+        let restore = async || {
+            let path = if tries.replace(tries.get() + 1) == 0 { first } else { later };
+            consul.get(path).await
+        };
+        let restored = driver::despite_election(Duration::ZERO, restore).await;
+        assert_eq!((restored.is_ok(), tries.get()), expected, "{first} {later}");
     }
 }
 
