@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::path::Path;
+use std::time::Duration;
 use std::{fs, thread};
 
 use anyhow::{Context, Result};
@@ -55,6 +56,10 @@ pub fn play(program: &Path, transcript: &Transcript) -> Vec<Outcome> {
 /// depend on the machine's speed.
 const RECORDED_MINIMUM: &str = r#"-hcl=check_deregister_interval_min = "1m""#;
 
+/// A new server adds a tag, and then repairs its own node in the catalog. That changes nothing that
+/// one could wait for, unless random requests have overwritten the node by then.
+const OWN_NODE_SETTLES_AFTER: Duration = Duration::from_secs(1);
+
 /// A new agent. Its folder has its log, the program under the name `consul`, and `work`: the
 /// transcript's files, among which the command line runs.
 struct Player {
@@ -85,6 +90,9 @@ impl Player {
         // them would be that of a key here. It changes nothing else, and some agents accept no
         // writes at all.
         let _ = agent.put("/v1/kv/none?cas=1", "");
+        if transcript.name.starts_with("random/catalog") {
+            thread::sleep(OWN_NODE_SETTLES_AFTER);
+        }
         let (http, dns, folder) = (command.http(), command.dns(), folder.join("work"));
         let client = Client { http, dns, program: consul, folder };
         Ok(Self { _agent: agent, ports: command.ports, client })
