@@ -52,7 +52,7 @@ pub const STREAMING_AGENT: &str = "tribune_streams";
 /// same form.
 pub const UNCERTIFIED_AGENT: &str = "tribune_uncertified";
 
-/// On a server: those of Consul's agents that work again, although another server still names them
+/// On a server: the Consul agents that work again, although another server still names them
 /// as uncertified. Each line has `c` (it has connected) or `s` (it got a signature), and a name.
 pub const CERTIFIED_AGENT: &str = "tribune_certified";
 

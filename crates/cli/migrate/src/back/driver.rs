@@ -173,7 +173,6 @@ pub(super) async fn conclude(
     Ok(())
 }
 
-/// Adds the usual advice, unless the failure has its own about an undo.
 /// Consul may change its leader after a restore, and fails the next one meanwhile.
 pub(super) async fn despite_election<T>(
     pause: Duration,
@@ -188,6 +187,7 @@ pub(super) async fn despite_election<T>(
     restore().await
 }
 
+/// Adds the usual advice, unless the failure has its own about an undo.
 fn incomplete(failure: Failure, progress: Progress) -> Failure {
     let text = failure.text.unwrap_or_default();
     if text.contains("-undo") {
