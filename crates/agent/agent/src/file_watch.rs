@@ -5,12 +5,12 @@
 
 use std::collections::BTreeMap;
 use std::fs;
-use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::time::sleep;
+use tribune_base::file_stamp::FileStamp;
 use tribune_base::task::spawn_blocking;
 use tribune_config::{AgentArgs, RuntimeConfig};
 
@@ -84,17 +84,7 @@ struct ConfigFiles {
 /// What the system tells about the files. A difference means that one was edited, replaced, added
 /// or removed. Links are followed, so that a change of what they lead to counts.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-struct FileStamps(BTreeMap<PathBuf, Option<Stamp>>);
-
-/// Any write, and any replacement, changes one of these.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct Stamp {
-    device: u64,
-    inode: u64,
-    bytes: u64,
-    /// The last change of the content or of the file's attributes, in seconds and nanoseconds.
-    changed: (i64, i64),
-}
+struct FileStamps(BTreeMap<PathBuf, Option<FileStamp>>);
 
 impl ConfigFiles {
     fn new(args: &AgentArgs, config: &RuntimeConfig) -> ConfigFiles {
@@ -143,12 +133,7 @@ impl FileStamps {
     }
 
     fn add(&mut self, path: PathBuf) {
-        let stamp = fs::metadata(&path).ok().filter(|found| !found.is_dir()).map(|found| Stamp {
-            device: found.dev(),
-            inode: found.ino(),
-            bytes: found.len(),
-            changed: (found.ctime(), found.ctime_nsec()),
-        });
+        let stamp = FileStamp::of(&path);
         self.0.insert(path, stamp);
     }
 

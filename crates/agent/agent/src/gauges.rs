@@ -113,7 +113,7 @@ fn of_certificates(put: &mut Put<'_>, tls: &AgentTls) {
     // A file may have several certificates with one name.
     let mut ends = BTreeMap::new();
     for used in all {
-        let warns = used.warning_days(tribune_certificates::now_s()).is_some();
+        let warns = used.warning_days(tribune_base::clock::now_s()).is_some();
         let UsedCertificate { usage, file, info, .. } = used;
         let end = ends.entry((usage, file, info.subject)).or_insert((info.not_after_s, warns));
         *end = (info.not_after_s, warns).min(*end);

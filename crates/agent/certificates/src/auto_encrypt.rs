@@ -15,6 +15,7 @@ use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::sign::CertifiedKey;
 use tokio::time::sleep;
 use tribune_auth::agent_tokens::AgentAccess;
+use tribune_base::clock::now_s;
 use tribune_base::entropy::random_bytes;
 use tribune_base::task::spawn_blocking;
 use tribune_client_agent::{ClientAgent, NoCertificate};
@@ -26,7 +27,7 @@ use tribune_pki::{CertificateInfo, OwnCertificate, built_in};
 use tribune_rpc::PortAccess;
 use tribune_state::{Caller, Index, Source, query};
 
-use super::{expiry, now_s};
+use super::expiry;
 
 /// In the data directory, with the key.
 const FILE: &str = "agent-certificate.pem";

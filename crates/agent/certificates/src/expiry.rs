@@ -10,13 +10,14 @@ use std::time::Duration;
 use tokio::time::sleep;
 use tribune_api::time::GoTime;
 use tribune_balancer::LoadBalancer;
+use tribune_base::clock::now_s;
 use tribune_client::tls::{TlsFiles, read};
 use tribune_config::RuntimeConfig;
 use tribune_membership::LanPool;
 use tribune_pki::{CertificateInfo, OwnCertificate, built_in};
 use tribune_replica::agents::CERTIFICATE_END;
 
-use super::{AgentTls, now_s};
+use super::AgentTls;
 
 const DAY_S: i64 = 24 * 3600;
 /// Most programs renew a certificate earlier.

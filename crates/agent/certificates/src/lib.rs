@@ -165,8 +165,3 @@ fn versions(least: &str) -> &'static [&'static SupportedProtocolVersion] {
 }
 
 static NEWEST: &[&SupportedProtocolVersion] = &[&version::TLS13];
-
-/// The time in seconds since 1970.
-pub fn now_s() -> i64 {
-    i64::try_from(tribune_os::clock::unix_time().as_secs()).unwrap_or(i64::MAX)
-}

@@ -4,6 +4,7 @@
 use std::time::Duration;
 
 use tokio::time::sleep;
+use tribune_base::clock::now_s;
 use tribune_cluster::server_call::{CallOutcome, ServerCall};
 use tribune_cluster::{Cluster, ClusterError, ClusterStatus as _, Write};
 use tribune_config::runtime::CaConfig;
@@ -11,8 +12,6 @@ use tribune_pki::built_in::{made_at_s, renew_at_s};
 use tribune_server::Server;
 use tribune_state::connect::ConnectCommand;
 use tribune_state::{Caller, Command};
-
-use super::now_s;
 
 const INTERVAL_MAX: Duration = Duration::from_secs(3600);
 

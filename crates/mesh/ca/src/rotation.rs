@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use tribune_base::clock::wall_ms;
+use tribune_base::clock::now_s;
 use tribune_pki::{CertificateInfo, built_in};
 use tribune_state::View;
 use tribune_state::connect::{CaRoot, PublicCaRoot, Trust};
@@ -84,8 +84,4 @@ pub fn successor(
 
 fn info(pem: &str) -> Option<CertificateInfo> {
     CertificateInfo::parse_pem(pem.as_bytes()).into_iter().next()
-}
-
-fn now_s() -> i64 {
-    (wall_ms() / 1000).cast_signed()
 }

@@ -2,7 +2,6 @@
 
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::time::SystemTime;
 
 use rustls::ClientConfig;
 use rustls::pki_types::pem::PemObject as _;
@@ -13,6 +12,7 @@ use tribune_balancer::limits::Limits;
 use tribune_balancer::proxy::router::Backend;
 use tribune_balancer::settings::Protocol;
 use tribune_balancer::{Instance, LoadBalancer, Policy};
+use tribune_base::file_stamp::FileStamp;
 use tribune_client::tls::{Credentials, TlsError, TlsFiles};
 use tribune_mesh_model::entry::BalancingPolicy;
 use tribune_mesh_model::plan::{Plan, Source, SourceKind, Target};
@@ -46,12 +46,6 @@ pub(crate) struct Planned {
     expected: Arc<Expected>,
     /// The state of its files just before they were read.
     file_stamps: Vec<Option<FileStamp>>,
-}
-
-#[derive(PartialEq, Eq)]
-struct FileStamp {
-    modified: SystemTime,
-    bytes: u64,
 }
 
 /// Why the proxy cannot call a target.
@@ -254,11 +248,7 @@ fn outside(target: &Target) -> Result<Option<ClientConfig>, BackendError> {
 }
 
 fn file_stamps(Target { files, .. }: &Target) -> Vec<Option<FileStamp>> {
-    let stamp = |path: &String| {
-        let metadata = std::fs::metadata(path).ok()?;
-        Some(FileStamp { modified: metadata.modified().ok()?, bytes: metadata.len() })
-    };
-    [&files.ca, &files.cert, &files.key].into_iter().flatten().map(stamp).collect()
+    [&files.ca, &files.cert, &files.key].into_iter().flatten().map(FileStamp::of).collect()
 }
 
 #[cfg(test)]

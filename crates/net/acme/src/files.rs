@@ -6,8 +6,9 @@ use std::sync::Arc;
 use tokio::task::JoinSet;
 use tokio::time::sleep;
 use tribune_api::time::GoTime;
+use tribune_base::clock::now_s;
 use tribune_base::task::boxed;
-use tribune_cert_store::{CertificateStore, FileStatus, is_near_end, now_s};
+use tribune_cert_store::{CertificateStore, FileStatus, is_near_end};
 use tribune_diagnosis::balancers::{CertificateTrouble, REPORT_PREFIX};
 
 use crate::cluster::{Cluster, HeldKey};

@@ -5,10 +5,10 @@
 
 use std::collections::BTreeMap;
 use std::io;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::sync::Arc;
-use std::time::SystemTime;
 
+use tribune_base::file_stamp::FileStamp;
 use tribune_client::tls::TlsError;
 use tribune_pki::CertificateInfo;
 
@@ -73,16 +73,8 @@ struct WatchedPair {
 /// None stands for a file that is missing, or for a pipe.
 #[derive(Clone, Copy, PartialEq, Eq)]
 struct Stamps {
-    certificate: Option<Stamp>,
-    key: Option<Stamp>,
-}
-
-#[derive(Clone, Copy, PartialEq, Eq)]
-struct Stamp {
-    /// Some tools give each version of a file the same time of modification.
-    created: Option<SystemTime>,
-    modified: Option<SystemTime>,
-    bytes: u64,
+    certificate: Option<FileStamp>,
+    key: Option<FileStamp>,
 }
 
 impl Files {
@@ -198,7 +190,7 @@ impl WatchedPair {
         let earlier = self.seen;
         self.seen = Stamps::of(&self.pair);
         let is_known = self.read == Some(self.seen);
-        // After an error it tries again, because a change of permissions shows in no stamp.
+        // After an error it tries again, because its cause may be outside the files.
         if self.seen != earlier || is_known && self.error.is_none() {
             return false;
         }
@@ -238,14 +230,6 @@ impl Stamps {
     const MISSING: Stamps = Stamps { certificate: None, key: None };
 
     fn of(pair: &FilePair) -> Stamps {
-        Stamps { certificate: Stamp::of(&pair.cert_file), key: Stamp::of(&pair.key_file) }
-    }
-}
-
-impl Stamp {
-    fn of(path: &Path) -> Option<Stamp> {
-        let metadata = path.metadata().ok().filter(|metadata| metadata.is_file())?;
-        let (created, modified) = (metadata.created().ok(), metadata.modified().ok());
-        Some(Stamp { created, modified, bytes: metadata.len() })
+        Stamps { certificate: FileStamp::of(&pair.cert_file), key: FileStamp::of(&pair.key_file) }
     }
 }

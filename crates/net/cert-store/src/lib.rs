@@ -27,7 +27,7 @@ use rustls::server::{
 use rustls::sign::CertifiedKey;
 use rustls::{ServerConfig, SignatureScheme};
 use tokio::sync::watch;
-use tribune_base::clock::wall_ms;
+use tribune_base::clock::now_s;
 
 pub use self::files::{FilePair, FileStatus, Files, LoadedFiles, StoreError};
 use self::index::{Index, Wanted};
@@ -185,11 +185,6 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 pub fn is_near_end(validity_s: &Range<i64>, now_s: i64) -> bool {
     let Range { start, end } = *validity_s;
     end - now_s <= NEAR_END_S_MAX.min((end - start) / NEAR_END_LIFE_PARTS)
-}
-
-/// In seconds since 1970.
-pub fn now_s() -> i64 {
-    i64::try_from(wall_ms() / 1000).unwrap_or(i64::MAX)
 }
 
 /// As for the certificates of agents. Other programs renew a short certificate with a third of its

@@ -27,6 +27,11 @@ pub fn wall_ms() -> u64 {
     whole_ms(unix_time())
 }
 
+/// Seconds since 1970, as in the validity of a certificate.
+pub fn now_s() -> i64 {
+    i64::try_from(unix_time().as_secs()).unwrap_or(i64::MAX)
+}
+
 /// A time in whole milliseconds.
 pub fn whole_ms(time: Duration) -> u64 {
     u64::try_from(time.as_millis()).unwrap_or(u64::MAX)

@@ -1,5 +1,5 @@
-//! What all of the shell needs: tasks, background threads, clocks, entropy, and limits for the
-//! clients of a listener.
+//! What all of the shell needs: tasks, background threads, clocks, entropy, stamps of files, and
+//! limits for the clients of a listener.
 
 #![deny(clippy::indexing_slicing, clippy::string_slice)]
 
@@ -7,6 +7,7 @@ pub mod background;
 pub mod client_slots;
 pub mod clock;
 pub mod entropy;
+pub mod file_stamp;
 pub mod listeners;
 pub mod task;
 

@@ -100,15 +100,30 @@ pub struct ClientVerifier {
     roots: RootCertStore,
     subjects: Vec<DistinguishedName>,
     algorithms: WebPkiSupportedAlgorithms,
+    is_required: bool,
 }
 
 impl ClientVerifier {
     pub fn new(roots: RootCertStore, algorithms: WebPkiSupportedAlgorithms) -> ClientVerifier {
-        ClientVerifier { subjects: roots.subjects(), roots, algorithms }
+        ClientVerifier { subjects: roots.subjects(), roots, algorithms, is_required: true }
+    }
+
+    /// With false, a client may also show no certificate.
+    pub fn with_required(self, is_required: bool) -> ClientVerifier {
+        ClientVerifier { is_required, ..self }
+    }
+
+    /// True if both have the same CAs, and treat a client without a certificate alike.
+    pub fn is_like(&self, other: &ClientVerifier) -> bool {
+        self.roots.roots == other.roots.roots && self.is_required == other.is_required
     }
 }
 
 impl ClientCertVerifier for ClientVerifier {
+    fn client_auth_mandatory(&self) -> bool {
+        self.is_required
+    }
+
     fn root_hint_subjects(&self) -> &[DistinguishedName] {
         &self.subjects
     }

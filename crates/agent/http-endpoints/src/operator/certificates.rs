@@ -5,8 +5,8 @@ use std::sync::Arc;
 
 use tribune_api::operator::keys::{Certificate, Certificates};
 use tribune_api::time::GoTime;
+use tribune_base::clock::now_s;
 use tribune_certificates::expiry::UsedCertificate;
-use tribune_certificates::now_s;
 use tribune_cluster::server_call::{CallOutcome, ServerCall};
 use tribune_gossip::MemberStatus;
 use tribune_http_api::{Api, Call, HttpError, lookup, options};

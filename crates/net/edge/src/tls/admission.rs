@@ -17,7 +17,7 @@ use rustls::sign::CertifiedKey;
 use tokio::io::AsyncWriteExt as _;
 use tokio::time::timeout;
 use tribune_balancer::proxy::router::{Addresses, Admission, Admitted, Arrival};
-use tribune_cert_store::now_s;
+use tribune_base::clock::now_s;
 use tribune_routes::model::{Connection, Origin, Transport};
 use tribune_routes::table::Entry;
 

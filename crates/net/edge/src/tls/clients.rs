@@ -6,26 +6,14 @@ use std::cell::RefCell;
 use std::sync::Arc;
 
 use hyper::header::{HeaderMap, HeaderName, HeaderValue};
-use rustls::client::danger::HandshakeSignatureValid;
 use rustls::pki_types::{CertificateDer, UnixTime};
-use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
-use rustls::{DigitallySignedStruct, DistinguishedName, Error, RootCertStore, SignatureScheme};
+use rustls::server::danger::ClientCertVerifier as _;
 use tribune_balancer::proxy::is_spelling_of;
-use tribune_client::tls::provider;
 use tribune_pki::ClientVerifier;
 
 use super::subject;
 
 const SUBJECT: &str = "x-client-subject";
-
-/// The CAs of `client_ca_file`.
-#[derive(Debug)]
-pub(super) struct ClientCas {
-    roots: RootCertStore,
-    verifier: ClientVerifier,
-    /// True to end the handshake of a client without a certificate.
-    pub is_required: bool,
-}
 
 /// What a client has shown in its handshake.
 pub(super) struct ClientCertificate {
@@ -33,66 +21,12 @@ pub(super) struct ClientCertificate {
     subject: HeaderValue,
     not_after_s: i64,
     /// The CAs that were last asked about it, and whether they accepted it.
-    verdict: RefCell<(Arc<ClientCas>, bool)>,
-}
-
-impl ClientCas {
-    pub fn new(roots: RootCertStore, is_required: bool) -> ClientCas {
-        let algorithms = provider().signature_verification_algorithms;
-        ClientCas { verifier: ClientVerifier::new(roots.clone(), algorithms), roots, is_required }
-    }
-}
-
-impl PartialEq for ClientCas {
-    fn eq(&self, other: &ClientCas) -> bool {
-        self.roots.roots == other.roots.roots && self.is_required == other.is_required
-    }
-}
-
-impl ClientCertVerifier for ClientCas {
-    fn client_auth_mandatory(&self) -> bool {
-        self.is_required
-    }
-
-    fn root_hint_subjects(&self) -> &[DistinguishedName] {
-        self.verifier.root_hint_subjects()
-    }
-
-    fn verify_client_cert(
-        &self,
-        leaf: &CertificateDer<'_>,
-        others: &[CertificateDer<'_>],
-        now: UnixTime,
-    ) -> Result<ClientCertVerified, Error> {
-        self.verifier.verify_client_cert(leaf, others, now)
-    }
-
-    fn verify_tls12_signature(
-        &self,
-        message: &[u8],
-        certificate: &CertificateDer<'_>,
-        signed: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, Error> {
-        self.verifier.verify_tls12_signature(message, certificate, signed)
-    }
-
-    fn verify_tls13_signature(
-        &self,
-        message: &[u8],
-        certificate: &CertificateDer<'_>,
-        signed: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, Error> {
-        self.verifier.verify_tls13_signature(message, certificate, signed)
-    }
-
-    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        self.verifier.supported_verify_schemes()
-    }
+    verdict: RefCell<(Arc<ClientVerifier>, bool)>,
 }
 
 impl ClientCertificate {
     /// `cas` have verified the chain, in this handshake or in the one that it resumes.
-    pub fn new(chain: &[CertificateDer<'static>], cas: &Arc<ClientCas>) -> Option<Self> {
+    pub fn new(chain: &[CertificateDer<'static>], cas: &Arc<ClientVerifier>) -> Option<Self> {
         let (_, leaf) = x509_parser::parse_x509_certificate(chain.first()?).ok()?;
         Some(ClientCertificate {
             chain: chain.to_vec(),
@@ -103,7 +37,7 @@ impl ClientCertificate {
     }
 
     /// None once it has expired, or a reload has removed its CA.
-    pub fn subject(&self, cas: &Arc<ClientCas>, now_s: i64) -> Option<&HeaderValue> {
+    pub fn subject(&self, cas: &Arc<ClientVerifier>, now_s: i64) -> Option<&HeaderValue> {
         let mut verdict = self.verdict.borrow_mut();
         if !Arc::ptr_eq(&verdict.0, cas) {
             let (leaf, others) = self.chain.split_first()?;

@@ -8,11 +8,12 @@ use hyper::header::{HeaderMap, HeaderValue};
 use rustls::ServerConnection;
 use tribune_balancer::matcher::host;
 use tribune_balancer::proxy::Refusal;
-use tribune_cert_store::now_s;
+use tribune_base::clock::now_s;
+use tribune_pki::ClientVerifier;
 use tribune_routes::model::{Connection, Route};
 use tribune_routes::table::Table;
 
-use super::clients::{self, ClientCas, ClientCertificate};
+use super::clients::{self, ClientCertificate};
 use crate::shared::Routing;
 
 pub(crate) struct Handshake {
@@ -24,7 +25,7 @@ pub(crate) struct Handshake {
 
 impl Handshake {
     /// `cas` are those with which it was asked for a certificate, if it was.
-    pub(super) fn of(tls: &ServerConnection, cas: Option<&Arc<ClientCas>>) -> Handshake {
+    pub(super) fn of(tls: &ServerConnection, cas: Option<&Arc<ClientVerifier>>) -> Handshake {
         let shown = tls.peer_certificates().zip(cas);
         Handshake {
             server_name: tls.server_name().unwrap_or_default().to_owned(),
@@ -50,7 +51,7 @@ impl Handshake {
         }
     }
 
-    /// That of its certificate, if that counts now.
+    /// The subject of its certificate, if that is still accepted.
     pub(super) fn subject(&self, routing: &Routing) -> Option<&HeaderValue> {
         let certificate = self.certificate.as_ref()?;
         let (cas, _) = routing.tls.as_ref()?.asking.as_ref()?;

@@ -10,9 +10,8 @@ use rustls::server::NoServerSessionStorage;
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use tribune_cert_store::{CertificateStore, FilePair, Files, LoadedFiles, Resumption, StoreError};
 use tribune_client::tls::{TlsError, TlsFiles, provider, roots};
+use tribune_pki::ClientVerifier;
 use tribune_routes::settings::{CertificateFiles, TlsSettings};
-
-use super::clients::ClientCas;
 
 /// What a CA offers when it validates by TLS. Source: RFC 8737, section 6.2.
 pub(super) const ACME_PROTOCOL: &[u8] = b"acme-tls/1";
@@ -21,7 +20,7 @@ pub(super) const ACME_PROTOCOL: &[u8] = b"acme-tls/1";
 pub(crate) struct PreparedTls {
     files: LoadedFiles,
     open: Template,
-    asking: Option<(Arc<ClientCas>, Template)>,
+    asking: Option<(Arc<ClientVerifier>, Template)>,
 }
 
 /// A configuration that lacks only its certificates.
@@ -34,7 +33,7 @@ pub(crate) struct ServerTls {
     /// For handshakes that ask for no client certificate.
     pub(super) open: Configs,
     /// None without `client_ca_file`.
-    pub(super) asking: Option<(Arc<ClientCas>, Configs)>,
+    pub(super) asking: Option<(Arc<ClientVerifier>, Configs)>,
 }
 
 #[derive(Clone)]
@@ -76,7 +75,8 @@ impl PreparedTls {
             let found = roots(&TlsFiles { ca_file: Some(file.into()), ..TlsFiles::default() })?;
             let found = found.filter(|roots| !roots.is_empty());
             let found = found.ok_or_else(|| TlsSetupError::NoClientCa(file.clone()))?;
-            let cas = Arc::new(ClientCas::new(found, settings.requires_client_certificate));
+            let cas = ClientVerifier::new(found, provider().signature_verification_algorithms);
+            let cas = Arc::new(cas.with_required(settings.requires_client_certificate));
             asking = Some((cas.clone(), Template::new(Some(cas))?));
         }
         Ok(Some(PreparedTls { files: files.load()?, open: Template::new(None)?, asking }))
@@ -100,14 +100,15 @@ impl ServerTls {
         }
         let asking = asking.map(|(cas, template)| {
             let same = earlier.and_then(|earlier| earlier.asking.clone());
-            same.filter(|(known, _)| *known == cas).unwrap_or_else(|| (cas, template.with(store)))
+            same.filter(|(known, _)| known.is_like(&cas))
+                .unwrap_or_else(|| (cas, template.with(store)))
         });
         Some(Arc::new(ServerTls { open: open.with(store), asking }))
     }
 }
 
 impl Template {
-    fn new(cas: Option<Arc<ClientCas>>) -> Result<Template, rustls::Error> {
+    fn new(cas: Option<Arc<ClientVerifier>>) -> Result<Template, rustls::Error> {
         let builder = ServerConfig::builder_with_provider(provider());
         let builder = builder.with_safe_default_protocol_versions()?;
         let builder = match cas {
