@@ -15,18 +15,24 @@ use crate::model::{Condition, PathMatch};
 #[derive(Clone, Default)]
 pub(super) struct Index {
     hosts: ByHash<Arc<HostRoutes>>,
-    /// By the hash of a host and a path prefix, each in the order of rank.
-    buckets: ByHash<Arc<Vec<Arc<Entry>>>>,
+    /// By the hash of a host and a path prefix that is not empty.
+    buckets: ByHash<Arc<Bucket>>,
     /// Without any, the ends of a host need no look.
     suffix_keys: usize,
 }
 
 #[derive(Clone, Default)]
 struct HostRoutes {
+    /// Most hosts have no other routes. In a large table, each look into a map misses the cache.
+    without_prefix: Bucket,
     /// In the order of length.
     prefixes: Vec<PrefixCount>,
     path_tests: usize,
 }
+
+/// The routes of one key, in the order of rank.
+#[derive(Clone, Default)]
+struct Bucket(Vec<Arc<Entry>>);
 
 #[derive(Clone, Copy)]
 struct PrefixCount {
@@ -58,22 +64,27 @@ struct Spread(u64);
 
 impl Index {
     /// Of the routes that the test accepts, the one with the first rank.
-    pub fn find(
-        &self,
+    pub fn find<'a>(
+        &'a self,
         host: &str,
         path: &str,
         accepts: impl Fn(&Entry) -> bool,
-    ) -> Option<&Arc<Entry>> {
-        let mut best: Option<&Arc<Entry>> = None;
+    ) -> Option<&'a Arc<Entry>> {
+        let mut best: Option<&'a Arc<Entry>> = None;
+        let mut search = |Bucket(entries): &'a Bucket| {
+            let is_better =
+                |entry: &&Arc<Entry>| best.is_none_or(|best| entry.rank() < best.rank());
+            best = entries.iter().take_while(is_better).find(|entry| accepts(entry)).or(best);
+        };
         self.each_host(host, |mut hash, routes| {
+            search(&routes.without_prefix);
             let mut hashed_bytes = 0;
             for prefix in &routes.prefixes {
                 let Some(more) = path.as_bytes().get(hashed_bytes..prefix.bytes) else { break };
                 (hash, hashed_bytes) = (more.iter().copied().fold(hash, extended), prefix.bytes);
-                let Some(bucket) = self.buckets.get(&hash) else { continue };
-                let is_better =
-                    |entry: &&Arc<Entry>| best.is_none_or(|best| entry.rank() < best.rank());
-                best = bucket.iter().take_while(is_better).find(|entry| accepts(entry)).or(best);
+                if let Some(bucket) = self.buckets.get(&hash) {
+                    search(bucket);
+                }
             }
         });
         best
@@ -92,6 +103,10 @@ impl Index {
             let routes = Arc::make_mut(self.hosts.entry(key.host.hash()).or_default());
             routes.path_tests += usize::from(entry.route.condition.tests_path());
             let bytes = key.prefix.len();
+            if bytes == 0 {
+                routes.without_prefix.insert(entry);
+                continue;
+            }
             match routes.prefixes.iter_mut().find(|count| count.bytes == bytes) {
                 Some(count) => count.keys += 1,
                 None => {
@@ -99,9 +114,7 @@ impl Index {
                     routes.prefixes.sort_by_key(|count| count.bytes);
                 }
             }
-            let bucket = Arc::make_mut(self.buckets.entry(key.hash()).or_default());
-            let position = bucket.partition_point(|other| other.rank() < entry.rank());
-            bucket.insert(position, entry.clone());
+            Arc::make_mut(self.buckets.entry(key.hash()).or_default()).insert(entry);
         }
     }
 
@@ -111,16 +124,19 @@ impl Index {
             self.suffix_keys -= usize::from(matches!(key.host, HostKey::Suffix(_)));
             if let Some(routes) = self.hosts.get_mut(&key.host.hash()).map(Arc::make_mut) {
                 routes.path_tests -= usize::from(entry.route.condition.tests_path());
+                if key.prefix.is_empty() {
+                    routes.without_prefix.remove(entry);
+                }
                 routes.prefixes.retain_mut(|count| {
                     count.keys -= usize::from(count.bytes == key.prefix.len());
                     count.keys > 0
                 });
-                if routes.prefixes.is_empty() {
+                if routes.prefixes.is_empty() && routes.without_prefix.is_empty() {
                     self.hosts.remove(&key.host.hash());
                 }
             }
             if let Some(bucket) = self.buckets.get_mut(&key.hash()).map(Arc::make_mut) {
-                bucket.retain(|other| other.id != entry.id);
+                bucket.remove(entry);
                 if bucket.is_empty() {
                     self.buckets.remove(&key.hash());
                 }
@@ -149,6 +165,21 @@ impl Index {
         }
         look(hash);
         look(HostKey::Any.hash());
+    }
+}
+
+impl Bucket {
+    fn insert(&mut self, entry: &Arc<Entry>) {
+        let position = self.0.partition_point(|other| other.rank() < entry.rank());
+        self.0.insert(position, entry.clone());
+    }
+
+    fn remove(&mut self, entry: &Entry) {
+        self.0.retain(|other| other.id != entry.id);
+    }
+
+    fn is_empty(&self) -> bool {
+        self.0.is_empty()
     }
 }
 
