@@ -71,7 +71,7 @@ fn service_of<'a>(settings: &'a LoadBalancer, host: &str, path: &str) -> Option<
     }
     match settings.service.as_str() {
         "" => None,
-        BY_HOST => named_by(host::name(host)).map(Cow::Owned),
+        BY_HOST => host::named_service(host).map(Cow::Owned),
         service => Some(Cow::Borrowed(service)),
     }
 }
@@ -81,22 +81,6 @@ fn is_below(path: &str, prefix: &str) -> bool {
     let rest = path.strip_prefix(prefix.trim_end_matches('/'));
     rest.is_some_and(|rest| rest.is_empty() || rest.starts_with(['/', '?']))
 }
-
-/// The service in `web` or `web.service.consul`. None for one of another datacenter, such as
-/// `web.service.dc2.consul`.
-fn named_by(host: &str) -> Option<String> {
-    let mut labels = host.split('.');
-    let name = labels.next().filter(|name| !name.is_empty() && !name.starts_with('['))?;
-    let is_service = labels.next().is_none_or(|label| label.eq_ignore_ascii_case("service"));
-    let names_datacenter = labels.next().is_some()
-        && labels.next_back().is_some_and(|last| last.eq_ignore_ascii_case("consul"));
-    // The servers themselves are no service for clients of a balancer.
-    let is_allowed = name.len() <= NAME_BYTES_MAX && !name.eq_ignore_ascii_case("consul");
-    (is_service && !names_datacenter && is_allowed).then(|| name.to_ascii_lowercase())
-}
-
-/// Longer names are no host names. Source: RFC 1035, section 2.3.4.
-const NAME_BYTES_MAX: usize = 255;
 
 #[cfg(test)]
 mod tests {

@@ -48,6 +48,22 @@ pub fn name(host: &str) -> &str {
     name.trim_end_matches('.')
 }
 
+/// The service in `web` or `web.service.consul`. None for one of another datacenter, such as
+/// `web.service.dc2.consul`.
+pub fn named_service(host: &str) -> Option<String> {
+    let mut labels = name(host).split('.');
+    let name = labels.next().filter(|name| !name.is_empty() && !name.starts_with('['))?;
+    let is_service = labels.next().is_none_or(|label| label.eq_ignore_ascii_case("service"));
+    let names_datacenter = labels.next().is_some()
+        && labels.next_back().is_some_and(|last| last.eq_ignore_ascii_case("consul"));
+    // The servers themselves are not a service for clients of a balancer.
+    let is_allowed = name.len() <= NAME_BYTES_MAX && !name.eq_ignore_ascii_case("consul");
+    (is_service && !names_datacenter && is_allowed).then(|| name.to_ascii_lowercase())
+}
+
+/// Longer names are not host names. Source: RFC 1035, section 2.3.4.
+const NAME_BYTES_MAX: usize = 255;
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -2,3 +2,4 @@
 
 pub mod host;
 pub mod path;
+pub mod url;

@@ -186,10 +186,10 @@ impl Worker {
                 route
             }
             Decider::Director(_, decides) => {
-                let (settings, request) = (&current.rules.settings, (&mut parts, &body));
-                let dispatch = Dispatch { routed: &self.routed, client, interim, exchange };
+                let (settings, routed) = (&current.rules.settings, &self.routed);
+                let dispatch = Dispatch { routed, client, interim, exchange, body: &body };
                 let (backend, route) =
-                    director::prepare(decides, settings, request, dispatch).await?;
+                    director::prepare(decides, settings, &mut parts, dispatch).await?;
                 current = self.routed.of_backend(&backend, &client.own_upstreams);
                 route
             }

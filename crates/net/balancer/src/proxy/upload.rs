@@ -73,7 +73,11 @@ struct Upload {
     /// How much more the client may send. None once it has sent too much.
     allowed_bytes: Cell<Option<u64>>,
     exchange: OnceCell<Weak<dyn Exchange>>,
+    trailer_filter: OnceCell<TrailerFilter>,
 }
+
+/// Removes the trailers that a client must not send on its route.
+pub type TrailerFilter = Box<dyn Fn(&mut HeaderMap)>;
 
 impl RequestBody {
     /// `active_at` tells the connection when a part came. A body may go on after its response.
@@ -96,6 +100,7 @@ impl RequestBody {
             discard_timeout: limits.discard_timeout,
             allowed_bytes: Cell::new(Some(u64::MAX)),
             exchange: OnceCell::new(),
+            trailer_filter: OnceCell::new(),
         };
         RequestBody { upload: Some(Rc::new(upload)), ..RequestBody::default() }
     }
@@ -103,6 +108,14 @@ impl RequestBody {
     /// Makes it fail, instead of passing on a part that exceeds this length.
     pub fn limit(&self, bytes_max: u64) {
         self.upload.iter().for_each(|upload| upload.allowed_bytes.set(Some(bytes_max)));
+    }
+
+    /// Only the first filter counts. It is not made for a request that cannot have trailers.
+    pub fn filter_trailers(&self, make: impl FnOnce() -> TrailerFilter) {
+        let Some(upload) = &self.upload else { return };
+        if upload.rest.borrow().as_ref().is_some_and(Source::may_have_trailers) {
+            upload.trailer_filter.get_or_init(make);
+        }
     }
 
     pub fn is_too_long(&self) -> bool {
@@ -215,7 +228,10 @@ impl Upload {
         let data = match ready!(frame).transpose()?.map(Frame::into_data) {
             Some(Ok(data)) => Some(data),
             Some(Err(last)) => {
-                let trailers = clean_trailers(last.into_trailers().unwrap_or_default());
+                let mut trailers = clean_trailers(last.into_trailers().unwrap_or_default());
+                if let Some(filter) = self.trailer_filter.get() {
+                    filter(&mut trailers);
+                }
                 self.trailers.replace(Some(trailers).filter(|trailers| !trailers.is_empty()));
                 None
             }
@@ -266,6 +282,10 @@ impl Source {
             Source::Http1(body) => body.is_end_stream(),
             Source::Http2(inflow) => inflow.is_end_stream(),
         }
+    }
+
+    fn may_have_trailers(&self) -> bool {
+        matches!(self, Source::Http2(_)) || self.bytes_left().is_none()
     }
 
     fn bytes_left(&self) -> Option<u64> {

@@ -25,7 +25,7 @@ use self::group::Group;
 use self::hash::next;
 pub use self::hash::{by_weight, hash_of};
 pub use self::settings::{Policy, Prefer, SelectionSettings};
-use crate::target::{Instance, Target};
+use crate::target::{Instance, Target, id_of};
 
 /// The instances of a service at a time.
 #[derive(Debug, Default)]
@@ -68,7 +68,8 @@ impl Selection {
         if self.away_until.is_some() || rows.iter().any(|row| Instance::of(row).is_some()) {
             return BTreeSet::new();
         }
-        let has_row = |instance: &Instance| rows.iter().any(|row| row.node.node == instance.node);
+        let nodes = BTreeSet::from_iter(rows.iter().map(|row| &row.node.node));
+        let has_row = |instance: &Instance| nodes.contains(&instance.node);
         let missing =
             self.targets().map(|target| &target.instance).filter(|instance| !has_row(instance));
         missing.map(|instance| instance.node.clone()).take(LOOKUPS_MAX).collect()
@@ -83,9 +84,20 @@ impl Selection {
         left: &BTreeSet<String>,
         now: Duration,
     ) -> Selection {
+        self.follow_borrowed(&Vec::from_iter(rows), left, now)
+    }
+
+    /// As [`Selection::follow`], for rows that are not in one slice.
+    #[must_use]
+    pub fn follow_borrowed(
+        &self,
+        rows: &[&CheckServiceNode],
+        left: &BTreeSet<String>,
+        now: Duration,
+    ) -> Selection {
         let ignores_checks = mass_failure(rows).is_some();
         let (kept, checked): (Vec<_>, Vec<_>) =
-            rows.iter().partition(|row| ignores_checks && !is_in_maintenance(row));
+            rows.iter().copied().partition(|row| ignores_checks && !is_in_maintenance(row));
         let healthy = checked.iter().copied().filter_map(Instance::of);
         let healthy = Vec::from_iter(healthy.chain(kept.into_iter().map(Instance::of_any)));
         let out = Vec::from_iter(checked.into_iter().filter_map(Instance::critical));
@@ -93,7 +105,8 @@ impl Selection {
         if !healthy.is_empty() || now >= until {
             return self.update_all(healthy, out, now);
         }
-        let is_away = |instance: &&Instance| match rows.iter().find(|row| instance.has_row(row)) {
+        let by_id = BTreeMap::from_iter(rows.iter().map(|row| (id_of(row), *row)));
+        let is_away = |instance: &&Instance| match by_id.get(&instance.id) {
             Some(row) => Instance::is_unchecked(row),
             // An agent that is back registers its services a moment after its node.
             None => left.contains(&instance.node) || self.away_until.is_some(),
@@ -103,8 +116,8 @@ impl Selection {
         if away.is_empty() {
             return self.update_all(healthy, out, now);
         }
-        let is_used = |out: &Instance| away.iter().any(|instance| instance.id == out.id);
-        let out = out.into_iter().filter(|(instance, _)| !is_used(instance)).collect();
+        let used = BTreeSet::from_iter(away.iter().map(|instance| &instance.id));
+        let out = out.into_iter().filter(|(instance, _)| !used.contains(&instance.id)).collect();
         Selection { away_until: Some(until), ..self.update_all(away, out, now) }
     }
 
@@ -154,9 +167,11 @@ impl Selection {
         };
         let out = out.into_iter().map(take_out).collect();
         let turn = AtomicU64::new(self.turn.load(Relaxed));
-        let (settings, groups) = (self.settings.clone(), groups.into_values().collect());
+        let mut groups = Vec::from_iter(groups.into_values());
+        groups.iter_mut().for_each(Group::shrink_to_fit);
+        groups.shrink_to_fit();
         Selection {
-            settings,
+            settings: self.settings.clone(),
             groups,
             out,
             turn,
@@ -230,6 +245,8 @@ impl Selection {
         instances.extend(out.map(|(target, why)| BalancedInstance {
             out: why.clone(),
             out_for: target.out_for(now).into(),
+            // The end of an ejection does not bring it back.
+            retry_in: Duration::ZERO.into(),
             ..target.status(open_max, now, "")
         }));
         instances
@@ -301,7 +318,7 @@ impl Selection {
     }
 }
 
-fn mass_failure(rows: &[CheckServiceNode]) -> Option<MassFailure> {
+fn mass_failure(rows: &[&CheckServiceNode]) -> Option<MassFailure> {
     MassFailure::of(rows.iter().filter(|row| !is_in_maintenance(row)).map(|row| {
         let threshold = row.service.meta.as_ref().and_then(|meta| meta.get(PANIC_THRESHOLD));
         (row.checks.iter().all(|it| it.status != STATUS_CRITICAL), threshold.map(String::as_str))

@@ -153,6 +153,13 @@ impl Family {
         self.rules.services.status(listen)
     }
 
+    /// The instances that a request for this service would find. Like that request, it makes the
+    /// family follow the service for a while. None until the catalog has been read.
+    pub fn named_instances(&self, service: &str) -> Option<Vec<BalancedInstance>> {
+        let selection = self.rules.services.get(service)?.selection.borrow().clone();
+        selection.is_known.then(|| selection.status(now()))
+    }
+
     pub(in crate::proxy) fn has_address(&self, address: &str) -> bool {
         self.addresses().contains_key(address)
     }

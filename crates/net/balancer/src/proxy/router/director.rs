@@ -10,7 +10,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use hyper::header::CONTENT_ENCODING;
 use hyper::http::request::Parts;
-use hyper::{Request, Response, StatusCode, Version};
+use hyper::{HeaderMap, Request, Response, StatusCode, Version};
 
 use super::{Backend, Exchange};
 use crate::LoadBalancer;
@@ -67,6 +67,7 @@ pub struct Dispatch<'a> {
     pub(in crate::proxy) client: &'a Client,
     pub(in crate::proxy) interim: &'a Interim<'a>,
     pub(in crate::proxy) exchange: &'a OnceCell<Rc<dyn Exchange>>,
+    pub(in crate::proxy) body: &'a RequestBody,
 }
 
 impl Forwarding {
@@ -79,6 +80,12 @@ impl Dispatch<'_> {
     /// The exchange learns all that happens to the request from now on. Only the first one counts.
     pub fn watch(self, exchange: Rc<dyn Exchange>) {
         self.exchange.get_or_init(|| exchange);
+    }
+
+    /// The filter edits the request's trailers before an instance gets them. Only the first one
+    /// counts, and it is not made for a request that cannot have trailers.
+    pub fn filter_trailers(self, make: impl FnOnce() -> Box<dyn Fn(&mut HeaderMap)>) {
+        self.body.filter_trailers(make);
     }
 
     /// Sends a request of the director's own, without a body. A response loses its body if that is
@@ -124,7 +131,7 @@ impl Dispatch<'_> {
 pub(in crate::proxy) async fn prepare(
     director: &Rc<dyn Director>,
     settings: &LoadBalancer,
-    (parts, body): (&mut Parts, &RequestBody),
+    parts: &mut Parts,
     dispatch: Dispatch<'_>,
 ) -> Result<(Arc<Backend>, Route), Refusal> {
     let info = dispatch.client.info(settings);
@@ -141,7 +148,7 @@ pub(in crate::proxy) async fn prepare(
             Direction::Now(decided) => decided?,
             Direction::Later(deciding) => deciding.await?,
         };
-    body_bytes_max.into_iter().for_each(|bytes_max| body.limit(bytes_max));
+    body_bytes_max.into_iter().for_each(|bytes_max| dispatch.body.limit(bytes_max));
     let route = route_to(&backend, parts, upgrade.is_some())?;
     let exchange = dispatch.exchange.get().cloned();
     Ok((backend, Route { key, pin, upgrade, exchange, ..route }))
