@@ -32,6 +32,10 @@ pub struct Load {
 }
 
 impl Load {
+    pub fn answers(&self) -> usize {
+        self.latencies.len()
+    }
+
     /// A quantile of the latencies in microseconds.
     pub fn quantile_us(&self, part: f64) -> f64 {
         #[expect(
@@ -61,11 +65,15 @@ pub async fn run(
     until: Until,
     request: impl Fn(usize) -> Request + Send + Sync + 'static,
 ) -> Result<Load> {
+    run_on(connect(to, connections).await?, until, request).await
+}
+
+pub async fn connect(to: SocketAddr, connections: usize) -> Result<Vec<Connection>> {
     let mut open = Vec::new();
     for _ in 0..connections {
         open.push(Connection::open(to).await?);
     }
-    run_on(open, until, request).await
+    Ok(open)
 }
 
 /// Sends one request at a time, and returns the size of the answer.

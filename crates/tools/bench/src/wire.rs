@@ -6,11 +6,14 @@ use std::net::SocketAddr;
 use anyhow::{Context, Result, bail};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
+use tokio_rustls::TlsConnector;
+use tokio_rustls::client::TlsStream;
+use tokio_util::either::Either;
 
 /// A persistent connection.
 #[derive(Debug)]
 pub struct Connection {
-    stream: TcpStream,
+    stream: Either<TcpStream, Box<TlsStream<TcpStream>>>,
     buffer: Vec<u8>,
 }
 
@@ -29,8 +32,12 @@ pub struct Answer {
 
 impl Connection {
     pub async fn open(to: SocketAddr) -> Result<Self> {
-        let stream = TcpStream::connect(to).await?;
-        stream.set_nodelay(true)?;
+        let stream = Either::Left(connect(to).await?);
+        Ok(Connection { stream, buffer: Vec::with_capacity(READ_BYTES) })
+    }
+
+    pub async fn open_tls(to: SocketAddr, tls: &TlsConnector, name: &'static str) -> Result<Self> {
+        let stream = Either::Right(tls.connect(name.try_into()?, connect(to).await?).await?.into());
         Ok(Connection { stream, buffer: Vec::with_capacity(READ_BYTES) })
     }
 
@@ -40,15 +47,18 @@ impl Connection {
         self.receive().await
     }
 
-    /// Sends a request; [`Self::receive`] reads its answer.
+    /// Sends a request; [`Self::receive`] reads its answer. In place of the path, a URL also names
+    /// the host.
     pub async fn send(&mut self, method: &str, path: &str, body: &[u8]) -> Result<()> {
-        let mut request = format!("{method} {path} HTTP/1.1\r\nHost: 127.0.0.1\r\n").into_bytes();
+        let (host, path) = split_url(path).unwrap_or(("127.0.0.1", path));
+        let mut request = format!("{method} {path} HTTP/1.1\r\nHost: {host}\r\n").into_bytes();
         if method != "GET" {
             request.extend_from_slice(format!("Content-Length: {}\r\n", body.len()).as_bytes());
         }
         request.extend_from_slice(b"\r\n");
         request.extend_from_slice(body);
         self.stream.write_all(&request).await?;
+        self.stream.flush().await?;
         Ok(())
     }
 
@@ -108,6 +118,18 @@ impl Answer {
         }
         Ok(self)
     }
+}
+
+async fn connect(to: SocketAddr) -> Result<TcpStream> {
+    let stream = TcpStream::connect(to).await?;
+    stream.set_nodelay(true)?;
+    Ok(stream)
+}
+
+/// Its host and its path.
+fn split_url(url: &str) -> Option<(&str, &str)> {
+    let rest = url.strip_prefix("http://").or_else(|| url.strip_prefix("https://"))?;
+    rest.split_at_checked(rest.find('/')?)
 }
 
 fn find(bytes: &[u8], wanted: &[u8]) -> Option<usize> {

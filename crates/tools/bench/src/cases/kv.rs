@@ -9,6 +9,7 @@ use crate::Options;
 use crate::load::{self, Load, Request, Until};
 use crate::report::Report;
 use crate::server::{Mode, Server};
+use crate::wire::Connection;
 
 /// The value size of other benchmarks.
 const VALUE_BYTES: usize = 256;
@@ -72,8 +73,19 @@ pub async fn measured(
     options: &Options,
     request: impl Fn(usize) -> Request + Send + Sync + 'static,
 ) -> Result<Measured> {
+    let open = load::connect(server.http, connections).await?;
+    measured_on(server, open, Until::Elapsed(options.span()), request).await
+}
+
+/// Like [`measured`], with clients that are already connected.
+pub async fn measured_on(
+    server: &Server,
+    open: Vec<Connection>,
+    until: Until,
+    request: impl Fn(usize) -> Request + Send + Sync + 'static,
+) -> Result<Measured> {
     let before = server.cpu()?;
-    let load = load::run(server.http, connections, Until::Elapsed(options.span()), request).await?;
+    let load = load::run_on(open, until, request).await?;
     let cpu = server.cpu()?.saturating_sub(before).as_secs_f64() * 1e6;
     let answers = load.rate * load.took.as_secs_f64();
     Ok(Measured { cpu_us_each: cpu / answers, load })

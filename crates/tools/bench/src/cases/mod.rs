@@ -3,7 +3,7 @@
 
 mod acl;
 mod backup;
-mod balancer;
+pub mod balancer;
 pub mod catalog;
 mod checks;
 mod consul_agents;
@@ -85,6 +85,8 @@ cases! { NAMED_CASES:
     "balancer-http" => balancer::http,
     "balancer-tcp" => balancer::tcp,
     "balancer-alone" => balancer::alone,
+    "balancer-front-door" => balancer::front_door::compare,
+    "balancer-routes" => balancer::routes::many,
     "balancer-bad" => balancer::faults::with_bad_instances,
     "balancer-changes" => balancer::faults::many_changes,
     "balancer-restart" => balancer::restart::under_load,

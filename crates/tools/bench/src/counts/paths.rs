@@ -9,13 +9,14 @@ use tokio::net::UdpSocket;
 use tokio::time::{sleep, timeout};
 use tribune_testkit::{command, free_port};
 
+use crate::cases::balancer::front_door::{Site, URL};
 use crate::cases::catalog::bulk_register;
 use crate::cases::dns::question;
 use crate::server::{Mode, Server};
 use crate::wire::Connection;
 
 /// Each with the size at which it is counted.
-pub const PATHS: [(&str, usize); 7] = [
+pub const PATHS: [(&str, usize); 8] = [
     ("put", 0),
     ("get", 0),
     ("health", 100),
@@ -23,6 +24,7 @@ pub const PATHS: [(&str, usize); 7] = [
     ("watch", 0),
     ("balancer", 1),
     ("sidecar", 1),
+    ("front-door", 1),
 ];
 const VALUE: [u8; 256] = [b'v'; 256];
 /// Lets the program finish an operation, so that it never handles two in one turn.
@@ -36,6 +38,7 @@ pub struct Workload {
     _watchers: Vec<Connection>,
     /// The first is the process on the path.
     pub servers: Vec<Server>,
+    _site: Option<Site>,
 }
 
 enum Operation {
@@ -58,6 +61,9 @@ impl Workload {
     ) -> Result<Workload> {
         if ["balancer", "sidecar"].contains(&path) {
             return Workload::of_proxy(path == "sidecar", size, program, counted).await;
+        }
+        if path == "front-door" {
+            return Workload::of_front_door(program, counted).await;
         }
         let server = Server::agent(counted, Mode::Durable)?;
         let mut client = server.connect().await?;
@@ -86,7 +92,7 @@ impl Workload {
                 Operation::Dns(socket)
             }
         };
-        Ok(Workload { client, operation, count: 0, _watchers, servers: vec![server] })
+        Ok(Workload { client, operation, count: 0, _watchers, servers: vec![server], _site: None })
     }
 
     /// The sidecar calls its own service, so it counts both ends of a request.
@@ -132,6 +138,22 @@ impl Workload {
             count: 0,
             _watchers: Vec::new(),
             servers: vec![proxy, origin, agent],
+            _site: None,
+        })
+    }
+
+    /// With a route from a tag, TLS and an access log.
+    async fn of_front_door(program: &Path, counted: &Path) -> Result<Workload> {
+        let site = Site::start(program).await?;
+        let balancer = site.tribune(counted)?;
+        site.wait_for_route(&balancer).await?;
+        Ok(Workload {
+            client: site.connect(&balancer).await?,
+            operation: Operation::Get(URL),
+            count: 0,
+            _watchers: Vec::new(),
+            servers: vec![balancer],
+            _site: Some(site),
         })
     }
 

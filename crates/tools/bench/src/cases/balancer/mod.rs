@@ -2,13 +2,16 @@
 //! the client is. The clients, and the server that answers, have the other cores.
 
 pub mod faults;
+pub mod front_door;
 pub mod restart;
+pub mod routes;
 
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::Path;
 use std::process::Command;
 
 use anyhow::{Context, Result, ensure};
+use serde_json::json;
 use tempfile::TempDir;
 use tribune_testkit::{command, free_port};
 
@@ -38,7 +41,7 @@ pub async fn tcp(options: &Options, report: &mut Report) -> Result<()> {
     apart(compare("tcp", options, report)).await
 }
 
-/// Needs no other program, and no second core.
+/// Needs no other program, and no second core. It trains the packaged program.
 pub async fn alone(options: &Options, report: &mut Report) -> Result<()> {
     let origin = Server::bare(ANSWER_BYTES)?;
     for protocol in ["http", "tcp"] {
@@ -46,7 +49,7 @@ pub async fn alone(options: &Options, report: &mut Report) -> Result<()> {
         let measured = load(&balancer, options).await?;
         note(&format!("{protocol}, Tribune alone"), &measured, report);
     }
-    Ok(())
+    front_door::alone(options, report).await
 }
 
 async fn tribune_with_agent(
@@ -64,7 +67,7 @@ async fn compare(protocol: &str, options: &Options, report: &mut Report) -> Resu
     let (folder, origin) = (TempDir::new()?, Server::bare(ANSWER_BYTES)?);
     let mut others = vec![("HAProxy", haproxy(protocol, origin.http, folder.path())?)];
     if protocol == "http" {
-        others.push(("nginx", nginx(origin.http, folder.path())?));
+        others.push(("nginx", nginx(&origin, folder.path())?));
     }
     let (balancer, _agent) = tribune_with_agent(protocol, origin.http, options).await?;
     let options = &Options { seconds: options.seconds / f64::from(TURNS), ..options.clone() };
@@ -106,6 +109,25 @@ async fn register(agent: SocketAddr, service: &str, at: SocketAddr) -> Result<()
     Connection::open(agent).await?.ask("PUT", path, body.as_bytes()).await?.good().map(drop)
 }
 
+/// A service whose tag claims a host.
+#[derive(Clone, Copy)]
+struct Tagged<'a> {
+    service: &'a str,
+    host: &'a str,
+}
+
+async fn register_tagged(agent: &Server, tagged: Tagged<'_>, at: SocketAddr) -> Result<()> {
+    let Tagged { service, host } = tagged;
+    let body = json!({
+        "Name": service,
+        "Address": at.ip().to_string(),
+        "Port": at.port(),
+        "Tags": [format!("urlprefix-{host}/")],
+    });
+    let path = "/v1/agent/service/register";
+    agent.connect().await?.ask("PUT", path, body.to_string().as_bytes()).await?.good().map(drop)
+}
+
 /// Starts `tribune lb`, which follows the services of an agent.
 fn tribune(
     program: &Path,
@@ -135,8 +157,31 @@ fn haproxy(protocol: &str, origin: SocketAddr, folder: &Path) -> Result<Server> 
     Server::start("haproxy", on_balancer_core("haproxy").args(["-db", "-f"]).arg(file), listen)
 }
 
-fn nginx(origin: SocketAddr, folder: &Path) -> Result<Server> {
-    let (listen, file) = (free_address(), folder.join("nginx.conf"));
+fn nginx(origin: &Server, folder: &Path) -> Result<Server> {
+    let listen = free_address();
+    let servers = format!(
+        "server {{
+             listen {listen};
+             location / {{
+                 proxy_pass http://web;
+                 proxy_http_version 1.1;
+                 proxy_set_header Connection \"\";
+                 proxy_set_header X-Forwarded-For $proxy_add_x_forwarded_for;
+                 proxy_set_header X-Forwarded-Proto $scheme;
+             }}
+         }}"
+    );
+    start_nginx(&servers, listen, origin, folder)
+}
+
+/// Starts one process, in which `servers` know the origin as `web`.
+fn start_nginx(
+    servers: &str,
+    listen: SocketAddr,
+    origin: &Server,
+    folder: &Path,
+) -> Result<Server> {
+    let (origin, file) = (origin.http, folder.join("nginx.conf"));
     let config = format!(
         "daemon off; master_process off; pid nginx.pid; error_log stderr;
          events {{ worker_connections 1024; }}
@@ -145,16 +190,7 @@ fn nginx(origin: SocketAddr, folder: &Path) -> Result<Server> {
              client_body_temp_path t1; proxy_temp_path t2; fastcgi_temp_path t3;
              uwsgi_temp_path t4; scgi_temp_path t5;
              upstream web {{ server {origin}; keepalive 256; keepalive_requests 1000000000; }}
-             server {{
-                 listen {listen};
-                 location / {{
-                     proxy_pass http://web;
-                     proxy_http_version 1.1;
-                     proxy_set_header Connection \"\";
-                     proxy_set_header X-Forwarded-For $proxy_add_x_forwarded_for;
-                     proxy_set_header X-Forwarded-Proto $scheme;
-                 }}
-             }}
+             {servers}
          }}"
     );
     std::fs::write(&file, config)?;

@@ -1,0 +1,117 @@
+//! A front door with a route for each of many services, compared with one that has a single route
+//! for all their hosts. Both get the same requests. They have neither TLS nor a log, whose cost
+//! would hide that of the routes.
+
+use std::net::SocketAddr;
+use std::time::{Duration, Instant};
+
+use anyhow::{Result, ensure};
+use serde_json::json;
+use tokio::time::sleep;
+
+use super::{
+    ANSWER_BYTES, CLIENTS, TURNS, Tagged, apart, free_address, get, register_tagged, tribune,
+};
+use crate::Options;
+use crate::cases::kv::measured_on;
+use crate::cases::run::millis;
+use crate::load::{self, Request, Until};
+use crate::report::Report;
+use crate::server::{Mode, Server};
+
+const ROUTES: usize = 10_000;
+/// A prime. Steps of this length reach every route, in another order than that of their memory.
+const STRIDE: usize = 7_919;
+/// The requests for each route in a turn.
+const VISITS: usize = 2;
+const CHANGES: usize = 100;
+const CHANGE_PAUSE: Duration = Duration::from_millis(20);
+const CHANGE_TIME_MAX: Duration = Duration::from_secs(10);
+
+pub async fn many(options: &Options, report: &mut Report) -> Result<()> {
+    apart(async {
+        let (origin, routes) = (Server::bare(ANSWER_BYTES)?, options.size(ROUTES));
+        let agent_of_one = Server::agent(&options.program, Mode::Dev)?;
+        let all_hosts = Tagged { service: "web", host: "*.example.org" };
+        register_tagged(&agent_of_one, all_hosts, origin.http).await?;
+        let agent_of_many = Server::agent(&options.program, Mode::Dev)?;
+        fill_catalog(&agent_of_many, routes, origin.http).await?;
+        let start = |agent: &Server| {
+            tribune(&options.program, agent.http, free_address(), &["-routes-from-tags"])
+        };
+        let (with_one, with_many) = (start(&agent_of_one)?, start(&agent_of_many)?);
+        for balancer in [&with_one, &with_many] {
+            load::run(balancer.http, CLIENTS, Until::Sent(routes), scattered(routes)).await?;
+        }
+        for _ in 0..TURNS {
+            let one_us = cpu_us_each(&with_one, routes).await?;
+            let many_us = cpu_us_each(&with_many, routes).await?;
+            report.note("one route: core time per request", "µs", one_us);
+            report.note(format!("{routes} routes: core time per request"), "µs", many_us);
+            report.note(format!("{routes} routes: ratio to one route"), "x", many_us / one_us);
+        }
+        report.note("one route: memory", "MB", with_one.rss()? / 1e6);
+        report.note(format!("{routes} routes: memory"), "MB", with_many.rss()? / 1e6);
+        let mut delays = Vec::new();
+        for number in routes..routes + options.size(CHANGES) {
+            sleep(CHANGE_PAUSE).await;
+            let new = Tagged { service: &service(number), host: &host(number) };
+            register_tagged(&agent_of_many, new, origin.http).await?;
+            delays.push(time_until_routed(&with_many, number).await?);
+        }
+        delays.sort_unstable();
+        let name = format!("{routes} routes: from a registration until its route answers");
+        report.note(format!("{name}, median"), "ms", millis(delays[delays.len() / 2]));
+        report.note(format!("{name}, worst"), "ms", millis(delays[delays.len() - 1]));
+        Ok(())
+    })
+    .await
+}
+
+/// Each service has one instance and one host.
+async fn fill_catalog(agent: &Server, services: usize, origin: SocketAddr) -> Result<()> {
+    let registration = move |number| {
+        let tags = [format!("urlprefix-{}/", host(number))];
+        let body = json!({
+            "Node": format!("n{}", number / 10),
+            "Address": origin.ip().to_string(),
+            "Service": { "Service": service(number), "Port": origin.port(), "Tags": tags },
+        });
+        let (path, body) = ("/v1/catalog/register".to_owned(), body.to_string().into_bytes());
+        Request { method: "PUT", path, body }
+    };
+    load::run(agent.http, CLIENTS, Until::Sent(services), registration).await.map(drop)
+}
+
+async fn cpu_us_each(balancer: &Server, routes: usize) -> Result<f64> {
+    let open = load::connect(balancer.http, CLIENTS).await?;
+    let until = Until::Sent(VISITS * routes);
+    Ok(measured_on(balancer, open, until, scattered(routes)).await?.cpu_us_each)
+}
+
+/// Asks without a pause, so the result includes one connection and one whole request.
+async fn time_until_routed(balancer: &Server, number: usize) -> Result<Duration> {
+    let (began, url) = (Instant::now(), url(number));
+    let mut client = balancer.connect().await?;
+    while client.ask("GET", &url, b"").await?.status != 200 {
+        ensure!(began.elapsed() < CHANGE_TIME_MAX, "{url} gets no route");
+    }
+    Ok(began.elapsed())
+}
+
+/// No host is asked again before all others have been.
+fn scattered(routes: usize) -> impl Fn(usize) -> Request + Send + Sync + 'static {
+    move |number| get(&url(number * STRIDE % routes))
+}
+
+fn url(number: usize) -> String {
+    format!("http://{}/", host(number))
+}
+
+fn host(number: usize) -> String {
+    format!("{}.example.org", service(number))
+}
+
+fn service(number: usize) -> String {
+    format!("s{number:05}")
+}
