@@ -1,5 +1,6 @@
 //! A new leader knows of no failing call and no refused configuration until they are reported
-//! again. Until then, or until that is overdue, what the previous leader knew still counts.
+//! again, and of no follower's health until it answers. Until then, or until that is overdue, what
+//! the previous leader knew still counts.
 //!
 //! Invariant: this adds only what a leader has reported, so an election alone raises no alarm.
 
@@ -9,12 +10,14 @@ use tribune_state::NodeName;
 use tribune_state::connect::BAD_CALLS_MIN;
 use tribune_state::push::HeldReport;
 
-use crate::facts::{DeniedCalls, FailingCalls, LeaderFacts, ServicePair};
+use crate::facts::{DeniedCalls, FailingCalls, LeaderFacts, ServerHealth, ServicePair};
 
 /// Nodes and proxies report at least every ten seconds while something is wrong.
 const HOLD_MS_MIN: u64 = 12_000;
 /// The leader counts calls over a minute.
 const MINUTE_MS: u64 = 60_000;
+/// A server that runs answers a new leader within this time.
+const FIRST_ANSWER_MS_MAX: u64 = 3000;
 
 #[derive(Clone, Debug, Default)]
 pub struct Handover {
@@ -22,6 +25,7 @@ pub struct Handover {
     failing: Troubles<FailingCalls>,
     denied: Troubles<DeniedCalls>,
     refusals: Troubles<HeldReport>,
+    servers: KnownServers,
 }
 
 /// The Raft terms before and after the leader was asked. Its answer may be of either.
@@ -38,6 +42,7 @@ impl Handover {
             self.failing.hand_over();
             self.denied.hand_over();
             self.refusals.hand_over();
+            self.servers.has_new_leader = true;
         }
         self.term = terms.before;
         if let Ok(calls) = &mut leader.calls {
@@ -47,6 +52,38 @@ impl Handover {
         if let Ok(refusals) = &mut leader.refusals {
             self.refusals.complete(refusals, now_ms);
         }
+        if let Ok(servers) = &mut leader.servers {
+            self.servers.complete(servers, now_ms);
+        }
+    }
+}
+
+/// Followers do not hear each other, so a new leader first takes the others for silent.
+#[derive(Clone, Debug, Default)]
+struct KnownServers {
+    last: Vec<ServerHealth>,
+    last_at_ms: u64,
+    /// True until the leader of a new term has listed the servers.
+    has_new_leader: bool,
+    /// When it first did, unless `last` was too old by then.
+    handed_over_at_ms: Option<u64>,
+}
+
+impl KnownServers {
+    fn complete(&mut self, reported: &mut [ServerHealth], now_ms: u64) {
+        if std::mem::take(&mut self.has_new_leader) {
+            let is_recent = now_ms.abs_diff(self.last_at_ms) < HOLD_MS_MIN;
+            self.handed_over_at_ms = is_recent.then_some(now_ms);
+        }
+        if self.handed_over_at_ms.is_some_and(|ms| now_ms.abs_diff(ms) < FIRST_ANSWER_MS_MAX) {
+            for server in reported.iter_mut() {
+                if let Some(earlier) = self.last.iter().find(|it| it.name == server.name) {
+                    server.is_alive |= earlier.is_alive;
+                    server.is_healthy |= earlier.is_healthy;
+                }
+            }
+        }
+        (self.last, self.last_at_ms) = (reported.to_vec(), now_ms);
     }
 }
 

@@ -47,6 +47,36 @@ fn a_dead_server_is_not_listed_again_as_a_node_or_for_its_disk() {
 }
 
 #[test]
+fn a_new_leader_waits_for_the_first_answer_of_a_server_that_was_alive() {
+    let lost = ["warning: The server s1 is not healthy."];
+    let elect_without_s1 = |world: &mut World, after_ms| {
+        world.now_ms += after_ms;
+        world.change_leader();
+        world.leader.servers = Ok(servers(5, false));
+    };
+    let with_s1 = || {
+        let mut world = World::formed();
+        world.leader.servers = Ok(servers(5, true));
+        assert!(world.diagnose().problems.is_empty());
+        world
+    };
+
+    let mut world = with_s1();
+    elect_without_s1(&mut world, 500);
+    assert!(world.diagnose().problems.is_empty());
+    world.now_ms += 3000;
+    world.expect(&lost);
+    // The next election does not hide it.
+    elect_without_s1(&mut world, 500);
+    world.expect(&lost);
+
+    // What was known before a long outage does not count.
+    let mut world = with_s1();
+    elect_without_s1(&mut world, 60_000);
+    world.expect(&lost);
+}
+
+#[test]
 fn a_server_that_is_behind_is_listed_after_a_moment_unless_its_disk_is_the_cause() {
     let mut world = World::new();
     world.leader.servers = Ok(servers(3, true));
