@@ -8,6 +8,7 @@ use tribune_api::operator::backup::RestoreReport;
 pub use crate::call::Call;
 use crate::call::{Read, WAIT_DEFAULT, Write, json};
 use crate::config::Endpoint;
+pub use crate::feed::events::{EventReader, EventStream};
 pub use crate::feed::parse::{Parser as EventParser, RawEvent};
 pub use crate::kv::exact::{SHORTENED, is_clean};
 pub use crate::watch::next_index;

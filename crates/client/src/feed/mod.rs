@@ -2,29 +2,20 @@
 //!
 //! Invariant: after an error the feed goes on behind its last event, or with a reset.
 
+pub(crate) mod events;
 pub(crate) mod parse;
 
-use std::time::Duration;
-
 use serde::de::DeserializeOwned;
-use tokio::time::{Instant, sleep_until, timeout};
 use tribune_api::catalog::Node;
-use tribune_api::feed::{Bookmark, Change, Reset, StreamError};
+use tribune_api::feed::{Bookmark, Change, Reset};
 use tribune_api::health::{CheckServiceNode, HealthCheck};
 use tribune_api::kv::KvPair;
 
-use self::parse::{Parser, RawEvent};
+use self::events::EventReader;
 use crate::call::Call;
-use crate::error::Cause;
 use crate::{Client, Download, Error, watch};
 
 const PATH: &str = "/v1/feed";
-
-/// An agent sends something every five seconds.
-const SILENCE_MAX: Duration = Duration::from_secs(20);
-
-/// Far more than two rows need.
-const EVENT_BYTES_MAX: usize = 256 << 20;
 
 /// Reads the feed, and connects again when it must.
 ///
@@ -44,10 +35,7 @@ const EVENT_BYTES_MAX: usize = 256 << 20;
 pub struct Feed {
     client: Client,
     call: Call,
-    last_id: String,
-    stream: Option<(Download, Parser)>,
-    failures: u32,
-    not_before: Option<Instant>,
+    events: EventReader<Download>,
 }
 
 /// One event of a [`Feed`].
@@ -84,14 +72,7 @@ impl Feed {
     pub fn new(client: &Client, topics: impl IntoIterator<Item = impl AsRef<str>>) -> Feed {
         let with = |call: Call, topic: _| call.with("topic", AsRef::<str>::as_ref(&topic));
         let call = topics.into_iter().fold(Call::new("GET", PATH, ""), with);
-        Feed {
-            client: client.clone(),
-            call,
-            last_id: String::new(),
-            stream: None,
-            failures: 0,
-            not_before: None,
-        }
+        Feed { client: client.clone(), call, events: EventReader::default() }
     }
 
     /// Sets `values` or `filter`.
@@ -114,8 +95,9 @@ impl Feed {
     /// # Ok(()) }
     /// ```
     #[must_use]
-    pub fn after(self, id: impl Into<String>) -> Feed {
-        Feed { last_id: id.into(), ..self }
+    pub fn after(mut self, id: impl Into<String>) -> Feed {
+        self.events.last_id = id.into();
+        self
     }
 
     /// Where it has got to.
@@ -126,7 +108,7 @@ impl Feed {
     /// # Ok(()) }
     /// ```
     pub fn last_id(&self) -> &str {
-        &self.last_id
+        &self.events.last_id
     }
 
     /// The next event. Dropping the future loses nothing.
@@ -168,50 +150,13 @@ impl Feed {
     /// # Errors
     /// As [`Feed::next`].
     pub async fn next_json(&mut self) -> Result<(String, String), Error> {
-        let event = self.read().await.inspect_err(|_| {
-            let pause = watch::pause(self.failures, &self.client.0.timeouts);
-            (self.stream, self.not_before) = (None, Some(Instant::now() + pause));
-            self.failures = self.failures.saturating_add(1);
-        })?;
-        if let Some(id) = event.id {
-            // A snapshot that fails each time must not reset the pause.
-            self.failures = if event.name == "reset" { self.failures } else { 0 };
-            self.last_id = id;
-        }
-        Ok((event.name, event.data))
-    }
-
-    async fn read(&mut self) -> Result<RawEvent, Error> {
-        let broken = |cause: Cause| Error::Transport { method: "Get", url: PATH.to_owned(), cause };
-        let (download, parser) = match &mut self.stream {
-            Some(stream) => stream,
-            none => {
-                sleep_until(self.not_before.unwrap_or_else(Instant::now)).await;
-                let call = self.call.clone().with("from", &self.last_id);
-                none.insert((Download::open(&self.client.0, &call).await?, Parser::default()))
-            }
+        let (transport, call) = (&self.client.0, &self.call);
+        let open = |from: String| async move {
+            Download::open(transport, &call.clone().with("from", from)).await
         };
-        loop {
-            match parser.next_event() {
-                Some(event) if event.name == "error" => {
-                    let StreamError { status, message } = decode(&event.data)?;
-                    return Err(Error::refusal(status, message.as_bytes()));
-                }
-                Some(event) => return Ok(event),
-                None if parser.pending_bytes() > EVENT_BYTES_MAX => {
-                    return Err(Error::Decode {
-                        path: PATH.to_owned(),
-                        cause: "an event is too long".into(),
-                    });
-                }
-                None => {}
-            }
-            let part = timeout(SILENCE_MAX, download.next()).await;
-            let part =
-                part.map_err(|elapsed| broken(Cause::late("the agent is silent", elapsed)))??;
-            let ended = || broken(std::io::Error::from(std::io::ErrorKind::UnexpectedEof).into());
-            parser.push(&part.ok_or_else(ended)?);
-        }
+        let pause = |failures| watch::pause(failures, &transport.timeouts);
+        let event = self.events.next(open, pause).await?;
+        Ok((event.name, event.data))
     }
 }
 
