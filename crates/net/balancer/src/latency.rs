@@ -1,13 +1,15 @@
 //! How long an instance took to answer in the last minutes, as quantiles. Threads add times without
 //! a lock.
 
+use std::sync::OnceLock;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicU32, AtomicU64};
 use std::time::Duration;
 
-/// The times of the current minute and of the one before it.
+/// The times of the current minute and of the one before it. They take 1.6 kB, but only from the
+/// first request on.
 #[derive(Debug, Default)]
-pub struct Latencies([Minute; 2]);
+pub struct Latencies(OnceLock<Box<[Minute; 2]>>);
 
 #[derive(Debug)]
 struct Minute {
@@ -27,7 +29,7 @@ impl Latencies {
     /// Adds a time. `now` is the time since the start of the balancer.
     pub fn add(&self, time: Duration, now: Duration) {
         let number = now.as_secs() / 60;
-        let [even, odd] = &self.0;
+        let [even, odd] = &**self.0.get_or_init(Box::default);
         let minute = if number.is_multiple_of(2) { even } else { odd };
         // At the change of the minute, a time of another thread may be lost.
         if minute.number.load(Relaxed) != number && minute.number.swap(number, Relaxed) != number {
@@ -43,7 +45,8 @@ impl Latencies {
     pub fn p50_and_p99(&self, now: Duration) -> [Duration; 2] {
         let is_recent = |minute: &&Minute| minute.number.load(Relaxed) + 1 >= now.as_secs() / 60;
         let mut counts = [0_u64; BUCKETS];
-        for minute in self.0.iter().filter(is_recent) {
+        let minutes = self.0.get().into_iter().flat_map(|minutes| minutes.iter());
+        for minute in minutes.filter(is_recent) {
             for (count, bucket) in counts.iter_mut().zip(&minute.buckets) {
                 *count += u64::from(bucket.load(Relaxed));
             }
@@ -100,6 +103,8 @@ mod tests {
     fn quantiles_are_those_of_the_last_minutes() {
         let latencies = Latencies::default();
         let ms = Duration::from_millis;
+        assert_eq!(latencies.p50_and_p99(ms(0)), [Duration::ZERO; 2]);
+        assert!(latencies.0.get().is_none(), "an instance without requests needs no buckets");
         for number in 1..=100 {
             latencies.add(ms(number), ms(59_000));
         }

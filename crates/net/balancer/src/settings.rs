@@ -264,6 +264,7 @@ impl LoadBalancer {
     }
 
     /// The watch that follows the instances of a service, as the keys of a block `watches`.
+    #[deprecated(note = "build the query from `selected` and `datacenter`")]
     pub fn watch(&self, service: &str) -> Map<String, Value> {
         let (tags, filter) = self.selected(service);
         let mut keys = Map::new();

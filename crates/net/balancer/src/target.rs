@@ -104,7 +104,7 @@ impl Instance {
     }
 }
 
-fn id_of(row: &CheckServiceNode) -> String {
+pub(crate) fn id_of(row: &CheckServiceNode) -> String {
     format!("{}/{}", row.node.node, row.service.id)
 }
 

@@ -90,7 +90,10 @@ impl Refusal {
                 "the instances of {name} are not known: the load balancer cannot read the catalog"
             )
         } else if selection.is_hidden {
-            format!("the token of the load balancer is refused, or may not read {name}")
+            format!(
+                "the token of the load balancer is refused, or may not read {name}, or the agent's \
+                 block_endpoints forbids it"
+            )
         } else if critical > 0 {
             format!(
                 "all {critical} instances of {name} have a critical check; see `tribune why \

@@ -48,8 +48,8 @@ impl Rules {
         for route in settings.routes.iter_mut().filter(|route| !route.path.is_empty()) {
             route.path = path::canonical_prefix(&route.path);
         }
-        let (services, followed) =
-            Services::new(settings.selection(own_place), settings.service == BY_HOST);
+        let (by_host, routes) = (settings.service == BY_HOST, settings.routes.len());
+        let (services, followed) = Services::new(settings.selection(own_place), by_host, routes);
         // Their instances are known before the first request.
         let of_routes = settings.routes.iter().map(|route| &route.service);
         for name in
@@ -83,7 +83,7 @@ impl Rules {
     /// For a balancer whose owner begins each connection. Of the settings, only those of a listener
     /// count: each backend has its own.
     pub fn of_admission(admission: Arc<dyn Admission>, settings: LoadBalancer) -> Rules {
-        let (services, _) = Services::new(Default::default(), false);
+        let (services, _) = Services::new(Default::default(), false, 0);
         Rules { settings, services, tls: None, instance_tls: None, router: Some(admission) }
     }
 

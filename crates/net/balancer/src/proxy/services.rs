@@ -28,7 +28,7 @@ pub(super) struct Services {
     known: RwLock<BTreeMap<String, Arc<Service>>>,
     /// True if requests name the services, so that there may be any number.
     by_host: bool,
-    /// Those that the owner does not follow yet.
+    /// The services that the owner does not follow yet. Its capacity is also the limit of `known`.
     new: mpsc::Sender<Instances>,
     /// A random number that no other balancer has.
     balancer: u64,
@@ -56,12 +56,14 @@ pub struct Instances {
 }
 
 impl Services {
-    /// None yet. The receiver gets each new service.
+    /// None yet. There is room for `routes` services besides the usual number. The receiver gets
+    /// each new service.
     pub fn new(
         settings: SelectionSettings,
         by_host: bool,
+        routes: usize,
     ) -> (Services, mpsc::Receiver<Instances>) {
-        let (new, followed) = mpsc::channel(SERVICES_MAX);
+        let (new, followed) = mpsc::channel(SERVICES_MAX + routes);
         let balancer = random();
         (Services { settings, known: RwLock::default(), by_host, new, balancer }, followed)
     }
@@ -90,7 +92,7 @@ impl Services {
         }
         let mut known = self.known.write().unwrap_or_else(PoisonError::into_inner);
         if !known.get(name).is_some_and(|known| is_current(known)) {
-            if known.len() >= SERVICES_MAX && !known.contains_key(name) {
+            if known.len() >= self.new.max_capacity() && !known.contains_key(name) {
                 // Made-up names must not keep out real ones.
                 let rank = |service: &Service| {
                     let is_real = service.selection.borrow().targets().next().is_some();
@@ -216,52 +218,63 @@ impl Instances {
         true
     }
 
-    /// The nodes to look up before [`Instances::take_over`] with this answer; see
+    /// The nodes to look up before [`Instances::set_rows`] with these rows; see
     /// [`Selection::missing_nodes`].
-    pub fn missing_nodes(&self, answer: &[u8]) -> BTreeSet<String> {
-        let Some(service) = self.target.upgrade() else { return BTreeSet::new() };
-        // Usually there are instances, and the answer need not be read twice.
-        if answer.len() > SHORT_ANSWER_BYTES {
-            return BTreeSet::new();
-        }
-        let rows: Option<Vec<CheckServiceNode>> =
-            serde_json::from_slice(answer).unwrap_or_default();
-        service.selection.borrow().missing_nodes(&rows.unwrap_or_default())
+    pub fn nodes_missing_from(&self, rows: &[CheckServiceNode]) -> BTreeSet<String> {
+        self.changes.borrow().missing_nodes(rows)
     }
 
-    /// Takes over an answer of `health/service`. `left` are the nodes that have left the cluster.
-    /// Returns the time to wait before the next one, so
-    /// that a large service that changes all the time does not take the time of requests. None if
-    /// the balancer does not need them any more.
+    /// The same for an answer that is not decoded yet.
+    #[deprecated(note = "decode the answer once, and use `nodes_missing_from` and `set_rows`")]
+    pub fn missing_nodes(&self, answer: &[u8]) -> BTreeSet<String> {
+        let rows = Instances::decode(answer).ok().filter(|_| self.target.strong_count() > 0);
+        rows.map(|rows| self.nodes_missing_from(&rows)).unwrap_or_default()
+    }
+
+    /// The rows in an answer of `health/service`.
+    ///
+    /// # Errors
+    /// If it is something else.
+    pub fn decode(answer: &[u8]) -> serde_json::Result<Vec<CheckServiceNode>> {
+        serde_json::from_slice(answer).map(Option::unwrap_or_default)
+    }
+
+    /// Uses the rows of `health/service`. `left` has the nodes that have left the cluster. False if
+    /// the balancer does not need the instances any more.
+    pub fn set_rows(&self, rows: &[CheckServiceNode], left: &BTreeSet<String>) -> bool {
+        self.update(rows, left, false)
+    }
+
+    /// The same for an answer that is not decoded yet. Returns the time to wait before the next
+    /// one, so that a large service that changes all the time leaves the processor to requests.
+    /// None if the balancer does not need the instances any more.
     pub fn take_over(&self, answer: &[u8], left: &BTreeSet<String>) -> Option<Duration> {
-        self.update(answer, left, false)
+        let began = Instant::now();
+        match Instances::decode(answer) {
+            Ok(rows) => self.set_rows(&rows, left).then(|| Instances::pause_after(began.elapsed())),
+            Err(error) => self.target.upgrade().map(|_| {
+                tracing::warn!(
+                    service = self.service, %error,
+                    "a load balancer cannot read its instances; it uses the last known ones"
+                );
+                UPDATE_PAUSE_MAX
+            }),
+        }
     }
 
     /// The same if the token may read no instance.
     pub fn hide(&self) -> Option<Duration> {
-        self.update(b"[]", &BTreeSet::new(), true)
+        self.update(&[], &BTreeSet::new(), true).then_some(UPDATE_PAUSE_MIN)
     }
 
-    fn update(&self, answer: &[u8], left: &BTreeSet<String>, is_hidden: bool) -> Option<Duration> {
-        let began = Instant::now();
-        let service = self.target.upgrade()?;
-        let rows: Vec<CheckServiceNode> = match serde_json::from_slice(answer) {
-            Ok(rows) => Option::unwrap_or_default(rows),
-            Err(error) => {
-                tracing::warn!(
-                    service = service.name, %error,
-                    "a load balancer cannot read its instances; it uses the last known ones"
-                );
-                return Some(UPDATE_PAUSE_MAX);
-            }
-        };
-        let mut selection = service.selection.borrow().follow(&rows, left, now());
+    fn update(&self, rows: &[CheckServiceNode], left: &BTreeSet<String>, is_hidden: bool) -> bool {
+        let Some(service) = self.target.upgrade() else { return false };
+        let mut selection = service.selection.borrow().follow(rows, left, now());
         selection.is_hidden = is_hidden;
         let is_unknown = rows.is_empty() && selection.targets().next().is_none();
         service.selection.send_replace(Arc::new(selection));
         // Nobody knows whether there will ever be such a service. A later request asks again.
-        let is_needed = !(self.by_host && is_unknown);
-        is_needed.then(|| Instances::pause_after(began.elapsed()))
+        !(self.by_host && is_unknown)
     }
 
     /// The time to wait after an update that took so long.
@@ -270,8 +283,7 @@ impl Instances {
     }
 }
 
-/// The services of one balancer. Each costs a blocking query, and for `tribune lb` a connection. An
-/// agent accepts 200 of one address.
+/// The services that requests can name at one balancer. Each costs a blocking query.
 const SERVICES_MAX: usize = 128;
 /// Services that requests name are forgotten without a request for so long.
 const UNUSED_MS_MAX: u64 = 60_000;
@@ -279,8 +291,6 @@ const UNUSED_MS_MAX: u64 = 60_000;
 const MISSING_MS_MAX: u64 = 1000;
 /// The first read of the catalog takes longer only if no server can be reached.
 const FIRST_READ_TIME_MAX: Duration = Duration::from_secs(5);
-/// A longer answer has instances that pass their checks, or many that fail them.
-const SHORT_ANSWER_BYTES: usize = 64 << 10;
 /// After an update, the balancer waits this many times as long as it took.
 const UPDATE_PAUSE: u32 = 100;
 /// To fetch a small answer costs more than to take it over.
@@ -299,8 +309,20 @@ mod tests {
     use super::*;
 
     #[test]
+    fn every_service_of_the_routes_is_followed() {
+        let route = |number| serde_json::json!({ "host": "a", "service": format!("s{number}") });
+        let routes = Vec::from_iter((0..SERVICES_MAX * 3).map(route));
+        let block = serde_json::json!({ "listen": ":80", "routes": routes });
+        let settings = crate::LoadBalancer::parse(&block).unwrap();
+        let tls = crate::proxy::TlsConfigs { of_clients: None, of_instances: None };
+        let (_rules, followed) =
+            crate::proxy::Rules::new(settings, &tls, Instance::default()).unwrap();
+        assert_eq!(followed.len(), SERVICES_MAX * 3);
+    }
+
+    #[test]
     fn an_answer_that_cannot_be_read_keeps_the_instances() {
-        let (services, _followed) = Services::new(SelectionSettings::default(), false);
+        let (services, _followed) = Services::new(SelectionSettings::default(), false, 0);
         let service = services.get("web").unwrap();
         let instances = Instances::of(&service, false);
         let count = || service.selection.borrow().targets().count();

@@ -23,6 +23,12 @@ impl Group {
         self.targets.push(target);
     }
 
+    /// Many services have only one instance.
+    pub fn shrink_to_fit(&mut self) {
+        self.targets.shrink_to_fit();
+        self.weights.shrink_to_fit();
+    }
+
     /// The target at a place in the sum of all weights; `place` is scaled to it.
     fn at(&self, place: u64) -> Option<&Target> {
         let sum = u128::from(*self.weights.last()?);
