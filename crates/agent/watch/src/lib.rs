@@ -71,6 +71,36 @@ impl WatchPlan {
         keys.end()?;
         Ok(plan)
     }
+
+    /// The watch of type `service` for these instances.
+    ///
+    /// # Errors
+    /// If the name of the service cannot be part of a path.
+    pub fn of_instances(query: InstanceQuery<'_>) -> Result<WatchPlan, PlanError> {
+        if query.service.is_empty() {
+            return Err(missing("service"));
+        }
+        let route = if query.is_mesh { "/v1/health/connect/" } else { "/v1/health/service/" };
+        let call = Call::new("GET", route, query.service);
+        check_path(&call)?;
+        let tags = query.tags.iter().map(|tag| ("tag", tag.as_str()));
+        let options = [("filter", query.filter), ("dc", query.datacenter)];
+        let params = tags.chain(options.into_iter().filter(|(_, value)| !value.is_empty()));
+        let call = params.fold(call, |call, (name, value)| call.with(name, value));
+        Ok(WatchPlan { kind: Kind::Service, target: call.path_and_query() })
+    }
+}
+
+/// Selects instances of a service, whatever their health.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct InstanceQuery<'a> {
+    pub service: &'a str,
+    /// Empty for the agent's own.
+    pub datacenter: &'a str,
+    pub tags: &'a [String],
+    pub filter: &'a str,
+    /// True for the service's members of the mesh: its sidecars and its native instances.
+    pub is_mesh: bool,
 }
 
 /// The path of the request for a node of the catalog, whose answer is `null` if there is none.
@@ -141,9 +171,7 @@ impl Keys {
 
     fn plan(&mut self) -> Result<WatchPlan, PlanError> {
         let (kind, call) = self.request()?;
-        if !is_clean(&call.path) {
-            return Err(PlanError(format!("Cannot watch {:?}: {SHORTENED}", call.path)));
-        }
+        check_path(&call)?;
         let mut call = self.option(call, "dc", "datacenter")?;
         if self.truth("stale")? {
             call = call.with_bare("stale");
@@ -257,9 +285,7 @@ impl Keys {
 
     fn needed(&mut self, key: &str) -> Result<String, PlanError> {
         match self.text(key)? {
-            text if text.is_empty() => {
-                Err(PlanError(format!("Must specify a single {key} to watch")))
-            }
+            text if text.is_empty() => Err(missing(key)),
             text => Ok(text),
         }
     }
@@ -320,13 +346,24 @@ impl Keys {
     }
 }
 
-/// One text, or a list of them.
+/// One string, or a list of them.
 fn texts(value: Value) -> Option<Vec<String>> {
     match value {
         Value::String(text) => Some(vec![text]),
         Value::Array(items) => items.iter().map(|item| Some(item.as_str()?.to_owned())).collect(),
         _ => None,
     }
+}
+
+fn check_path(call: &Call) -> Result<(), PlanError> {
+    match is_clean(&call.path) {
+        true => Ok(()),
+        false => Err(PlanError(format!("Cannot watch {:?}: {SHORTENED}", call.path))),
+    }
+}
+
+fn missing(key: &str) -> PlanError {
+    PlanError(format!("Must specify a single {key} to watch"))
 }
 
 fn expected(key: &str, what: &str) -> PlanError {

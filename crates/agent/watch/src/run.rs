@@ -76,6 +76,12 @@ impl Runner {
         *self = Runner::new(self.plan.clone()).with_pause_max(self.pause_max);
     }
 
+    /// Makes [`Runner::next_answer`] read the present value next, and return it even if it has not
+    /// changed. Unlike [`Runner::restart`], it keeps the pause after a failure.
+    pub fn forget_answer(&mut self) {
+        self.index = 0;
+    }
+
     pub fn plan(&self) -> &WatchPlan {
         &self.plan
     }

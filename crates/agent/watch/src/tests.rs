@@ -288,3 +288,17 @@ proptest! {
         let _ = WatchPlan::parse(block);
     }
 }
+
+#[test]
+fn a_query_for_instances_reads_the_service_or_its_members_of_the_mesh() {
+    let target = |query| crate::WatchPlan::of_instances(query).ok().map(|plan| plan.target);
+    let tags = ["v1".to_owned()];
+    let web = crate::InstanceQuery { service: "web", ..Default::default() };
+    assert_eq!(target(web).unwrap(), "/v1/health/service/web");
+    let all =
+        crate::InstanceQuery { datacenter: "west", tags: &tags, filter: "f", is_mesh: true, ..web };
+    assert_eq!(target(all).unwrap(), "/v1/health/connect/web?tag=v1&filter=f&dc=west");
+    for service in ["", ".."] {
+        assert_eq!(target(crate::InstanceQuery { service, ..web }), None, "{service}");
+    }
+}
