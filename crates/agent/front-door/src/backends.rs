@@ -1,16 +1,14 @@
-//! Follows the backends that do not get their instances from the tags' stream: those of the
-//! settings, and those in the mesh. Each has a blocking query.
+//! Follows the backends of the settings and the backends in the mesh, each with a query of its own.
+//! All others get their instances together with their tags.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
-use std::time::Duration;
 
-use serde_json::{Map, Value};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
+use tribune_api::health::CheckServiceNode;
 use tribune_base::task::boxed;
-use tribune_edge::{Edge, Feed, Source};
-use tribune_watch::{PlanError, WatchPlan};
+use tribune_edge::{Edge, Feed};
 
 use crate::agent_api::AgentApi;
 use crate::identity::Identity;
@@ -39,13 +37,7 @@ async fn follow(feed: &Feed, api: &dyn AgentApi, identities: Identities) {
         // A handshake without a certificate would eject the instance.
         wait_for_certificate(identities).await;
     }
-    match plan(source) {
-        Ok(plan) => instances::follow(plan, &source.datacenter, api, feed).await,
-        Err(error) => tracing::warn!(
-            service = source.service, %error,
-            "a load balancer has no instances: its settings are not valid"
-        ),
-    }
+    instances::follow(source, api, feed).await;
 }
 
 async fn wait_for_certificate(mut identities: Identities) {
@@ -58,31 +50,16 @@ async fn wait_for_certificate(mut identities: Identities) {
     }
 }
 
-fn plan(source: &Source) -> Result<WatchPlan, PlanError> {
-    let keys: [(&str, Value); 5] = [
-        ("type", "service".into()),
-        ("service", source.service.as_str().into()),
-        ("tag", source.tags.clone().into()),
-        ("filter", source.filter.as_str().into()),
-        ("datacenter", source.datacenter.as_str().into()),
-    ];
-    let mut plan = WatchPlan::parse(Map::from_iter(keys.map(|(key, value)| (key.into(), value))))?;
-    if source.is_mesh {
-        plan.target = plan.target.replacen("/health/service/", "/health/connect/", 1);
-    }
-    Ok(plan)
-}
-
 impl InstanceSink for Feed {
-    fn missing_nodes(&self, answer: &[u8]) -> BTreeSet<String> {
-        Feed::missing_nodes(self, answer)
+    fn missing_nodes(&self, rows: &[CheckServiceNode]) -> BTreeSet<String> {
+        Feed::missing_nodes(self, rows)
     }
 
-    fn take_over(&self, answer: &[u8], left: &BTreeSet<String>) -> Option<Duration> {
-        Feed::take_over(self, answer, left)
+    fn set_rows(&self, rows: Vec<CheckServiceNode>, left: &BTreeSet<String>) -> bool {
+        Feed::set_rows(self, rows, left)
     }
 
-    fn hide(&self) -> Option<Duration> {
+    fn hide(&self) -> bool {
         Feed::hide(self)
     }
 }

@@ -9,7 +9,7 @@ use tribune_base::task::boxed;
 use tribune_sidecar::caller::{Caller, CallerError};
 use tribune_watch::{PlanError, Runner, WatchPlan};
 
-use crate::agent_api::{AgentApi, PAUSE_MAX};
+use crate::agent_api::{AgentApi, Denial, PAUSE_MAX};
 
 /// It is kept across reloads while the service is the same.
 pub(crate) struct Identity {
@@ -42,6 +42,7 @@ async fn follow(plan: WatchPlan, api: Arc<dyn AgentApi>, caller: Arc<Caller>, se
     let (mut runner, mut is_failing) = (Runner::new(plan).with_pause_max(PAUSE_MAX), false);
     loop {
         let answer = runner.next_answer(|target| api.fetch_identity(target)).await;
+        let denial = answer.as_ref().err().and_then(Denial::of);
         let failure: Option<tribune_base::Failure> = match answer {
             Ok(answer) => set(&caller, &answer.body).err().map(Into::into),
             Err(error) => {
@@ -52,10 +53,16 @@ async fn follow(plan: WatchPlan, api: Arc<dyn AgentApi>, caller: Arc<Caller>, se
             }
         };
         if let Some(error) = failure.as_ref().filter(|_| !is_failing) {
+            let advice = match denial {
+                Some(blocked @ Denial::BlockedEndpoint) => format!(": {blocked}"),
+                Some(Denial::Token) => ". Its token (on an agent, the agent token) needs \
+                                        service:write on mesh_service"
+                    .to_owned(),
+                None => String::new(),
+            };
             tracing::warn!(
                 watch = runner.plan().target, %error,
-                "a load balancer cannot get its certificates for the mesh. Its token (on an agent, \
-                 the agent token) needs service:write on mesh_service"
+                "a load balancer cannot get its certificates for the mesh{advice}"
             );
         }
         is_failing = failure.is_some();

@@ -1,109 +1,255 @@
-//! Follows the instances of one service with a blocking query, for any kind of load balancer.
+//! Follows the instances of one service, for any kind of load balancer.
+//! Invariant: the last known instances stay after any failure but a refusal by the agent.
 
 use std::collections::BTreeSet;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
+use tribune_api::health::CheckServiceNode;
 use tribune_balancer::proxy::Instances;
-use tribune_watch::{Runner, WatchPlan};
+use tribune_client::raw::Fetched;
+pub use tribune_edge::Source;
+use tribune_watch::{InstanceQuery, Runner, WatchPlan};
 
-use crate::agent_api::{AgentApi, PAUSE_MAX};
+use crate::agent_api::{AgentApi, Denial, PAUSE_MAX};
+use crate::queries::Queries;
 
-/// Takes the answers of `health/service`. The methods work as in [`Instances`].
+const PAUSE_AFTER_BAD_ANSWER: Duration = Duration::from_secs(1);
+
+/// Takes the rows of `health/service`.
 pub trait InstanceSink: Sync {
-    fn missing_nodes(&self, answer: &[u8]) -> BTreeSet<String>;
+    /// The nodes to look up before [`InstanceSink::set_rows`], to learn whether they have left.
+    fn missing_nodes(&self, rows: &[CheckServiceNode]) -> BTreeSet<String>;
 
-    fn take_over(&self, answer: &[u8], left: &BTreeSet<String>) -> Option<Duration>;
+    /// `left` has the nodes that have left the cluster. False if the sink needs no more rows.
+    fn set_rows(&self, rows: Vec<CheckServiceNode>, left: &BTreeSet<String>) -> bool;
 
-    fn hide(&self) -> Option<Duration>;
+    /// The same if the agent does not let the balancer read any instance.
+    fn hide(&self) -> bool;
+}
+
+/// Why a balancer has no current instances.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Problem {
+    Filtered,
+    Denied(Denial),
+    Unavailable,
+}
+
+struct Follower<'a> {
+    source: &'a Source,
+    queries: Queries<'a>,
+    sink: &'a dyn InstanceSink,
+    target: String,
+    /// It is logged once, when it begins.
+    problem: Option<Problem>,
 }
 
 impl InstanceSink for Instances {
-    fn missing_nodes(&self, answer: &[u8]) -> BTreeSet<String> {
-        Instances::missing_nodes(self, answer)
+    fn missing_nodes(&self, rows: &[CheckServiceNode]) -> BTreeSet<String> {
+        self.nodes_missing_from(rows)
     }
 
-    fn take_over(&self, answer: &[u8], left: &BTreeSet<String>) -> Option<Duration> {
-        Instances::take_over(self, answer, left)
+    fn set_rows(&self, rows: Vec<CheckServiceNode>, left: &BTreeSet<String>) -> bool {
+        Instances::set_rows(self, &rows, left)
     }
 
-    fn hide(&self) -> Option<Duration> {
-        Instances::hide(self)
+    fn hide(&self) -> bool {
+        Instances::hide(self).is_some()
     }
 }
 
 /// Gives a balancer each change of the instances, until it does not need them any more.
-pub async fn follow(
-    plan: WatchPlan,
-    datacenter: &str,
-    api: &dyn AgentApi,
-    instances: &dyn InstanceSink,
-) {
+pub async fn follow(source: &Source, api: &dyn AgentApi, sink: &dyn InstanceSink) {
+    let Source { service, datacenter, tags, filter, is_mesh } = source;
+    let query = InstanceQuery { service, datacenter, tags, filter, is_mesh: *is_mesh };
+    let plan = match WatchPlan::of_instances(query) {
+        Ok(plan) => plan,
+        Err(error) => {
+            return tracing::warn!(
+                service, %error, "a load balancer has no instances: its settings are not valid"
+            );
+        }
+    };
+    let (queries, target) = (Queries::new(api, plan.target.clone()), plan.target.clone());
+    let mut follower = Follower { source, queries, sink, target, problem: None };
     let (mut runner, mut tokens) = (Runner::new(plan).with_pause_max(PAUSE_MAX), api.tokens());
     loop {
         let answer = tokio::select! {
-            answer = runner.next_answer(|target| api.fetch(target)) => answer,
+            answer = runner.next_answer(|target| follower.queries.instances(target)) => answer,
             Ok(()) = tokens.changed() => {
                 runner.restart();
                 continue;
             }
         };
-        match answer {
-            Ok(answer) if answer.is_filtered && answer.body.trim_ascii() == b"[]" => {
-                tracing::warn!(
-                    watch = runner.plan().target,
-                    "a load balancer has no instances: its token needs to read the service \
-                         and its nodes"
-                );
-                let Some(pause) = instances.hide() else { return };
-                tokio::time::sleep(pause).await;
+        let pause = match answer {
+            Ok(answer) => follower.take(answer).await,
+            Err(error) => {
+                let denial = Denial::of(&error);
+                follower.report(denial.map_or(Problem::Unavailable, Problem::Denied), &error);
+                // So the next answer ends the problem, even if nothing has changed. The runner
+                // still waits before it asks again.
+                runner.forget_answer();
+                (denial.is_none() || sink.hide()).then_some(Duration::ZERO)
             }
-            Ok(answer) => {
-                // A node that the token may not read has not left.
-                let left = match answer.is_filtered {
-                    true => BTreeSet::new(),
-                    false => {
-                        left_nodes(instances.missing_nodes(&answer.body), datacenter, api).await
-                    }
-                };
-                match instances.take_over(&answer.body, &left) {
-                    Some(pause) => tokio::time::sleep(pause).await,
-                    None => return,
-                }
+        };
+        let Some(pause) = pause else { return };
+        tokio::time::sleep(pause).await;
+    }
+}
+
+impl Follower<'_> {
+    /// Returns the time to wait before the next answer, so that a large service that changes all
+    /// the time leaves the processor to requests. None if the sink needs no more.
+    async fn take(&mut self, answer: Fetched) -> Option<Duration> {
+        let began = Instant::now();
+        let rows = match Instances::decode(&answer.body) {
+            Ok(rows) => rows,
+            Err(error) => {
+                self.report(Problem::Unavailable, &error);
+                return Some(PAUSE_AFTER_BAD_ANSWER);
             }
-            Err(error) if error.status() == Some(403) => {
-                tracing::error!(
-                    watch = runner.plan().target, %error,
-                    "a load balancer has no instances: its token is refused. Set a valid one \
-                     (on an agent, the dns token)"
-                );
-                if instances.hide().is_none() {
-                    return;
-                }
+        };
+        let decode_time = began.elapsed();
+        if answer.is_filtered && rows.is_empty() {
+            self.report(Problem::Filtered, &"");
+            return self.sink.hide().then(|| Instances::pause_after(decode_time));
+        }
+        if self.problem.take().is_some() {
+            tracing::info!(watch = self.target, "a load balancer is reading its instances again");
+        }
+        // A node that the token may not read has not left.
+        let left = match answer.is_filtered {
+            true => BTreeSet::new(),
+            false => self.left_nodes(self.sink.missing_nodes(&rows)).await,
+        };
+        let began = Instant::now();
+        let is_needed = self.sink.set_rows(rows, &left);
+        is_needed.then(|| Instances::pause_after(decode_time + began.elapsed()))
+    }
+
+    /// Returns the given nodes that have left the cluster. If the agent does not answer, it may be
+    /// about to stop, and its own node among them.
+    async fn left_nodes(&self, nodes: BTreeSet<String>) -> BTreeSet<String> {
+        let mut left = BTreeSet::new();
+        for node in nodes {
+            let target = tribune_watch::node_target(&node, &self.source.datacenter);
+            let answer = self.queries.read(target).await;
+            let is_there =
+                answer.is_ok_and(|found| found.status == 200 && found.body.trim_ascii() != b"null");
+            if !is_there {
+                left.insert(node);
             }
-            // The last known instances stay.
-            Err(error) => tracing::warn!(
-                watch = runner.plan().target, %error,
+        }
+        left
+    }
+
+    fn report(&mut self, problem: Problem, error: &dyn std::fmt::Display) {
+        if self.problem.replace(problem) == Some(problem) {
+            return;
+        }
+        let watch = &self.target;
+        match problem {
+            Problem::Filtered => tracing::warn!(
+                watch,
+                "a load balancer has no instances: its token needs to read the service and its \
+                 nodes"
+            ),
+            Problem::Denied(denial) => {
+                tracing::error!(watch, %error, "a load balancer has no instances: {denial}");
+            }
+            Problem::Unavailable => tracing::warn!(
+                watch, %error,
                 "a load balancer cannot read its instances; it uses the last known ones"
             ),
         }
     }
 }
 
-/// Returns the given nodes that have left the cluster. If the agent does not answer, it may be
-/// about to stop, and its own node among them.
-async fn left_nodes(
-    nodes: BTreeSet<String>,
-    datacenter: &str,
-    api: &dyn AgentApi,
-) -> BTreeSet<String> {
-    let mut left = BTreeSet::new();
-    for node in nodes {
-        let answer = api.fetch(tribune_watch::node_target(&node, datacenter)).await;
-        let is_there =
-            answer.is_ok_and(|found| found.status == 200 && found.body.trim_ascii() != b"null");
-        if !is_there {
-            left.insert(node);
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+    use std::sync::atomic::AtomicUsize;
+    use std::sync::atomic::Ordering::Relaxed;
+
+    use serde_json::json;
+    use tokio::sync::watch;
+    use tokio::task::JoinSet;
+    use tokio::time::{sleep, timeout};
+
+    use super::*;
+    use crate::fake_agent::{FakeAgent, found};
+
+    /// The port of the first row. None while it is hidden.
+    type Port = watch::Sender<Option<i64>>;
+
+    impl InstanceSink for Port {
+        fn missing_nodes(&self, _: &[CheckServiceNode]) -> BTreeSet<String> {
+            BTreeSet::new()
+        }
+
+        fn set_rows(&self, rows: Vec<CheckServiceNode>, _: &BTreeSet<String>) -> bool {
+            self.send(rows.first().map(|row| row.service.port)).is_ok()
+        }
+
+        fn hide(&self) -> bool {
+            self.send(None).is_ok()
         }
     }
-    left
+
+    fn start(api: &Arc<FakeAgent>, tasks: &mut JoinSet<()>) -> watch::Receiver<Option<i64>> {
+        let ((sink, port), api) = (watch::channel(None), api.clone());
+        let source = Source { service: "web".to_owned(), ..Source::default() };
+        tasks.spawn(async move { follow(&source, &*api, &sink).await });
+        port
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn hundreds_of_services_are_followed_with_fewer_connections_than_an_agent_accepts() {
+        let (index, counts) = (watch::Sender::new(1), Arc::new([0, 0].map(AtomicUsize::new)));
+        let (changes, counted) = (index.subscribe(), counts.clone());
+        let api = Arc::new(FakeAgent::reading(move |target| {
+            let (mut changes, counts) = (changes.clone(), counted.clone());
+            async move {
+                let [open, open_max] = &*counts;
+                open_max.fetch_max(open.fetch_add(1, Relaxed) + 1, Relaxed);
+                let after = target.split(['=', '&']).nth(1).map_or(0, |text| text.parse().unwrap());
+                let index = *changes.wait_for(|index| *index > after).await.unwrap();
+                sleep(Duration::from_millis(5)).await;
+                open.fetch_sub(1, Relaxed);
+                Ok(found(index, &json!([{ "Service": { "Port": index } }])))
+            }
+        }));
+        let mut tasks = JoinSet::new();
+        let mut ports = Vec::from_iter((0..500).map(|_| start(&api, &mut tasks)));
+        for expected in [1, 2, 3] {
+            let all = ports.iter_mut().map(|port| async move {
+                port.wait_for(|port| *port == Some(expected)).await.map(drop).unwrap();
+            });
+            timeout(Duration::from_secs(6), futures_util::future::join_all(all)).await.unwrap();
+            index.send_modify(|index| *index += 1);
+        }
+        assert_eq!(counts.last().unwrap().load(Relaxed), 128 + 8);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn only_a_refusal_takes_the_instances_away() {
+        let good = r#"[{"Service": {"Port": 80}}]"#;
+        for (status, body, expected) in [(200, "<html>", true), (500, "", true), (403, "", false)] {
+            let answers = watch::Sender::new((200, good));
+            let current = answers.subscribe();
+            let api = Arc::new(FakeAgent::reading(move |_| {
+                let (status, body) = *current.borrow();
+                async move { Ok(Fetched { status, body: body.into(), ..found(1, &json!([])) }) }
+            }));
+            let mut tasks = JoinSet::new();
+            let port = start(&api, &mut tasks);
+            for (answer, is_kept) in
+                [((200, good), true), ((status, body), expected), ((200, good), true)]
+            {
+                answers.send_replace(answer);
+                sleep(PAUSE_MAX * 2).await;
+                assert_eq!(*port.borrow(), is_kept.then_some(80), "{status} {answer:?}");
+            }
+        }
+    }
 }

@@ -14,16 +14,20 @@ mod catalog;
 mod certificates;
 mod check;
 mod door;
+#[cfg(test)]
+mod fake_agent;
 mod identity;
 pub mod instances;
 mod observer;
+mod queries;
 pub mod report;
 mod tags;
 
 pub use tribune_acme::{CertificateFile, Cluster, ClusterRequest, FileReporter};
 
-pub use self::agent_api::{AgentApi, Parts};
+pub use self::agent_api::{AgentApi, Parts, RemoteAgent};
 pub use self::certificates::CertificateWork;
 pub use self::check::{check, files};
 pub use self::door::{FrontDoor, Place, Ready};
 pub use self::observer::Observer;
+pub use self::queries::QueryLimit;

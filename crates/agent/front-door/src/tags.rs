@@ -16,12 +16,12 @@ use crate::agent_api::AgentApi;
 use crate::catalog::mirror::{Changed, Mirror, ResetCause, Update};
 use crate::catalog::{CatalogError, News, Reader};
 
-/// Updates that wait. The reader of the catalog pauses when there are so many.
+/// The reader of the catalog pauses while this many updates are waiting.
 const NEWS_MAX: usize = 256;
 /// Other tasks can run after this much work.
 const TURN_TIME_MAX: Duration = Duration::from_millis(2);
-/// After each batch, it rests as long as the batch took, up to this time. So a catalog that changes
-/// all the time leaves the processor to requests.
+/// After each batch, the task rests for as long as the batch took, up to this time. That way, a
+/// catalog that changes all the time leaves the processor to requests.
 const REST_MAX: Duration = Duration::from_millis(50);
 
 /// Which catalog is read, and which tags count.
@@ -45,7 +45,7 @@ struct Follower {
     mirror: Mirror,
     /// When the services whose agents are away must be looked at again.
     away_until: BTreeMap<String, Instant>,
-    /// True while the edge has no instances, because the token is refused.
+    /// True while the edge has no instances, because the agent refuses to show them.
     is_hidden: bool,
 }
 
@@ -125,8 +125,8 @@ impl Follower {
         }
     }
 
-    /// A route that moves to another service must never be missing, so those that are gone come
-    /// last.
+    /// A route that moves to another service must never be missing, so services that are gone
+    /// come last.
     async fn publish(&mut self, changed: Changed) {
         let (present, gone): (Vec<_>, Vec<_>) =
             changed.into_iter().partition(|(name, _)| self.mirror.has(name));

@@ -1,4 +1,4 @@
-//! A load balancer without a table of routes. It follows each service with a blocking query.
+//! A load balancer without a table of routes. It follows each service with a query of its own.
 
 use std::net::TcpListener;
 use std::path::PathBuf;
@@ -12,8 +12,8 @@ use tribune_base::Failure;
 use tribune_base::task::boxed;
 use tribune_client::tls::{Credentials, TlsFiles};
 use tribune_config::TlsListener;
-use tribune_front_door::{AgentApi, instances};
-use tribune_watch::WatchPlan;
+use tribune_front_door::AgentApi;
+use tribune_front_door::instances::{self, Source};
 
 pub struct Plain {
     /// The content of the files for TLS.
@@ -117,23 +117,12 @@ async fn follow_all(
     let mut followers = JoinSet::new();
     while let Some(service) = services.recv().await {
         while followers.try_join_next().is_some() {}
-        match WatchPlan::parse(settings.watch(service.service())) {
-            Ok(plan) => {
-                let (api, datacenter) = (api.clone(), settings.datacenter.clone());
-                followers.spawn(boxed(async move {
-                    tokio::select! {
-                        () = service.unused() => {}
-                        () = instances::follow(plan, &datacenter, &*api, &service) => {}
-                    }
-                }));
+        let (source, api) = (Source::of_service(service.service(), &settings), api.clone());
+        followers.spawn(boxed(async move {
+            tokio::select! {
+                () = service.unused() => {}
+                () = instances::follow(&source, &*api, &service) => {}
             }
-            Err(error) => {
-                let service = service.service();
-                tracing::warn!(
-                    service, %error,
-                    "a load balancer has no instances: its settings are not valid"
-                );
-            }
-        }
+        }));
     }
 }

@@ -49,7 +49,7 @@ pub(crate) fn serves_both_families(address: SocketAddr, config: &RuntimeConfig) 
 /// What the log calls these ports.
 const PURPOSE: &str = "load_balancer";
 
-/// Describes why a load balancer cannot listen. `own_addresses` belong to those that run.
+/// Describes why a load balancer cannot listen. `own_addresses` belong to the running balancers.
 pub(super) fn cannot_listen(
     address: SocketAddr,
     error: &io::Error,

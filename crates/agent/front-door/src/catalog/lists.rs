@@ -13,7 +13,7 @@ use tribune_client::raw::{Call, Fetched};
 use tribune_routes::tags::has_routing_tags;
 
 use super::mirror::{ResetCause, Row, RowId, Update};
-use super::{CatalogError, Reader};
+use super::{CatalogError, News, Reader};
 
 const READS_AT_ONCE_MAX: usize = 8;
 /// The pause after each round, which reads everything.
@@ -44,7 +44,8 @@ pub(super) async fn round(reader: &Reader) -> Result<(), CatalogError> {
     let nodes = Vec::from_iter(nodes.into_iter().map(|node| (node.node.to_lowercase(), true)));
     reader.report((names.is_empty() || nodes.is_empty()).then_some(CatalogError::SeesNothing));
     let cause = if services.is_filtered { ResetCause::Rights } else { ResetCause::Other };
-    reader.send(Update { reset: Some(cause), rows, nodes }).await;
+    // The receiver ends this task when it ends itself.
+    let _ = reader.news.send(News::Update(Update { reset: Some(cause), rows, nodes })).await;
     sleep(ROUND_PAUSE).await;
     let after = |path, index: u64| fetch(reader, Call::new("GET", path, "").with("index", index));
     tokio::select! {
@@ -72,78 +73,47 @@ async fn fetch(reader: &Reader, call: Call) -> Result<Fetched, CatalogError> {
 mod tests {
     use std::sync::Arc;
 
-    use futures_util::future::BoxFuture;
+    use futures_util::FutureExt as _;
     use serde_json::json;
     use tokio::sync::{mpsc, watch};
-    use tribune_client::Error;
-    use tribune_state::acl::AgentTokens;
 
-    use super::super::News;
     use super::*;
-    use crate::agent_api::{AgentApi, Parts};
+    use crate::fake_agent::{FakeAgent, found};
 
-    /// Has no feed. Its value is the index, which is also the port of its only tagged instance.
-    struct OldAgent(watch::Receiver<u64>);
-
-    impl AgentApi for OldAgent {
-        fn fetch(&self, target: String) -> BoxFuture<'_, Result<Fetched, Error>> {
-            Box::pin(async move {
-                let (path, query) = target.split_once('?').unwrap();
-                let after = query
-                    .strip_suffix("dc=west")
-                    .unwrap()
-                    .trim_matches(|sign: char| !sign.is_numeric());
-                let after = after.parse().unwrap_or(0);
-                let index = *self.0.clone().wait_for(|index| *index > after).await.unwrap();
-                let tags = ["urlprefix-/"];
-                let body = match path {
-                    SERVICES => json!({ "web": tags, "db": null }),
-                    CHECKS => json!([]),
-                    "/v1/catalog/nodes" => json!([{ "Node": "N" }]),
-                    "/v1/health/service/web" => {
-                        let service =
-                            json!({ "ID": "w", "Service": "web", "Tags": tags, "Port": index });
-                        json!([{ "Node": { "Node": "N" }, "Service": service }])
-                    }
-                    other => panic!("{other}"),
-                };
-                Ok(Fetched {
-                    status: 200,
-                    index,
-                    is_filtered: false,
-                    body: body.to_string().into(),
-                })
-            })
-        }
-
-        fn stream(
-            &self,
-            _: &'static str,
-            _: Vec<(&'static str, String)>,
-        ) -> BoxFuture<'_, Result<Parts, Error>> {
-            Box::pin(async { Err(Error::refusal(404, b"")) })
-        }
-
-        fn tokens(&self) -> watch::Receiver<AgentTokens> {
-            watch::channel(AgentTokens::default()).1
-        }
-
-        fn cluster(&self) -> crate::Cluster {
-            crate::Cluster::new(|_| async { Err(Error::refusal(404, b"")) })
-        }
+    /// The index is also the port of the only tagged instance.
+    async fn answer(mut indexes: watch::Receiver<u64>, target: String) -> Fetched {
+        let (path, query) = target.split_once('?').unwrap();
+        let after =
+            query.strip_suffix("dc=west").unwrap().trim_matches(|sign: char| !sign.is_numeric());
+        let after = after.parse().unwrap_or(0);
+        let index = *indexes.wait_for(|index| *index > after).await.unwrap();
+        let tags = ["urlprefix-/"];
+        let body = match path {
+            SERVICES => json!({ "web": tags, "db": null }),
+            CHECKS => json!([]),
+            "/v1/catalog/nodes" => json!([{ "Node": "N" }]),
+            "/v1/health/service/web" => {
+                let service = json!({ "ID": "w", "Service": "web", "Tags": tags, "Port": index });
+                json!([{ "Node": { "Node": "N" }, "Service": service }])
+            }
+            other => panic!("{other}"),
+        };
+        found(index, &body)
     }
 
     #[tokio::test(start_paused = true)]
     async fn without_a_feed_the_tagged_services_are_read_after_each_change() {
         let (index, (news, mut received)) = (watch::Sender::new(1), mpsc::channel(1));
-        let (api, datacenter) = (Arc::new(OldAgent(index.subscribe())), "west".to_owned());
+        let indexes = index.subscribe();
+        let agent = FakeAgent::reading(move |target| answer(indexes.clone(), target).map(Ok));
+        let (api, datacenter) = (Arc::new(agent), "west".to_owned());
         let (settings, problem) = Default::default();
         let _reader = tokio::spawn(Reader { api, settings, datacenter, news, problem }.run());
         let mut mirror = super::super::mirror::Mirror::default();
         for port in [1, 2] {
             let Some(News::Update(update)) = received.recv().await else { panic!("no update") };
             mirror.apply(update, &mut Default::default());
-            assert_eq!(mirror.rows("web")[0].service.port, port);
+            assert_eq!(mirror.rows("web")[0].row().service.port, port);
             assert!(tokio::time::timeout(ROUND_PAUSE * 10, received.recv()).await.is_err());
             index.send_modify(|index| *index += 1);
         }

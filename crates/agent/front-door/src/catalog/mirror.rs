@@ -4,30 +4,30 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use tribune_api::health::CheckServiceNode;
-use tribune_api::service::panic_threshold::PANIC_THRESHOLD;
+use tribune_edge::SharedRow;
 use tribune_routes::settings::Settings;
 use tribune_routes::tags::has_routing_tags;
 
 #[derive(Debug, Default)]
 pub(crate) struct Mirror {
-    services: BTreeMap<String, BTreeMap<RowId, Row>>,
-    service_of: BTreeMap<RowId, String>,
+    rows: BTreeMap<RowId, Row>,
+    /// One set for all services, since a map for each would be larger than its few rows.
+    by_service: BTreeSet<(String, RowId)>,
     /// All nodes of the catalog, in lower case.
     nodes: BTreeSet<String>,
 }
 
 /// Identifies an instance, as the feed does.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct RowId {
     /// In lower case.
     pub node: String,
     pub id: String,
 }
 
-/// An instance with routing tags, without what neither routes nor selections read. So a new output
-/// of a check is not a change.
+/// An instance with routing tags.
 #[derive(Clone, Debug, PartialEq)]
-pub(crate) struct Row(Box<CheckServiceNode>);
+pub(crate) struct Row(SharedRow);
 
 /// Whole writes, or a whole snapshot.
 #[derive(Debug, Default)]
@@ -52,20 +52,12 @@ pub(crate) type Changed = BTreeMap<String, BTreeSet<String>>;
 
 impl Row {
     /// None if it declares no route. A sidecar does not, although it inherits its service's tags.
-    pub fn of(mut row: CheckServiceNode, settings: &Settings) -> Option<Row> {
-        let service = &mut row.service;
+    pub fn of(row: CheckServiceNode, settings: &Settings) -> Option<Row> {
+        let service = &row.service;
         if service.kind == "connect-proxy" || !has_routing_tags(service.tags.as_ref()?, settings) {
             return None;
         }
-        service.meta.iter_mut().for_each(|meta| meta.retain(|key, _| key == PANIC_THRESHOLD));
-        (row.node.meta, row.node.modify_index) = Default::default();
-        for check in &mut row.checks {
-            (check.service_tags, check.notes) = Default::default();
-            // It only matters whether a check has run, and whether it has ever changed.
-            check.output = if check.output.is_empty() { String::new() } else { "…".to_owned() };
-            check.modify_index = check.modify_index.min(check.create_index.saturating_add(1));
-        }
-        Some(Row(Box::new(row)))
+        Some(Row(SharedRow::new(row)))
     }
 }
 
@@ -81,7 +73,7 @@ impl Mirror {
         let Update { reset, mut rows, nodes } = update;
         if reset.is_some() {
             let present = BTreeSet::from_iter(rows.iter().map(|(id, _)| id));
-            let gone = self.service_of.keys().filter(|id| !present.contains(id));
+            let gone = self.rows.keys().filter(|id| !present.contains(id));
             let gone = Vec::from_iter(gone.map(|id| (id.clone(), None)));
             rows.extend(gone);
             self.nodes.clear();
@@ -94,48 +86,41 @@ impl Mirror {
             }
         }
         for (id, row) in rows {
-            if self.row(&id) == row.as_ref() {
+            if self.rows.get(&id) == row.as_ref() {
                 continue;
             }
-            if let Some(Row(old)) = self.remove(&id) {
+            if let Some(Row(old)) = self.rows.remove(&id) {
+                let CheckServiceNode { node, service, .. } = old.row();
+                self.by_service.remove(&(service.service.clone(), id.clone()));
                 let has_left = reset != Some(ResetCause::Rights) && !self.nodes.contains(&id.node);
-                let left = changed.entry(old.service.service).or_default();
-                left.extend(has_left.then_some(old.node.node));
+                let left = changed.entry(service.service.clone()).or_default();
+                left.extend(has_left.then(|| node.node.clone()));
             }
             if let Some(row) = row {
-                let name = row.0.service.service.clone();
+                let name = row.0.row().service.service.clone();
                 changed.entry(name.clone()).or_default();
-                self.service_of.insert(id.clone(), name.clone());
-                self.services.entry(name).or_default().insert(id, row);
+                self.by_service.insert((name, id.clone()));
+                self.rows.insert(id, row);
             }
         }
     }
 
+    /// The service of each instance.
     pub fn names(&self) -> impl Iterator<Item = &String> {
-        self.services.keys()
+        self.by_service.iter().map(|(name, _)| name)
     }
 
     pub fn has(&self, service: &str) -> bool {
-        self.services.contains_key(service)
+        self.ids(service).next().is_some()
     }
 
-    pub fn rows(&self, service: &str) -> Vec<CheckServiceNode> {
-        let rows = self.services.get(service).into_iter().flat_map(BTreeMap::values);
-        rows.map(|Row(row)| CheckServiceNode::clone(row)).collect()
+    pub fn rows(&self, service: &str) -> Vec<SharedRow> {
+        self.ids(service).filter_map(|id| self.rows.get(id)).map(|Row(row)| row.clone()).collect()
     }
 
-    fn row(&self, id: &RowId) -> Option<&Row> {
-        self.services.get(self.service_of.get(id)?)?.get(id)
-    }
-
-    fn remove(&mut self, id: &RowId) -> Option<Row> {
-        let name = self.service_of.remove(id)?;
-        let rows = self.services.get_mut(&name)?;
-        let row = rows.remove(id);
-        if rows.is_empty() {
-            self.services.remove(&name);
-        }
-        row
+    fn ids<'a>(&'a self, service: &'a str) -> impl Iterator<Item = &'a RowId> {
+        let from_first = self.by_service.range((service.to_owned(), RowId::default())..);
+        from_first.take_while(move |(name, _)| name == service).map(|(_, id)| id)
     }
 }
 

@@ -9,14 +9,15 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::sync::{mpsc, watch};
-use tokio::time::{Instant, sleep};
+use tokio::time::sleep;
 use tribune_routes::settings::Settings;
 
+use self::feed::CatalogFeed;
 use self::mirror::Update;
-use crate::agent_api::{AgentApi, PAUSE_MAX};
+use crate::agent_api::{AgentApi, Denial};
 
-/// The pause after a first failure. It doubles with each further one.
-const PAUSE_MIN: Duration = Duration::from_millis(100);
+/// Before the whole catalog is read again after a failure.
+const RESTART_PAUSE: Duration = Duration::from_millis(500);
 
 /// Reads the catalog for one front door.
 pub(crate) struct Reader {
@@ -32,7 +33,7 @@ pub(crate) struct Reader {
 #[derive(Debug)]
 pub(crate) enum News {
     Update(Update),
-    /// The token is not valid. A snapshot follows once it is.
+    /// The agent answers 403. A snapshot follows once that ends.
     Refused,
 }
 
@@ -40,18 +41,10 @@ pub(crate) enum News {
 pub(crate) enum CatalogError {
     #[error(transparent)]
     Request(#[from] tribune_client::Error),
-    #[error("{message} ({status})")]
-    Status { status: u16, message: String },
     #[error("the agent's response is not valid: {0}")]
     Decode(#[from] serde_json::Error),
     #[error("the agent has no contact with a leader")]
     CutOff,
-    #[error("the agent is silent")]
-    Silent,
-    #[error("the agent has closed the connection")]
-    Ended,
-    #[error("the agent has sent an event that is too long")]
-    EventTooLong,
     #[error("its token can read no instance: it needs service:read and node:read")]
     SeesNothing,
 }
@@ -59,54 +52,40 @@ pub(crate) enum CatalogError {
 impl Reader {
     /// Never returns.
     pub async fn run(self) {
-        let (mut position, mut pause) = (String::new(), PAUSE_MIN);
-        let mut tokens = self.api.tokens();
+        let (mut feed, mut tokens) = (CatalogFeed::default(), self.api.tokens());
         loop {
-            let began = Instant::now();
-            let failure = tokio::select! {
-                result = self.read(&mut position) => result.err(),
-                Ok(()) = tokens.changed() => None,
-            };
-            let Some(error) = failure else { continue };
-            if error.status() == Some(403) {
-                position.clear();
-                let _ = self.news.send(News::Refused).await;
+            tokio::select! {
+                () = self.read(&mut feed) => {}
+                Ok(()) = tokens.changed() => feed.close(),
             }
-            self.report(Some(error));
-            pause = if began.elapsed() > PAUSE_MAX { PAUSE_MIN } else { PAUSE_MAX.min(pause * 2) };
-            sleep(pause).await;
         }
     }
 
-    async fn read(&self, position: &mut String) -> Result<(), CatalogError> {
-        let mut error = feed::follow(self, position, false).await;
-        // Without a leader, the catalog of any server is better than none.
-        if position.is_empty() && error.status() == Some(500) {
-            self.report(Some(error));
-            error = feed::follow(self, position, true).await;
+    /// Follows one stream until it fails, or reads one round of lists if the agent has no feed.
+    async fn read(&self, feed: &mut CatalogFeed) {
+        let mut error = feed.follow(self).await;
+        let has_feed = error.status() != Some(404);
+        // The feed has its own pause after a request that fails.
+        let must_pause = !has_feed || !matches!(error, CatalogError::Request(_));
+        if !has_feed {
+            *feed = CatalogFeed::default();
+            let Err(failure) = lists::round(self).await else { return };
+            error = failure;
         }
-        if error.status() != Some(404) {
-            return Err(error);
+        if error.denial().is_some() {
+            let _ = self.news.send(News::Refused).await;
         }
-        position.clear();
-        lists::round(self).await
-    }
-
-    async fn send(&self, update: Update) {
-        if !update.is_empty() {
-            // The receiver ends this task when it ends itself.
-            let _ = self.news.send(News::Update(update)).await;
+        self.report(Some(error));
+        if must_pause {
+            sleep(RESTART_PAUSE).await;
         }
-    }
-
-    fn sees_nothing(&self) -> bool {
-        matches!(self.problem.borrow().as_deref(), Some(CatalogError::SeesNothing))
     }
 
     /// Logs a problem when it begins and when it ends.
     fn report(&self, problem: Option<CatalogError>) {
-        let class =
-            |error: &CatalogError| (matches!(error, CatalogError::SeesNothing), error.status());
+        let class = |error: &CatalogError| {
+            (matches!(error, CatalogError::SeesNothing), error.status(), error.denial())
+        };
         let is_new = self.problem.borrow().as_deref().map(class) != problem.as_ref().map(class);
         match problem.as_ref().filter(|_| is_new) {
             None if is_new => tracing::info!("a load balancer is reading the catalog again"),
@@ -115,14 +94,15 @@ impl Reader {
                 "a load balancer has no routes from tags: its token needs to read the services and \
                  their nodes (on an agent, the dns token)"
             ),
-            Some(error) if error.status() == Some(403) => tracing::error!(
-                %error,
-                "a load balancer cannot read the catalog: its token is refused. Set a valid one \
-                 (on an agent, the dns token)"
-            ),
-            Some(error) => tracing::warn!(
-                %error, "a load balancer cannot read the catalog; it keeps the routes that it knows"
-            ),
+            Some(error) => match error.denial() {
+                Some(denial) => {
+                    tracing::error!(%error, "a load balancer cannot read the catalog: {denial}");
+                }
+                None => tracing::warn!(
+                    %error,
+                    "a load balancer cannot read the catalog; it keeps the routes that it knows"
+                ),
+            },
         }
         self.problem.send_replace(problem.map(Arc::new));
     }
@@ -132,7 +112,13 @@ impl CatalogError {
     fn status(&self) -> Option<u16> {
         match self {
             CatalogError::Request(error) => error.status(),
-            CatalogError::Status { status, .. } => Some(*status),
+            _ => None,
+        }
+    }
+
+    fn denial(&self) -> Option<Denial> {
+        match self {
+            CatalogError::Request(error) => Denial::of(error),
             _ => None,
         }
     }

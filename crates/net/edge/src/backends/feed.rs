@@ -2,18 +2,17 @@
 
 use std::collections::BTreeSet;
 use std::sync::{Mutex, Weak};
-use std::time::{Duration, Instant};
 
 use tokio::sync::watch;
 use tribune_api::health::CheckServiceNode;
 use tribune_balancer::proxy::Instances;
 
 use super::source::{Demand, Source};
-use super::{Backends, Rows};
+use super::{Backends, Rows, SharedRow};
 use crate::edge::State;
 use crate::lock;
 
-/// Takes the answers of one query. Its methods work like those of [`Instances`].
+/// Takes the rows that one query returns.
 pub struct Feed {
     source: Source,
     receiver: Receiver,
@@ -52,48 +51,36 @@ impl Feed {
         }
     }
 
-    /// The nodes to look up before [`Feed::take_over`] with this answer.
-    pub fn missing_nodes(&self, answer: &[u8]) -> BTreeSet<String> {
-        if let Receiver::Host(instances) = &self.receiver {
-            return instances.missing_nodes(answer);
-        }
-        // Usually there are instances, and the answer need not be read twice.
-        let rows = (answer.len() <= SHORT_ANSWER_BYTES).then(|| parse(answer).ok()).flatten();
-        let (service, source) = (&self.source.service, Some(&self.source));
-        rows.and_then(|rows| self.update(|backends| backends.missing_nodes(service, source, &rows)))
-            .unwrap_or_default()
-    }
-
-    /// Takes an answer, with the nodes that have left the cluster. Returns the time to wait before
-    /// the next one, or none if no backend needs it any more.
-    pub fn take_over(&self, answer: &[u8], left: &BTreeSet<String>) -> Option<Duration> {
-        if let Receiver::Host(instances) = &self.receiver {
-            return instances.take_over(answer, left);
-        }
-        let began = Instant::now();
-        match parse(answer) {
-            Ok(rows) => self.set(Rows::new(rows, left), began),
-            Err(error) => {
-                tracing::warn!(
-                    service = self.source.service, %error,
-                    "a load balancer cannot read its instances; it uses the last known ones"
-                );
-                Some(PAUSE_AFTER_ERROR)
-            }
-        }
-    }
-
-    /// The same if the token may read no instance.
-    pub fn hide(&self) -> Option<Duration> {
+    /// The nodes to look up before [`Feed::set_rows`] with these rows.
+    pub fn missing_nodes(&self, rows: &[CheckServiceNode]) -> BTreeSet<String> {
         match &self.receiver {
-            Receiver::Backends { .. } => self.set(Rows::hidden(), Instant::now()),
-            Receiver::Host(instances) => instances.hide(),
+            Receiver::Backends { .. } => self
+                .update(|backends| backends.missing_nodes(&self.source, rows))
+                .unwrap_or_default(),
+            Receiver::Host(instances) => instances.nodes_missing_from(rows),
         }
     }
 
-    fn set(&self, rows: Rows, began: Instant) -> Option<Duration> {
-        self.update(|backends| backends.set_followed(&self.source, rows))?;
-        Some(Instances::pause_after(began.elapsed()))
+    /// `left` has the nodes that have left the cluster. False if no backend needs more rows.
+    pub fn set_rows(&self, rows: Vec<CheckServiceNode>, left: &BTreeSet<String>) -> bool {
+        match &self.receiver {
+            Receiver::Backends { .. } => {
+                self.set(Rows::new(rows.into_iter().map(SharedRow::new).collect(), left))
+            }
+            Receiver::Host(instances) => instances.set_rows(&rows, left),
+        }
+    }
+
+    /// The same if the agent does not let the balancer read any instance.
+    pub fn hide(&self) -> bool {
+        match &self.receiver {
+            Receiver::Backends { .. } => self.set(Rows::hidden()),
+            Receiver::Host(instances) => instances.hide().is_some(),
+        }
+    }
+
+    fn set(&self, rows: Rows) -> bool {
+        self.update(|backends| backends.set_followed(&self.source, rows)).is_some()
     }
 
     /// None if no backend needs this feed any more. A newer one may have the same source.
@@ -104,11 +91,3 @@ impl Feed {
         needed.has_changed().is_ok().then(|| state.update_backends(update))
     }
 }
-
-fn parse(answer: &[u8]) -> serde_json::Result<Vec<CheckServiceNode>> {
-    serde_json::from_slice(answer).map(Option::unwrap_or_default)
-}
-
-/// A longer answer has instances that pass their checks, or many that fail them.
-const SHORT_ANSWER_BYTES: usize = 64 << 10;
-const PAUSE_AFTER_ERROR: Duration = Duration::from_secs(1);

@@ -28,6 +28,7 @@ use self::families::Families;
 pub use self::feed::Feed;
 use self::rows::Declaring;
 pub(crate) use self::rows::Rows;
+pub use self::rows::SharedRow;
 use self::source::Demand;
 pub use self::source::Source;
 use crate::config::Config;
@@ -42,14 +43,14 @@ pub(crate) struct Backends {
     /// The instances whose tags declare routes, by service.
     declared: BTreeMap<String, Rows>,
     followed: BTreeMap<Source, Followed>,
-    /// Those that the owner does not follow yet.
+    /// The sources that the owner does not follow yet.
     new_sources: VecDeque<Source>,
     owner: Option<Waker>,
-    /// The services whose backends must be filled again, each with those that it has just lost.
+    /// The services whose backends must be filled again, each with the slots that it just lost.
     stale: BTreeMap<String, Vec<Arc<Slot>>>,
 }
 
-/// What a route has of a backend. A reload may put another one there.
+/// A route's handle to a backend. A reload may put another backend there.
 pub(crate) struct Slot {
     key: BackendKey,
     /// None if it cannot be reached as its key asks.
@@ -102,7 +103,7 @@ impl Backends {
         self.renew_by_host();
     }
 
-    /// It has its instances after the next [`Backends::fill`].
+    /// The backend gets its instances with the next [`Backends::fill`].
     pub fn slot(&mut self, key: &BackendKey, is_tcp: bool) -> Arc<Slot> {
         let new = || {
             self.stale.entry(key.service.clone()).or_default();
@@ -158,17 +159,9 @@ impl Backends {
         ends.max().map(|until| until.saturating_sub(now))
     }
 
-    /// For the backends of a source, or without one, for those that tags declare.
-    pub fn missing_nodes(
-        &self,
-        service: &str,
-        source: Option<&Source>,
-        rows: &[CheckServiceNode],
-    ) -> BTreeSet<String> {
-        let slots = self.slots_of(service).filter(|slot| match source {
-            Some(_) => self.source_of(slot).as_ref() == source,
-            None => slot.is_declared(),
-        });
+    pub fn missing_nodes(&self, source: &Source, rows: &[CheckServiceNode]) -> BTreeSet<String> {
+        let slots = self.slots_of(&source.service);
+        let slots = slots.filter(|slot| self.source_of(slot).as_ref() == Some(source));
         let selections = slots.filter_map(|slot| slot.selection());
         selections.flat_map(|selection| selection.missing_nodes(rows)).collect()
     }

@@ -18,6 +18,18 @@ pub struct Source {
 }
 
 impl Source {
+    /// The instances of a service that the `tags` and the `filter` of a balancer select.
+    pub fn of_service(service: &str, balancer: &LoadBalancer) -> Source {
+        let (tags, filter) = balancer.selected(service);
+        Source {
+            service: service.to_owned(),
+            datacenter: balancer.datacenter.clone(),
+            tags: tags.to_vec(),
+            filter: filter.to_owned(),
+            is_mesh: false,
+        }
+    }
+
     /// None if the rows that declare the backend are also its instances.
     pub(super) fn of(key: &BackendKey, datacenter: &str) -> Option<Source> {
         let (tags, filter) = match &key.subset {
@@ -39,13 +51,6 @@ pub(crate) enum Demand {
 impl Demand {
     /// For a service that the host of a request has named.
     pub(super) fn of_host(instances: Instances, balancer: &LoadBalancer) -> Demand {
-        let source = Source {
-            service: instances.service().to_owned(),
-            datacenter: balancer.datacenter.clone(),
-            tags: balancer.tags.clone(),
-            filter: balancer.filter.clone(),
-            is_mesh: false,
-        };
-        Demand::Host { source, instances }
+        Demand::Host { source: Source::of_service(instances.service(), balancer), instances }
     }
 }

@@ -1,0 +1,79 @@
+//! An agent for tests, whose answers come from two functions.
+
+use futures_util::future::{BoxFuture, ready};
+use futures_util::{FutureExt as _, StreamExt as _, stream};
+use tokio::sync::watch;
+use tribune_client::Error;
+use tribune_client::raw::Fetched;
+use tribune_state::acl::AgentTokens;
+
+use crate::Cluster;
+use crate::agent_api::{AgentApi, Parts};
+use crate::queries::QueryLimit;
+
+type Fetch = dyn Fn(String) -> BoxFuture<'static, Result<Fetched, Error>> + Send + Sync;
+type Stream = dyn Fn(&[(&'static str, String)]) -> Result<String, Error> + Send + Sync;
+
+pub struct FakeAgent {
+    fetch: Box<Fetch>,
+    stream: Box<Stream>,
+    queries: QueryLimit,
+}
+
+impl FakeAgent {
+    /// It has no feed.
+    pub fn reading<F>(fetch: impl Fn(String) -> F + Send + Sync + 'static) -> FakeAgent
+    where
+        F: Future<Output = Result<Fetched, Error>> + Send + 'static,
+    {
+        FakeAgent {
+            fetch: Box::new(move |target| fetch(target).boxed()),
+            stream: Box::new(|_| Err(not_found())),
+            queries: QueryLimit::default(),
+        }
+    }
+
+    /// It has only a feed, which sends the function's events and then stays silent.
+    pub fn streaming(
+        events: impl Fn(&[(&'static str, String)]) -> Result<String, Error> + Send + Sync + 'static,
+    ) -> FakeAgent {
+        FakeAgent { stream: Box::new(events), ..FakeAgent::reading(|_| ready(Err(not_found()))) }
+    }
+}
+
+impl AgentApi for FakeAgent {
+    fn fetch(&self, target: String) -> BoxFuture<'_, Result<Fetched, Error>> {
+        (self.fetch)(target)
+    }
+
+    fn query_limit(&self) -> Option<&QueryLimit> {
+        Some(&self.queries)
+    }
+
+    fn stream(
+        &self,
+        _: &'static str,
+        params: Vec<(&'static str, String)>,
+    ) -> BoxFuture<'_, Result<Parts, Error>> {
+        let parts = |events: String| -> Parts {
+            stream::iter([Ok(events.into())]).chain(stream::pending()).boxed()
+        };
+        ready((self.stream)(&params).map(parts)).boxed()
+    }
+
+    fn tokens(&self) -> watch::Receiver<AgentTokens> {
+        watch::channel(AgentTokens::default()).1
+    }
+
+    fn cluster(&self) -> Cluster {
+        Cluster::new(|_| ready(Err(not_found())))
+    }
+}
+
+pub fn found(index: u64, body: &serde_json::Value) -> Fetched {
+    Fetched { status: 200, index, is_filtered: false, body: body.to_string().into() }
+}
+
+fn not_found() -> Error {
+    Error::refusal(404, b"")
+}
