@@ -97,7 +97,14 @@ impl ConfigFiles {
         });
         // A front door follows its own certificates without a reload.
         let of_front_doors = config.front_doors.iter().flat_map(|door| {
-            door.settings.tls.client_ca_file.iter().chain([&door.balancer.instance_ca_file])
+            let (tls, mut files) = (&door.settings.tls, vec![&door.balancer.instance_ca_file]);
+            files.extend(&tls.client_ca_file);
+            files.extend(door.settings.tracing.iter().flat_map(|tracing| &tracing.ca_file));
+            if let Some(acme) = &tls.acme {
+                files.extend(&acme.ca_file);
+                files.extend(acme.external_account.iter().map(|account| &account.key_file));
+            }
+            files
         });
         let of_balancers = of_balancers.chain(of_front_doors);
         let of_balancers = of_balancers.filter(|file| !file.is_empty()).map(PathBuf::from);

@@ -9,10 +9,11 @@ use std::time::Duration;
 
 use tokio::time::sleep;
 use tribune_api::time::GoTime;
-use tribune_balancer::LoadBalancer;
 use tribune_base::clock::now_s;
+use tribune_cert_store::{CertificateStore, FileStatus, is_near_end};
 use tribune_client::tls::{TlsFiles, read};
 use tribune_config::RuntimeConfig;
+use tribune_config::runtime::BalancerConfig;
 use tribune_membership::LanPool;
 use tribune_pki::{CertificateInfo, OwnCertificate, built_in};
 use tribune_replica::agents::CERTIFICATE_END;
@@ -30,6 +31,8 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 const AUTOMATIC: &str = "auto_encrypt";
 /// Of a certificate whose file a gateway reads again by itself.
 pub const INGRESS_GATEWAY: &str = "ingress gateway";
+/// The same for a front door.
+pub const FRONT_DOOR: &str = "front door";
 /// The use of the certificates for connections between agents.
 pub(super) const INTERNAL_RPC: &str = "internal_rpc";
 
@@ -69,7 +72,7 @@ pub(super) fn of_files(config: &RuntimeConfig) -> Vec<UsedCertificate> {
         let of_grpc = of_block("grpc", &(&config.grpc.tls).into());
         all.extend(of_grpc.into_iter().filter(|used| !used.is_ca));
     }
-    for used in config.load_balancers.iter().flat_map(of_balancer) {
+    for used in config.balancers().iter().flat_map(of_balancer) {
         if !all.contains(&used) {
             all.push(used);
         }
@@ -77,10 +80,20 @@ pub(super) fn of_files(config: &RuntimeConfig) -> Vec<UsedCertificate> {
     all
 }
 
-pub fn of_balancer(balancer: &LoadBalancer) -> Vec<UsedCertificate> {
+/// The certificates that a balancer reads at its start and at a reload. A front door follows the
+/// ones that it shows by itself, so only its CAs are among these.
+pub fn of_balancer(config: &BalancerConfig) -> Vec<UsedCertificate> {
     let path = |file: &String| (!file.is_empty()).then(|| PathBuf::from(file));
-    let (cert_file, ca_file) = (path(&balancer.cert_file), path(&balancer.instance_ca_file));
-    of_block("load_balancer", &TlsFiles { cert_file, ca_file, ..TlsFiles::default() })
+    let mut of_instances =
+        TlsFiles { ca_file: path(&config.balancer().instance_ca_file), ..TlsFiles::default() };
+    let mut of_clients = TlsFiles::default();
+    match config {
+        BalancerConfig::Plain(balancer) => of_instances.cert_file = path(&balancer.cert_file),
+        BalancerConfig::FrontDoor(door) => {
+            of_clients.ca_file = door.settings.tls.client_ca_file.as_ref().and_then(path);
+        }
+    }
+    [of_instances, of_clients].iter().flat_map(|files| of_block("load_balancer", files)).collect()
 }
 
 fn of_block(usage: &'static str, files: &TlsFiles) -> Vec<UsedCertificate> {
@@ -144,6 +157,24 @@ pub async fn warn_in_log(certificates: Vec<UsedCertificate>) {
     }
 }
 
+/// For files that are read again when they change. Other programs often renew these, so one with a
+/// short life gets no warning before they should have. Never returns.
+pub async fn warn_of_store(store: Arc<CertificateStore>, usage: &'static str) {
+    let (mut warned, mut changes) = (Warned::new(), store.changes());
+    let ending = |FileStatus { path, info, .. }| {
+        let info =
+            info.filter(|info| is_near_end(&(info.not_before_s..info.not_after_s), now_s()))?;
+        Some(UsedCertificate { usage, is_ca: false, file: path.display().to_string(), info })
+    };
+    loop {
+        check(&Vec::from_iter(store.files().into_iter().filter_map(ending)), &mut warned);
+        tokio::select! {
+            () = sleep(CHECK_INTERVAL) => {}
+            Ok(()) = changes.changed() => {}
+        }
+    }
+}
+
 /// Never returns.
 pub async fn warn(tls: Arc<AgentTls>, pool: Arc<LanPool>) {
     let (mut warned, mut changes) = (Warned::new(), tls.of_files.subscribe());
@@ -169,7 +200,7 @@ fn log(UsedCertificate { usage, file, info, .. }: &UsedCertificate, days: i64) {
     };
     let (file, advice) = match *usage {
         AUTOMATIC => (None, "no server renews it; earlier lines say why"),
-        INGRESS_GATEWAY => (Some(file), "replace its file"),
+        INGRESS_GATEWAY | FRONT_DOOR => (Some(file), "replace its file"),
         _ => (Some(file), "replace its file, then reload"),
     };
     tracing::warn!(of = usage, file, subject = info.subject, "a certificate {what}: {advice}");

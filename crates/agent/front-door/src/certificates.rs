@@ -1,6 +1,8 @@
 //! What a front door does in the cluster for its certificates: it orders those for the hosts of
 //! its routes, and reports files that expire.
 
+use std::collections::BTreeSet;
+use std::path::Path;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -9,6 +11,7 @@ use tribune_acme::{
     Acme, AcmeError, CertificateFile, CertificateStatus, Cluster, FileReporter, Store,
 };
 use tribune_base::task::boxed;
+use tribune_certificates::expiry::{self, FRONT_DOOR};
 use tribune_edge::Edge;
 use tribune_routes::settings::Settings;
 
@@ -16,13 +19,15 @@ use crate::tags::Progress;
 
 /// Without an answer from the cluster by then, its sessions are left to expire.
 const STOP_TIME_MAX: Duration = Duration::from_secs(2);
+/// Each round reads all hosts, so the changes within this time are taken together.
+const NAMES_PAUSE: Duration = Duration::from_millis(200);
 
 /// It works until it is dropped.
 #[derive(Default)]
 pub struct CertificateWork {
     acme: SharedAcme,
     reporter: Option<FileReporter>,
-    names: JoinSet<()>,
+    tasks: JoinSet<()>,
 }
 
 /// Empty without an `acme` block.
@@ -37,19 +42,21 @@ impl CertificateWork {
         (acme, store): (&SharedAcme, &Arc<Store>),
         cluster: Cluster,
         progress: &Arc<Progress>,
+        data_dir: Option<&Path>,
     ) -> Result<CertificateWork, AcmeError> {
         let mut work =
-            CertificateWork { acme: acme.clone(), reporter: None, names: JoinSet::new() };
-        *acme.lock() = Acme::start(settings, store.clone(), cluster.clone())?;
+            CertificateWork { acme: acme.clone(), reporter: None, tasks: JoinSet::new() };
+        *acme.lock() = Acme::start(settings, store.clone(), cluster.clone(), data_dir)?;
         if settings.tls.acme.is_some() {
-            work.names.spawn(boxed(follow_names(edge.clone(), acme.clone(), progress.clone())));
+            work.tasks.spawn(boxed(follow_names(edge.clone(), acme.clone(), progress.clone())));
         }
         let listener = settings.listeners.iter().min_by_key(|listener| !listener.has_tls);
         if let Some(listener) = listener.filter(|_| settings.tls.has_files()) {
+            work.tasks.spawn(boxed(expiry::warn_of_store(edge.certificates().clone(), FRONT_DOOR)));
             let certificates = edge.certificates().clone();
             let files = move || CertificateFile::of_store(&certificates);
-            work.reporter =
-                Some(FileReporter::start(cluster, &listener.address.to_string(), files));
+            let owner = format!("the balancer at {}", listener.address);
+            work.reporter = Some(FileReporter::start(cluster, owner, files));
         }
         Ok(work)
     }
@@ -76,6 +83,11 @@ impl SharedAcme {
         self.lock().as_ref().map(Acme::status).unwrap_or_default()
     }
 
+    /// False if a file of the `acme` block has changed since it was read.
+    pub fn has_current_files(&self) -> bool {
+        self.lock().as_ref().is_none_or(Acme::has_current_files)
+    }
+
     fn lock(&self) -> MutexGuard<'_, Option<Acme>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -85,12 +97,27 @@ async fn follow_names(edge: Edge, acme: SharedAcme, progress: Arc<Progress>) {
     let _ = progress.is_complete.subscribe().wait_for(|is_complete| *is_complete).await;
     let mut changes = edge.tls_host_changes();
     changes.mark_changed();
+    let mut warned = BTreeSet::new();
     while changes.changed().await.is_ok() {
-        let table = edge.table();
-        let names =
-            table.tls_hosts().filter(|host| host.wants_acme).map(|host| host.name).collect();
+        let (mut names, mut uncovered) = (BTreeSet::new(), BTreeSet::new());
+        for host in edge.table().tls_hosts() {
+            if host.wants_acme {
+                names.insert(host.name);
+            } else if !host.is_dns_name() && !edge.certificates().has_file_for(&host.name) {
+                uncovered.insert(host.name);
+            }
+        }
+        for host in uncovered.difference(&warned) {
+            tracing::warn!(
+                host,
+                "a load balancer cannot order a certificate for a wildcard, an address or an \
+                 invalid DNS name: add a certificate file for this host"
+            );
+        }
+        warned = uncovered;
         if let Some(acme) = &*acme.lock() {
             acme.set_names(names);
         }
+        tokio::time::sleep(NAMES_PAUSE).await;
     }
 }

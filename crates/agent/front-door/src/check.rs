@@ -12,10 +12,11 @@ use tribune_routes::settings::Settings;
 
 /// The files and directories that [`check`] reads.
 pub fn files(config: &FrontDoorConfig) -> Vec<&Path> {
-    let Settings { tls, routes, middlewares, .. } = &*config.settings;
+    let Settings { tls, routes, middlewares, tracing, .. } = &*config.settings;
     let mut files = vec![&config.balancer.instance_ca_file];
     files.extend(tls.certificates.iter().flat_map(|pair| [&pair.cert_file, &pair.key_file]));
     files.extend(tls.certificate_dir.iter().chain(&tls.client_ca_file));
+    files.extend(tracing.iter().flat_map(|tracing| &tracing.ca_file));
     if let Some(acme) = &tls.acme {
         files.extend(&acme.ca_file);
         files.extend(acme.external_account.iter().map(|account| &account.key_file));

@@ -1,6 +1,7 @@
 //! Starts, reloads and ends a front door.
 
 use std::net::{SocketAddr, TcpListener};
+use std::path::PathBuf;
 use std::sync::Arc;
 
 use tokio::sync::watch;
@@ -33,6 +34,7 @@ pub struct FrontDoor {
     identity: watch::Sender<Option<Arc<Identity>>>,
     acme: SharedAcme,
     ordered: Arc<Store>,
+    data_dir: Option<PathBuf>,
     certificate_work: CertificateWork,
     _followers: JoinSet<()>,
 }
@@ -48,6 +50,8 @@ pub struct Place {
     /// The node with its region and zone.
     pub instance: Instance,
     pub datacenter: String,
+    /// None for `tribune lb` and for a development agent.
+    pub data_dir: Option<PathBuf>,
 }
 
 /// Settings that can be put in force: all files are read.
@@ -55,6 +59,7 @@ pub struct Ready {
     interest: Interest,
     config: Config,
     identity: Option<Arc<Identity>>,
+    data_dir: Option<PathBuf>,
 }
 
 /// Answers the CA's HTTP-01 challenges.
@@ -92,7 +97,7 @@ impl Ready {
             config = config
                 .with_mesh(Arc::new(move |service, datacenter| caller.tls(service, datacenter)));
         }
-        Ok(Ready { interest, config, identity })
+        Ok(Ready { interest, config, identity, data_dir: place.data_dir.clone() })
     }
 }
 
@@ -132,10 +137,12 @@ impl FrontDoor {
             identity,
             acme: SharedAcme::default(),
             ordered,
+            data_dir: ready.data_dir,
             certificate_work: CertificateWork::default(),
             _followers: followers,
         };
-        door.serve(sockets).and(door.start_certificate_work()).map(|()| door)
+        // In this order, the first handshake already waits for its certificate.
+        door.start_certificate_work().and_then(|()| door.serve(sockets)).map(|()| door)
     }
 
     /// Follows other settings from the next request on.
@@ -151,12 +158,11 @@ impl FrontDoor {
             *interest = ready.interest;
             is_new
         });
-        let served = self.serve(sockets);
-        // An order under way would be lost.
-        if (&old.tls, &old.listeners) == (&new.tls, &new.listeners) {
-            return served;
-        }
-        served.and(self.start_certificate_work())
+        // An order under way would be interrupted.
+        let is_same = (&old.tls, &old.listeners) == (&new.tls, &new.listeners)
+            && self.acme.has_current_files();
+        let started = if is_same { Ok(()) } else { self.start_certificate_work() };
+        self.serve(sockets).and(started)
     }
 
     /// The proxies that a reload has replaced. To drop one waits for its requests.
@@ -213,8 +219,14 @@ impl FrontDoor {
         drop(self.take_certificate_work());
         let settings = self.interest.borrow().settings.clone();
         let (acme, cluster) = ((&self.acme, &self.ordered), self.api.cluster());
-        self.certificate_work =
-            CertificateWork::start(&settings, &self.edge, acme, cluster, &self.progress)?;
+        self.certificate_work = CertificateWork::start(
+            &settings,
+            &self.edge,
+            acme,
+            cluster,
+            &self.progress,
+            self.data_dir.as_deref(),
+        )?;
         Ok(())
     }
 }
@@ -230,7 +242,7 @@ impl Drop for FrontDoor {
                 let _ = std::thread::Builder::new().spawn_scoped(threads, move || drop(proxy));
             }
         });
-        tribune_edge::flush_logs();
+        self.edge.flush_logs();
     }
 }
 

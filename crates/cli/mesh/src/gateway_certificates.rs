@@ -3,9 +3,11 @@
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use tribune_cert_store::{CertificateStore, FilePair, FileStatus, Files};
-use tribune_certificates::expiry::{INGRESS_GATEWAY, UsedCertificate, warn_in_log};
+use tribune_acme::{CertificateFile, Cluster, FileReporter};
+use tribune_cert_store::{CertificateStore, FilePair, Files};
+use tribune_certificates::expiry::{INGRESS_GATEWAY, warn_of_store};
 use tribune_cli_base::{Failure, Parsed};
+use tribune_client::Client;
 use tribune_sidecar::PublicTls;
 
 use super::failed;
@@ -37,28 +39,12 @@ impl GatewayCertificates {
         Ok(Some(GatewayCertificates { store, tls }))
     }
 
-    /// Warns before a certificate expires, as long as the runtime lasts.
-    pub fn start(self) -> PublicTls {
+    /// Warns before a certificate expires: in the log as long as the runtime lasts, and in
+    /// `tribune status` as long as the reporter does.
+    pub fn start(self, client: &Client, id: &str) -> (PublicTls, FileReporter) {
         let GatewayCertificates { store, tls } = self;
-        tokio::spawn(async move {
-            let mut changes = store.changes();
-            let in_use = || Vec::from_iter(store.files().into_iter().filter_map(used));
-            loop {
-                let known = in_use();
-                // A file that cannot be read changes no certificate, so it repeats no warning.
-                let replaced =
-                    async { while changes.changed().await.is_ok() && in_use() == known {} };
-                tokio::select! {
-                    () = warn_in_log(known.clone()) => {}
-                    () = replaced => {}
-                }
-            }
-        });
-        tls
+        tokio::spawn(warn_of_store(store.clone(), INGRESS_GATEWAY));
+        let (cluster, owner) = (Cluster::of_client(client.clone()), format!("the gateway {id}"));
+        (tls, FileReporter::start(cluster, owner, move || CertificateFile::of_store(&store)))
     }
-}
-
-fn used(status: FileStatus) -> Option<UsedCertificate> {
-    let file = status.path.display().to_string();
-    Some(UsedCertificate { usage: INGRESS_GATEWAY, is_ca: false, file, info: status.info? })
 }

@@ -87,7 +87,8 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     let ended = agent.runtime.block_on(async {
         let mut ends = Ends::listen().map_err(failed("Error"))?;
         let (sender, updates) = mpsc::channel(1);
-        let public_tls = certificates.map(GatewayCertificates::start);
+        let (public_tls, reporter) =
+            certificates.map(|certificates| certificates.start(&agent.client, &id)).unzip();
         let options = Options { id: id.clone(), threads, is_in_agent: false, public_tls, traces };
         let mut proxy =
             tribune_sidecar::run(options, updates, stream::reporter(agent.client.clone()));
@@ -112,6 +113,9 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
                 console.error(&format!("Error deregistering the proxy: {error}"));
             }
             proxy.await;
+            if let Some(reporter) = reporter {
+                reporter.stop().await;
+            }
         };
         tokio::select! {
             () = leave => ended,

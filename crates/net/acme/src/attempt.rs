@@ -19,8 +19,9 @@ use tribune_client::txn;
 use crate::ca::{self, Transport, order};
 use crate::cluster::{Consistency, lock, read_secret, to_json};
 use crate::error::AcmeError;
+use crate::loader;
 use crate::records::{CertificateSecret, ChallengeKind, OpenChallenge, OrderSecret, Versioned};
-use crate::schedule::{Issued, Ledger, NameRecord};
+use crate::schedule::{Issued, Ledger, NameRecord, OrderKind};
 use crate::shared::Shared;
 use crate::snapshot::Snapshot;
 
@@ -39,7 +40,10 @@ pub(crate) async fn run(
     let keys = &shared.config.keys;
     // A fault of the setup must not lengthen the pauses.
     shared.require_no_history(&keys.certificate(name)).await?;
-    if index == 0 {
+    if loader::write_back(shared, name, Versioned { value: &record, index }).await? {
+        return Ok(());
+    }
+    if record.order_kind() != OrderKind::Renewal {
         let names_max = shared.config.new_names_max;
         shared.change_ledger(&|ledger| ledger.add_name(name, names_max, wall_ms())).await?;
     }
@@ -77,7 +81,7 @@ struct Attempt<'a> {
     session: &'a str,
     transport: Transport,
     record: NameRecord,
-    /// That of the key from which the account was read.
+    /// The index of the key from which the account was read.
     account_index: u64,
     /// True if the CA has ended the order without a certificate.
     is_order_spent: bool,
@@ -85,8 +89,11 @@ struct Attempt<'a> {
 
 impl Attempt<'_> {
     async fn obtain(&mut self) -> Result<(CertificateSecret, Issued), AcmeError> {
-        let Versioned { value: account, index } =
-            ca::account::open(self.shared, &self.transport, self.session).await?;
+        let opened = ca::account::open(self.shared, &self.transport, self.session).await;
+        let Versioned { value: account, index } = opened.map_err(|error| match error {
+            AcmeError::Refusal(reason) => AcmeError::Account(reason),
+            other => other,
+        })?;
         self.account_index = index;
         let (mut order, key) = match self.resume(&account).await? {
             Some(resumed) => resumed,
@@ -129,7 +136,8 @@ impl Attempt<'_> {
 
     async fn place(&self, account: &Account) -> Result<(Order, KeyPair), AcmeError> {
         let key = KeyPair::generate().map_err(|error| AcmeError::Outage(error.to_string()))?;
-        self.shared.change_ledger(&|ledger| ledger.add_order(wall_ms())).await?;
+        let kind = self.record.order_kind();
+        self.shared.change_ledger(&|ledger| ledger.add_order(kind, wall_ms())).await?;
         tracing::info!(name = self.name, "ordering a certificate");
         let replaced = self.record.certificate.as_ref().and_then(|old| old.renewal_id.as_deref());
         let order = order::place(account, &self.transport, self.name, replaced).await?;
@@ -182,6 +190,11 @@ impl Attempt<'_> {
                 Ok(())
             };
             self.shared.change_ledger(&pause).await?;
+        }
+        // After any other failure, the order may still succeed.
+        let is_refused = matches!(error, AcmeError::Refusal(_) | AcmeError::Validation { .. });
+        if is_refused && self.record.order_kind() != OrderKind::Renewal {
+            self.shared.uncount_name(self.name).await?;
         }
         if self.is_order_spent {
             let open_order = self.shared.config.keys.open_order(self.name);

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use base64::Engine as _;
 use base64::prelude::BASE64_URL_SAFE_NO_PAD;
 use instant_acme::ExternalAccountKey;
+use tribune_base::file_stamp::FileStamp;
 use tribune_client::outside::read_text;
 use tribune_client::tls::{Credentials, TlsFiles};
 use tribune_routes::settings::{Challenge, ExternalAccount, Listener, Settings};
@@ -22,11 +23,16 @@ pub(crate) struct Config {
     pub challenges: Vec<ChallengeKind>,
     pub keys: Keys,
     pub new_names_max: usize,
+    /// Each file with its state just before it was read.
+    files: Vec<(String, Option<FileStamp>)>,
 }
 
 impl Config {
     pub fn read(settings: &Settings) -> Result<Option<Config>, AcmeError> {
         let Some(acme) = &settings.tls.acme else { return Ok(None) };
+        let key_file = acme.external_account.iter().map(|account| &account.key_file);
+        let files = acme.ca_file.iter().chain(key_file);
+        let files = files.map(|file| (file.clone(), FileStamp::of(file))).collect();
         let ca_file = acme.ca_file.as_ref().map(PathBuf::from);
         let trusted = Credentials::load(&TlsFiles { ca_file, ..TlsFiles::default() })
             .map_err(|error| invalid("ca_file", format!("cannot be used: {error}")))?;
@@ -38,7 +44,12 @@ impl Config {
             challenges: challenges(acme.challenge, &settings.listeners)?,
             keys: Keys::new(&acme.key_prefix, &acme.directory),
             new_names_max: acme.max_new_certificates as usize,
+            files,
         }))
+    }
+
+    pub fn has_current_files(&self) -> bool {
+        self.files.iter().all(|(file, stamp)| FileStamp::of(file) == *stamp)
     }
 }
 

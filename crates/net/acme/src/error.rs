@@ -1,4 +1,4 @@
-//! Why a certificate cannot be had. The texts appear in the log and in `tribune status`.
+//! Why a balancer cannot get a certificate. The messages appear in the log and in `tribune status`.
 
 use crate::records::ChallengeKind;
 
@@ -27,6 +27,9 @@ pub enum AcmeError {
     Outage(String),
     #[error("the CA no longer knows the account, so a new one is created")]
     NoAccount,
+    /// No name is at fault, so it counts against none.
+    #[error("the CA refuses the account: {0}")]
+    Account(String),
     #[error("the CA refuses: {0}")]
     Refusal(String),
     #[error("the CA cannot validate the name by {challenge}: {reason}")]

@@ -1,4 +1,4 @@
-//! Reports the certificate files of a balancer that expire soon, or cannot be read again.
+//! Reports the certificate files of a balancer or gateway that expire soon, or cannot be read.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -9,11 +9,11 @@ use tribune_api::time::GoTime;
 use tribune_base::clock::now_s;
 use tribune_base::task::boxed;
 use tribune_cert_store::{CertificateStore, FileStatus, is_near_end};
-use tribune_diagnosis::balancers::{CertificateTrouble, REPORT_PREFIX};
+use tribune_diagnosis::balancers::CertificateTrouble;
 
 use crate::cluster::{Cluster, HeldKey};
 use crate::loader::FILES_PAUSE;
-use crate::status::{REPORT_PURPOSE, report};
+use crate::status::{report, report_key};
 
 /// It uses the cluster only while there is something to report, and works until it is dropped.
 pub struct FileReporter {
@@ -22,20 +22,20 @@ pub struct FileReporter {
 }
 
 impl FileReporter {
-    /// Starts on the current runtime. `listen` names the balancer, and `files` is called every few
-    /// seconds.
+    /// Starts on the current runtime. `owner` is a phrase such as "the balancer at :443", and
+    /// `files` is called every few seconds.
     pub fn start(
         cluster: Cluster,
-        listen: &str,
+        owner: String,
         files: impl Fn() -> Vec<CertificateFile> + Send + 'static,
     ) -> FileReporter {
-        let key = Arc::new(HeldKey::start(cluster, REPORT_PREFIX.to_owned(), REPORT_PURPOSE));
-        let (mut task, report_key, listen) = (JoinSet::new(), key.clone(), listen.to_owned());
+        let key = Arc::new(report_key(cluster));
+        let (mut task, task_key) = (JoinSet::new(), key.clone());
         task.spawn(boxed(async move {
             loop {
                 let now_s = now_s();
-                let troubles = files().into_iter().filter_map(|file| file.trouble(&listen, now_s));
-                report(&report_key, troubles.collect());
+                let troubles = files().into_iter().filter_map(|file| file.trouble(&owner, now_s));
+                report(&task_key, troubles.collect());
                 sleep(FILES_PAUSE).await;
             }
         }));
@@ -52,7 +52,7 @@ impl FileReporter {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct CertificateFile {
     pub path: String,
-    /// That of the certificate in use, in seconds since 1970.
+    /// When the certificate in use is valid, in seconds since 1970.
     pub validity: Option<Range<i64>>,
     /// Why the file could not be read.
     pub error: Option<String>,
@@ -74,11 +74,10 @@ impl CertificateFile {
         store.files().into_iter().map(file).collect()
     }
 
-    fn trouble(self, listen: &str, now_s: i64) -> Option<CertificateTrouble> {
+    fn trouble(self, owner: &str, now_s: i64) -> Option<CertificateTrouble> {
         let is_ending = self.validity.as_ref().is_some_and(|validity| is_near_end(validity, now_s));
         let note = if self.needs_signal { ", which reads it again only on SIGHUP" } else { "" };
-        let unchanged =
-            || format!("nobody has replaced this file of the balancer at {listen}{note}");
+        let unchanged = || format!("nobody has replaced this file of {owner}{note}");
         Some(CertificateTrouble {
             cause: self.error.or_else(|| is_ending.then(unchanged))?,
             name: self.path,
@@ -99,7 +98,7 @@ mod tests {
             let (validity, error) = (Some(-life_days * DAY_S..0), error.map(str::to_owned));
             let file =
                 CertificateFile { path: "a.pem".to_owned(), validity, error, needs_signal: false };
-            file.trouble(":443", -left_days * DAY_S).map(|trouble| trouble.cause)
+            file.trouble("the balancer at :443", -left_days * DAY_S).map(|trouble| trouble.cause)
         };
         assert_eq!([cause(365, 31, None), cause(8, 3, None)], [None, None]);
         for (life_days, left_days) in [(365, 30), (8, 2), (8, -1)] {

@@ -3,15 +3,16 @@
 //! Balancers share the account, the certificates, the challenges and the back-off as keys of the
 //! cluster. Each runs the same tasks, and a lock for each name decides which of them orders.
 //!
-//! Invariants: a certificate is served until a newer one replaces it or its name is no longer
-//! wanted, whatever happens to the cluster or the CA. A private key is written only where the
-//! history is off, and is part of no error, log line or status.
+//! Invariants: a certificate is served until a newer one replaces it or it has expired and has
+//! no route, whatever happens to the cluster or the CA. A private key is written only where the
+//! history is off or to a private file, and is part of no error, log line or status.
 
 #![forbid(unsafe_code)]
 #![deny(clippy::indexing_slicing, clippy::string_slice)]
 
 mod attempt;
 mod ca;
+mod cache;
 mod challenges;
 mod cluster;
 mod config;
@@ -28,6 +29,7 @@ mod status;
 mod store;
 
 use std::collections::BTreeSet;
+use std::path::Path;
 use std::sync::Arc;
 
 use tokio::task::JoinSet;
@@ -49,7 +51,8 @@ pub struct Acme {
 }
 
 impl Acme {
-    /// Starts on the current runtime; none if the settings have no `acme` block.
+    /// Starts on the current runtime; none if the settings have no `acme` block. It keeps copies of
+    /// the certificates in `data_dir`.
     ///
     /// # Errors
     /// As [`Acme::check`].
@@ -57,10 +60,15 @@ impl Acme {
         settings: &Settings,
         store: Arc<Store>,
         cluster: Cluster,
+        data_dir: Option<&Path>,
     ) -> Result<Option<Acme>, AcmeError> {
         let Some(config) = Config::read(settings)? else { return Ok(None) };
+        store.begin_loading();
         let shared = Arc::new(Shared::start(config, store, cluster));
         let mut tasks = JoinSet::new();
+        if let Some(data_dir) = data_dir {
+            tasks.spawn(boxed(cache::run(shared.clone(), data_dir.to_owned())));
+        }
         tasks.spawn(boxed(follower::run(shared.clone())));
         tasks.spawn(boxed(loader::run(shared.clone())));
         tasks.spawn(boxed(orders::run(shared.clone())));
@@ -74,7 +82,12 @@ impl Acme {
         Config::read(settings).map(drop)
     }
 
-    /// Sets the hosts that need a certificate. Those that a file covers are not ordered. Before
+    /// False if a file of the `acme` block has changed since the start.
+    pub fn has_current_files(&self) -> bool {
+        self.shared.config.has_current_files()
+    }
+
+    /// Sets the hosts that need a certificate. A host that a file covers is not ordered. Before
     /// the first call, nothing is ordered, and nothing is removed from the store.
     pub fn set_names(&self, mut names: BTreeSet<String>) {
         names.retain(|name| schedule::is_dns_name(name));

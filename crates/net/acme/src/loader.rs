@@ -1,37 +1,56 @@
-//! Keeps the newest certificate of each wanted name in the balancer's store.
+//! Keeps the newest certificate of each name both in the balancer's store and in the cluster.
+//!
+//! It loads every certificate that has not expired, even without a route. So a client gets an HTTP
+//! status instead of a failed handshake while a service is deployed again.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::future::join_all;
 use tokio::time::sleep;
+use tribune_base::clock::{now_s, wall_ms};
 use tribune_client::txn;
 
-use crate::cluster::{Consistency, RETRY_PAUSE, read_secret, to_json};
+use crate::ca::order;
+use crate::cluster::{Consistency, RETRY_PAUSE, to_json};
 use crate::error::AcmeError;
-use crate::records::{CertificateSecret, Versioned};
-use crate::schedule::NameRecord;
+use crate::records::Versioned;
+use crate::schedule::{NameRecord, is_dns_name};
 use crate::shared::Shared;
 use crate::snapshot::Snapshot;
-use crate::store::Certificate;
+use crate::store::HeldCertificate;
 
 /// Nothing announces that a file has started or stopped to cover a name.
 pub(crate) const FILES_PAUSE: Duration = Duration::from_secs(5);
+/// Handshakes wait for the first reads, which may be thousands.
+const READS_AT_ONCE_MAX: usize = 16;
 
-/// For each name that was read, the serial number that its record had then.
-type Loaded = BTreeMap<String, Option<String>>;
+/// A name whose record and store do not have the same certificate.
+#[derive(PartialEq, Eq)]
+struct Difference {
+    recorded_serial: Option<String>,
+    held_serial: Option<String>,
+    is_wanted: bool,
+}
+
+/// The differences that need no second look, by name.
+type Settled = BTreeMap<String, Difference>;
 
 /// Never returns.
 pub(crate) async fn run(shared: Arc<Shared>) {
     let (mut snapshots, mut names) = (shared.snapshot.subscribe(), shared.names.subscribe());
-    let mut loaded = Loaded::new();
+    let mut settled = Settled::new();
     loop {
         let (snapshot, mut pause) = (snapshots.borrow_and_update().clone(), FILES_PAUSE);
-        if let (Some(snapshot), Some(wanted)) = (snapshot, shared.wanted())
-            && let Err(error) = load_all(&shared, &snapshot, &wanted, &mut loaded).await
-        {
-            tracing::debug!(%error, "a load balancer cannot read a certificate");
-            pause = RETRY_PAUSE;
+        if let Some(snapshot) = snapshot {
+            match settle_all(&shared, &snapshot, &mut settled).await {
+                Ok(()) => shared.store.end_loading(),
+                Err(error) => {
+                    tracing::debug!(%error, "a load balancer cannot read or store a certificate");
+                    pause = RETRY_PAUSE;
+                }
+            }
         }
         tokio::select! {
             () = sleep(pause) => {}
@@ -41,58 +60,139 @@ pub(crate) async fn run(shared: Arc<Shared>) {
     }
 }
 
-async fn load_all(
+async fn settle_all(
     shared: &Shared,
     snapshot: &Snapshot,
-    wanted: &BTreeSet<String>,
-    loaded: &mut Loaded,
+    settled: &mut Settled,
 ) -> Result<(), AcmeError> {
-    loaded.retain(|name, _| wanted.contains(name));
-    if !shared.store.certificates.load().keys().all(|name| wanted.contains(name)) {
-        shared.store.change_certificates(&|all| all.retain(|name, _| wanted.contains(name)));
+    let wanted = shared.wanted();
+    if let Some(wanted) = &wanted {
+        drop_expired(shared, wanted);
     }
-    for name in wanted {
-        // A deleted record asks for a new order, and the old certificate serves until then.
-        let Some(record) = snapshot.names.get(name) else { continue };
-        let serial = record.value.certificate.as_ref().map(|issued| issued.serial.clone());
-        if loaded.get(name) != Some(&serial) {
-            load(shared, name, record).await?;
-            loaded.insert(name.clone(), serial);
+    let mut open = differences(shared, snapshot, &wanted.unwrap_or_default());
+    settled.retain(|name, difference| open.get(name) == Some(difference));
+    open.retain(|name, _| !settled.contains_key(name));
+    let (mut open, mut outcome) = (open.into_iter().peekable(), Ok(()));
+    while open.peek().is_some() {
+        let batch = open.by_ref().take(READS_AT_ONCE_MAX).map(|(name, difference)| async move {
+            let record = snapshot.names.get(&name).cloned().unwrap_or_default();
+            settle(shared, &name, record, difference.is_wanted).await.map(|()| (name, difference))
+        });
+        for result in join_all(Vec::from_iter(batch)).await {
+            match result {
+                Ok(done) => settled.extend([done]),
+                Err(error) => outcome = Err(error),
+            }
+        }
+        // Other errors concern one name, and must not hold up the rest.
+        if matches!(outcome, Err(AcmeError::Cluster(_))) {
+            break;
         }
     }
-    Ok(())
+    outcome
 }
 
-async fn load(
+/// A name with a route keeps an expired certificate, which explains more than a failed handshake.
+fn drop_expired(shared: &Shared, wanted: &BTreeSet<String>) {
+    let now_s = now_s();
+    let stays = |name: &String, held: &HeldCertificate| {
+        now_s <= held.info().not_after_s || wanted.contains(name)
+    };
+    if !shared.store.certificates.load().iter().all(|(name, held)| stays(name, held)) {
+        shared.store.change_certificates(&|all| all.retain(|name, held| stays(name, held)));
+    }
+}
+
+fn differences(shared: &Shared, snapshot: &Snapshot, wanted: &BTreeSet<String>) -> Settled {
+    let now_ms = wall_ms();
+    let unrecorded = wanted.iter().filter(|name| !snapshot.names.contains_key(*name));
+    let difference = |name: &String| {
+        let (record, is_wanted) = (snapshot.names.get(name), wanted.contains(name));
+        let issued = record.and_then(|record| record.value.certificate.as_ref());
+        let held = shared.store.held(name, &shared.config.directory);
+        let recorded_serial = issued.map(|issued| &issued.serial);
+        let held_serial = held.as_ref().map(|held| &held.info().serial);
+        let is_useless = !is_wanted && issued.is_some_and(|issued| issued.not_after_ms < now_ms);
+        // While a deleted record is ordered again, only the key has the certificate.
+        let may_have_key = record.is_some() && held.is_none();
+        let is_open = (recorded_serial != held_serial || may_have_key) && !is_useless;
+        (is_open && is_dns_name(name)).then(|| {
+            let (recorded_serial, held_serial) = (recorded_serial.cloned(), held_serial.cloned());
+            (name.clone(), Difference { recorded_serial, held_serial, is_wanted })
+        })
+    };
+    snapshot.names.keys().chain(unrecorded).filter_map(difference).collect()
+}
+
+async fn settle(
     shared: &Shared,
     name: &str,
-    record: &Versioned<NameRecord>,
+    Versioned { value: record, index }: Versioned<NameRecord>,
+    is_wanted: bool,
 ) -> Result<(), AcmeError> {
-    let expected = record.value.certificate.as_ref().map(|issued| &issued.serial);
-    let mut found = read(shared, name, Consistency::Any).await?;
-    if expected.is_some() && found.as_ref().map(|found| &found.info.serial) != expected {
-        found = read(shared, name, Consistency::Newest).await?;
+    let expected = record.certificate.as_ref().map(|issued| &issued.serial);
+    let mut found = read(shared, name, Consistency::Any).await?.value;
+    if expected.is_some() && found.as_ref().map(|found| &found.info().serial) != expected {
+        found = read(shared, name, Consistency::Newest).await?.value;
     }
-    if let Some(Certificate { key, .. }) = found {
-        shared.store.change_certificates(&|all| drop(all.insert(name.to_owned(), key.clone())));
-    } else if expected.is_some() {
-        let lost = NameRecord { certificate: None, ..record.value.clone() };
+    let held = shared.store.held(name, &shared.config.directory);
+    if let Some(found) = &found
+        && !held.is_some_and(|held| held.is_newer_than(found))
+    {
+        shared.store.change_certificates(&|all| drop(all.insert(name.to_owned(), found.clone())));
+        return Ok(());
+    }
+    if !is_wanted || write_back(shared, name, Versioned { value: &record, index }).await? {
+        return Ok(());
+    }
+    if found.is_none() && expected.is_some() {
+        let lost = NameRecord { certificate: None, has_lost_key: true, ..record };
         let key = shared.config.keys.name(name);
-        shared.cluster.commit(&[txn::cas(key, to_json(&lost), record.index)]).await?;
+        shared.cluster.commit(&[txn::cas(key, to_json(&lost), index)]).await?;
         tracing::warn!(name, "the key of a certificate is missing or damaged: ordering it again");
     }
     Ok(())
 }
 
+/// Stores this balancer's certificate if the cluster has an older one or none, as after a restore.
+/// Returns true if it has. A record that was deleted alone asks for a new order, and is left so.
+pub(crate) async fn write_back(
+    shared: &Shared,
+    name: &str,
+    record: Versioned<&NameRecord>,
+) -> Result<bool, AcmeError> {
+    let held = shared.store.held(name, &shared.config.directory);
+    let Some(held) = held.filter(|held| now_s() < held.info().not_after_s) else {
+        return Ok(false);
+    };
+    let stored = read(shared, name, Consistency::Newest).await?;
+    if stored.value.is_some_and(|stored| !held.is_newer_than(&stored)) {
+        return Ok(false);
+    }
+    // Its renewal is planned as if it had arrived at the start of its life.
+    let start_ms = u64::try_from(held.info().not_before_s).unwrap_or_default().saturating_mul(1000);
+    let mut new = record.value.clone();
+    new.succeed(order::describe(&held.secret, start_ms)?);
+    let keys = &shared.config.keys;
+    shared.require_no_history(&keys.certificate(name)).await?;
+    let ops = [
+        txn::cas(keys.certificate(name), to_json(&held.secret), stored.index),
+        txn::cas(keys.name(name), to_json(&new), record.index),
+    ];
+    shared.cluster.commit(&ops).await?;
+    tracing::info!(name, "stored a certificate again, since the cluster had an older one or none");
+    Ok(true)
+}
+
+/// The value is none if the key is missing or damaged.
 async fn read(
     shared: &Shared,
     name: &str,
     consistency: Consistency,
-) -> Result<Option<Certificate>, AcmeError> {
-    let key = shared.config.keys.certificate(name);
-    match read_secret::<CertificateSecret>(&shared.cluster, &key, consistency).await {
-        Ok(Some(secret)) => Ok(Certificate::parse(&secret.value)),
-        Ok(None) | Err(AcmeError::Damaged(_)) => Ok(None),
-        Err(error) => Err(error),
-    }
+) -> Result<Versioned<Option<Arc<HeldCertificate>>>, AcmeError> {
+    let pair = shared.cluster.read(&shared.config.keys.certificate(name), consistency).await?;
+    Ok(pair.map_or_else(Versioned::default, |pair| Versioned {
+        value: HeldCertificate::parse(&pair.value.0, &shared.config.directory),
+        index: pair.modify_index,
+    }))
 }

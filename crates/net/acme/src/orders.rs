@@ -83,7 +83,7 @@ impl Job {
             }
             Step::Ask => self.ask(&shared, record).await,
             Step::Unlock => self.unlock(&shared).await,
-            Step::Forget => self.forget(&shared, record.index).await,
+            Step::Forget => self.forget(&shared, record).await,
         };
         let obstacle = outcome.clone().err();
         let obstacle = obstacle
@@ -141,13 +141,21 @@ impl Job {
         shared.cluster.commit(&[txn::check_index(&key, index), txn::delete(&key)]).await
     }
 
-    async fn forget(&self, shared: &Shared, index: u64) -> Result<(), AcmeError> {
-        let (keys, name) = (&shared.config.keys, &self.name);
+    async fn forget(
+        &self,
+        shared: &Shared,
+        record: Versioned<NameRecord>,
+    ) -> Result<(), AcmeError> {
+        let (keys, name, index) = (&shared.config.keys, &self.name, record.index);
         let mut ops = vec![txn::check_index(keys.name(name), index), txn::delete(keys.name(name))];
         for key in [keys.certificate(name), keys.open_order(name)] {
             shared.require_no_history(&key).await?;
             ops.push(txn::delete(key));
         }
-        shared.cluster.commit(&ops).await
+        shared.cluster.commit(&ops).await?;
+        match self.snapshot.ledger.new_names_ms.contains_key(name) {
+            true => shared.uncount_name(name).await,
+            false => Ok(()),
+        }
     }
 }

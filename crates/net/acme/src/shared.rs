@@ -5,9 +5,8 @@ use std::sync::Arc;
 
 use tokio::sync::{Mutex, watch};
 use tribune_client::txn;
-use tribune_diagnosis::balancers::REPORT_PREFIX;
 
-use crate::cluster::{self, Cluster, Consistency, HeldKey, to_json};
+use crate::cluster::{self, Cluster, Consistency, HeldKey, RETRY_PAUSE, to_json};
 use crate::config::Config;
 use crate::error::AcmeError;
 use crate::records::Versioned;
@@ -36,10 +35,15 @@ pub(crate) struct Shared {
 
 impl Shared {
     pub fn start(config: Config, store: Arc<Store>, cluster: Cluster) -> Shared {
-        let held = |folder, purpose| HeldKey::start(cluster.clone(), folder, purpose);
+        let purpose = "order certificates, and keeps those it has";
         Shared {
-            presence: held(config.keys.balancers(), "order certificates, and keeps those it has"),
-            report: held(REPORT_PREFIX.to_owned(), crate::status::REPORT_PURPOSE),
+            presence: HeldKey::start(
+                cluster.clone(),
+                config.keys.balancers(),
+                purpose,
+                RETRY_PAUSE,
+            ),
+            report: crate::status::report_key(cluster.clone()),
             names: watch::Sender::new(None),
             snapshot: watch::Sender::new(None),
             obstacle: watch::Sender::new(None),
@@ -58,6 +62,15 @@ impl Shared {
 
     pub async fn require_no_history(&self, key: &str) -> Result<(), AcmeError> {
         cluster::require_no_history(&self.cluster, &self.config.keys.prefix, key).await
+    }
+
+    /// Gives the place of a name that has no certificate to another one.
+    pub async fn uncount_name(&self, name: &str) -> Result<(), AcmeError> {
+        self.change_ledger(&|ledger| {
+            ledger.new_names_ms.remove(name);
+            Ok(())
+        })
+        .await
     }
 
     pub async fn change_ledger(

@@ -7,16 +7,17 @@ use serde::{Deserialize, Serialize};
 use tokio::time::sleep;
 use tribune_api::time::GoTime;
 use tribune_base::clock::wall_ms;
-use tribune_diagnosis::balancers::{CertificateTrouble, TROUBLES_MAX};
+use tribune_diagnosis::balancers::{CertificateTrouble, REPORT_PREFIX, TROUBLES_MAX};
 
-use crate::cluster::{HeldKey, to_json};
+use crate::cluster::{Cluster, HeldKey, to_json};
 use crate::error::AcmeError;
 use crate::schedule::next_order;
 use crate::shared::Shared;
 use crate::snapshot::Snapshot;
 
-pub(crate) const REPORT_PURPOSE: &str = "report its certificates to `tribune status`";
 const REPORT_PAUSE: Duration = Duration::from_secs(2);
+/// A token may lack the permissions for a report for good, and its agent logs each refusal.
+const REPORT_RETRY_PAUSE_MAX: Duration = Duration::from_secs(300);
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
@@ -79,6 +80,11 @@ pub(crate) async fn keep_reporting(shared: Arc<Shared>) {
     }
 }
 
+pub(crate) fn report_key(cluster: Cluster) -> HeldKey {
+    let purpose = "report its certificates to `tribune status`";
+    HeldKey::start(cluster, REPORT_PREFIX.to_owned(), purpose, REPORT_RETRY_PAUSE_MAX)
+}
+
 /// Without trouble, the balancer has no report and no session for one.
 pub(crate) fn report(key: &HeldKey, mut troubles: Vec<CertificateTrouble>) {
     troubles.sort_by_key(|trouble| (trouble.expires.is_none(), trouble.expires));
@@ -88,6 +94,8 @@ pub(crate) fn report(key: &HeldKey, mut troubles: Vec<CertificateTrouble>) {
 
 #[cfg(test)]
 mod tests {
+    use tribune_client::raw::Fetched;
+
     use super::*;
     use crate::records::Versioned;
     use crate::schedule::{Issued, NameRecord};
@@ -106,6 +114,23 @@ mod tests {
         assert!(problem("", denied(), 600).unwrap().contains("token needs more"));
         assert_eq!(problem("refused", None, 600).unwrap(), "refused");
         assert_eq!(problem("", None, 750).unwrap(), "its renewal is overdue");
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_refused_report_is_tried_less_and_less_often() {
+        let (asked, mut requests) = tokio::sync::mpsc::unbounded_channel();
+        let key = report_key(Cluster::new(move |_| {
+            asked.send(tokio::time::Instant::now()).unwrap();
+            async { Ok(Fetched { status: 403, index: 0, is_filtered: false, body: "".into() }) }
+        }));
+        report(&key, vec![CertificateTrouble::default()]);
+        let (mut last, mut pauses_s) = (requests.recv().await.unwrap(), Vec::new());
+        while pauses_s.len() < 12 {
+            let now = requests.recv().await.unwrap();
+            pauses_s.push((now - last).as_secs());
+            last = now;
+        }
+        assert_eq!(pauses_s, [2, 2, 4, 8, 16, 32, 64, 128, 256, 300, 300, 300]);
     }
 
     #[test]

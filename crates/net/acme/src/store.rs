@@ -1,33 +1,43 @@
 //! What a balancer's connections need: the certificates, and the answers to challenges.
 //!
-//! Invariant: a read takes no lock, and never waits for the cluster or the CA.
+//! Invariant: a read takes no lock, and never waits for the CA. It waits for the cluster only in
+//! the first seconds, and only for a certificate that is missing.
 
 use std::borrow::Cow;
 use std::collections::HashMap;
 use std::sync::{Arc, Weak};
+use std::time::Duration;
 
 use arc_swap::ArcSwap;
 use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::sign::CertifiedKey;
+use tokio::sync::watch;
+use tokio::time::{Instant, timeout_at};
+use tribune_base::task::BoxFuture;
 use tribune_cert_store::{CertificateStore, Issuer};
 use tribune_pki::CertificateInfo;
 
 use crate::records::CertificateSecret;
 
+/// An agent that starts needs a few seconds to find its servers.
+const LOADING_TIME_MAX: Duration = Duration::from_secs(10);
+
 /// It lasts as long as its balancer, also across reloads.
 pub struct Store {
     files: Weak<CertificateStore>,
-    pub(crate) certificates: ArcSwap<ByName>,
+    pub(crate) certificates: ArcSwap<Certificates>,
+    /// Until when handshakes wait for a missing certificate. It also announces each change.
+    loading_until: watch::Sender<Option<Instant>>,
     pub(crate) answers: ArcSwap<Answers>,
 }
 
-pub(crate) type ByName = HashMap<String, Arc<CertifiedKey>>;
+pub(crate) type Certificates = HashMap<String, Arc<HeldCertificate>>;
 
 #[derive(Default)]
 pub(crate) struct Answers {
     pub by_token: HashMap<String, String>,
-    pub by_name: ByName,
+    pub by_name: HashMap<String, Arc<CertifiedKey>>,
 }
 
 impl Store {
@@ -36,6 +46,7 @@ impl Store {
         let store = Arc::new(Store {
             files: Arc::downgrade(certificates),
             certificates: ArcSwap::default(),
+            loading_until: watch::Sender::new(None),
             answers: ArcSwap::default(),
         });
         certificates.set_issuer(store.clone());
@@ -51,22 +62,80 @@ impl Store {
         self.files.upgrade().is_some_and(|files| files.has_file_for(name))
     }
 
-    pub(crate) fn change_certificates(&self, change: &dyn Fn(&mut ByName)) {
+    /// The certificate for a name, unless it is from another CA, as after a reload.
+    pub(crate) fn held(&self, name: &str, directory: &str) -> Option<Arc<HeldCertificate>> {
+        self.certificates.load().get(name).filter(|held| held.directory == directory).cloned()
+    }
+
+    pub(crate) fn change_certificates(&self, change: &dyn Fn(&mut Certificates)) {
         self.certificates.rcu(|old| {
-            let mut new = ByName::clone(old);
+            let mut new = Certificates::clone(old);
             change(&mut new);
             new
         });
+        self.loading_until.send_modify(|_| {});
+    }
+
+    pub(crate) fn changes(&self) -> watch::Receiver<Option<Instant>> {
+        self.loading_until.subscribe()
+    }
+
+    pub(crate) fn begin_loading(&self) {
+        self.loading_until.send_replace(Some(Instant::now() + LOADING_TIME_MAX));
+    }
+
+    pub(crate) fn end_loading(&self) {
+        self.loading_until.send_if_modified(|until| until.take().is_some());
     }
 }
 
 impl Issuer for Store {
     fn certificate(&self, server_name: &str) -> Option<Arc<CertifiedKey>> {
-        self.certificates.load().get(&*plain_name(server_name)).cloned()
+        let all = self.certificates.load();
+        all.get(&*plain_name(server_name)).map(|held| held.certificate.key.clone())
+    }
+
+    fn wait_for<'a>(&'a self, server_name: &'a str) -> BoxFuture<'a, ()> {
+        Box::pin(async move {
+            let mut changes = self.changes();
+            let Some(until) = *changes.borrow() else { return };
+            let is_over = |until: &Option<Instant>| {
+                until.is_none() || self.certificate(server_name).is_some()
+            };
+            drop(timeout_at(until, changes.wait_for(is_over)).await);
+        })
     }
 
     fn challenge_certificate(&self, server_name: &str) -> Option<Arc<CertifiedKey>> {
         self.answers.load().by_name.get(&*plain_name(server_name)).cloned()
+    }
+}
+
+/// A certificate in use, with all that is needed to store it again.
+pub(crate) struct HeldCertificate {
+    pub certificate: Certificate,
+    pub secret: CertificateSecret,
+    /// The URL of the CA that has issued it.
+    pub directory: String,
+}
+
+impl HeldCertificate {
+    /// None if the JSON, the chain or the key is damaged.
+    pub fn parse(json: &[u8], directory: &str) -> Option<Arc<HeldCertificate>> {
+        let secret = serde_json::from_slice(json).ok()?;
+        let certificate = Certificate::parse(&secret)?;
+        Some(Arc::new(HeldCertificate { certificate, secret, directory: directory.to_owned() }))
+    }
+
+    pub fn info(&self) -> &CertificateInfo {
+        &self.certificate.info
+    }
+
+    /// It must both start and end later. Otherwise, a CA that starts to backdate its certificates
+    /// would have each renewal undone.
+    pub fn is_newer_than(&self, other: &HeldCertificate) -> bool {
+        let (own, others) = (self.info(), other.info());
+        own.not_before_s > others.not_before_s && own.not_after_s > others.not_after_s
     }
 }
 
@@ -92,5 +161,41 @@ fn plain_name(name: &str) -> Cow<'_, str> {
     match name.bytes().any(|byte| byte.is_ascii_uppercase()) {
         true => name.to_ascii_lowercase().into(),
         false => name.into(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_handshake_waits_only_while_its_certificate_may_still_be_loaded() {
+        let files = Arc::<CertificateStore>::default();
+        let store = Store::attach(&files);
+        let waited = async |name, event: &dyn Fn()| {
+            let began = Instant::now();
+            let wait = async {
+                files.wait_for_issuer(name).await;
+                began.elapsed()
+            };
+            let later = async {
+                tokio::time::sleep(Duration::from_secs(1)).await;
+                event();
+            };
+            tokio::join!(wait, later).0.as_secs()
+        };
+        let made = rcgen::generate_simple_self_signed(["a.test".to_owned()]).unwrap();
+        let secret =
+            CertificateSecret { chain: made.cert.pem(), key: made.signing_key.serialize_pem() };
+        let held = HeldCertificate::parse(&crate::cluster::to_json(&secret), "ca").unwrap();
+        let add =
+            || store.change_certificates(&|all| drop(all.insert("a.test".into(), held.clone())));
+
+        assert_eq!(waited("a.test", &|| store.begin_loading()).await, 0);
+        assert_eq!(waited("A.test", &add).await, 1);
+        assert_eq!(waited("b.test", &add).await, LOADING_TIME_MAX.as_secs() - 1);
+        assert_eq!(waited("b.test", &|| store.begin_loading()).await, 0);
+        assert_eq!(waited("b.test", &|| store.end_loading()).await, 1);
+        assert!(store.held("a.test", "ca").is_some() && store.held("a.test", "other").is_none());
     }
 }

@@ -3,9 +3,9 @@
 //! Invariant: a change counts once two checks in a row have seen the same files. A program can
 //! therefore replace a certificate and its key one after the other.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use tribune_base::file_stamp::FileStamp;
@@ -13,7 +13,7 @@ use tribune_client::tls::TlsError;
 use tribune_pki::CertificateInfo;
 
 use crate::certificate::Certificate;
-use crate::layout;
+use crate::layout::{self, Listing};
 
 /// Where the certificates are. The first one is the default.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -56,10 +56,13 @@ pub struct LoadedFiles {
     named: Vec<WatchedPair>,
     directory: Option<PathBuf>,
     directory_error: Option<String>,
+    /// The directories below it that cannot be read. Their earlier certificates stay in use.
+    unreadable: BTreeSet<PathBuf>,
     /// The pairs in the directory, by their certificate file.
     found: BTreeMap<PathBuf, WatchedPair>,
 }
 
+#[derive(Clone)]
 struct WatchedPair {
     pair: FilePair,
     certificate: Option<Arc<Certificate>>,
@@ -79,8 +82,8 @@ struct Stamps {
 
 impl Files {
     /// # Errors
-    /// If one of `pairs` cannot be used, or the directory cannot be read. A bad file in the
-    /// directory only gets a warning, once the files are in use.
+    /// If one of `pairs` cannot be used, or the directory cannot be read. A bad file or
+    /// directory in it only gets a warning, once the files are in use.
     pub fn load(&self) -> Result<LoadedFiles, StoreError> {
         let mut loaded = LoadedFiles { directory: self.directory.clone(), ..Default::default() };
         for pair in &self.pairs {
@@ -111,6 +114,12 @@ impl LoadedFiles {
                 watched.warn();
             }
         }
+        for (path, watched) in &earlier.found {
+            if is_in_any(path, &self.unreadable) {
+                self.found.insert(path.clone(), watched.clone());
+            }
+        }
+        self.warn_if_new(earlier.directory_error.as_deref());
     }
 
     /// Reads what has changed. Returns true if a certificate or an error has.
@@ -141,23 +150,37 @@ impl LoadedFiles {
         self.named.iter().chain(self.found.values())
     }
 
-    fn list(&self) -> Result<BTreeMap<PathBuf, PathBuf>, StoreError> {
+    /// The key file of each certificate file. It notes the directories that cannot be read.
+    fn list(&mut self) -> Result<BTreeMap<PathBuf, PathBuf>, StoreError> {
         let Some(directory) = &self.directory else { return Ok(BTreeMap::new()) };
-        layout::pairs(directory).map_err(|error| StoreError::Directory(directory.clone(), error))
+        let Listing { pairs, mut unreadable } = layout::list(directory)
+            .map_err(|error| StoreError::Directory(directory.clone(), error))?;
+        self.unreadable = unreadable.keys().cloned().collect();
+        let first = unreadable.pop_first().map(|(path, error)| StoreError::Directory(path, error));
+        self.directory_error = first.as_ref().map(StoreError::to_string);
+        Ok(pairs)
+    }
+
+    fn warn_if_new(&self, earlier_error: Option<&str>) {
+        if let Some(error) = self.directory_error.as_deref().filter(|it| Some(*it) != earlier_error)
+        {
+            tracing::warn!(error, "the certificates that were found earlier stay in use");
+        }
     }
 
     fn check_directory(&mut self) -> bool {
+        let earlier_error = self.directory_error.take();
         let listed = self.list();
-        let error = listed.as_ref().err().map(StoreError::to_string);
-        let mut has_changed = error != self.directory_error;
-        if let Some(error) = error.as_ref().filter(|_| has_changed) {
-            tracing::warn!(error, "the certificates that were found earlier stay in use");
+        if let Err(error) = &listed {
+            self.directory_error = Some(error.to_string());
         }
-        self.directory_error = error;
+        self.warn_if_new(earlier_error.as_deref());
+        let mut has_changed = self.directory_error != earlier_error;
         let Ok(listed) = listed else { return has_changed };
         self.found.retain(|path, watched| {
             // The check that first misses a file only notes that.
             let is_gone = !listed.contains_key(path)
+                && !is_in_any(path, &self.unreadable)
                 && (watched.seen.certificate.is_none() || path.is_file());
             if is_gone && watched.certificate.is_some() {
                 tracing::info!(file = %path.display(), "a certificate was removed");
@@ -232,4 +255,8 @@ impl Stamps {
     fn of(pair: &FilePair) -> Stamps {
         Stamps { certificate: FileStamp::of(&pair.cert_file), key: FileStamp::of(&pair.key_file) }
     }
+}
+
+fn is_in_any(file: &Path, directories: &BTreeSet<PathBuf>) -> bool {
+    file.parent().is_some_and(|parent| directories.contains(parent))
 }

@@ -50,7 +50,7 @@ impl Index {
         index
     }
 
-    /// Those with the whole name, and then those with a wildcard for its first label.
+    /// Certificates with the whole name come first, and then wildcards for its first label.
     pub fn covering(&self, name: &str) -> impl Iterator<Item = &Arc<Certificate>> + use<'_> {
         let name = name.trim_end_matches('.').to_ascii_lowercase();
         let wildcards = name.split_once('.').and_then(|(_, parent)| self.by_parent.get(parent));

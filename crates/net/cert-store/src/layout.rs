@@ -6,17 +6,27 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 
-/// The key file of each certificate file in a directory and directly below it.
-///
+/// What is in a directory and directly below it.
+#[derive(Default)]
+pub(crate) struct Listing {
+    /// The key file of each certificate file.
+    pub pairs: BTreeMap<PathBuf, PathBuf>,
+    /// The directories below it that cannot be read.
+    pub unreadable: BTreeMap<PathBuf, io::Error>,
+}
+
 /// # Errors
-/// If one of these directories cannot be read, or there are too many files.
-pub(crate) fn pairs(directory: &Path) -> io::Result<BTreeMap<PathBuf, PathBuf>> {
-    let (mut pairs, mut entries_left) = (BTreeMap::new(), ENTRIES_MAX);
-    for below in add_pairs(directory, &mut pairs, &mut entries_left)? {
-        add_pairs(&below, &mut pairs, &mut entries_left)
-            .map_err(|error| io::Error::other(format!("{below:?}: {error}")))?;
+/// If the directory itself cannot be read, or there are too many files.
+pub(crate) fn list(directory: &Path) -> io::Result<Listing> {
+    let (mut listing, mut entries_left) = (Listing::default(), ENTRIES_MAX);
+    for below in add_pairs(directory, &mut listing.pairs, &mut entries_left)? {
+        match add_pairs(&below, &mut listing.pairs, &mut entries_left) {
+            Ok(_) => {}
+            Err(error) if entries_left == 0 => return Err(error),
+            Err(error) => drop(listing.unreadable.insert(below, error)),
+        }
     }
-    Ok(pairs)
+    Ok(listing)
 }
 
 /// Returns the directories in this one.
@@ -98,6 +108,6 @@ mod tests {
             fs::write(path(name), "").unwrap();
         }
         let expected = expected.map(|(certificate, key)| (path(certificate), path(key)));
-        assert_eq!(pairs(directory.path()).unwrap(), expected.into());
+        assert_eq!(list(directory.path()).unwrap().pairs, expected.into());
     }
 }

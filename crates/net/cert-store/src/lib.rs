@@ -1,8 +1,8 @@
 //! The certificates that a front door or an ingress gateway shows to the public. It chooses one for
 //! each handshake, and reads their files again when they change.
 //!
-//! Invariants: a handshake takes no lock and reads no file. A file that cannot be used never
-//! replaces one that could.
+//! Invariants: the choice of a certificate takes no lock and reads no file. A file that cannot be
+//! used never replaces one that could.
 
 #![deny(clippy::indexing_slicing, clippy::string_slice)]
 
@@ -28,6 +28,7 @@ use rustls::sign::CertifiedKey;
 use rustls::{ServerConfig, SignatureScheme};
 use tokio::sync::watch;
 use tribune_base::clock::now_s;
+use tribune_base::task::BoxFuture;
 
 pub use self::files::{FilePair, FileStatus, Files, LoadedFiles, StoreError};
 use self::index::{Index, Wanted};
@@ -49,6 +50,11 @@ pub struct CertificateStore {
 /// Has certificates that come from a CA instead of from files. Names may be in any case.
 pub trait Issuer: Send + Sync {
     fn certificate(&self, server_name: &str) -> Option<Arc<CertifiedKey>>;
+
+    /// Returns when it has the certificate, or is not about to get it.
+    fn wait_for<'a>(&'a self, _server_name: &'a str) -> BoxFuture<'a, ()> {
+        Box::pin(std::future::ready(()))
+    }
 
     /// The answer to a TLS-ALPN-01 challenge that is under way.
     fn challenge_certificate(&self, server_name: &str) -> Option<Arc<CertifiedKey>>;
@@ -85,6 +91,18 @@ impl CertificateStore {
     /// issuer, and then a file that has expired.
     pub fn named(&self, hello: &ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
         self.find(hello.server_name()?, hello.signature_schemes())
+    }
+
+    /// Holds up a handshake while an issuer that has just started may still load its certificate.
+    pub async fn wait_for_issuer(&self, name: &str) {
+        let has_file = || self.index.load().covering(name).any(|file| file.is_valid_at(now_s()));
+        if let Some(issuer) = self.issuer.get()
+            && !name.is_empty()
+            && issuer.certificate(name).is_none()
+            && !has_file()
+        {
+            issuer.wait_for(name).await;
+        }
     }
 
     pub fn challenge_certificate(&self, server_name: &str) -> Option<Arc<CertifiedKey>> {

@@ -1,10 +1,10 @@
 //! The choice of a certificate, and changes of the files.
 
 use std::fs;
+use std::os::unix::fs::PermissionsExt as _;
 use std::path::PathBuf;
-use std::sync::atomic::AtomicU64;
+use std::sync::atomic::AtomicUsize;
 use std::sync::atomic::Ordering::Relaxed;
-use std::time::UNIX_EPOCH;
 
 use rcgen::{CertificateParams, KeyPair, date_time_ymd};
 use tempfile::TempDir;
@@ -28,12 +28,11 @@ impl Directory {
         self.0.path().join(name)
     }
 
-    /// Each version gets another time, however coarse the clock of the file system is.
+    /// Each version gets another length, however coarse the clock of the file system is.
     fn write(&self, name: &str, content: &str) {
-        static VERSION: AtomicU64 = AtomicU64::new(0);
-        fs::write(self.path(name), content).unwrap();
-        let time = UNIX_EPOCH + Duration::from_secs(VERSION.fetch_add(1, Relaxed));
-        fs::File::open(self.path(name)).unwrap().set_modified(time).unwrap();
+        static VERSION: AtomicUsize = AtomicUsize::new(0);
+        let bytes = 4096 + VERSION.fetch_add(1, Relaxed);
+        fs::write(self.path(name), format!("{content:\n<bytes$}")).unwrap();
     }
 
     /// Writes `LABEL.crt` and `LABEL.key`.
@@ -218,6 +217,25 @@ fn a_directory_gains_and_loses_certificates_but_keeps_them_while_it_is_missing()
     assert_eq!(served(&store, "b.test"), "b");
     assert!(store.files().last().unwrap().error.as_ref().unwrap().starts_with("cannot read the"));
     assert!(matches!(files.load(), Err(StoreError::Directory(..))));
+}
+
+#[test]
+fn a_directory_below_that_cannot_be_read_hides_no_other_file() {
+    let directory = Directory::new();
+    let below = directory.path("private");
+    fs::create_dir(&below).unwrap();
+    directory.add("private/a", "a.test", VALID);
+    let store = unwatched(&directory.files());
+    fs::set_permissions(&below, fs::Permissions::from_mode(0o000)).unwrap();
+    directory.add("b", "b.test", VALID);
+    changes(&store);
+    assert_eq!([served(&store, "a.test"), served(&store, "b.test")], ["private/a", "b"]);
+    store.use_files(directory.files().load().unwrap());
+    assert_eq!(served(&store, "a.test"), "private/a");
+    let error = store.files().pop().unwrap().error.unwrap_or_default();
+    // Root can read every directory.
+    assert_eq!(error.starts_with("cannot read the"), fs::read_dir(&below).is_err());
+    fs::set_permissions(&below, fs::Permissions::from_mode(0o700)).unwrap();
 }
 
 #[tokio::test]

@@ -20,7 +20,7 @@ use crate::error::AcmeError;
 
 /// A chain of certificates has a few kilobytes.
 const LIMITS: Limits = Limits { time: Duration::from_secs(30), bytes: 64 << 10 };
-/// The CA's texts go into shared keys and logs.
+/// The CA's messages go into shared keys and logs.
 const DETAIL_CHARS_MAX: usize = 500;
 
 #[derive(Clone)]

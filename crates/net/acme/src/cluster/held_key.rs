@@ -9,8 +9,10 @@ use tokio::runtime::Handle;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use tokio::time::{sleep, timeout};
+use tribune_api::duration::GoDuration;
 use tribune_api::session::{SessionCreate, SessionCreated};
 use tribune_base::task::boxed;
+use tribune_client::raw::Fetched;
 use tribune_client::txn;
 
 use super::{Cluster, RETRY_PAUSE, decode, lock, to_json, unexpected};
@@ -20,7 +22,7 @@ use crate::error::AcmeError;
 const SESSION_TTL: Duration = Duration::from_secs(10);
 const RENEWAL_PAUSE: Duration = Duration::from_secs(3);
 /// An agent that starts needs a moment for its node, and the servers for an election.
-const QUIET_FAILURES_MAX: u64 = 2;
+const QUIET_FAILURES_MAX: u32 = 2;
 /// Without servers, a balancer must still stop at once.
 const RELEASE_TIME_MAX: Duration = Duration::from_secs(1);
 
@@ -47,11 +49,23 @@ impl Holding {
 }
 
 impl HeldKey {
-    /// `purpose` continues "a load balancer cannot" in the log.
-    pub fn start(cluster: Cluster, folder: String, purpose: &'static str) -> HeldKey {
+    /// `purpose` continues "a load balancer cannot" in the log. While it fails, its pauses double
+    /// up to `retry_pause_max`.
+    pub fn start(
+        cluster: Cluster,
+        folder: String,
+        purpose: &'static str,
+        retry_pause_max: Duration,
+    ) -> HeldKey {
         let (value, values) = watch::channel(None);
         let holding = watch::Sender::new(Holding::default());
-        let holder = Holder { cluster: cluster.clone(), folder, purpose, holding: holding.clone() };
+        let holder = Holder {
+            cluster: cluster.clone(),
+            folder,
+            purpose,
+            retry_pause_max,
+            holding: holding.clone(),
+        };
         HeldKey { cluster, value, holding, task: tokio::spawn(boxed(holder.run(values))) }
     }
 
@@ -87,12 +101,13 @@ struct Holder {
     cluster: Cluster,
     folder: String,
     purpose: &'static str,
+    retry_pause_max: Duration,
     holding: watch::Sender<Holding>,
 }
 
 impl Holder {
     async fn run(self, mut values: watch::Receiver<Option<Vec<u8>>>) {
-        let (mut session, mut written, mut failures) = (None, None, 0);
+        let (mut session, mut written, mut failures) = (None, None, 0_u32);
         loop {
             let value = values.borrow_and_update().clone();
             let Some(value) = value else {
@@ -100,6 +115,7 @@ impl Holder {
                     destroy(self.cluster.clone(), session).await;
                 }
                 self.publish(Holding::default());
+                failures = 0;
                 if values.changed().await.is_err() {
                     return;
                 }
@@ -109,12 +125,14 @@ impl Holder {
             let error = self.hold(&mut session, &value, is_written).await.err();
             let is_current = error.is_none();
             written = is_current.then_some(value);
-            failures = if is_current { 0 } else { failures + 1 };
+            failures = if is_current { 0 } else { failures.saturating_add(1) };
             let error = error.filter(|error| {
                 failures > QUIET_FAILURES_MAX || matches!(error, AcmeError::Denied(_))
             });
             self.publish(Holding { session: session.clone(), is_current, error });
-            let pause = if is_current { RENEWAL_PAUSE } else { RETRY_PAUSE };
+            let factor = 2_u32.saturating_pow(failures.saturating_sub(QUIET_FAILURES_MAX));
+            let retry_pause = RETRY_PAUSE.saturating_mul(factor).min(self.retry_pause_max);
+            let pause = if is_current { RENEWAL_PAUSE } else { retry_pause };
             tokio::select! {
                 () = sleep(pause) => {}
                 Ok(()) = values.changed() => {}
@@ -143,21 +161,28 @@ impl Holder {
         self.cluster.commit(&[lock(&key, value.to_vec(), &id)]).await
     }
 
-    /// The session depends on no check, since the balancer may outlive its agent's.
     async fn create(&self) -> Result<String, AcmeError> {
-        let session = SessionCreate {
-            name: "certificates of a load balancer".to_owned(),
-            lock_delay: Some(Duration::ZERO.into()),
-            node_checks: Some(Vec::new()),
-            behavior: "delete".to_owned(),
-            ..SessionCreate::with_ttl(SESSION_TTL)
-        };
-        let answer = self.cluster.put("/v1/session/create".to_owned(), to_json(&session)).await?;
+        let mut answer = self.request_session(SESSION_TTL).await?;
+        if let Some(ttl) = shortest_ttl(&answer) {
+            answer = self.request_session(ttl).await?;
+        }
         match answer.status {
             200 => Ok(decode::<SessionCreated>(&answer)?.id),
             403 => Err(AcmeError::Denied("session write permission for its node".to_owned())),
             _ => Err(unexpected(&answer)),
         }
+    }
+
+    /// The session depends on no check, since the balancer may outlive its agent's.
+    async fn request_session(&self, ttl: Duration) -> Result<Fetched, AcmeError> {
+        let session = SessionCreate {
+            name: "certificates of a load balancer".to_owned(),
+            lock_delay: Some(Duration::ZERO.into()),
+            node_checks: Some(Vec::new()),
+            behavior: "delete".to_owned(),
+            ..SessionCreate::with_ttl(ttl)
+        };
+        self.cluster.put("/v1/session/create".to_owned(), to_json(&session)).await
     }
 
     /// False if the session has ended, or the token may no longer use it.
@@ -181,6 +206,14 @@ impl Holder {
             self.holding.send_replace(new);
         }
     }
+}
+
+/// The value of `session_ttl_min`, if the answer refuses a TTL. To read the setting itself would
+/// need another permission.
+fn shortest_ttl(answer: &Fetched) -> Option<Duration> {
+    let (_, refusal) = str::from_utf8(&answer.body).ok()?.split_once("Invalid Session TTL")?;
+    let (shortest, _) = refusal.split_once('[')?.1.split_once('=')?;
+    shortest.parse().ok().map(GoDuration::to_std)
 }
 
 async fn destroy(cluster: Cluster, session: String) {

@@ -2,6 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
+use super::ledger::OrderKind;
 use super::renewal::Issued;
 use super::units::{DAY_MS, HOUR_MS, MINUTE_MS, SECOND_MS};
 use crate::error::AcmeError;
@@ -36,6 +37,8 @@ const RETRY_AFTER_MS_MAX: u64 = 7 * DAY_MS;
 #[serde(default, rename_all = "PascalCase")]
 pub(crate) struct NameRecord {
     pub certificate: Option<Issued>,
+    /// True if it had a certificate whose key is gone.
+    pub has_lost_key: bool,
     /// The attempts that the CA has refused. They count against its limits.
     pub refusals: usize,
     /// The attempts since then that got no verdict, including the one under way.
@@ -51,6 +54,14 @@ pub(crate) struct NameRecord {
 impl NameRecord {
     pub fn due_ms(&self) -> u64 {
         self.certificate.as_ref().map_or(0, |issued| issued.renew_ms).max(self.retry_ms)
+    }
+
+    pub fn order_kind(&self) -> OrderKind {
+        match self.refusals {
+            _ if self.certificate.is_some() || self.has_lost_key => OrderKind::Renewal,
+            0 => OrderKind::First,
+            _ => OrderKind::Retry,
+        }
     }
 
     /// Counts the attempt as lost until it ends, so that restarts do not shorten the pauses.

@@ -10,10 +10,22 @@ use crate::error::AcmeError;
 
 /// The CA allows an account 300 orders in three hours.
 pub(super) const ORDERS_MAX: usize = 250;
+/// Names without a certificate leave room for renewals, and refused names leave room for new ones.
+pub(super) const FIRST_ORDERS_MAX: usize = 200;
+pub(super) const RETRY_ORDERS_MAX: usize = 100;
 pub(super) const ORDERS_WINDOW_MS: u64 = 3 * HOUR_MS;
 pub(super) const NAMES_WINDOW_MS: u64 = 7 * DAY_MS;
 /// One response of the CA stops all orders for at most this long.
 const PAUSE_MS_MAX: u64 = HOUR_MS;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum OrderKind {
+    /// The name has had a certificate.
+    Renewal,
+    First,
+    /// The CA has refused every order for the name so far.
+    Retry,
+}
 
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Hold {
@@ -26,16 +38,22 @@ pub(crate) struct Hold {
 #[serde(default, rename_all = "PascalCase")]
 pub(crate) struct Ledger {
     pub orders_ms: Vec<u64>,
+    /// The names that have got their first certificate, or whose order may still succeed.
     pub new_names_ms: BTreeMap<String, u64>,
     pub paused_until_ms: u64,
 }
 
 impl Ledger {
-    pub fn hold_of_order(&self, now_ms: u64) -> Option<Hold> {
+    pub fn hold_of_order(&self, kind: OrderKind, now_ms: u64) -> Option<Hold> {
         if now_ms < self.paused_until_ms {
             return Some(Hold { until_ms: self.paused_until_ms, reason: AcmeError::Paused });
         }
-        let until_ms = full_until(self.orders_ms.iter(), ORDERS_MAX, ORDERS_WINDOW_MS, now_ms)?;
+        let orders_max = match kind {
+            OrderKind::Renewal => ORDERS_MAX,
+            OrderKind::First => FIRST_ORDERS_MAX,
+            OrderKind::Retry => RETRY_ORDERS_MAX,
+        };
+        let until_ms = full_until(self.orders_ms.iter(), orders_max, ORDERS_WINDOW_MS, now_ms)?;
         Some(Hold { until_ms, reason: AcmeError::OrderLimit })
     }
 
@@ -47,8 +65,8 @@ impl Ledger {
         Some(Hold { until_ms, reason: AcmeError::NameLimit })
     }
 
-    pub fn add_order(&mut self, now_ms: u64) -> Result<(), AcmeError> {
-        self.hold_of_order(now_ms).map_or(Ok(()), |hold| Err(hold.reason))?;
+    pub fn add_order(&mut self, kind: OrderKind, now_ms: u64) -> Result<(), AcmeError> {
+        self.hold_of_order(kind, now_ms).map_or(Ok(()), |hold| Err(hold.reason))?;
         self.orders_ms.retain(|time_ms| now_ms < time_ms.saturating_add(ORDERS_WINDOW_MS));
         self.orders_ms.push(now_ms);
         Ok(())
@@ -66,7 +84,7 @@ impl Ledger {
     }
 }
 
-/// When a sliding window has room again; none if it has now.
+/// The earliest time at which a sliding window may have room again; none if it has room now.
 fn full_until<'a>(
     times_ms: impl Iterator<Item = &'a u64>,
     count_max: usize,

@@ -13,13 +13,15 @@ mod units;
 use std::collections::BTreeSet;
 
 pub(crate) use self::backoff::NameRecord;
-pub(crate) use self::ledger::{Hold, Ledger};
+pub(crate) use self::ledger::{Hold, Ledger, OrderKind};
 pub(crate) use self::renewal::Issued;
 pub(crate) use self::units::DAY_MS;
 use crate::snapshot::Snapshot;
 
 /// The keys of a name stay this long after its certificate has expired and its last attempt.
 const KEPT_DAYS: u64 = 30;
+/// No weekly limit bounds the names that never get a certificate, so their keys go sooner.
+const FAILED_KEPT_DAYS: u64 = 1;
 
 /// What one balancer knows.
 pub(crate) struct Situation<'a> {
@@ -71,9 +73,13 @@ pub(crate) fn plan<'a>(situation: &Situation<'a>, now_ms: u64) -> Plan<'a> {
     }
     for (name, record) in &snapshot.names {
         if !wanted.contains(name) && is_free(name) && is_dns_name(name) {
-            let end_ms = record.value.certificate.as_ref().map_or(0, |issued| issued.not_after_ms);
-            let used_ms = end_ms.max(record.value.last_attempt_ms);
-            add(Step::Forget, name, used_ms.saturating_add(KEPT_DAYS * DAY_MS));
+            let NameRecord { certificate, last_attempt_ms, retry_ms, .. } = &record.value;
+            let end_ms = certificate.as_ref().map_or(*retry_ms, |issued| issued.not_after_ms);
+            let days = match record.value.order_kind() {
+                OrderKind::Renewal => KEPT_DAYS,
+                OrderKind::First | OrderKind::Retry => FAILED_KEPT_DAYS,
+            };
+            add(Step::Forget, name, end_ms.max(*last_attempt_ms).saturating_add(days * DAY_MS));
         }
     }
     plan.steps.sort_unstable();
@@ -96,7 +102,9 @@ pub(crate) fn next_order(
 ) -> NextOrder {
     let due_ms = record.map_or(0, NameRecord::due_ms);
     let of_name = || ledger.hold_of_new_name(name, new_names_max, now_ms);
-    let hold = || record.is_none().then(of_name).flatten().or_else(|| ledger.hold_of_order(now_ms));
+    let kind = record.map_or(OrderKind::First, NameRecord::order_kind);
+    let is_new = kind != OrderKind::Renewal;
+    let hold = || is_new.then(of_name).flatten().or_else(|| ledger.hold_of_order(kind, now_ms));
     let hold = (due_ms <= now_ms).then(hold).flatten();
     NextOrder { at_ms: hold.as_ref().map_or(due_ms, |hold| hold.until_ms), hold }
 }

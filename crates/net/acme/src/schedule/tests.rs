@@ -1,6 +1,8 @@
 //! The decisions, over weeks of simulated time.
 
-use super::ledger::{NAMES_WINDOW_MS, ORDERS_MAX, ORDERS_WINDOW_MS};
+use super::ledger::{
+    FIRST_ORDERS_MAX, NAMES_WINDOW_MS, ORDERS_MAX, ORDERS_WINDOW_MS, RETRY_ORDERS_MAX,
+};
 use super::units::{HOUR_MS, MINUTE_MS, SECOND_MS};
 use super::*;
 use crate::error::AcmeError;
@@ -120,7 +122,7 @@ fn retry_after_lengthens_a_pause_but_never_shortens_it() {
 fn any_number_of_names_stays_within_the_shared_limits() {
     let (mut ledger, mut orders_ms, mut names_ms) = (Ledger::default(), Vec::new(), Vec::new());
     for now_ms in (START_MS..START_MS + 8 * HOUR_MS).step_by(20_000) {
-        orders_ms.extend(ledger.add_order(now_ms).is_ok().then_some(now_ms));
+        orders_ms.extend(ledger.add_order(OrderKind::Renewal, now_ms).is_ok().then_some(now_ms));
     }
     for now_ms in (START_MS..START_MS + 20 * DAY_MS).step_by(3_600_000) {
         names_ms.extend(ledger.add_name(&now_ms.to_string(), 50, now_ms).is_ok().then_some(now_ms));
@@ -140,6 +142,35 @@ fn the_limit_on_new_names_holds_no_renewal_and_a_pause_holds_all() {
     assert_eq!(steps(&snapshot, &wanted, START_MS + NAMES_WINDOW_MS).len(), 3);
     snapshot.ledger.pause(MINUTE_MS, START_MS);
     assert_eq!(steps(&snapshot, &wanted, START_MS + MINUTE_MS - 1), [""; 0]);
+}
+
+#[test]
+fn refused_names_leave_room_for_new_names_and_both_for_renewals() {
+    let mut snapshot = Snapshot::default();
+    with_certificate(&mut snapshot, "old", issued(3));
+    let value = NameRecord { refusals: 1, ..NameRecord::default() };
+    snapshot.names.insert("bad".to_owned(), Versioned { value, index: 1 });
+    let mut steps_after = |orders: usize| {
+        snapshot.ledger.orders_ms = vec![START_MS; orders];
+        steps(&snapshot, &["bad", "new", "old"], START_MS + 2)
+    };
+    assert_eq!(steps_after(RETRY_ORDERS_MAX - 1), ["Renew old", "Order bad", "Order new"]);
+    assert_eq!(steps_after(RETRY_ORDERS_MAX), ["Renew old", "Order new"]);
+    assert_eq!(steps_after(FIRST_ORDERS_MAX), ["Renew old"]);
+}
+
+#[test]
+fn a_refused_name_needs_room_among_the_new_names_and_is_forgotten_soon() {
+    let mut snapshot = Snapshot::default();
+    for (name, has_lost_key) in [("bad", false), ("lost", true)] {
+        let value =
+            NameRecord { refusals: 1, retry_ms: START_MS, has_lost_key, ..NameRecord::default() };
+        snapshot.names.insert(name.to_owned(), Versioned { value, index: 1 });
+    }
+    (0..50).for_each(|name| snapshot.ledger.add_name(&name.to_string(), 50, START_MS).unwrap());
+    assert_eq!(steps(&snapshot, &["bad", "lost"], START_MS), ["Order lost"]);
+    assert_eq!(steps(&snapshot, &[], START_MS + DAY_MS - 1), [""; 0]);
+    assert_eq!(steps(&snapshot, &[], START_MS + DAY_MS), ["Forget bad"]);
 }
 
 #[test]

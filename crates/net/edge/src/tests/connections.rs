@@ -124,6 +124,36 @@ async fn a_tcp_listener_serves_clients_with_tls_without_it_and_silent_ones() {
 }
 
 #[tokio::test]
+async fn a_client_of_postgres_asks_for_tls_before_its_handshake() {
+    let (ca, web) = (Ca::new(&["a.test"]), Echo::start("web-1").await);
+    let front = Front::start(json!({
+        "listeners": [{ "name": "db", "listen": "127.0.0.1:0", "protocol": "tcp" }],
+        "certificate_dir": ca.directory(),
+        "routes": [
+            { "protocol": "tls", "host": "a.test", "service": "web" },
+            { "protocol": "passthrough", "host": "b.test", "service": "web" },
+        ],
+    }));
+    let _feeds = front.feed(&[web.row("web", &[])]).await;
+    let db = front.open("db");
+    let connect = async |name: &'static str, questions: &[(u8, u8)]| {
+        let mut stream = TcpStream::connect(db.address()).await.unwrap();
+        for &(code, answer) in questions {
+            stream.write_all(&[0, 0, 0, 8, 0x04, 0xd2, 0x16, code]).await.unwrap();
+            assert_eq!(stream.read_u8().await.unwrap(), answer);
+        }
+        TlsConnector::from(ca.client(None)).connect(name.try_into().unwrap(), stream).await
+    };
+    let (for_gss, for_tls) = ((0x30, b'N'), (0x2f, b'S'));
+    for questions in [&[for_tls][..], &[for_gss, for_tls]] {
+        let mut stream = connect("a.test", questions).await.unwrap();
+        assert_eq!(ask(&mut stream, "a.test/", "").await.instance(), "web-1");
+    }
+    let refusal = connect("b.test", &[for_tls]).await.unwrap_err();
+    assert!(refusal.to_string().contains("UnrecognisedName"), "{refusal}");
+}
+
+#[tokio::test]
 async fn only_a_listed_proxy_names_a_client_and_it_must() {
     const HEADER: &[u8] = b"PROXY TCP4 192.0.2.7 192.0.2.1 4000 443\r\n";
     let (ca, web) = (Ca::new(&["a.test"]), Echo::start("web-1").await);

@@ -31,7 +31,7 @@ use crate::session::HttpSession;
 
 pub(crate) struct PortAdmission {
     port: Arc<Port>,
-    /// When it last warned of a proxy without a valid header, in seconds since 1970.
+    /// When it last warned of a connection, in seconds since 1970.
     warned_at_s: AtomicI64,
 }
 
@@ -40,6 +40,8 @@ struct Newcomer<'a> {
     port: &'a Arc<Port>,
     opening: Opening,
     addresses: Addresses,
+    /// True if it has asked for TLS in the protocol of PostgreSQL.
+    is_postgres: bool,
 }
 
 /// Why a connection ends without a session.
@@ -53,6 +55,8 @@ enum Rejection {
     Tls(#[from] rustls::Error),
     #[error("no route matches it")]
     NoRoute,
+    #[error("a passthrough route cannot pass on PostgreSQL's request for TLS")]
+    PostgresPassthrough,
     #[error("the load balancer has no certificate")]
     NoCertificate,
     #[error("its route needs a client certificate")]
@@ -69,16 +73,21 @@ impl PortAdmission {
     }
 
     fn log(&self, peer: SocketAddr, why: &Rejection) {
-        if let Rejection::Header(_) = why
+        let warning = match why {
+            Rejection::Header(_) => Some(
+                "a proxy: enable the PROXY protocol there, or remove it from proxy_protocol_from",
+            ),
+            Rejection::PostgresPassthrough => Some(
+                "a client: give it sslnegotiation=direct, or let the balancer decrypt the route",
+            ),
+            _ => None,
+        };
+        if let Some(warning) = warning
             && let now_s = now_s()
             && now_s.abs_diff(self.warned_at_s.load(Relaxed)) >= WARNING_INTERVAL_S
         {
             self.warned_at_s.store(now_s, Relaxed);
-            return tracing::warn!(
-                %peer, %why,
-                "a load balancer refused a proxy: enable the PROXY protocol there, or remove it \
-                 from proxy_protocol_from"
-            );
+            return tracing::warn!(%peer, %why, "a load balancer refused {warning}");
         }
         tracing::debug!(%peer, %why, "a load balancer closed a new connection");
     }
@@ -88,7 +97,12 @@ impl Admission for PortAdmission {
     fn admit(self: Arc<Self>, arrival: Arrival) -> Pin<Box<dyn Future<Output = Option<Admitted>>>> {
         Box::pin(async move {
             let Arrival { socket, addresses, handshake_time_max } = arrival;
-            let newcomer = Newcomer { port: &self.port, opening: Opening::new(socket), addresses };
+            let newcomer = Newcomer {
+                port: &self.port,
+                opening: Opening::new(socket),
+                addresses,
+                is_postgres: false,
+            };
             let admitted = timeout(handshake_time_max, newcomer.admit()).await;
             let admitted = admitted.unwrap_or(Err(Rejection::Late));
             admitted.inspect_err(|why| self.log(addresses.client, why)).ok()
@@ -131,6 +145,11 @@ impl Newcomer<'_> {
             if timeout(wait_max, self.opening.starts_with_tls()).await.unwrap_or(Ok(false))? {
                 return self.admit_with_tls(plain).await;
             }
+            // The instance of a plain route gives its own answer.
+            if plain.is_none() && self.opening.accept_postgres().await? {
+                self.is_postgres = true;
+                return self.admit_with_tls(None).await;
+            }
         }
         Ok(self.pass_through(plain.ok_or(Rejection::NoRoute)?))
     }
@@ -157,6 +176,10 @@ impl Newcomer<'_> {
             transport == Transport::TlsTerminated || transport == Transport::Tcp && listener.has_tls
         };
         match self.find_route(Some(&name)).await {
+            Some(entry) if self.is_postgres && !is_decrypted(entry.route.transport) => {
+                self.opening.refuse(&UNRECOGNIZED_NAME).await?;
+                Err(Rejection::PostgresPassthrough)
+            }
             Some(entry) if !is_decrypted(entry.route.transport) => Ok(self.pass_through(entry)),
             None if listener.is_tcp => {
                 self.opening.refuse(&UNRECOGNIZED_NAME).await?;
@@ -191,7 +214,7 @@ impl Newcomer<'_> {
     }
 
     fn pass_through(self, entry: Arc<Entry>) -> Admitted {
-        let Newcomer { port, opening, addresses } = self;
+        let Newcomer { port, opening, addresses, .. } = self;
         let session = Rc::new(TcpSession { port: port.clone(), entry, addresses });
         Admitted::plain(opening.into_socket(), addresses, session)
     }
@@ -203,7 +226,8 @@ impl Newcomer<'_> {
         server_name: &str,
         entry: Option<Arc<Entry>>,
     ) -> Result<Admitted, Rejection> {
-        let Newcomer { port, opening, addresses } = self;
+        let Newcomer { port, opening, addresses, .. } = self;
+        port.shared.certificates.wait_for_issuer(server_name).await;
         let routing = port.shared.routing.load_full();
         let tls = routing.tls.as_ref().ok_or(Rejection::NoCertificate)?;
         let asking = tls.asking.as_ref().filter(|_| match &entry {

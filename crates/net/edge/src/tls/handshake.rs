@@ -24,7 +24,7 @@ pub(crate) struct Handshake {
 }
 
 impl Handshake {
-    /// `cas` are those with which it was asked for a certificate, if it was.
+    /// `cas` is none if the client was not asked for a certificate.
     pub(super) fn of(tls: &ServerConnection, cas: Option<&Arc<ClientVerifier>>) -> Handshake {
         let shown = tls.peer_certificates().zip(cas);
         Handshake {

@@ -60,6 +60,31 @@ impl Opening {
         Ok(self.received.first() == Some(&HANDSHAKE_RECORD))
     }
 
+    /// A client of PostgreSQL asks for TLS before its handshake. This agrees, and returns true if
+    /// the client has asked.
+    pub async fn accept_postgres(&mut self) -> io::Result<bool> {
+        if self.take_message(POSTGRES_GSS_REQUEST).await? {
+            self.socket.write_all(b"N").await?;
+        }
+        let has_asked = self.take_message(POSTGRES_TLS_REQUEST).await?;
+        if has_asked {
+            self.socket.write_all(b"S").await?;
+        }
+        Ok(has_asked)
+    }
+
+    /// Removes the message if the client has sent it. It reads only while that is possible.
+    async fn take_message(&mut self, message: &[u8]) -> io::Result<bool> {
+        while self.received.len() < message.len() && message.starts_with(&self.received) {
+            self.read_more().await?;
+        }
+        let is_there = self.received.starts_with(message);
+        if is_there {
+            self.received.drain(..message.len());
+        }
+        Ok(is_there)
+    }
+
     pub async fn read_hello(&mut self) -> Result<Box<Hello>, OpeningError> {
         let (mut acceptor, mut bytes) = (Box::<Acceptor>::default(), 0);
         loop {
@@ -115,6 +140,9 @@ impl Opening {
 
 /// Source: RFC 8446, section 5.1.
 const HANDSHAKE_RECORD: u8 = 22;
+/// Source: PostgreSQL 17, "Message Formats", SSLRequest and GSSENCRequest.
+const POSTGRES_TLS_REQUEST: &[u8] = &[0, 0, 0, 8, 0x04, 0xd2, 0x16, 0x2f];
+const POSTGRES_GSS_REQUEST: &[u8] = &[0, 0, 0, 8, 0x04, 0xd2, 0x16, 0x30];
 /// A browser's first message has about 2 KiB.
 const READ_BYTES: usize = 4 << 10;
 const RECEIVED_BYTES_MAX: usize = 64 << 10;

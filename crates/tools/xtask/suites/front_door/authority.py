@@ -80,6 +80,13 @@ def self_signed(sandbox: Sandbox, name: str, alternative_name: str, days: int) -
     )
 
 
+def expire(sandbox: Sandbox, name: str) -> None:
+    """Replaces NAME.pem by a certificate with no days of validity, which has expired at once."""
+    files = ("-in", f"{name}.pem", "-signkey", f"{name}.key", "-out", "expired")
+    sandbox.run("openssl", "x509", "-days", "0", *files)
+    (sandbox.directory / "expired").replace(sandbox.directory / f"{name}.pem")
+
+
 @dataclass
 class Reply:
     status: int
@@ -92,7 +99,7 @@ Rule = Callable[[str, Callable[[], Reply]], Reply]
 
 
 class Relay(ThreadingHTTPServer):
-    """A CA whose responses come from `rule`. `paths` has those of all requests."""
+    """A CA whose responses come from `rule`. `paths` lists all requests."""
 
     def __init__(self, sandbox: Sandbox, pebble: Pebble, rule: Rule) -> None:
         super().__init__(("127.0.0.1", free_port()), _Handler)

@@ -1,4 +1,4 @@
-"""Balancers that order certificates, and clients that verify those."""
+"""Balancers that order certificates, and clients that verify them."""
 
 import http.client
 import json
@@ -37,7 +37,7 @@ class Balancer:
         return self.process.log().count("ordering a certificate")
 
 
-def request(address: str, host: str, tls: ssl.SSLContext) -> str:
+def request(address: str, host: str, tls: ssl.SSLContext, status: int = 200) -> str:
     with (
         socket.create_connection((address, 443), DEADLINE_SECONDS) as plain,
         tls.wrap_socket(plain, server_hostname=host) as secure,
@@ -47,7 +47,18 @@ def request(address: str, host: str, tls: ssl.SSLContext) -> str:
         connection.sock = secure
         connection.request("GET", "/")
         response = connection.getresponse()
-        assert (response.status, response.read()) == (200, b"shop-1")
+        body = response.read()
+        assert (response.status, body == b"shop-1") == (status, status == 200)
+        return certificate["serialNumber"]
+
+
+def handshake(address: str, host: str, tls: ssl.SSLContext) -> str:
+    """Returns the certificate's serial number, and sends no request."""
+    with (
+        socket.create_connection((address, 443), DEADLINE_SECONDS) as plain,
+        tls.wrap_socket(plain, server_hostname=host) as secure,
+    ):
+        certificate: Any = secure.getpeercert()
         return certificate["serialNumber"]
 
 

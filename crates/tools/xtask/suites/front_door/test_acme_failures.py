@@ -1,13 +1,14 @@
 """Orders that are interrupted, refused or limited, and how `tribune status` shows them."""
 
 import json
+import re
 import threading
 from collections.abc import Callable
 from datetime import UTC, datetime, timedelta
 from typing import Any
 
 import pytest
-from authority import Pebble, Relay, Reply, self_signed
+from authority import Pebble, Relay, Reply, expire, self_signed
 from balancers import (
     FIRST,
     HOST,
@@ -143,6 +144,18 @@ def test_tags_cannot_order_more_than_the_limit(sandbox):
     assert pebble.orders() == 2
 
 
+def test_a_name_that_fails_leaves_the_limit_to_others(sandbox):
+    agent, pebble = dev_agent(sandbox), Pebble(sandbox)
+    pebble.resolve_to("127.0.0.99")
+    balancer = start(agent, pebble, FIRST, max_new_certificates=1)
+    register(agent, "typo.example.test", "under_score.example.test")
+    wait_for_problem(agent, "cannot validate the name")
+    pebble.resolve_to(FIRST)
+    register(agent, "typo.example.test", HOST)
+    balancer.wait_for_serial()
+    assert re.search("invalid DNS name.*under_score", balancer.process.log())
+
+
 def test_a_file_that_expires_soon_is_in_the_status_until_it_is_replaced(sandbox):
     agent = dev_agent(sandbox)
     self_signed(sandbox, "shop", f"DNS:{HOST}", days=365)
@@ -150,10 +163,7 @@ def test_a_file_that_expires_soon_is_in_the_status_until_it_is_replaced(sandbox)
     block = {"listen_https": f"{FIRST}:443", "service": "shop", "certificates": certificates}
     run(agent, FIRST, block)
 
-    # With no days of validity, it has expired at once.
-    files = ("-in", "shop.pem", "-signkey", "shop.key", "-out", "old.pem")
-    sandbox.run("openssl", "x509", "-days", "0", *files)
-    (sandbox.directory / "old.pem").replace(sandbox.directory / "shop.pem")
+    expire(sandbox, "shop")
     problem = wait_for_problem(agent, "nobody has replaced")
     assert problem["Severity"] == "critical"
     assert problem["Certificate"].endswith("shop.pem")
@@ -167,8 +177,37 @@ def test_a_file_that_expires_soon_is_in_the_status_until_it_is_replaced(sandbox)
 def test_a_plain_balancer_reports_its_file_too(sandbox):
     agent = dev_agent(sandbox)
     self_signed(sandbox, "shop", f"DNS:{HOST}", days=1)
-    files = ("-in", "shop.pem", "-signkey", "shop.key", "-out", "old.pem")
-    sandbox.run("openssl", "x509", "-days", "0", *files)
-    flags = ("-service=shop", f"-listen={FIRST}:443", "-cert-file=old.pem", "-key-file=shop.key")
+    expire(sandbox, "shop")
+    flags = ("-service=shop", f"-listen={FIRST}:443", "-cert-file=shop.pem", "-key-file=shop.key")
     agent.spawn("lb", "lb", *flags)
-    assert wait_for_problem(agent, "nobody has replaced")["Certificate"].endswith("old.pem")
+    assert wait_for_problem(agent, "nobody has replaced")["Certificate"].endswith("shop.pem")
+
+
+def test_the_front_door_of_an_agent_logs_its_expiring_certificates_and_cas(sandbox):
+    for name in ("shop", "instances"):
+        self_signed(sandbox, name, f"DNS:{HOST}", days=1)
+        expire(sandbox, name)
+    block = {
+        "listen_https": f"{FIRST}:443",
+        "service": "shop",
+        "certificates": [{"cert_file": "shop.pem", "key_file": "shop.key"}],
+        "instance_tls": True,
+        "instance_ca_file": "instances.pem",
+    }
+    config = sandbox.write("agent.json", json.dumps({"load_balancer": [block]}))
+    log = dev_agent(sandbox, f"-config-file={config}").process.log
+    for file in ("shop.pem", "instances.pem"):
+        eventually(lambda it=file: re.search(f"a certificate has expired.*{it}", log()), file)
+
+
+def test_an_ingress_gateway_reports_its_file_until_it_stops(sandbox):
+    agent = dev_agent(sandbox)
+    self_signed(sandbox, "shop", f"DNS:{HOST}", days=1)
+    expire(sandbox, "shop")
+    flags = ("-gateway=ingress", "-service=edge", "-register", f"-listen={FIRST}:8443")
+    files = ("-cert-file=shop.pem", "-key-file=shop.key")
+    gateway = agent.spawn("gateway", "connect", "proxy", *flags, *files)
+    assert wait_for_problem(agent, "of the gateway edge")["Certificate"] == "shop.pem"
+    assert gateway.stop() == 0
+    assert "a certificate has expired" in gateway.log()
+    assert agent.api.status("/v1/kv/tribune/certificate-reports/?keys") == 404

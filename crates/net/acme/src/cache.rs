@@ -1,0 +1,106 @@
+//! Keeps a copy of each certificate in an agent's data directory, for a start without servers.
+//!
+//! Invariants: only the agent's user can read the files. A disk that fails or hangs holds up
+//! nothing else, and the files can be deleted at any time.
+
+use std::collections::BTreeMap;
+use std::fs::{self, DirBuilder};
+use std::io;
+use std::os::unix::fs::DirBuilderExt as _;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::time::sleep;
+use tribune_base::task::spawn_blocking;
+use tribune_disk::private_file;
+
+use crate::cluster::to_json;
+use crate::records::short_hash;
+use crate::schedule::is_dns_name;
+use crate::shared::Shared;
+use crate::store::{Certificates, HeldCertificate};
+
+/// After the disk has failed.
+const RETRY_PAUSE: Duration = Duration::from_secs(60);
+
+/// One file for each name.
+struct Cache {
+    path: PathBuf,
+    /// The serial number in each file.
+    saved: BTreeMap<String, String>,
+}
+
+/// Gives the store the saved certificates, and then saves each change. Returns only if the runtime
+/// ends.
+pub(crate) async fn run(shared: Arc<Shared>, data_dir: PathBuf) {
+    let Shared { config, store, .. } = &*shared;
+    // Each CA and each `key_prefix` has its own directory.
+    let path = data_dir.join(format!("acme/{:08x}", short_hash(&config.keys.state())));
+    let directory = config.directory.clone();
+    let Ok((mut cache, found)) = spawn_blocking(move || Cache::open(path, &directory)).await else {
+        return;
+    };
+    store.change_certificates(&|all| {
+        for (name, saved) in &found {
+            let held = all.get(name).filter(|held| held.directory == saved.directory);
+            if held.is_none_or(|held| saved.is_newer_than(held)) {
+                all.insert(name.clone(), saved.clone());
+            }
+        }
+    });
+    drop(found);
+    let (mut changes, mut has_failed) = (store.changes(), false);
+    loop {
+        let mut held = Certificates::clone(&store.certificates.load());
+        held.retain(|_, held| held.directory == config.directory);
+        let Ok((outcome, same)) = spawn_blocking(move || (cache.save(&held), cache)).await else {
+            return;
+        };
+        cache = same;
+        if let Some(error) = outcome.as_ref().err().filter(|_| !has_failed) {
+            tracing::warn!(
+                %error, path = %cache.path.display(),
+                "a load balancer cannot save its certificates, so it needs the servers at its start"
+            );
+        }
+        has_failed = outcome.is_err();
+        match has_failed {
+            true => sleep(RETRY_PAUSE).await,
+            false => drop(changes.changed().await),
+        }
+    }
+}
+
+impl Cache {
+    /// It skips a file that cannot be used, which the next [`Cache::save`] of its name replaces.
+    fn open(path: PathBuf, directory: &str) -> (Cache, Certificates) {
+        let read = |entry: fs::DirEntry| {
+            let name = entry.file_name().into_string().ok().filter(|name| is_dns_name(name))?;
+            let json = private_file::read(&entry.path()).ok()??;
+            Some((name, HeldCertificate::parse(&json, directory)?))
+        };
+        let entries = fs::read_dir(&path).into_iter().flatten().flatten();
+        let found: Certificates = entries.filter_map(read).collect();
+        let saved = found.iter().map(|(name, held)| (name.clone(), held.info().serial.clone()));
+        (Cache { path, saved: saved.collect() }, found)
+    }
+
+    fn save(&mut self, held: &Certificates) -> io::Result<()> {
+        // A file that cannot be removed is tried again next time.
+        self.saved.retain(|name, _| held.contains_key(name) || !remove(&self.path.join(name)));
+        for (name, held) in held {
+            if self.saved.get(name) != Some(&held.info().serial) {
+                DirBuilder::new().recursive(true).mode(0o700).create(&self.path)?;
+                private_file::write(&self.path.join(name), &to_json(&held.secret))?;
+                self.saved.insert(name.clone(), held.info().serial.clone());
+            }
+        }
+        Ok(())
+    }
+}
+
+/// True if the file is gone.
+fn remove(file: &Path) -> bool {
+    fs::remove_file(file).is_ok() || !file.exists()
+}
