@@ -37,6 +37,7 @@ class Http2Connection:
         self.wire = wire
         self.is_server = on_stream is not None
         self.is_usable = True
+        self.scheme = "http"
         self.signal = Signal()
         self.streams: dict[int, Http2Channel] = {}
         self.window_bytes = self.initial_window_bytes = WINDOW_BYTES
@@ -194,7 +195,7 @@ class Http2Channel(Channel):
             await self._connection.open(self)
             fields = ((":method", head.method), (":authority", head.host))
             if head.method != "CONNECT":
-                fields += ((":scheme", "http"), (":path", head.target))
+                fields += ((":scheme", self._connection.scheme), (":path", head.target))
         fields += tuple(field for field in head.fields if field[0].lower() != "connection")
         if body and body.framing == "length":
             fields += (("content-length", str(body.pieces * body.piece_bytes)),)

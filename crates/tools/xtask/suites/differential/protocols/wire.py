@@ -69,7 +69,8 @@ class Wire(asyncio.Protocol):
     def eof_received(self) -> bool:
         self.has_ended = True
         self._signal.notify()
-        return True
+        # asyncio cannot keep half of a TLS connection open.
+        return self._transport.get_extra_info("ssl_object") is None
 
     def connection_lost(self, error: Exception | None) -> None:
         self._is_reset = not self.has_ended

@@ -1,0 +1,1 @@
+"""Compares the features of a front door with Traefik and Envoy."""
