@@ -6,7 +6,7 @@ use std::sync::{Once, OnceLock};
 use std::time::Duration;
 
 use tokio::sync::{Mutex, Semaphore, SemaphorePermit};
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep, sleep_until};
 use tribune_client::Error;
 use tribune_client::raw::Fetched;
 
@@ -26,8 +26,8 @@ const POLL_PAUSE: Duration = Duration::from_secs(1);
 pub struct QueryLimit {
     blocking: Semaphore,
     polls: Semaphore,
-    /// Services wait here for their turn, in the order in which they arrive.
-    turn: Mutex<()>,
+    /// When the next service may poll. Turns are fixed in advance, so delays do not add up.
+    next_turn: Mutex<Instant>,
     warning: Once,
 }
 
@@ -44,7 +44,7 @@ impl Default for QueryLimit {
         QueryLimit {
             blocking: Semaphore::new(BLOCKING_SERVICES_MAX),
             polls: Semaphore::new(POLLS_AT_ONCE_MAX),
-            turn: Mutex::new(()),
+            next_turn: Mutex::new(Instant::now()),
             warning: Once::new(),
         }
     }
@@ -64,8 +64,11 @@ impl QueryLimit {
                 );
             });
         }
-        let _turn = self.turn.lock().await;
-        sleep(Duration::from_secs(1) / POLLS_PER_SECOND_MAX).await;
+        let mut next_turn = self.next_turn.lock().await;
+        let turn = Instant::now().max(*next_turn);
+        *next_turn = turn + Duration::from_secs(1) / POLLS_PER_SECOND_MAX;
+        drop(next_turn);
+        sleep_until(turn).await;
     }
 }
 
