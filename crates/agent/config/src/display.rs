@@ -2,6 +2,7 @@
 
 use serde_json::{Map, Value as Json};
 use tribune_api::duration::GoDuration;
+use tribune_balancer::matcher::url::replace_login;
 
 use super::network::cloud::CloudJoin;
 use super::settings::Settings;
@@ -76,11 +77,8 @@ fn without_logins(value: Json) -> Json {
             members.into_iter().map(|(name, member)| (name, without_logins(member))).collect()
         }
         Json::Array(items) => items.into_iter().map(without_logins).collect(),
-        Json::String(text) => {
-            let hidden = text.split_once("://").and_then(|(scheme, rest)| {
-                Some(format!("{scheme}://{HIDDEN}@{}", rest.rsplit_once('@')?.1))
-            });
-            hidden.unwrap_or(text).into()
+        Json::String(text) if text.contains("://") => {
+            replace_login(&text, &format!("{HIDDEN}@")).into_owned().into()
         }
         plain => plain,
     }

@@ -14,7 +14,7 @@ use tribune_mesh_model::plan::LogSink;
 use tribune_request_log::{LineWriter, Sink};
 
 pub(crate) struct AccessLog {
-    lines: LineWriter,
+    pub lines: LineWriter,
     dropped: AtomicU64,
 }
 

@@ -112,7 +112,11 @@ pub fn run(options: Options, mut updates: mpsc::Receiver<Update>, reporter: Box<
         for ending in Vec::from_iter(sidecar.ports.into_iter().map(end)) {
             ending.await;
         }
-        drop(spawn_blocking(tribune_request_log::flush).await);
+        let (recorder, log) = (sidecar.monitor.recorder.clone(), sidecar.access_log);
+        let flush = move || {
+            tribune_request_log::flush(recorder.as_deref(), log.as_ref().map(|log| &log.lines));
+        };
+        drop(spawn_blocking(flush).await);
     })
 }
 

@@ -25,7 +25,15 @@ pub use self::record::{Client, Labels, Record, Recorder};
 pub use self::trace::{
     Collector, Sampling, SpanKind, TraceSettings, Tracer, traces_of_environment,
 };
-pub use self::worker::flush;
+
+/// Blocks until the lines and spans of one proxy have left the process, or for three seconds. It
+/// also waits for dropped logs and tracers, but leaves the other proxies of the process alone.
+pub fn flush(recorder: Option<&Recorder>, lines: Option<&LineWriter>) {
+    let log = recorder.and_then(|recorder| recorder.access_log.as_ref());
+    let writers = log.map(|log| &log.writer).into_iter().chain(lines);
+    let tracer = recorder.and_then(|recorder| recorder.tracer.as_ref());
+    worker::flush(writers.map(|writer| &writer.worker).chain(tracer.map(|tracer| &tracer.worker)));
+}
 
 /// No variant repeats a value that may be secret.
 #[derive(Debug, thiserror::Error)]

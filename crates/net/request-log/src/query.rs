@@ -1,4 +1,8 @@
-//! Keeps the credentials in a URL's query out of logs and spans.
+//! Keeps the credentials in URLs out of logs and spans.
+
+use std::borrow::Cow;
+
+use tribune_balancer::matcher::url::{Url, replace_login};
 
 /// Gives `write` the URL in pieces, with `REDACTED` for the value of each parameter whose name
 /// suggests a secret.
@@ -22,6 +26,27 @@ pub(crate) fn redact(url: &[u8], write: &mut dyn FnMut(&[u8])) {
             _ => {}
         }
     }
+}
+
+/// A `Referer` or a `Host` with `REDACTED` for its login. Secrets in the query go first, since one
+/// of them may contain an `@`.
+pub(crate) fn without_login(url: &[u8]) -> Cow<'_, [u8]> {
+    if !url.contains(&b'@') {
+        return url.into();
+    }
+    let text = String::from_utf8_lossy(url);
+    let parts = Url::split(&text);
+    // The `@` is in the path or the query.
+    if parts.login.is_none() && parts.has_valid_host() {
+        return url.into();
+    }
+    let mut shown = Vec::new();
+    redact(url, &mut |piece| shown.extend_from_slice(piece));
+    let shown = String::from_utf8_lossy(&shown);
+    // If no `@` is left, the start of a password may be.
+    let hidden =
+        if shown.contains('@') { replace_login(&shown, "REDACTED@") } else { "REDACTED".into() };
+    hidden.into_owned().into_bytes().into()
 }
 
 fn is_secret(name: &[u8]) -> bool {
@@ -50,6 +75,20 @@ const SECRET_NAMES: [&str; 7] = ["code", "jwt", "pass", "pwd", "session", "sig",
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_login_is_hidden_even_if_it_is_not_escaped() {
+        for (url, expected) in [
+            ("https://ann:sesame@web/a", "https://REDACTED@web/a"),
+            ("https://ann:se/sa#me@web/a", "https://REDACTED@web/a"),
+            ("https://ann:sesame@web/?key=se@same", "https://REDACTED@web/?key=REDACTED"),
+            ("https://ann:se?key=same@web", "REDACTED"),
+            ("ann:sesame@web:80", "REDACTED@web:80"),
+            ("https://web:8443/@ann?to=a@b", "https://web:8443/@ann?to=a@b"),
+        ] {
+            assert_eq!(String::from_utf8_lossy(&without_login(url.as_bytes())), expected);
+        }
+    }
 
     #[test]
     fn only_the_values_of_secrets_are_hidden() {

@@ -1,5 +1,6 @@
 //! Follows one request or connection from its start to its end.
 
+use std::borrow::Cow;
 use std::cell::{Cell, RefCell};
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -12,6 +13,7 @@ use smallvec::SmallVec;
 
 use crate::access::AccessLog;
 use crate::ids::{X_REQUEST_ID, set_request_id};
+use crate::query::without_login;
 use crate::trace::{SpanContext, SpanKind, Tracer};
 
 /// What a proxy records. A proxy that records nothing needs none.
@@ -83,6 +85,14 @@ pub(crate) struct Summary<'a> {
     /// The address of the last one that was tried.
     pub instance: &'a [u8],
     pub problem: &'a str,
+}
+
+impl Recorder {
+    /// The request headers that it writes, and that an instance may therefore trust.
+    pub fn written_headers(&self) -> impl Iterator<Item = &'static str> {
+        let of_traces = self.tracer.iter().flat_map(|_| ["traceparent", "tracestate"]);
+        self.sets_request_id.then_some("x-request-id").into_iter().chain(of_traces)
+    }
 }
 
 impl Record {
@@ -159,8 +169,8 @@ impl RequestHead {
             method: head.method.clone(),
             uri: head.uri.clone(),
             version: head.version,
-            host: headers.get(HOST).cloned(),
-            referer: headers.get(REFERER).cloned(),
+            host: headers.get(HOST).map(hide_login),
+            referer: headers.get(REFERER).map(hide_login),
             user_agent: headers.get(USER_AGENT).cloned(),
             id: recorder.sets_request_id.then(|| set_request_id(headers, is_trusted)).flatten(),
             span: recorder.tracer.as_ref().map(|tracer| tracer.begin(headers, is_trusted)),
@@ -181,12 +191,19 @@ impl RequestHead {
     }
 }
 
+fn hide_login(url: &HeaderValue) -> HeaderValue {
+    match without_login(url.as_bytes()) {
+        Cow::Borrowed(_) => url.clone(),
+        Cow::Owned(shown) => shown.try_into().unwrap_or(HeaderValue::from_static("REDACTED")),
+    }
+}
+
 /// Empty for a header that is missing.
 pub(crate) fn bytes_of(header: &Option<HeaderValue>) -> &[u8] {
     header.as_ref().map(HeaderValue::as_bytes).unwrap_or_default()
 }
 
-/// Limits a text from a client, so that one request cannot fill a queue.
+/// Limits a value from a client, so that one request cannot fill a queue.
 pub(crate) fn cut(text: &[u8]) -> &[u8] {
     text.get(..FIELD_BYTES_MAX).unwrap_or(text)
 }

@@ -43,11 +43,13 @@ pub(crate) enum NextRound {
     AfterBackoff(Duration),
 }
 
-static SIGNALS: Mutex<Vec<Weak<Signal>>> = Mutex::new(Vec::new());
+/// The workers whose handles are gone, until their threads end.
+static ENDING: Mutex<Vec<Weak<Signal>>> = Mutex::new(Vec::new());
 
-/// Blocks until all lines and spans of this process have left it, or for three seconds.
-pub fn flush() {
-    let signals = Vec::from_iter(lock(&SIGNALS).iter().filter_map(Weak::upgrade));
+/// Waits for a round of each worker, and for the last round of all that are ending.
+pub(crate) fn flush<'a>(workers: impl Iterator<Item = &'a Worker>) {
+    let mut signals = Vec::from_iter(workers.map(|worker| worker.signal.clone()));
+    signals.extend(lock(&ENDING).iter().filter_map(Weak::upgrade));
     let rounds = Vec::from_iter(signals.iter().map(|signal| signal.raise(Urgency::Flush)));
     let deadline = Instant::now() + LAST_ROUND_TIME_MAX;
     let is_done = |(signal, round): (&Arc<Signal>, u64)| signal.wait_for(round, deadline);
@@ -72,9 +74,6 @@ impl Worker {
                 signal.end_round(urgency);
             }
         })?;
-        let mut signals = lock(&SIGNALS);
-        signals.retain(|signal| signal.strong_count() > 0);
-        signals.push(Arc::downgrade(&worker.signal));
         Ok(worker)
     }
 
@@ -92,6 +91,9 @@ impl Worker {
 impl Drop for Worker {
     fn drop(&mut self) {
         self.wake(Urgency::End);
+        let mut ending = lock(&ENDING);
+        ending.retain(|signal| signal.strong_count() > 0);
+        ending.push(Arc::downgrade(&self.signal));
     }
 }
 
@@ -139,3 +141,27 @@ impl Signal {
 
 /// Well within the time that service managers give a process to end.
 const LAST_ROUND_TIME_MAX: Duration = Duration::from_secs(3);
+
+#[cfg(test)]
+mod tests {
+    use std::sync::mpsc;
+
+    use super::*;
+
+    #[test]
+    fn a_flush_leaves_other_workers_alone() {
+        let (sender, rounds) = mpsc::channel();
+        let [own, other] = ["own", "other"].map(|name| {
+            let sender = sender.clone();
+            let round = move |urgency| {
+                let _ = sender.send((name, urgency));
+                NextRound::OnDemand
+            };
+            Worker::start(name, Duration::ZERO, Box::new(round)).unwrap()
+        });
+        flush([&own].into_iter());
+        assert_eq!(rounds.recv(), Ok(("own", Urgency::Flush)));
+        drop(other);
+        assert_eq!(rounds.recv(), Ok(("other", Urgency::End)));
+    }
+}

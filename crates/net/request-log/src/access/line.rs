@@ -1,5 +1,5 @@
 //! Formats a line in memory that its thread reuses. Invariant: a line is printable ASCII, and no
-//! text from outside can end its field.
+//! value from outside can end its field.
 
 use std::io::Write as _;
 use std::net::IpAddr;

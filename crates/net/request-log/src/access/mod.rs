@@ -13,7 +13,7 @@ use crate::SetupError;
 use crate::record::Summary;
 
 pub struct AccessLog {
-    writer: LineWriter,
+    pub(crate) writer: LineWriter,
     format: Format,
 }
 

@@ -13,7 +13,7 @@ use crate::worker::{NextRound, Worker};
 
 pub struct LineWriter {
     queue: Arc<Queue>,
-    pub(super) worker: Worker,
+    pub(crate) worker: Worker,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]

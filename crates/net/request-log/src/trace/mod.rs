@@ -27,7 +27,7 @@ pub struct Tracer {
     sampling: Sampling,
     default_name: Arc<Mutex<String>>,
     queue: Arc<Queue>,
-    worker: Worker,
+    pub(crate) worker: Worker,
 }
 
 impl Tracer {

@@ -5,6 +5,7 @@ use base64::engine::general_purpose::STANDARD;
 use hyper::header::{AUTHORIZATION, HeaderName, HeaderValue};
 use hyper::{HeaderMap, Uri};
 use percent_encoding::percent_decode_str;
+use tribune_balancer::matcher::url::Url;
 use tribune_client::tls::TlsFiles;
 
 use crate::SetupError;
@@ -41,6 +42,7 @@ impl Collector {
     /// # Errors
     /// If it is not a URL of HTTP.
     pub fn at(endpoint: &str) -> Result<Collector, SetupError> {
+        Url::of_server(endpoint).ok_or(SetupError::Endpoint)?;
         let (base, query) = endpoint.split_at(endpoint.find('?').unwrap_or(endpoint.len()));
         let base = base.trim_end_matches('/').trim_end_matches(TRACES_PATH);
         Collector::at_exactly(&format!("{base}{TRACES_PATH}{query}"))
@@ -48,19 +50,13 @@ impl Collector {
 
     pub(super) fn at_exactly(url: &str) -> Result<Collector, SetupError> {
         let read = || {
-            let url: Uri = url.parse().ok()?;
-            let scheme = url.scheme_str().filter(|scheme| matches!(*scheme, "http" | "https"))?;
-            let authority = url.authority()?.as_str();
-            let (login, host) = authority.rsplit_once('@').unwrap_or(("", authority));
-            // A port that is out of range must not become the usual one.
-            let has_valid_port = url.host()? == host || url.port_u16().is_some();
-            (has_valid_port && !url.host()?.is_empty()).then_some(())?;
+            let url = Url::of_server(url)?;
             let mut headers = HeaderMap::new();
-            if !login.is_empty() {
+            if let Some(login) = url.login.filter(|login| !login.is_empty()) {
                 let login = STANDARD.encode(Vec::from_iter(percent_decode_str(login)));
                 headers.insert(AUTHORIZATION, format!("Basic {login}").parse().ok()?);
             }
-            let url = format!("{scheme}://{host}{}", url.path_and_query()?).parse().ok()?;
+            let url = format!("{}://{}{}", url.scheme, url.host, url.target()).parse().ok()?;
             Some(Collector { url, headers, tls: TlsFiles::default() })
         };
         read().ok_or(SetupError::Endpoint)

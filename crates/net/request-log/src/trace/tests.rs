@@ -101,6 +101,7 @@ fn an_endpoint_gets_the_path_for_traces() {
         ("grpc://c", None),
         ("http://c:99999", None),
         ("http://:4318", None),
+        ("http://ann:4711?x@c", None),
     ] {
         let url = Collector::at(endpoint).ok().map(|collector| collector.url.to_string());
         assert_eq!(url.as_deref(), expected, "{endpoint}");
