@@ -14,10 +14,9 @@ pub use self::listing::{BackendRow, Listing, RouteRow, WarningRow, listing};
 pub use self::question::{Question, QuestionError};
 pub use self::rivals::Rival;
 use crate::model::{
-    Action, Connection, Effect, Problem, Redirect, Redirection, Request, Rewrite, Route, Step,
-    Warning,
+    Action, Connection, Effect, Problem, Redirect, Request, Rewrite, Route, Step, Warning,
 };
-use crate::table::{Entry, LookupError, Table};
+use crate::table::{Entry, Found, LookupError, Table};
 
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
@@ -91,7 +90,7 @@ pub fn explain(table: &Table, question: &Question) -> Result<Explanation, Questi
     };
     let server_name = request.is_tls.then(|| host::name(request.host));
     let connection = Connection { listener: request.listener, server_name, client: request.client };
-    let https_redirect = table.settings().https_redirect(request.listener);
+    let https_redirect = table.https_redirect(&request);
     let needs_certificate = table.settings().tls.requires_client_certificate;
     let (entry, end) = if let Some(entry) = table.lookup_tcp(connection) {
         (Some(entry), walk.through(&entry.route))
@@ -99,10 +98,14 @@ pub fn explain(table: &Table, question: &Question) -> Result<Explanation, Questi
         (None, End::new(Outcome::NoRoute, None, "no route matches the connection"))
     } else if let Some(end) = https_redirect.and_then(|redirect| walk.redirect(&redirect)) {
         (None, end)
-    } else if needs_certificate && !request.is_tls {
-        (None, End::new(Outcome::Refused, Some(403), "every request needs a client certificate"))
     } else {
         match table.lookup(&request) {
+            Ok(Found { entry, .. })
+                if !request.is_tls
+                    && (needs_certificate || entry.route.tls.needs_client_certificate) =>
+            {
+                (Some(entry), walk.without_certificate(&entry.route))
+            }
             Ok(found) => {
                 found.path.into_iter().for_each(|path| walk.normalize(path));
                 (Some(found.entry), walk.through(&found.entry.route))
@@ -143,13 +146,24 @@ impl Walk<'_> {
                 let end = rewrites.find_map(|rewrite| self.rewrite(rewrite));
                 end.unwrap_or_else(|| End::new(Outcome::Forward, None, action))
             }
-            Action::ForwardByHost(_) => End::new(Outcome::Forward, None, action),
+            Action::ForwardByHost(_) => match host::named_service(self.request.host) {
+                Some(service) => End::new(Outcome::Forward, None, format!("forward to {service}")),
+                None => End::new(Outcome::NoRoute, Some(404), "the host does not name a service"),
+            },
             Action::Redirect(redirect) => self.redirect(redirect).unwrap_or_else(|| {
                 End::new(Outcome::Respond, Some(404), "the route's redirect does not apply")
             }),
             Action::Respond { status, .. } => End::new(Outcome::Respond, Some(*status), action),
             Action::Closed(_) => End::new(Outcome::Closed, Some(503), action),
         }
+    }
+
+    fn without_certificate(&mut self, route: &Route) -> End {
+        let is_plain = !self.request.is_secure();
+        let mut redirects = route.redirects_to_https(self.request.client).filter(|_| is_plain);
+        let summary = "the request needs a client certificate, and so it needs HTTPS";
+        let redirected = redirects.find_map(|redirect| self.redirect(redirect));
+        redirected.unwrap_or_else(|| End::new(Outcome::Refused, Some(403), summary))
     }
 
     /// None if the request goes on.
@@ -181,8 +195,7 @@ impl Walk<'_> {
             self.note(redirect, "does not apply");
             return None;
         };
-        if found == Redirection::TOO_LONG {
-            let why = "the location would be too long";
+        if let Some(why) = found.refusal() {
             self.note(redirect, why);
             return Some(End::new(Outcome::Refused, Some(found.status), why));
         }

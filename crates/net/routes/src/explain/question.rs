@@ -2,7 +2,7 @@
 
 use std::net::{IpAddr, Ipv4Addr};
 
-use tribune_balancer::matcher::host;
+use tribune_balancer::matcher::url::Url;
 
 use crate::model::{Request, Transport};
 use crate::settings::{Listener, Settings};
@@ -14,6 +14,7 @@ pub struct Question {
     pub url: String,
     /// Empty for GET.
     pub method: String,
+    /// Without `X-Forwarded-Proto`, unless the client is a trusted proxy.
     pub headers: Vec<(String, String)>,
     pub client: Option<IpAddr>,
     /// By default the one with the port of the URL, or else the first for its scheme.
@@ -31,16 +32,16 @@ pub enum QuestionError {
 }
 
 impl Question {
+    pub fn split_url(&self) -> Url<'_> {
+        Url::split(self.url.trim())
+    }
+
     pub(super) fn request<'a>(
         &'a self,
         settings: &'a Settings,
     ) -> Result<(Request<'a>, &'a Listener), QuestionError> {
-        let url = self.url.trim().split('#').next().unwrap_or_default();
-        let with_scheme = url.split_once("://").filter(|(scheme, _)| !scheme.contains(['/', '?']));
-        let (scheme, rest) = with_scheme.unwrap_or(("", url));
-        let (rest, query) = rest.split_once('?').unwrap_or((rest, ""));
-        let (host, path) = rest.find('/').map_or((rest, "/"), |slash| rest.split_at(slash));
-        if host.is_empty() || !host::is_valid(host.as_bytes()) {
+        let url @ Url { scheme, host, path, query, .. } = self.split_url();
+        if url.login.is_some() || !url.has_valid_host() {
             return Err(QuestionError::Host);
         }
         let transports: &[Transport] = match scheme.to_ascii_lowercase().as_str() {
@@ -74,7 +75,7 @@ impl Question {
             is_tls: listener.has_tls || !transport.accepts(false),
             method: if self.method.is_empty() { "GET" } else { &self.method },
             host,
-            path,
+            path: if path.is_empty() { "/" } else { path },
             query,
             headers: &self.headers,
             client: self.client.unwrap_or(Ipv4Addr::UNSPECIFIED.into()),

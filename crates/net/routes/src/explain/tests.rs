@@ -93,3 +93,35 @@ fn a_bad_question_gets_an_error() {
     assert_eq!(error("", None), QuestionError::Host);
     assert!(matches!(error("http://a", Some("websecure")), QuestionError::NoListener(_)));
 }
+
+#[test]
+fn a_host_that_names_no_service_gets_404() {
+    let table = table(json!({"service": "*"}));
+    assert_eq!(ask(&table, "http://Web.service.consul:80/", None).summary, "forward to web");
+    let refused = ask(&table, "http://web.example.org/", None);
+    assert_eq!((refused.outcome, refused.status), (Outcome::NoRoute, Some(404)));
+}
+
+#[test]
+fn a_route_that_needs_a_certificate_forwards_no_plain_request() {
+    let route = |host, redirects| {
+        json!({"host": host, "service": "web", "client_certificate": true,
+               "redirect_to_https": redirects})
+    };
+    let routes = [route("a", false), route("b", true)];
+    let table = table(json!({"client_ca_file": "ca.pem", "routes": routes}));
+    let statuses =
+        ["http://a/", "http://b/", "https://a/"].map(|url| ask(&table, url, None).status);
+    assert_eq!(statuses, [Some(403), Some(301), None]);
+}
+
+#[test]
+fn a_redirect_to_the_same_url_leaves_the_request_to_the_next_route() {
+    let mut table = table(json!({}));
+    let tags = ["urlprefix-r/", "urlprefix-r:80/ redirect=301,https://r$path"];
+    register(&mut table, "web", &[&tags]);
+    assert_eq!(ask(&table, "http://r/a", None).status, Some(301));
+    let headers = vec![("x-forwarded-proto".to_owned(), "https".to_owned())];
+    let question = Question { url: "http://r/a".into(), headers, ..Question::default() };
+    assert_eq!(explain(&table, &question).unwrap().outcome, Outcome::Forward);
+}

@@ -39,8 +39,8 @@ pub enum Part {
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Reference {
-    /// A middleware from tags: those of the same instance, or else of its service, or else of the
-    /// other services if these agree.
+    /// A middleware from tags. The same instance comes first, then its service, and then the other
+    /// services that may share it, if they agree.
     Catalog(String),
     /// A name in the setting `middlewares`: Traefik's `name@file`, and Fabio's `auth=name`.
     Operator(String),

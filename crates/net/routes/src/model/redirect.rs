@@ -4,6 +4,7 @@
 use std::fmt;
 
 use tribune_balancer::matcher::host;
+use tribune_balancer::matcher::url::Url;
 
 use super::pattern::{REPLACED_BYTES_MAX, TooLong};
 use super::rewrite::escape;
@@ -23,7 +24,7 @@ pub enum RedirectTarget {
     Https { port: u16 },
     /// Replaces each match in the whole URL.
     Regex { pattern: Pattern, replacement: String },
-    /// A URL in which `$host` and `$path` stand for those of the request. With `$path`, and without
+    /// A URL in which `$host` and `$path` stand for the request's own. With `$path`, and without
     /// a query of its own, it gets the request's query.
     Template(String),
 }
@@ -47,11 +48,23 @@ pub struct Redirection {
 impl Redirection {
     /// It refuses a request whose location would be too long, which must not go on either.
     pub const TOO_LONG: Redirection = Redirection { status: 414, location: String::new() };
+    const NO_HOST: Redirection = Redirection { status: 400, location: String::new() };
+
+    /// Why the request is refused instead, if it is.
+    pub fn refusal(&self) -> Option<&'static str> {
+        match self {
+            _ if *self == Redirection::TOO_LONG => Some("the URL to redirect to would be too long"),
+            _ if *self == Redirection::NO_HOST => Some("the request has no host to redirect to"),
+            _ => None,
+        }
+    }
 }
 
 impl Redirect {
     /// None if it does not apply. The request has the path that earlier steps have given it.
+    /// TLS to a trusted proxy counts as TLS, or such a client would be redirected without end.
     pub fn apply(&self, request: &Request<'_>) -> Option<Redirection> {
+        let request = &Request { is_tls: request.is_secure(), ..*request };
         let url = |is_https, host: &str| {
             let scheme = if is_https { "https" } else { "http" };
             format!("{scheme}://{host}{}{}", request.path, query_of(request))
@@ -84,8 +97,17 @@ impl Redirect {
             {
                 return Some(Redirection::TOO_LONG);
             }
+            RedirectTarget::Template(template)
+                if request.host.is_empty() && template.contains("$host") =>
+            {
+                return Some(Redirection::NO_HOST);
+            }
             RedirectTarget::Template(template) => expand(template, request),
         };
+        let has_scheme = location.starts_with("http://") || location.starts_with("https://");
+        if request.host.is_empty() && has_scheme && !Url::split(&location).has_valid_host() {
+            return Some(Redirection::NO_HOST);
+        }
         let is_get = request.method == "GET";
         let status = match self.status {
             RedirectStatus::Permanent if is_get => 301,
@@ -194,6 +216,19 @@ mod tests {
         }
         let status = |method| redirect(&scheme, method, "http://a/").unwrap().status;
         assert_eq!([status("GET"), status("POST")], [301, 308]);
+    }
+
+    #[test]
+    fn a_request_without_a_host_is_redirected_only_to_a_fixed_one() {
+        let template = |text: &str| RedirectTarget::Template(text.to_owned());
+        for (target, status) in [
+            (RedirectTarget::Https { port: 443 }, 400),
+            (RedirectTarget::Https { port: 8443 }, 400),
+            (template("https://$host$path"), 400),
+            (template("https://b$path"), 301),
+        ] {
+            assert_eq!(redirect(&target, "GET", "http:///r/x").unwrap().status, status);
+        }
     }
 
     #[test]

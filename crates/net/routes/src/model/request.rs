@@ -36,6 +36,18 @@ pub trait Headers {
 
 pub struct NoHeaders;
 
+impl Request<'_> {
+    /// True with TLS, or if a trusted proxy says that its client has TLS. The claim of any other
+    /// client must have been removed from the headers.
+    pub fn is_secure(&self) -> bool {
+        let starts_secure = |schemes: &[u8]| {
+            let first = schemes.split(|byte| *byte == b',').next().unwrap_or_default().trim_ascii();
+            first.eq_ignore_ascii_case(b"https") || first.eq_ignore_ascii_case(b"wss")
+        };
+        self.is_tls || self.headers.any("x-forwarded-proto", &starts_secure)
+    }
+}
+
 impl Headers for NoHeaders {
     fn any(&self, _name: &str, _test: &dyn Fn(&[u8]) -> bool) -> bool {
         false
@@ -62,4 +74,13 @@ impl<'a> From<Connection<'a>> for Request<'a> {
             client: connection.client,
         }
     }
+}
+
+/// The token in the path of an ACME challenge.
+///
+/// Source: RFC 8555, section 8.3.
+pub fn challenge_token(path: &str) -> Option<&str> {
+    let is_base64url = |byte: u8| byte.is_ascii_alphanumeric() || b"-_".contains(&byte);
+    let token = path.strip_prefix("/.well-known/acme-challenge/")?;
+    (!token.is_empty() && token.bytes().all(is_base64url)).then_some(token)
 }

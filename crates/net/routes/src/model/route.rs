@@ -2,8 +2,9 @@
 
 use std::cmp::Reverse;
 use std::fmt;
+use std::net::IpAddr;
 
-use super::{Action, Condition, Request, Step};
+use super::{Action, Condition, Redirect, RedirectTarget, Request, Step};
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Route {
@@ -92,6 +93,30 @@ impl Route {
         self.transport.accepts(request.is_tls)
             && self.is_on(request.listener)
             && self.condition.matches(request)
+            && !self.leads_back(request)
+    }
+
+    /// True if its action would redirect a request to its own URL, as a redirect to HTTPS does
+    /// behind a proxy that ends TLS. The next route then gets the request.
+    pub fn leads_back(&self, request: &Request<'_>) -> bool {
+        let Action::Redirect(redirect) = &self.action else { return false };
+        matches!(redirect.target, RedirectTarget::Template(_))
+            && !self.steps.iter().any(|step| matches!(step, Step::Rewrite(_)))
+            && redirect.apply(request).is_none()
+    }
+
+    /// The redirects to HTTPS that a client reaches. It can show a certificate only over TLS, so
+    /// these come before the check for one.
+    pub fn redirects_to_https(&self, client: IpAddr) -> impl Iterator<Item = &Redirect> {
+        let reached = self.steps.iter().take_while(move |step| !step.refuses_client(client));
+        reached.filter_map(|step| match step {
+            Step::Redirect(redirect) => matches!(
+                redirect.target,
+                RedirectTarget::Https { .. } | RedirectTarget::Scheme { is_https: true, .. }
+            )
+            .then_some(redirect),
+            _ => None,
+        })
     }
 
     pub fn is_on(&self, listener: &str) -> bool {

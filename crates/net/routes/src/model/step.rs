@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use ipnet::IpNet;
 use tribune_api::duration::GoDuration;
+use tribune_balancer::matcher::url::replace_login;
 
 use super::{BackendKey, Pattern, Redirect, Rewrite, joined};
 
@@ -99,7 +100,7 @@ pub struct ForwardAuth {
     pub server: AuthServer,
     /// The headers that the server receives; empty for all. All names are in lower case.
     pub request_headers: Vec<String>,
-    /// The headers of the server's response that replace those of the request.
+    /// The headers of the server's response that replace the request's.
     pub response_headers: Vec<String>,
     pub response_headers_pattern: Option<Pattern>,
     /// True to accept any certificate of the server.
@@ -286,10 +287,7 @@ impl fmt::Display for AuthServer {
                 if query.contains('@') {
                     return write!(out, "{}://...", url.split(':').next().unwrap_or_default());
                 }
-                match url.split_once("://").zip(url.rsplit_once('@')) {
-                    Some(((scheme, _), (_, rest))) => write!(out, "{scheme}://{rest}"),
-                    None => out.write_str(url),
-                }
+                out.write_str(&replace_login(url, ""))
             }
             AuthServer::Service { backend, .. } => write!(out, "the service {backend}"),
         }

@@ -26,7 +26,7 @@ pub enum Claim {
 }
 
 impl AllowedHosts {
-    /// `pattern` is that of a [`Condition::Host`].
+    /// `pattern` comes from a [`Condition::Host`].
     pub fn claim(&self, service: &str, pattern: &str) -> Claim {
         let pattern = host::name(pattern);
         let is_in = |list: &[String]| list.iter().any(|allowed| covers(allowed, pattern));
@@ -41,6 +41,12 @@ impl AllowedHosts {
         }
     }
 
+    /// A service whose own entry has the whole pattern.
+    pub fn owner(&self, pattern: &str) -> Option<&str> {
+        let has = |list: &[String]| list.iter().any(|allowed| covers(allowed, host::name(pattern)));
+        self.by_service.iter().find(|(_, list)| has(list)).map(|(service, _)| service.as_str())
+    }
+
     /// Matches the hosts that a service may claim. None if there are none.
     pub fn condition(&self, service: &str) -> Option<Condition> {
         let any = |list: &[String]| Condition::any(list.iter().map(|name| Condition::host(name)));
@@ -49,6 +55,10 @@ impl AllowedHosts {
             (!self.reserved.is_empty()).then(|| Condition::Not(Box::new(any(&self.reserved))));
         let shared = Condition::all([any(&self.shared)].into_iter().chain(unreserved));
         (!own.is_empty() || !self.shared.is_empty()).then(|| Condition::any([any(own), shared]))
+    }
+
+    pub fn patterns(&self) -> impl Iterator<Item = &String> {
+        self.by_service.values().flatten().chain(&self.shared)
     }
 
     /// A plain list of hosts, as a flag gives it, is for all services.

@@ -29,7 +29,7 @@ pub(super) fn read_named(
     Ok(named)
 }
 
-/// `path` is that of the route, if it has one.
+/// `path` is the route's path, if it has one.
 pub(super) fn read(
     block: &mut Block<'_>,
     path: Option<&str>,

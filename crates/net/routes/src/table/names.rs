@@ -1,5 +1,6 @@
 //! Traefik's names are global: a router may use a middleware or a service from the tags of another
 //! service. This keeps who defines and who uses each name, so that a change reaches only its users.
+//! Invariant: a service that may not share a name has no effect on the routes that use it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -7,6 +8,7 @@ use std::sync::Arc;
 use super::maps::{OrdMap, OrdSet};
 use super::service::Service;
 use crate::model::{Action, Condition, Effect, Origin, Part, Problem, Warning};
+use crate::settings::TagSettings;
 
 #[derive(Clone, Default)]
 pub(super) struct Names {
@@ -34,14 +36,24 @@ pub(super) enum Definition {
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Undefined {
     Unknown,
+    NotShared,
     Ambiguous,
 }
 
 impl Names {
-    /// The definition on which all services agree.
-    pub fn definition(&self, name: &Name) -> Result<&Arc<Definition>, Undefined> {
-        let mut all = self.definitions.get(name).ok_or(Undefined::Unknown)?.values();
-        let first = all.next().ok_or(Undefined::Unknown)?;
+    /// The definition on which all services agree that may share it.
+    pub fn definition(
+        &self,
+        name: &Name,
+        tags: &TagSettings,
+    ) -> Result<&Arc<Definition>, Undefined> {
+        let shares = |service: &str| match name {
+            Name::Middleware(_) => tags.shares_middlewares(service),
+            Name::Service(_) | Name::Router { .. } => tags.shares_services(service),
+        };
+        let definers = self.definitions.get(name).ok_or(Undefined::Unknown)?.iter();
+        let mut all = definers.filter(|(service, _)| shares(service)).map(|(_, shared)| shared);
+        let first = all.next().ok_or(Undefined::NotShared)?;
         if all.all(|other| other == first) { Ok(first) } else { Err(Undefined::Ambiguous) }
     }
 
@@ -52,6 +64,7 @@ impl Names {
         service: &str,
         old: &Service,
         new: &Service,
+        tags: &TagSettings,
         warnings: &mut Vec<Warning>,
     ) -> BTreeSet<String> {
         let (old, mut new) = (definitions(old), definitions(new));
@@ -62,7 +75,7 @@ impl Names {
                 continue;
             }
             let users = self.users.get(&name).cloned();
-            let before = users.as_ref().map(|_| self.definition(&name).cloned());
+            let before = users.as_ref().map(|_| self.definition(&name, tags).cloned());
             let mut definers = self.definitions.remove(&name).unwrap_or_default();
             // One other is enough: if the others disagree, that has been reported.
             let other = definers.iter().find(|(other, _)| other.as_str() != service);
@@ -76,7 +89,7 @@ impl Names {
             if !definers.is_empty() {
                 self.definitions.insert(name.clone(), definers);
             }
-            if before.is_some_and(|before| before != self.definition(&name).cloned()) {
+            if before.is_some_and(|before| before != self.definition(&name, tags).cloned()) {
                 affected.extend(users.iter().flatten().cloned());
             }
         }
@@ -101,7 +114,7 @@ impl Names {
     pub fn warnings(&self) -> Vec<Warning> {
         let mut warnings = Vec::new();
         for (name, definers) in &self.definitions {
-            if self.definition(name).is_err() {
+            if definers.values().zip(definers.values().skip(1)).any(|(one, next)| one != next) {
                 warnings.extend(definers.keys().filter_map(|service| ambiguity(name, service)));
             }
         }

@@ -204,7 +204,7 @@ impl Translator<'_> {
         self.syntax != Some(Syntax::V3) && text.match_indices('{').any(starts_variable)
     }
 
-    /// The regular expression for a template. `usual` is that of a variable without one.
+    /// The regular expression for a template. `usual` is for a variable without one.
     fn template(&self, mut text: &str, usual: &str) -> Result<String, Failure> {
         let mut regex = String::new();
         while let Some((literal, rest)) = text.split_once('{') {

@@ -1,4 +1,4 @@
-//! The tags below one key, such as those of one router. Keys ignore case.
+//! The tags below one key, such as one router's tags. Keys ignore case.
 //! Invariant: reading an option removes it, so whatever remains can be reported.
 
 use std::collections::BTreeMap;
@@ -44,7 +44,7 @@ impl<'a> Options<'a> {
         Options { parent, entries: by_key.into_values().collect() }
     }
 
-    /// The whole key of an option; that of the parent for an empty one.
+    /// The whole key of an option; the parent's key for an empty one.
     pub fn name(&self, key: &str) -> String {
         shortened(format!("{}.{key}", self.parent).trim_end_matches('.'))
     }
