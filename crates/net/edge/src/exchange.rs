@@ -36,7 +36,7 @@ struct Stickiness {
     /// What the client's cookie says.
     sent: Option<Affinity>,
     split: usize,
-    /// That of the last instance that was tried, unless it has failed.
+    /// From the last instance that was tried, unless that has failed.
     pin: Option<u64>,
 }
 
@@ -65,7 +65,7 @@ impl OpenExchange {
         self.permits.borrow_mut().push(permit);
     }
 
-    /// The client gets a cookie if this split and its instance are not those that it has named.
+    /// The client gets a cookie if this split and its instance are not the ones that it has named.
     pub fn stick(&self, split: usize, sent: Option<Affinity>) {
         self.stickiness.set(Some(Stickiness { sent, split, pin: None }));
     }

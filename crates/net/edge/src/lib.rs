@@ -23,12 +23,11 @@ mod sticky;
 #[cfg(test)]
 mod tests;
 mod tls;
+mod trailers;
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-pub use tribune_request_log::flush as flush_logs;
-
-pub use self::backends::{Feed, Source};
+pub use self::backends::{Feed, SharedRow, Source};
 pub use self::config::{Config, ConfigError, MeshTls};
 pub use self::edge::Edge;
 pub use self::shared::Challenges;

@@ -13,8 +13,8 @@ use tribune_balancer::Policy;
 use tribune_balancer::proxy::router::{Direction, Dispatch, Forwarding};
 use tribune_balancer::proxy::{Refusal, random, set_path};
 use tribune_routes::model::{
-    Action, Connection, Forward, Headers, Origin, Redirect, RedirectTarget, Redirection, Request,
-    Rewrite, Rewritten, Route, Step,
+    Action, Connection, Forward, Headers, Origin, Redirect, Request, Rewrite, Rewritten,
+    challenge_token,
 };
 use tribune_routes::table::{Entry, Found, LookupError};
 
@@ -22,9 +22,9 @@ use crate::exchange::OpenExchange;
 use crate::plan::{Plan, closed};
 use crate::session::HttpSession;
 use crate::shared::{Challenges, Routing};
-use crate::steps::headers::{self, X_REAL_IP, host_of, is_forwarded_as_secure};
+use crate::steps::headers::{self, X_REAL_IP, host_of};
 use crate::steps::{Authentication, PlannedStep, forbidden};
-use crate::{split, tls};
+use crate::{split, tls, trailers};
 
 pub(crate) struct Passage<'a> {
     session: Rc<HttpSession>,
@@ -32,7 +32,7 @@ pub(crate) struct Passage<'a> {
     origin: IpAddr,
     dispatch: Dispatch<'a>,
     exchange: Option<Rc<OpenExchange>>,
-    /// That of the next step.
+    /// The index of the next step.
     position: usize,
     /// The hash of the request as the client sent it, if the policy is to hash.
     key: Option<u64>,
@@ -62,7 +62,7 @@ impl<'a> Passage<'a> {
             self.exchange.iter().for_each(|exchange| self.dispatch.watch(exchange.clone()));
         }
         if let Some(challenges) = &routing.challenges
-            && head.uri.path().starts_with(CHALLENGE_PATH)
+            && challenge_token(head.uri.path()).is_some()
         {
             return Direction::Later(Box::pin(self.answer_challenge(challenges.clone(), head)));
         }
@@ -83,7 +83,7 @@ impl<'a> Passage<'a> {
         challenges: Arc<dyn Challenges>,
         head: &mut Parts,
     ) -> Result<Forwarding, Refusal> {
-        let token = head.uri.path().strip_prefix(CHALLENGE_PATH).unwrap_or_default();
+        let token = challenge_token(head.uri.path()).unwrap_or_default();
         match challenges.http_01(token).await {
             Some(answer) => Err(respond(StatusCode::OK, answer.into())),
             None => self.find_and_finish(head).await,
@@ -125,7 +125,10 @@ impl<'a> Passage<'a> {
         head: &mut Parts,
     ) -> Result<Option<Arc<Entry>>, Refusal> {
         let config = &routing.config;
-        if let Some(redirect) = config.settings.https_redirect(&self.session.port.listener.name) {
+        if config.settings.https_redirect_port.is_some()
+            && let Some(redirect) =
+                self.with_request(head, |request| routing.table.https_redirect(request))
+        {
             self.redirect(&redirect, head)?;
         }
         if let Some(handshake) = &self.session.tls
@@ -136,9 +139,8 @@ impl<'a> Passage<'a> {
                 (Some(host_of(&head.headers)), self.session.addresses.client.ip());
             handshake.check_host(&routing.table, Connection { listener, server_name, client })?;
         }
-        let is_tls = self.session.tls.is_some();
         let Found { entry, path } =
-            match self.with_request(head, is_tls, |request| routing.table.lookup(request)) {
+            match self.with_request(head, |request| routing.table.lookup(request)) {
                 Ok(found) if matches!(found.entry.route.origin, Origin::Settings { .. }) => found,
                 _ if !is_complete => return Ok(None),
                 Ok(found) => found,
@@ -149,7 +151,10 @@ impl<'a> Passage<'a> {
         let handshake = self.session.tls.as_ref();
         if let Err(refusal) = tls::check_client(handshake, routing, &entry.route, &mut head.headers)
         {
-            self.redirect_to_https(&entry.route, head)?;
+            let redirects = entry.route.redirects_to_https(self.origin);
+            for redirect in redirects.filter(|_| !self.is_secure(head)) {
+                self.redirect(redirect, head)?;
+            }
             return Err(refusal);
         }
         path.map_or(Ok(()), |path| set_path(head, path))?;
@@ -157,29 +162,15 @@ impl<'a> Passage<'a> {
             let header = |name: &str| head.headers.get(name)?.to_str().ok().map(str::to_owned);
             self.key = Some(config.balancer.hash_on.hash(self.origin, header));
         }
-        // Services with such tags have had it from Fabio or Traefik.
+        // Services with such tags have had these from Fabio or Traefik.
         if entry.route.origin.service().is_some()
             && let Some(address) = self.session.address_header(self.origin)
         {
             headers::set(&mut head.headers, X_REAL_IP, address);
+            let is_secure = self.is_secure(head);
+            headers::add_port(&mut head.headers, is_secure);
         }
         Ok(Some(entry.clone()))
-    }
-
-    /// A client can show a certificate only over TLS, so the route's redirect comes first.
-    fn redirect_to_https(&self, route: &Route, head: &Parts) -> Result<(), Refusal> {
-        let is_reached = |step: &&Step| !self.is_secure(head) && !step.refuses_client(self.origin);
-        for step in route.steps.iter().take_while(is_reached) {
-            if let Step::Redirect(redirect) = step
-                && matches!(
-                    redirect.target,
-                    RedirectTarget::Https { .. } | RedirectTarget::Scheme { is_https: true, .. }
-                )
-            {
-                self.redirect(redirect, head)?;
-            }
-        }
-        Ok(())
     }
 
     /// Runs the steps up to the next one that may have to wait, and returns that.
@@ -236,9 +227,19 @@ impl<'a> Passage<'a> {
         };
         let split = plan.splits.get(position).ok_or_else(closed)?;
         self.exchange.iter().for_each(|exchange| exchange.set_split(position));
+        if split.slot.key().is_mesh
+            && let Some(refusal) = &self.session.port.shared.routing.load().config.mesh_refusal
+            && let Some(text) = refusal()
+        {
+            return Err(Refusal::new(StatusCode::SERVICE_UNAVAILABLE, text));
+        }
         if let Some(host) = &split.host {
             headers::set(&mut head.headers, HOST, host.clone());
         }
+        self.dispatch.filter_trailers(|| {
+            let recorder = self.session.port.shared.routing.load().config.recorder.clone();
+            trailers::filter(entry.clone(), recorder)
+        });
         let mut forwarding = Forwarding::to(split.slot.backend()?);
         forwarding.key = self.key.unwrap_or(0);
         forwarding.pin = pin;
@@ -270,17 +271,14 @@ impl<'a> Passage<'a> {
         Ok((position, sent.map(|sent| sent.pin)))
     }
 
-    /// The redirect is the error. A client that has TLS to a trusted proxy counts as one with TLS,
-    /// or it would be redirected without end.
+    /// The redirect is the error.
     fn redirect(&self, redirect: &Redirect, head: &Parts) -> Result<(), Refusal> {
-        let found =
-            self.with_request(head, self.is_secure(head), |request| redirect.apply(request));
+        let found = self.with_request(head, |request| redirect.apply(request));
         let Some(redirection) = found else { return Ok(()) };
-        if redirection == Redirection::TOO_LONG {
-            let text = "the URL to redirect to would be too long";
-            return Err(Refusal::new(StatusCode::URI_TOO_LONG, text));
-        }
         let status = StatusCode::from_u16(redirection.status).map_err(|_| closed())?;
+        if let Some(text) = redirection.refusal() {
+            return Err(Refusal::new(status, text));
+        }
         let location = HeaderValue::try_from(redirection.location).map_err(|_| closed())?;
         let text = status.canonical_reason().unwrap_or_default();
         Err(respond(status, text.into()).with_header(LOCATION, location))
@@ -297,18 +295,13 @@ impl<'a> Passage<'a> {
     }
 
     fn is_secure(&self, head: &Parts) -> bool {
-        self.session.tls.is_some() || is_forwarded_as_secure(&head.headers)
+        self.with_request(head, |request| request.is_secure())
     }
 
-    fn with_request<T>(
-        &self,
-        head: &Parts,
-        is_tls: bool,
-        read: impl FnOnce(&Request<'_>) -> T,
-    ) -> T {
+    fn with_request<T>(&self, head: &Parts, read: impl FnOnce(&Request<'_>) -> T) -> T {
         read(&Request {
             listener: &self.session.port.listener.name,
-            is_tls,
+            is_tls: self.session.tls.is_some(),
             method: head.method.as_str(),
             host: host_of(&head.headers),
             path: head.uri.path(),
@@ -357,6 +350,3 @@ fn respond(status: StatusCode, text: Bytes) -> Refusal {
 fn not_found() -> Refusal {
     Refusal::new(StatusCode::NOT_FOUND, "no route matches this host and path")
 }
-
-/// Source: RFC 8555, section 8.3.
-const CHALLENGE_PATH: &str = "/.well-known/acme-challenge/";

@@ -2,16 +2,19 @@
 //! the route does not change.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use hyper::StatusCode;
 use hyper::header::HeaderValue;
 use tribune_balancer::proxy::Refusal;
+use tribune_balancer::proxy::router::now;
 use tribune_routes::model::{Action, HostHeader, Origin, Route};
 use tribune_routes::table::Entry;
 
 use crate::backends::{Backends, Slot};
 use crate::steps::PlannedStep;
 use crate::steps::basic_auth::UserFiles;
+use crate::steps::counters::Counters;
 use crate::sticky::Sticky;
 
 pub(crate) struct Plan {
@@ -27,12 +30,18 @@ pub(crate) struct PlannedSplit {
     pub slot: Arc<Slot>,
     /// What replaces the request's `Host`.
     pub host: Option<HeaderValue>,
+    pub planned_at: Duration,
 }
 
 impl Plan {
-    pub fn new(route: &Route, backends: &mut Backends, user_files: &mut UserFiles) -> Plan {
+    pub fn new(
+        route: &Route,
+        backends: &mut Backends,
+        user_files: &mut UserFiles,
+        counters: &mut Counters,
+    ) -> Plan {
         let steps = route.steps.iter().enumerate().map(|(position, step)| {
-            PlannedStep::new(step, (&route.origin, position), backends, user_files)
+            PlannedStep::new(step, (route, position), backends, user_files, counters)
         });
         let steps = steps.collect();
         let slots = match &route.action {
@@ -68,7 +77,7 @@ impl PlannedSplit {
             HostHeader::Fixed(host) => HeaderValue::from_str(host).ok(),
             HostHeader::Client | HostHeader::Instance => None,
         };
-        PlannedSplit { slot, host }
+        PlannedSplit { slot, host, planned_at: now() }
     }
 }
 

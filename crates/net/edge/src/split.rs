@@ -1,12 +1,17 @@
 //! Chooses among the backends of a route. One without a working instance leaves its share to the
 //! others, and one without a share gets nothing.
 
+use std::time::Duration;
+
 use smallvec::SmallVec;
 use tribune_balancer::proxy::router::now;
 use tribune_balancer::{Selection, Target};
 use tribune_routes::model::Forward;
 
 use crate::plan::PlannedSplit;
+
+/// How many instances count, for a split of this age.
+type InstanceCount<'a> = &'a dyn Fn(&Selection, Duration) -> usize;
 
 /// The position of the split for a random number or a hash. `preferred` wins if it gets any
 /// requests now.
@@ -17,15 +22,16 @@ pub(crate) fn choose(
     preferred: Option<usize>,
 ) -> usize {
     let now = now();
-    let works = |target: &&Target| !target.is_ejected(now) && !target.instance.is_drained;
-    let working = |selection: &Selection| selection.targets().filter(works).count();
+    let working = |selection: &Selection, age| working(selection, age, now);
     let doubtful =
-        |selection: &Selection| selection.targets().count() + usize::from(!selection.is_known);
+        |selection: &Selection, _| selection.targets().count() + usize::from(!selection.is_known);
     // Without any instance, the client learns that from a split that should have had one.
-    let counters: [&dyn Fn(&Selection) -> usize; 3] = [&working, &doubtful, &|_| 1];
+    let counters: [InstanceCount<'_>; 3] = [&working, &doubtful, &|_, _| 1];
     for counter in counters {
-        let count =
-            |split: &PlannedSplit| split.slot.selection().map_or(0, |known| counter(&known));
+        let count = |split: &PlannedSplit| {
+            let age = now.saturating_sub(split.planned_at);
+            split.slot.selection().map_or(0, |known| counter(&known, age))
+        };
         let counts: SmallVec<[usize; 8]> = splits.iter().map(count).collect();
         let count_at = |position: usize| counts.get(position).copied().unwrap_or(0);
         let has_weight = |position: &usize| {
@@ -36,4 +42,31 @@ pub(crate) fn choose(
         }
     }
     0
+}
+
+/// A new split keeps its share while its instances are being read, or its clients would stick to
+/// whichever split was read first.
+fn working(selection: &Selection, age: Duration, now: Duration) -> usize {
+    // Nobody checks these instances, and they may be gone.
+    if selection.is_away() {
+        return 0;
+    }
+    let works = |target: &&Target| !target.is_ejected(now) && !target.instance.is_drained;
+    let is_awaited = !selection.is_known && age < UNREAD_TIME_MAX;
+    selection.targets().filter(works).count() + usize::from(is_awaited)
+}
+
+/// A read takes longer only if no server can be reached. The other splits then take over.
+const UNREAD_TIME_MAX: Duration = Duration::from_secs(1);
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_split_counts_as_working_only_while_its_first_read_is_due() {
+        let (unread, zero) = (Selection::default(), Duration::ZERO);
+        assert_eq!([zero, UNREAD_TIME_MAX].map(|age| working(&unread, age, zero)), [1, 0]);
+        assert_eq!(working(&unread.update(Vec::new(), zero), zero, zero), 0);
+    }
 }

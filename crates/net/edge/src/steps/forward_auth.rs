@@ -18,11 +18,12 @@ use hyper::{HeaderMap, Request, StatusCode, Uri};
 use percent_encoding::percent_decode_str;
 use tokio::time::timeout;
 use tribune_balancer::matcher::path;
+use tribune_balancer::matcher::url::Url;
 use tribune_balancer::proxy::router::{Dispatch, HeaderChange, now};
 use tribune_balancer::proxy::{Refusal, is_spelling_of, set_path};
 use tribune_routes::model::{self, AuthServer, resolved_path};
 
-use super::headers::{X_REAL_IP, remove_if, set};
+use super::headers::{X_REAL_IP, are_alike, remove_if, set};
 use crate::backends::{Backends, Slot};
 
 pub(crate) struct ForwardAuth {
@@ -54,14 +55,15 @@ impl ForwardAuth {
         auth: &model::ForwardAuth,
         backends: &mut Backends,
     ) -> Result<ForwardAuth, InvalidUrl> {
-        let (uri, endpoint) = parse(&auth.server)?;
+        let (url, endpoint) = parse(&auth.server)?;
         let server = match &auth.server {
             AuthServer::Service { backend, .. } => backends.slot(backend, false),
             AuthServer::Url(_) => {
-                let has_tls = uri.scheme_str() == Some("https");
-                let port = uri.port_u16().unwrap_or(if has_tls { 443 } else { 80 });
-                let address = format!("{}:{port}", uri.host().unwrap_or_default());
-                backends.server(&address, has_tls, !auth.skips_verify)
+                let address = match url.port() {
+                    Some(port) if !url.has_port() => format!("{}:{port}", url.host),
+                    _ => url.host.to_owned(),
+                };
+                backends.server(&address, url.is_https(), !auth.skips_verify)
             }
         };
         Ok(ForwardAuth { settings: auth.clone(), server, endpoint, next_warning_s: 0.into() })
@@ -102,7 +104,9 @@ impl ForwardAuth {
         let is_sent = |name: &str| {
             let is_wanted = listed.is_empty() || listed.iter().any(|wanted| wanted == name);
             let is_claim = DESCRIPTIONS.iter().any(|known| is_spelling_of(name, known));
-            OF_BALANCER.contains(&name) || is_wanted && !is_claim && !OF_MESSAGE.contains(&name)
+            OF_BALANCER.contains(&name)
+                || OF_TRACE.contains(&name)
+                || is_wanted && !is_claim && !OF_MESSAGE.contains(&name)
         };
         let sent = head.headers.iter().filter(|(name, _)| is_sent(name.as_str()));
         let mut headers =
@@ -126,9 +130,9 @@ impl ForwardAuth {
     }
 
     /// True if the server decides on this header of the request, in any spelling.
-    fn is_copied(&self, name: &str) -> bool {
+    pub fn is_copied(&self, name: &str) -> bool {
         let model::ForwardAuth { response_headers, response_headers_pattern, .. } = &self.settings;
-        let is_listed = |known: &String| is_spelling_of(name, known) || is_spelling_of(known, name);
+        let is_listed = |known: &String| are_alike(name, known);
         let matches = response_headers_pattern.as_ref().is_some_and(|pattern| {
             let usual = capitalized(name);
             pattern.is_match(name)
@@ -170,28 +174,21 @@ fn settle_path(head: &mut Parts) -> Result<String, Refusal> {
     Ok(target)
 }
 
-fn parse(server: &AuthServer) -> Result<(Uri, Endpoint), InvalidUrl> {
+fn parse(server: &AuthServer) -> Result<(Url<'_>, Endpoint), InvalidUrl> {
     let read = || {
-        let (AuthServer::Url(text) | AuthServer::Service { path: text, .. }) = server;
-        let uri: Uri = text.parse().ok()?;
-        let is_url = matches!(uri.scheme_str(), Some("http" | "https"));
-        (is_url == matches!(server, AuthServer::Url(_))).then_some(())?;
-        let authority = uri.authority().map_or("", |authority| authority.as_str());
-        let (user, host) = authority.rsplit_once('@').unwrap_or(("", authority));
-        // With a raw `#` or `?` in a password, its start must not be taken for a port.
-        let rest = text.split_once("://").and_then(|(_, rest)| rest.strip_prefix(authority));
-        let is_cut = |rest: &str| is_url && rest.starts_with(['#', '?']) && rest.contains('@');
-        (!rest.is_some_and(is_cut)).then_some(())?;
-        // A port that is out of range must not become the usual one.
-        (uri.host().unwrap_or_default() == host || uri.port_u16().is_some()).then_some(())?;
-        let credentials = STANDARD.encode(Vec::from_iter(percent_decode_str(user)));
-        let query = uri.query().map(|query| format!("?{query}")).unwrap_or_default();
-        let endpoint = Endpoint {
-            target: format!("{}{query}", uri.path()).parse().ok()?,
-            host: host.parse().ok()?,
-            authorization: format!("Basic {credentials}").parse().ok().filter(|_| !user.is_empty()),
+        let url = match server {
+            AuthServer::Url(text) => Url::of_server(text)?,
+            AuthServer::Service { path, .. } => path.starts_with('/').then(|| Url::split(path))?,
         };
-        Some((uri, endpoint))
+        let login = url.login.filter(|login| !login.is_empty());
+        let credentials =
+            login.map(|login| STANDARD.encode(Vec::from_iter(percent_decode_str(login))));
+        let endpoint = Endpoint {
+            target: url.target().parse().ok()?,
+            host: url.host.parse().ok()?,
+            authorization: credentials.and_then(|encoded| format!("Basic {encoded}").parse().ok()),
+        };
+        Some((url, endpoint))
     };
     read().ok_or_else(|| InvalidUrl(server.to_string()))
 }
@@ -220,6 +217,9 @@ const OF_MESSAGE: [&str; 8] = [
 /// The balancer has written or checked these. The server always gets them.
 const OF_BALANCER: [&str; 6] =
     ["forwarded", "via", "x-forwarded-for", "x-forwarded-host", "x-forwarded-proto", "x-real-ip"];
+
+/// The server always gets these too, so that its span joins the request's trace.
+const OF_TRACE: [&str; 2] = ["traceparent", "tracestate"];
 
 /// Servers read these as the request that they are asked about, so a client must not supply them.
 const DESCRIPTIONS: [&str; 5] = [

@@ -1,7 +1,7 @@
 //! Reads and changes the headers of requests and responses for the steps of a route.
 
 use hyper::HeaderMap;
-use hyper::header::{HOST, HeaderName, HeaderValue};
+use hyper::header::{FORWARDED, HOST, HeaderName, HeaderValue};
 use tribune_balancer::proxy::is_spelling_of;
 use tribune_balancer::proxy::router::HeaderChange;
 use tribune_routes::model::{HeaderAction, HeaderEdit};
@@ -27,6 +27,15 @@ impl Edits {
         Edits(changes)
     }
 
+    /// Some applications prefer `Forwarded`, so it goes if it would contradict an edit.
+    pub fn of_request(edits: &[HeaderEdit]) -> Edits {
+        let mut own = Edits::new(edits);
+        if REPEATED_IN_FORWARDED.iter().any(|name| own.touches(name)) {
+            own.0.insert(0, (HeaderChange::Remove(FORWARDED), false));
+        }
+        own
+    }
+
     pub fn apply_to_response(&self, headers: &mut HeaderMap, is_secure: bool) {
         self.changes(is_secure).for_each(|change| change.apply(headers));
     }
@@ -42,6 +51,13 @@ impl Edits {
         }
     }
 
+    /// True if it changes this header, in any spelling.
+    pub fn touches(&self, name: &str) -> bool {
+        self.0.iter().any(|(HeaderChange::Remove(known) | HeaderChange::Append(known, _), _)| {
+            are_alike(name, known.as_str())
+        })
+    }
+
     fn changes(&self, is_secure: bool) -> impl Iterator<Item = &HeaderChange> {
         let wanted = self.0.iter().filter(move |(_, needs_tls)| is_secure || !needs_tls);
         wanted.map(|(change, _)| change)
@@ -50,7 +66,11 @@ impl Edits {
 
 /// Removes a header, and those that an application may take for it, such as `X_User` for `X-User`.
 pub(crate) fn remove_spellings(headers: &mut HeaderMap, known: &str) {
-    remove_if(headers, |name| is_spelling_of(name, known) || is_spelling_of(known, name));
+    remove_if(headers, |name| are_alike(name, known));
+}
+
+pub(crate) fn are_alike(one: &str, other: &str) -> bool {
+    is_spelling_of(one, other) || is_spelling_of(other, one)
 }
 
 pub(crate) fn remove_if(headers: &mut HeaderMap, is_unwanted: impl Fn(&str) -> bool) {
@@ -70,12 +90,18 @@ pub(crate) fn host_of(headers: &HeaderMap) -> &str {
     headers.get(HOST).and_then(|host| host.to_str().ok()).unwrap_or_default()
 }
 
-/// True if a trusted proxy says that its client has TLS. Any other claim was removed before.
-pub(crate) fn is_forwarded_as_secure(headers: &HeaderMap) -> bool {
-    let schemes = headers.get(X_FORWARDED_PROTO).and_then(|schemes| schemes.to_str().ok());
-    let first = schemes.and_then(|schemes| schemes.split(',').next()).unwrap_or_default().trim();
-    first.eq_ignore_ascii_case("https") || first.eq_ignore_ascii_case("wss")
+/// Names the port that the client has asked for, unless a trusted proxy has done so.
+pub(crate) fn add_port(headers: &mut HeaderMap, is_secure: bool) {
+    if headers.contains_key(X_FORWARDED_PORT) {
+        return;
+    }
+    let port = host_of(headers).rsplit_once(':').and_then(|(_, port)| port.parse::<u16>().ok());
+    let usual = || HeaderValue::from_static(if is_secure { "443" } else { "80" });
+    set(headers, X_FORWARDED_PORT, port.map_or_else(usual, HeaderValue::from));
 }
 
-pub(crate) const X_FORWARDED_PROTO: HeaderName = HeaderName::from_static("x-forwarded-proto");
+/// `Forwarded` says the same as these.
+const REPEATED_IN_FORWARDED: [&str; 3] =
+    ["x-forwarded-for", "x-forwarded-host", "x-forwarded-proto"];
+const X_FORWARDED_PORT: HeaderName = HeaderName::from_static("x-forwarded-port");
 pub(crate) const X_REAL_IP: HeaderName = HeaderName::from_static("x-real-ip");

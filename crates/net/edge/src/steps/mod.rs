@@ -1,6 +1,7 @@
 //! The steps of a route, ready to run. `passage` takes a request through them.
 
 pub(crate) mod basic_auth;
+pub(crate) mod counters;
 pub(crate) mod forward_auth;
 pub(crate) mod headers;
 pub(crate) mod in_flight;
@@ -8,14 +9,15 @@ pub(crate) mod rate_limit;
 
 use std::hash::{BuildHasher as _, RandomState};
 use std::net::IpAddr;
-use std::sync::{Arc, LazyLock};
+use std::sync::LazyLock;
 
 use hyper::{HeaderMap, StatusCode};
 use tribune_balancer::matcher::host;
 use tribune_balancer::proxy::Refusal;
-use tribune_routes::model::{LimitKey, Origin, Redirect, Rewrite, Step};
+use tribune_routes::model::{LimitKey, Redirect, Rewrite, Route, Step};
 
 use self::basic_auth::{BasicAuth, UserFiles};
+use self::counters::Counters;
 use self::forward_auth::ForwardAuth;
 use self::headers::{Edits, host_of};
 use self::in_flight::InFlight;
@@ -30,7 +32,7 @@ pub(crate) enum PlannedStep {
     /// An allow list or a deny list.
     Addresses(Box<Step>),
     RateLimit(RateLimit),
-    InFlight(Arc<InFlight>),
+    InFlight(InFlight),
     BodyLimit {
         bytes_max: u64,
     },
@@ -48,20 +50,24 @@ pub(crate) enum Authentication {
 impl PlannedStep {
     pub fn new(
         step: &Step,
-        (origin, position): (&Origin, usize),
+        (route, position): (&Route, usize),
         backends: &mut Backends,
         user_files: &mut UserFiles,
+        counters: &mut Counters,
     ) -> PlannedStep {
+        let origin = &route.origin;
         match step {
             Step::Redirect(redirect) => PlannedStep::Redirect(redirect.clone()),
             Step::Rewrite(rewrite) => PlannedStep::Rewrite(rewrite.clone()),
-            Step::RequestHeaders(edits) => PlannedStep::RequestHeaders(Edits::new(edits)),
+            Step::RequestHeaders(edits) => PlannedStep::RequestHeaders(Edits::of_request(edits)),
             Step::ResponseHeaders(edits) => PlannedStep::ResponseHeaders(Edits::new(edits)),
             Step::Allow(_) | Step::Deny(_) => PlannedStep::Addresses(Box::new(step.clone())),
             Step::RateLimit(limit) => {
-                PlannedStep::RateLimit(RateLimit::new(limit, &format!("{origin} {position}")))
+                PlannedStep::RateLimit(RateLimit::new(limit, counters.of(route, position)))
             }
-            Step::InFlightLimit(limit) => PlannedStep::InFlight(InFlight::new(limit)),
+            Step::InFlightLimit(limit) => {
+                PlannedStep::InFlight(InFlight::new(limit, counters.of(route, position)))
+            }
             Step::BodyLimit { bytes_max } => PlannedStep::BodyLimit { bytes_max: *bytes_max },
             Step::BasicAuth(auth) => {
                 let auth = BasicAuth::new(auth, origin, user_files);

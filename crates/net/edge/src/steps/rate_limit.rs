@@ -6,7 +6,7 @@
 //! Source: the generic cell rate algorithm of ITU-T I.371, annex A.
 
 use std::net::IpAddr;
-use std::sync::{Mutex, OnceLock};
+use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 
 use hyper::header::{HeaderValue, RETRY_AFTER};
@@ -16,12 +16,14 @@ use tribune_balancer::proxy::router::now;
 use tribune_balancer::selection::hash_of;
 use tribune_routes::model::{self, LimitKey};
 
+use super::counters::Counter;
 use super::limit_key;
 use crate::lock;
 
 pub(crate) struct RateLimit {
-    /// The same for the same limit at the same place, so that buckets survive other changes.
+    /// The same for the same numbers and counter, so that buckets survive other changes.
     id: u64,
+    _counter: Arc<Counter>,
     per: LimitKey,
     /// The time in which a bucket gains one request.
     interval_ns: u64,
@@ -40,12 +42,11 @@ struct Bucket {
 }
 
 impl RateLimit {
-    /// `place` tells it from all other limits.
-    pub fn new(limit: &model::RateLimit, place: &str) -> RateLimit {
+    pub fn new(limit: &model::RateLimit, counter: Arc<Counter>) -> RateLimit {
         let interval_ns = (whole_ns(limit.period) / limit.requests.max(1)).max(1);
         let tolerance_ns = interval_ns.saturating_mul(limit.burst.saturating_sub(1));
-        let id = hash_of(format!("{place} {interval_ns} {tolerance_ns}").as_bytes(), 0);
-        RateLimit { id, per: limit.per.clone(), interval_ns, tolerance_ns }
+        let id = hash_of(format!("{} {interval_ns} {tolerance_ns}", counter.id).as_bytes(), 0);
+        RateLimit { id, _counter: counter, per: limit.per.clone(), interval_ns, tolerance_ns }
     }
 
     /// # Errors
@@ -104,7 +105,10 @@ mod tests {
 
     fn limit(requests: u64, burst: u64) -> RateLimit {
         let period = Duration::from_secs(1);
-        RateLimit::new(&model::RateLimit { requests, period, burst, per: LimitKey::Client }, "")
+        RateLimit::new(
+            &model::RateLimit { requests, period, burst, per: LimitKey::Client },
+            Arc::default(),
+        )
     }
 
     #[test]

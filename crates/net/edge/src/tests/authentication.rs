@@ -161,3 +161,26 @@ fn a_url_with_a_raw_sign_in_its_password_is_refused_without_showing_it() {
         assert!(error.contains("not a valid address") && !error.contains("4711"), "{error}");
     }
 }
+
+#[tokio::test]
+async fn no_trailer_stands_in_for_a_header_that_the_front_door_decides_on() {
+    let (server, web) = (Echo::start("sso").await, Echo::start("web-1").await);
+    let url = format!("http://{}/auth", server.address);
+    let route = json!({
+        "service": "web",
+        "basic_auth": { "users": [BOB], "user_header": "X-Name" },
+        "forward_auth": { "url": url, "response_headers": ["X-Groups"] },
+        "request_headers": { "set": { "X-Tenant": "a" }, "remove": ["X-Debug"] },
+    });
+    let front = Front::start(json!({ "routes": [route], "request_id": true }));
+    front.feed(&[web.row("web", &[])]).await;
+    let names = "x-client-subject,x-name,x_groups,x-tenant,x.debug,x-request-id,x-sum";
+    let headers = format!(
+        "{}\ncookie: session=good\ntransfer-encoding: chunked\ntrailer: {names}",
+        login("bob:secret")
+    );
+    let trailers = String::from_iter(names.split(',').map(|name| format!("{name}: 1\r\n")));
+    let reply = front.send("POST", "a/", &headers, &format!("1\r\na\r\n0\r\n{trailers}\r\n")).await;
+    let received = Vec::from_iter(reply.body.lines().filter(|line| line.starts_with("trailer-")));
+    assert_eq!(received, ["trailer-x-sum: received"], "{reply:?}");
+}

@@ -111,6 +111,10 @@ async fn echo(name: &str, mut request: Request<Incoming>) -> hyper::Result<Respo
     for (name, value) in &head.headers {
         text += &format!("{name}: {}\n", value.to_str().unwrap());
     }
-    text += str::from_utf8(&body.collect().await?.to_bytes()).unwrap();
+    let body = body.collect().await?;
+    for name in body.trailers().into_iter().flat_map(|trailers| trailers.keys()) {
+        text += &format!("trailer-{name}: received\n");
+    }
+    text += str::from_utf8(&body.to_bytes()).unwrap();
     Ok(response.body(Full::from(text)).unwrap())
 }

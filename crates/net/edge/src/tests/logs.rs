@@ -26,12 +26,16 @@ async fn each_request_is_logged_as_its_client_sent_it() {
     front.edge.change(load(block).unwrap());
     assert_eq!(front.get("a.example/other", "").await.status, 404);
     assert_eq!(front.get("a b/api/", "").await.status, 400);
+    let logins = front.get("ann:sesame@a.example/", "referer: http://ann:sesame@b/").await;
+    assert_eq!(logins.status, 400);
+    let edge = front.edge.clone();
     drop(front);
-    crate::flush_logs();
+    edge.flush_logs();
     let log = std::fs::read_to_string(path).unwrap();
+    assert!(log.contains("REDACTED@a.example") && !log.contains("sesame"), "{log}");
     let lines = Vec::from_iter(log.lines().map(|line| line.parse::<Value>().unwrap()));
     let statuses = Vec::from_iter(lines.iter().map(|line| line.get("status").unwrap()));
-    assert_eq!(statuses, [200, 503, 404, 400]);
+    assert_eq!(statuses, [200, 503, 404, 400, 400]);
     let expected = json!({
         "client": "127.0.0.1", "path": "/api/x?token=REDACTED", "host": "a.example",
         "route": "routes[0]", "service": "web", "request_id": id, "received_bytes": 3,

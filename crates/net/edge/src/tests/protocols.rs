@@ -47,6 +47,15 @@ async fn the_host_names_the_service_for_a_star() {
 }
 
 #[tokio::test]
+async fn a_question_about_a_star_reads_the_instances_before_any_request() {
+    let (front, web) = (Front::start(json!({ "service": "*" })), Echo::start("web-1").await);
+    let count = |service| front.edge.named_instances(service).map(|instances| instances.len());
+    assert_eq!(count("web"), None);
+    let _feeds = front.feed(&[web.row("web", &[])]).await;
+    assert_eq!(count("web"), Some(1));
+}
+
+#[tokio::test]
 async fn the_policy_to_hash_chooses_the_instance() {
     let front =
         Front::start(json!({ "service": "web", "policy": "hash", "hash_on": "header:x-id" }));

@@ -21,7 +21,7 @@ async fn the_redirect_to_https_comes_after_challenges_and_before_routes() {
         "listen_https": "127.0.0.1:8443",
         "acme": { "accept_terms": true, "directory": "https://127.0.0.1:1/" },
         "redirect_to_https": true, "trusted_proxies": ["127.0.0.1"],
-        "routes": [{ "respond": { "body": "hello" } }],
+        "routes": [{ "host": "a.test", "respond": { "body": "hello" } }],
     }));
     front.edge.set_challenges(Some(Arc::new(OneToken)));
     let reply = front.get("a.test:80/x?q", "").await;
@@ -29,7 +29,11 @@ async fn the_redirect_to_https_comes_after_challenges_and_before_routes() {
     assert_eq!(front.send("POST", "a.test/", "", "").await.status, 308);
     let reply = front.get("a.test/.well-known/acme-challenge/known", "").await;
     assert_eq!((reply.status, &*reply.body), (200, "known.key"));
-    assert_eq!(front.get("a.test/.well-known/acme-challenge/other", "").await.status, 301);
+    assert_eq!(front.get("a.test/.well-known/acme-challenge/other", "").await.body, "hello");
+    for url in ["a.test/.well-known/acme-challenge/../../x", "b.test/.well-known/acme-challenge/x"]
+    {
+        assert_eq!(front.get(url, "").await.status, 301, "{url}");
+    }
     assert_eq!(front.get("a.test/", "x-forwarded-proto: https").await.body, "hello");
 }
 
@@ -135,4 +139,47 @@ async fn a_redirect_that_would_be_too_long_has_no_location() {
     let front = Front::start(json!({ "routes": [{ "redirect": redirect }] }));
     let reply = front.get(&format!("a/{}", "x".repeat(1000)), "").await;
     assert_eq!((reply.status, reply.header("location")), (414, None));
+}
+
+#[tokio::test]
+async fn limits_keep_their_counts_when_their_routes_move() {
+    let rate = json!({ "requests": 1, "period": "1h" });
+    let limited = |host| json!({ "host": host, "rate_limit": rate, "respond": { "status": 200 } });
+    let busy = json!({ "host": "b", "max_in_flight": 1, "service": "web" });
+    let front = Front::start(json!({ "routes": [limited("a"), busy] }));
+    let web = Echo::start("web-1").await;
+    let _feeds = front.feed(&[web.row("web", &[])]).await;
+    assert_eq!(front.get("a/", "").await.status, 200);
+    let mut open = front.begin("POST", "b/", "content-length: 1\nexpect: 100-continue").await;
+    assert_eq!(Reply::read(&mut open).await.status, 100);
+    front.edge.change(load(json!({ "routes": [limited("c"), limited("a"), busy] })).unwrap());
+    for (url, status) in [("a/", 429), ("b/", 429), ("c/", 200)] {
+        assert_eq!(front.get(url, "").await.status, status, "{url}");
+    }
+}
+
+#[tokio::test]
+async fn forwarded_never_contradicts_a_header_that_a_route_sets() {
+    let edits = json!({ "set": { "X-Forwarded-Proto": "https" } });
+    let (front, _web) = Front::with_route(json!({ "request_headers": edits })).await;
+    let reply = front.get("a/", "").await;
+    assert_eq!(
+        [reply.received("x-forwarded-proto"), reply.received("forwarded")],
+        [Some("https"), None]
+    );
+}
+
+#[tokio::test]
+async fn behind_a_proxy_that_ends_tls_a_tag_does_not_redirect_and_names_the_port() {
+    let front = Front::start(json!({ "routes_from_tags": true, "trusted_proxies": ["127.0.0.1"] }));
+    let web = Echo::start("web-1").await;
+    let tags = ["urlprefix-r/", "urlprefix-r:80/ redirect=301,https://$host$path"];
+    front.register("web", &[web.row("web", &tags)]);
+    assert_eq!(front.get("r/a", "").await.status, 301);
+    for (url, more, port) in
+        [("r/a", "", "443"), ("r:81/a", "", "81"), ("r/a", "x-forwarded-port: 82", "82")]
+    {
+        let reply = front.get(url, &format!("x-forwarded-proto: https\n{more}")).await;
+        assert_eq!((reply.status, reply.received("x-forwarded-port")), (200, Some(port)));
+    }
 }

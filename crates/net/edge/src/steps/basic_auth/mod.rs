@@ -1,7 +1,7 @@
 //! Asks for a user name and a password.
 //!
-//! Slow hashes run on other threads, a few at a time, and the routes take turns; those from the
-//! tags of one service count as one. A password that was accepted is not hashed again, so logged-in
+//! Slow hashes run on other threads, a few at a time, and the routes take turns; all routes from
+//! the tags of one service count as one. An accepted password is not hashed again, so logged-in
 //! users never wait behind somebody who guesses.
 //! Source: RFC 7617.
 
@@ -35,7 +35,7 @@ pub(crate) struct BasicAuth {
     file: Option<Arc<UsersFile>>,
     challenge: HeaderValue,
     removes_header: bool,
-    user_header: Option<HeaderName>,
+    pub user_header: Option<HeaderName>,
     /// Room for the requests that wait for a hash.
     waiting: Semaphore,
     /// Only one of them competes with other routes.
