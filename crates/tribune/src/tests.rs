@@ -125,6 +125,7 @@ fn the_help_has_each_command_in_one_group_and_begins_with_three() {
 #[test]
 fn further_hints_keep_the_exit_code_and_are_not_for_scripts_of_consul() {
     for (line, code, hint) in [
+        ("lb route", 1, "\nDid you mean \"lb routes\"?\n"),
         ("keyring list", 1, "\nDid you mean \"keyring -list\"?\n"),
         ("kv ls -help", 0, "\nUnknown subcommand \"ls\"; did you mean \"kv get -keys\"?\n"),
         ("kv get list", 1, ""),

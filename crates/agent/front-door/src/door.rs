@@ -17,6 +17,7 @@ use tribune_routes::settings::{Listener, Settings};
 
 use crate::agent_api::AgentApi;
 use crate::certificates::{CertificateWork, SharedAcme};
+use crate::health::Examiner;
 use crate::identity::Identity;
 use crate::observer::Observer;
 use crate::tags::{Interest, Progress};
@@ -96,6 +97,9 @@ impl Ready {
         if let Some(caller) = identity.as_ref().map(|identity| identity.caller.clone()) {
             config = config
                 .with_mesh(Arc::new(move |service, datacenter| caller.tls(service, datacenter)));
+        }
+        if let Some(identity) = identity.as_ref().map(Arc::downgrade) {
+            config = config.with_mesh_refusal(move || identity.upgrade()?.refusal());
         }
         Ok(Ready { interest, config, identity, data_dir: place.data_dir.clone() })
     }
@@ -183,9 +187,14 @@ impl FrontDoor {
         Observer {
             edge: self.edge.clone(),
             listeners: self.ports.iter().map(listener).collect(),
-            progress: self.progress.clone(),
+            examiner: self.examiner(),
             acme: self.acme.clone(),
         }
+    }
+
+    fn examiner(&self) -> Examiner {
+        let (edge, progress) = (self.edge.clone(), self.progress.clone());
+        Examiner { edge, progress, identity: self.identity.subscribe() }
     }
 
     /// Gives each listener of the settings a proxy. One that has changed gets a new one, since open
@@ -227,6 +236,8 @@ impl FrontDoor {
             &self.progress,
             self.data_dir.as_deref(),
         )?;
+        let reporter = self.examiner().start_reporter(self.api.cluster());
+        self.certificate_work.routing_reporter = Some(reporter);
         Ok(())
     }
 }

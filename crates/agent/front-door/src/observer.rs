@@ -1,19 +1,21 @@
 //! Reads what a running front door does, for the HTTP API, the status page and the metrics.
 
 use std::net::SocketAddr;
-use std::sync::Arc;
 
-use tribune_api::balancing::BalancedService;
+use tribune_api::balancing::{BalancedInstance, BalancedService};
 use tribune_api::time::GoTime;
 use tribune_balancer::matcher::host;
+use tribune_base::clock::wall_ms;
 use tribune_edge::Edge;
 use tribune_routes::explain::{self, Listing, Outcome, Question, QuestionError, RouteRow};
-use tribune_routes::model::Transport;
+use tribune_routes::model::{Action, Origin, Route, Step, Transport};
 use tribune_routes::table::Table;
 
 use crate::certificates::SharedAcme;
-use crate::report::{CertificateRow, ListenerRow, RoutesQuery, RoutesReport, UrlReport};
-use crate::tags::Progress;
+use crate::health::{Examiner, Health, Obstacles};
+use crate::report::{
+    CertificateRow, ListenerRow, RoutesQuery, RoutesReport, UrlReport, is_ejected,
+};
 
 /// It shows the listeners of the time when it was made, and everything else as it is now.
 #[derive(Clone)]
@@ -21,7 +23,7 @@ pub struct Observer {
     pub(crate) edge: Edge,
     /// By name.
     pub(crate) listeners: Vec<(String, SocketAddr)>,
-    pub(crate) progress: Arc<Progress>,
+    pub(crate) examiner: Examiner,
     pub(crate) acme: SharedAcme,
 }
 
@@ -35,6 +37,11 @@ impl Observer {
     pub fn listeners(&self) -> impl Iterator<Item = BalancedService> {
         let row = |listen| BalancedService { listen, ..BalancedService::default() };
         self.listeners.iter().map(move |(_, address)| row(address.to_string()))
+    }
+
+    /// With the address of its first listener.
+    pub fn health(&self) -> Option<(SocketAddr, Health)> {
+        self.listeners.first().map(|(_, address)| (*address, self.examiner.health()))
     }
 
     pub fn routes(&self, query: &RoutesQuery) -> RoutesReport {
@@ -73,50 +80,74 @@ impl Observer {
     /// If the URL is not valid, or no listener is for it.
     pub fn explain(&self, question: &Question) -> Result<UrlReport, QuestionError> {
         let table = self.edge.table();
-        let explanation = explain::explain(&table, question)?;
+        let mut question = question.clone();
+        if !question.client.is_some_and(|client| self.edge.trusts(client)) {
+            question.headers.retain(|(name, _)| name != "x-forwarded-proto");
+        }
+        let explanation = explain::explain(&table, &question)?;
         let listener = self.listeners.iter().find(|(name, _)| *name == explanation.listener);
         let listen = listener.map(|(_, address)| address.to_string()).unwrap_or_default();
         let mut report = UrlReport { listen, problems: self.problems(), ..UrlReport::default() };
         let route = explanation.route.as_ref();
-        if let Some(route) = route.filter(|_| explanation.outcome == Outcome::Forward) {
-            report.backends = self.backends(&table, route);
+        let taken = route.and_then(|row| route_of(&table, row));
+        if let Some(route) = taken.filter(|_| explanation.outcome == Outcome::Forward) {
+            self.add_backends(&mut report, route, question.split_url().host);
+            report.obstacle = self.missing_auth_server(route).unwrap_or_default();
+        }
+        let needs_tags = match taken {
+            Some(route) => !matches!(route.origin, Origin::Settings { .. }),
+            None => explanation.outcome == Outcome::NoRoute,
+        };
+        if needs_tags
+            && table.settings().routes_from_tags
+            && !*self.examiner.progress.is_complete.borrow()
+        {
+            report.obstacle = "503, because the catalog has not been read yet".to_owned();
         }
         let has_tls =
             table.settings().listener(&explanation.listener).is_some_and(|own| own.has_tls);
         let passthrough = Transport::TlsPassthrough.to_string();
         if has_tls && route.is_none_or(|route| route.protocol != passthrough) {
-            let name = host_of(&question.url);
+            let name = host::name(question.split_url().host).to_ascii_lowercase();
             let covering = self.certificates().into_iter().filter(|row| covers(row, &name));
             report.certificate = covering.max_by_key(|row| row.expires);
             if report.certificate.is_none() {
                 report.problems.push(format!("the balancer has no certificate for {name}"));
             }
+            if !is_valid(report.certificate.as_ref(), GoTime::from_unix_ms(wall_ms())) {
+                report.obstacle = format!("clients get no valid certificate for {name}");
+            }
         }
         Ok(UrlReport { explanation, ..report })
     }
 
-    fn backends(&self, table: &Table, row: &RouteRow) -> Vec<BalancedService> {
-        let mut routes = table.entries().map(|entry| &entry.route).filter(|route| {
-            route.origin.service().unwrap_or_default() == row.service
-                && route.origin.to_string() == row.origin
-                && route.transport.to_string() == row.protocol
-        });
-        let keys = routes.next().into_iter().flat_map(|route| route.action.backends());
-        let backends = keys.map(|key| BalancedService {
-            service: key.service.clone(),
-            instances: self.edge.instances(key),
+    fn missing_auth_server(&self, route: &Route) -> Option<String> {
+        let mut servers = route.steps.iter().filter_map(Step::backend);
+        let missing = servers.find(|key| !self.edge.instances(key).iter().any(may_get_requests))?;
+        Some(format!("503, because the authentication service {missing} has no instance"))
+    }
+
+    fn add_backends(&self, report: &mut UrlReport, route: &Route, host: &str) {
+        let backend = |service, instances| BalancedService {
+            service,
+            instances,
             ..BalancedService::default()
-        });
-        backends.collect()
+        };
+        let keys = route.action.backends();
+        report.backends =
+            keys.map(|key| backend(key.service.clone(), self.edge.instances(key))).collect();
+        if let (Action::ForwardByHost(_), Some(service)) =
+            (&route.action, host::named_service(host))
+        {
+            let instances = self.edge.named_instances(&service);
+            report.is_pending = instances.is_none();
+            report.backends.push(backend(service, instances.unwrap_or_default()));
+        }
     }
 
     fn problems(&self) -> Vec<String> {
-        let is_complete = *self.progress.is_complete.borrow();
-        let unread = "the catalog has not been read yet, so only the setting routes takes requests";
-        let problem = self.progress.problem.borrow().clone();
-        let problem =
-            problem.map(|error| format!("the balancer cannot follow the catalog: {error}"));
-        (!is_complete).then(|| unread.to_owned()).into_iter().chain(problem).collect()
+        let Obstacles { failures, delays } = self.examiner.obstacles();
+        [failures, delays].concat()
     }
 
     fn certificates(&self) -> Vec<CertificateRow> {
@@ -136,12 +167,20 @@ impl Observer {
     }
 }
 
-/// The host name of a valid URL, in lower case.
-fn host_of(url: &str) -> String {
-    let url = url.trim();
-    let scheme = url.split_once("://").filter(|(scheme, _)| !scheme.contains(['/', '?']));
-    let authority = scheme.map_or(url, |(_, rest)| rest).split(['/', '?', '#']).next();
-    host::name(authority.unwrap_or_default()).to_ascii_lowercase()
+fn route_of<'a>(table: &'a Table, row: &RouteRow) -> Option<&'a Route> {
+    table.entries().map(|entry| &entry.route).find(|route| {
+        route.origin.service().unwrap_or_default() == row.service
+            && route.origin.to_string() == row.origin
+            && route.transport.to_string() == row.protocol
+    })
+}
+
+fn may_get_requests(instance: &BalancedInstance) -> bool {
+    instance.out.is_empty() || is_ejected(instance)
+}
+
+fn is_valid(certificate: Option<&CertificateRow>, now: GoTime) -> bool {
+    certificate.and_then(|row| row.expires).is_some_and(|expires| now <= expires)
 }
 
 /// A wildcard stands for one label.
@@ -156,16 +195,24 @@ mod tests {
     use super::*;
 
     #[test]
+    fn a_missing_or_expired_certificate_is_not_valid() {
+        let row = |expires_s: Option<i64>| CertificateRow {
+            expires: expires_s.map(GoTime::from_unix_secs),
+            ..CertificateRow::default()
+        };
+        let rows = [None, Some(row(None)), Some(row(Some(9))), Some(row(Some(11)))];
+        let found = rows.map(|row| is_valid(row.as_ref(), GoTime::from_unix_secs(10)));
+        assert_eq!(found, [false, false, false, true]);
+    }
+
+    #[test]
     fn a_certificate_covers_its_names_and_one_label_below_a_wildcard() {
         let names = vec!["a.org".to_owned(), "*.b.org".to_owned()];
         let certificate = CertificateRow { names, ..CertificateRow::default() };
-        for (url, expected) in [
-            ("https://A.org:8443/x", true),
-            ("x.b.org/?to=https://c.org", true),
-            ("https://b.org", false),
-            ("https://x.y.b.org", false),
-        ] {
-            assert_eq!(covers(&certificate, &host_of(url)), expected, "{url}");
+        for (host, expected) in
+            [("a.org", true), ("x.b.org", true), ("b.org", false), ("x.y.b.org", false)]
+        {
+            assert_eq!(covers(&certificate, host), expected, "{host}");
         }
     }
 }

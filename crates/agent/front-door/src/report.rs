@@ -2,7 +2,7 @@
 //! Invariant: they contain no secret.
 
 use serde::{Deserialize, Serialize};
-use tribune_api::balancing::BalancedService;
+use tribune_api::balancing::{BalancedInstance, BalancedService};
 use tribune_api::time::GoTime;
 use tribune_routes::explain::{Explanation, RouteRow, WarningRow};
 
@@ -63,16 +63,37 @@ pub struct UrlReport {
     /// Why the table may be outdated or incomplete, or a handshake may fail.
     pub problems: Vec<String>,
     pub explanation: Explanation,
+    /// Why the request would fail although the table says otherwise. Empty if nothing is known.
+    pub obstacle: String,
     /// The one for its host, with TLS.
     pub certificate: Option<CertificateRow>,
     /// The route's instances, if the request gets that far.
     pub backends: Vec<BalancedService>,
+    /// True while the instances of the service that the host names are being read. Ask again.
+    pub is_pending: bool,
 }
 
 impl UrlReport {
     /// True if the route has backends, and none of their instances gets requests.
     pub fn lacks_instances(&self) -> bool {
-        let mut instances = self.backends.iter().flat_map(|backend| &backend.instances);
-        !self.backends.is_empty() && !instances.any(|instance| instance.out.is_empty())
+        !self.backends.is_empty() && !self.instances().any(|instance| self.is_used(instance))
     }
+
+    /// True if no instance works, so that requests go to the ejected ones.
+    pub fn uses_last_resort(&self) -> bool {
+        self.instances().all(|instance| !instance.out.is_empty())
+            && self.instances().any(is_ejected)
+    }
+
+    pub fn is_used(&self, instance: &BalancedInstance) -> bool {
+        instance.out.is_empty() || is_ejected(instance) && self.uses_last_resort()
+    }
+
+    pub fn instances(&self) -> impl Iterator<Item = &BalancedInstance> {
+        self.backends.iter().flat_map(|backend| &backend.instances)
+    }
+}
+
+pub(crate) fn is_ejected(instance: &BalancedInstance) -> bool {
+    !instance.retry_in.to_std().is_zero()
 }

@@ -31,8 +31,11 @@ pub(crate) fn unknown_command(parent: &str, words: &[String]) -> Option<String> 
 }
 
 /// A hint for a failed command whose arguments look like a subcommand, as in `keyring list`.
+/// It allows for a typing error only if the command does have subcommands, as in `lb route`.
 pub(crate) fn instead_of_arguments(name: &str, arguments: &[String]) -> Option<String> {
-    let found = best_match(phrases(), name, arguments).filter(Match::is_spelled_right)?;
+    let spelled_right = best_match(phrases(), name, arguments).filter(Match::is_spelled_right);
+    let whole_names = command_phrases().filter(|phrase| phrase.omitted == 0);
+    let found = spelled_right.or_else(|| best_match(whole_names, name, arguments))?;
     Some(format!("\nDid you mean {}?", alternatives(&found.lines)))
 }
 

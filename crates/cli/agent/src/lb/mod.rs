@@ -24,7 +24,7 @@ use tribune_cli_base::signals::Ends;
 use tribune_cli_base::{Command, Console, Failure, Parsed, Run};
 use tribune_client::Client;
 use tribune_config::runtime::BalancerConfig;
-use tribune_front_door::{CertificateFile, Cluster, FileReporter};
+use tribune_front_door::{CertificateFile, Cluster, FileReporter, RemoteAgent};
 
 pub const COMMAND: Command = Command {
     name: "lb",
@@ -57,9 +57,9 @@ struct Balancing {
     configs: Vec<BalancerConfig>,
     place: Place,
     running: LoadBalancers,
-    /// Warns before a certificate of a plain balancer ends.
+    /// Warns before a certificate expires that only SIGHUP reads again.
     expiry: JoinSet<()>,
-    /// Tell `tribune status` the same. A front door has its own.
+    /// Tell `tribune status` the same.
     reporters: Vec<FileReporter>,
 }
 
@@ -73,14 +73,18 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     };
     let failed = |error: std::io::Error| Failure::text(error.to_string());
     let ended = runtime()?.block_on(async {
+        // Rules of logrotate for Traefik and nginx send this. It would end the process.
+        let _rotations = signal(SignalKind::user_defined1()).map_err(failed)?;
         let observers = status::Observers::default();
-        let running = LoadBalancers::new(Arc::new(client.clone()), observers.clone());
+        let agent = Arc::new(RemoteAgent::new(client.clone()));
+        let running = LoadBalancers::new(agent, observers.clone());
         let (place, expiry) = (Place::default(), JoinSet::new());
         let mut balancing =
             Balancing { client, configs, place, running, expiry, reporters: Vec::new() };
         balancing.place = balancing.read_place().await;
         balancing.apply(balancing.configs.clone(), ENDING_TIME_MAX).await?;
         for (name, address) in balancing.running.addresses() {
+            let name = if name.is_empty() { "the load balancer" } else { &name };
             console.line(&format!("{name} is at {address}"));
         }
         let mut tasks = JoinSet::new();
@@ -104,9 +108,7 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
                 () = ends.next() => break,
             };
             let reloaded = async { balancing.apply(configs?, ENDING_TIME_OPTIONAL).await };
-            if let Err(Failure { text, .. }) = reloaded.await {
-                console.error(&format!("Keeping the old {kept}: {}", text.unwrap_or_default()));
-            }
+            report_reload(console, kept, reloaded.await);
         }
         tokio::select! {
             () = balancing.stop() => Ok(()),
@@ -120,6 +122,17 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     ended
 }
 
+/// `what` names what a reload reads. Scripts may watch standard error, so a failure goes there too.
+fn report_reload(console: &mut Console, what: &str, outcome: Result<(), Failure>) {
+    match outcome.map_err(|failure| failure.text.unwrap_or_default()) {
+        Ok(()) => tracing::info!("the load balancer has reloaded its {what}"),
+        Err(error) => {
+            tracing::error!(error, "the load balancer cannot reload, and keeps its old {what}");
+            console.error(&format!("Keeping the old {what}: {error}"));
+        }
+    }
+}
+
 impl Balancing {
     /// A port that is in use may become free within `time_max`.
     async fn apply(
@@ -131,7 +144,7 @@ impl Balancing {
         let prepared = self.running.prepare(owner, time_max).await;
         let replaced = prepared.and_then(|prepared| self.running.replace(prepared));
         replaced.map_err(|error| Failure::text(error.to_string()))?;
-        let certificates = configs.iter().flat_map(|config| expiry::of_balancer(config.balancer()));
+        let certificates = configs.iter().flat_map(expiry::of_balancer);
         self.expiry = JoinSet::new();
         self.expiry.spawn(expiry::warn_in_log(certificates.collect()));
         self.reporters = configs.iter().filter_map(|config| self.reporter(config)).collect();
@@ -146,12 +159,13 @@ impl Balancing {
             error: None,
             needs_signal: true,
         };
-        let files = Vec::from_iter(expiry::of_balancer(config.balancer()).into_iter().map(file));
-        if files.is_empty() || matches!(config, BalancerConfig::FrontDoor(_)) {
+        let files = Vec::from_iter(expiry::of_balancer(config).into_iter().map(file));
+        if files.is_empty() {
             return None;
         }
         let cluster = Cluster::of_client(self.client.clone());
-        Some(FileReporter::start(cluster, &config.balancer().listen, move || files.clone()))
+        let owner = format!("the balancer at {}", config.balancer().listen);
+        Some(FileReporter::start(cluster, owner, move || files.clone()))
     }
 
     async fn stop(self) {

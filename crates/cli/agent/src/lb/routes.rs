@@ -33,6 +33,9 @@ address of its -status-listen.
 pub(super) const STATUS_FLAG: Flag =
     Flag::text("status-addr", "Ask the -status-listen of a separate load balancer, not an agent.");
 
+const NO_TABLES: &str = "this address has no tables of routes: it is not the HTTP port of an agent \
+                         or the -status-listen of a balancer, or the version there is too old";
+
 fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     flags.no_words()?;
     let as_json = wants_json(flags)?;
@@ -59,13 +62,13 @@ pub(super) fn ask<T: DeserializeOwned>(
         let answer = tribune_client::raw::fetch(&client, call.path_and_query()).await?;
         match answer.status {
             200 => Ok(answer.body),
-            404 => Err(Error::refusal(404, b"this version has no tables of routes")),
+            404 => Err(Error::refusal(404, NO_TABLES.as_bytes())),
             status => Err(Error::refusal(status, &answer.body)),
         }
     };
     let body = console.wait(read, failure)?;
     let reports: Vec<T> = serde_json::from_slice(&body)
-        .map_err(|error| Failure::text(format!("{failure}: {error}")))?;
+        .map_err(|error| Failure::text(format!("{failure}: {NO_TABLES} ({error})")))?;
     if reports.is_empty() {
         return Err(Failure::text(
             "No load balancer here has a table of routes, as it would with routes_from_tags. For a \

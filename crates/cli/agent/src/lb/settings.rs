@@ -24,7 +24,7 @@ pub const FLAGS: &[Flag] = &[
     Flag::text("cert-file", "A certificate (PEM): clients connect by TLS, with -key-file."),
     Flag::text("certificate-dir", "A directory of certificates, which are chosen by name."),
     Flag::text("client-ca-file", "The CA certificates for the certificates of clients."),
-    Flag::text("client-certificates", "optional (the default) or required."),
+    Flag::text("client-certificates", "optional or required; by default only some routes ask."),
     Flag::list("config-file", "A file or directory with load_balancer blocks; flags override it."),
     Flag::text("connect-timeout", "How long an instance may take to connect; 1s by default."),
     Flag::text("continue-timeout", "How long an instance may ignore Expect; 5s by default."),
@@ -80,6 +80,7 @@ pub const FLAGS: &[Flag] = &[
     Flag::text("traefik-default-rule", "The rule of a Traefik router that has none."),
     Flag::bool("traefik-enable-by-default", "Read Traefik's tags without traefik.enable=true."),
     Flag::text("traefik-prefix", "How Traefik's tags begin; traefik by default."),
+    Flag::list("traefik-shared-from", "A service whose Traefik definitions others may use."),
     Flag::list("trusted-proxy", "A network whose X-Forwarded-For is trusted, such as 10.0.0.0/8."),
 ];
 
@@ -194,7 +195,8 @@ mod tests {
         let line = "-routes-from-tags -listen-https=:443 -allowed-host=*.a.org -datacenter=west \
             -allowed-host=shop=b.org -acme-accept-terms -acme-email=a@a.org -access-log=a.log \
             -access-log-format=json -otlp-endpoint=http://c -trace-sample=0.5 \
-            -allowed-auth-url=http://d -allowed-user-file=users -proxy-protocol-from=10.0.0.0/8";
+            -allowed-auth-url=http://d -allowed-user-file=users -proxy-protocol-from=10.0.0.0/8 \
+            -traefik-shared-from=sso";
         let block = json!({
             "routes_from_tags": true, "listen_https": ":443", "datacenter": "west",
             "allowed_hosts": { "*": ["*.a.org"], "shop": ["b.org"] },
@@ -202,7 +204,7 @@ mod tests {
             "access_log": { "path": "a.log", "format": "json" },
             "tracing": { "otlp_endpoint": "http://c", "sample": 0.5 },
             "allowed_auth_urls": ["http://d"], "allowed_user_files": ["users"],
-            "proxy_protocol_from": ["10.0.0.0/8"],
+            "proxy_protocol_from": ["10.0.0.0/8"], "traefik_shared_from": ["sso"],
         });
         assert_eq!(parsed(json!({}), line), parsed(block, ""));
     }

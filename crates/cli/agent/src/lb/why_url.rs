@@ -1,5 +1,7 @@
 //! `why url`: what a front door would do with a request. It sends none.
 
+use std::time::{Duration, Instant};
+
 use tribune_cli_base::output::{FORMAT_FLAG, block, show, wants_json};
 use tribune_cli_base::{Command, Console, Failure, Flag, Parsed, Run};
 use tribune_client::raw::Call;
@@ -15,7 +17,8 @@ pub const COMMAND: Command = Command {
     help: "
 Shows the route that a request would take and where it comes from, each step,
 the instances, and why other routes for the host lose. It sends no request.
-Exits 1 if the request would be refused, or find no route or no instance.
+Exits 1 if the request would be refused, or find no valid certificate, no
+route or no instance.
 For a separate `{program} lb`, give the address of its -status-listen.
 
     $ {program} why url https://shop.example.org/cart
@@ -43,13 +46,21 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     for name in ["client", "header", "listener", "method"] {
         call = flags.list(name).iter().fold(call, |call, value| call.with(name, value));
     }
-    let reports: Vec<UrlReport> = ask(console, flags, &call, "Error explaining the URL")?;
+    let deadline = Instant::now() + PENDING_TIME_MAX;
+    let reports = loop {
+        let reports: Vec<UrlReport> = ask(console, flags, &call, "Error explaining the URL")?;
+        if !reports.iter().any(|report| report.is_pending) || Instant::now() >= deadline {
+            break reports;
+        }
+        std::thread::sleep(PENDING_PAUSE);
+    };
     show(console, as_json, &reports, |reports| Vec::from_iter(reports.iter().map(text)).join("\n"));
     if reports.iter().any(is_served) { Ok(()) } else { Err(Failure::code(1)) }
 }
 
 fn is_served(report: &UrlReport) -> bool {
     match report.explanation.outcome {
+        _ if !report.obstacle.is_empty() => false,
         Outcome::Forward => !report.lacks_instances(),
         Outcome::Redirect | Outcome::Respond => true,
         Outcome::Refused | Outcome::Closed | Outcome::NoRoute => false,
@@ -59,7 +70,12 @@ fn is_served(report: &UrlReport) -> bool {
 fn text(report: &UrlReport) -> String {
     let why = &report.explanation;
     let result = match why.status {
+        _ if !report.obstacle.is_empty() => report.obstacle.clone(),
         Some(status) => format!("{status}, {}", why.summary),
+        None if report.is_pending => format!("{}, but its instances cannot be read", why.summary),
+        None if report.uses_last_resort() => {
+            format!("{}; all instances have failed, so it tries one anyway", why.summary)
+        }
         None if report.lacks_instances() => format!("{}, but no instance can take it", why.summary),
         None => why.summary.clone(),
     };
@@ -75,10 +91,11 @@ fn text(report: &UrlReport) -> String {
         effect => ("Step", format!("{}: {effect}", step.step)),
     }));
     rows.extend(why.path.iter().map(|path| ("Path", path.clone())));
-    for instance in report.backends.iter().flat_map(|backend| &backend.instances) {
+    for instance in report.instances() {
         let name = format!("{} on {}, {}", instance.id, instance.node, instance.address);
         rows.push(match instance.out.as_str() {
             "" => ("Instance", name),
+            out if report.is_used(instance) => ("Instance", format!("{name}: {out}")),
             out => ("Unused", format!("{name}: {out}")),
         });
     }
@@ -88,4 +105,48 @@ fn text(report: &UrlReport) -> String {
     );
     rows.extend(why.warnings.iter().map(|warning| ("Warning", warning.text.clone())));
     block(&rows)
+}
+
+/// As long as a request waits for the first read of its service.
+const PENDING_TIME_MAX: Duration = Duration::from_secs(5);
+const PENDING_PAUSE: Duration = Duration::from_millis(50);
+
+#[cfg(test)]
+mod tests {
+    use tribune_api::balancing::{BalancedInstance, BalancedService};
+
+    use super::*;
+
+    #[test]
+    fn an_obstacle_comes_before_the_result_of_the_route() {
+        let mut report =
+            UrlReport { obstacle: "no certificate".to_owned(), ..UrlReport::default() };
+        report.explanation.outcome = Outcome::Redirect;
+        assert!(!is_served(&report) && text(&report).contains("no certificate"));
+    }
+
+    #[test]
+    fn ejected_instances_are_used_only_if_no_other_works() {
+        let instance = |out: &str, retry_s| BalancedInstance {
+            out: out.to_owned(),
+            retry_in: Duration::from_secs(retry_s).into(),
+            ..BalancedInstance::default()
+        };
+        let (works, ejected) = (instance("", 0), instance("it failed", 9));
+        let critical = instance("its check is critical", 0);
+        for (instances, result, unused) in [
+            (vec![works, ejected.clone()], "to web\n", 1),
+            (vec![ejected, critical.clone()], "so it tries one anyway", 1),
+            (vec![critical], "no instance can take it", 1),
+            (Vec::new(), "no instance can take it", 0),
+        ] {
+            let backends = vec![BalancedService { instances, ..BalancedService::default() }];
+            let mut report = UrlReport { backends, ..UrlReport::default() };
+            report.explanation.outcome = Outcome::Forward;
+            report.explanation.summary = "forward to web".to_owned();
+            let shown = text(&report);
+            assert!(shown.contains(result) && shown.matches("Unused").count() == unused, "{shown}");
+            assert_eq!(is_served(&report), !result.starts_with("no instance"), "{shown}");
+        }
+    }
 }

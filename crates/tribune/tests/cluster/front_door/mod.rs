@@ -138,6 +138,25 @@ fn a_tag_becomes_a_route_that_the_commands_explain() {
 }
 
 #[test]
+fn why_url_finds_the_instances_of_the_service_that_a_host_names() {
+    let address = new_address();
+    let block =
+        format!(r#"load_balancer {{ service = "*", request_id = true, listen = "{address}" }}"#);
+    let agent = start(&AgentCommand::dev(program_path()).config(&block));
+    register(&agent, &definition("web", instance("web"), &[]));
+    let path = "/v1/catalog/service/web";
+    wait_until_equal(path, &true, || Ok(agent.get(path)?.contains("web"))).expect("web");
+    for (url, expected_code, expected) in [
+        ("http://web/", 0, "web on "),
+        ("http://missing/", 1, "no instance can take it"),
+        ("http://web.example.org/", 1, "404"),
+    ] {
+        let (code, why) = run(&["why", "url", &format!("-http-addr={}", agent.http), url]);
+        assert!(code == Some(expected_code) && why.contains(expected), "{why}");
+    }
+}
+
+#[test]
 fn no_request_fails_while_tags_and_settings_change() {
     let (dir, agent) = (temp_dir(), start(&AgentCommand::dev(program_path())));
     let [address, second, status] = [(); 3].map(|()| new_address());
@@ -170,6 +189,8 @@ fn no_request_fails_while_tags_and_settings_change() {
         lb.signal(Signal::HUP).expect("a reload");
         await_answer(second, "/fixed", "fixed");
         goes_on();
+        lb.wait_for_log("has reloaded its configuration").expect("a log line");
+        lb.signal(Signal::USR1).expect("a signal of logrotate");
         configure("retrys = 1");
         lb.signal(Signal::HUP).expect("a reload");
         lb.wait_for_log("Keeping the old configuration").expect("a refusal");
