@@ -69,7 +69,9 @@ async fn settle_all(
     if let Some(wanted) = &wanted {
         drop_expired(shared, wanted);
     }
-    let mut open = differences(shared, snapshot, &wanted.unwrap_or_default());
+    // A balancer that cannot write only loads what the snapshot lists.
+    let can_write = shared.presence.holding().borrow().session().is_some();
+    let mut open = differences(shared, snapshot, &wanted.filter(|_| can_write).unwrap_or_default());
     settled.retain(|name, difference| open.get(name) == Some(difference));
     open.retain(|name, _| !settled.contains_key(name));
     let (mut open, mut outcome) = (open.into_iter().peekable(), Ok(()));

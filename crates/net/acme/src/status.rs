@@ -37,7 +37,13 @@ pub(crate) fn of_all(shared: &Shared) -> Vec<CertificateStatus> {
     let of_presence = shared.presence.holding().borrow().error.clone();
     let obstacle = of_presence.or_else(|| shared.obstacle.borrow().clone());
     let (names_max, now_ms) = (shared.config.new_names_max, wall_ms());
-    let status = |name| of_name(name, &snapshot, obstacle.as_ref(), names_max, now_ms);
+    let status = |name: String| {
+        // The record may be deleted, or hidden from the token.
+        let held = shared.store.held(&name, &shared.config.directory);
+        let served_until = held.map(|held| GoTime::from_unix_secs(held.info().not_after_s));
+        let status = of_name(name, &snapshot, obstacle.as_ref(), names_max, now_ms);
+        CertificateStatus { expires: served_until.or(status.expires), ..status }
+    };
     shared.wanted().unwrap_or_default().into_iter().map(status).collect()
 }
 
@@ -81,7 +87,10 @@ pub(crate) async fn keep_reporting(shared: Arc<Shared>) {
 }
 
 pub(crate) fn report_key(cluster: Cluster) -> HeldKey {
-    let purpose = "report its certificates to `tribune status`";
+    held_report(cluster, "report its certificates to `tribune status`")
+}
+
+pub(crate) fn held_report(cluster: Cluster, purpose: &'static str) -> HeldKey {
     HeldKey::start(cluster, REPORT_PREFIX.to_owned(), purpose, REPORT_RETRY_PAUSE_MAX)
 }
 

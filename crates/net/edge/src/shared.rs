@@ -24,6 +24,8 @@ pub(crate) struct Shared {
     pub hashers: Hashers,
     is_complete: AtomicBool,
     completed: Notify,
+    /// True once a wait for the table has been in vain.
+    is_late: AtomicBool,
 }
 
 /// The routes and the settings in force.
@@ -56,6 +58,7 @@ impl Shared {
             buckets: Buckets::default(),
             hashers: Hashers::default(),
             completed: Notify::new(),
+            is_late: AtomicBool::new(false),
         }
     }
 
@@ -69,10 +72,17 @@ impl Shared {
         self.completed.notify_waiters();
     }
 
-    /// Waits a while for the table to be complete. False if it is not.
+    /// Waits a while for the table to be complete. False if it is not. After one wait in vain
+    /// nobody waits, so that a request does not wait again after its handshake.
     pub async fn completion(&self) -> bool {
         let completed = self.completed.notified();
-        self.is_complete() || timeout(COMPLETION_TIME_MAX, completed).await.is_ok()
+        if !self.is_complete()
+            && !self.is_late.load(Acquire)
+            && timeout(COMPLETION_TIME_MAX, completed).await.is_err()
+        {
+            self.is_late.store(true, Release);
+        }
+        self.is_complete()
     }
 }
 

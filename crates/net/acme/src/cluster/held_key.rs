@@ -195,10 +195,13 @@ impl Holder {
         }
     }
 
-    /// Logs each kind of error once.
+    /// Logs each kind of error once, and each missing permission.
     fn publish(&self, new: Holding) {
         let old = self.holding.borrow().clone();
-        let kind = |holding: &Holding| holding.error.as_ref().map(std::mem::discriminant);
+        let kind = |holding: &Holding| {
+            let refusal = holding.error.clone().filter(|it| matches!(it, AcmeError::Denied(_)));
+            (holding.error.as_ref().map(std::mem::discriminant), refusal)
+        };
         if let Some(error) = new.error.as_ref().filter(|_| kind(&old) != kind(&new)) {
             tracing::warn!(%error, "a load balancer cannot {}", self.purpose);
         }

@@ -69,6 +69,9 @@ impl Cluster {
 
     async fn send(&self, request: ClusterRequest, wait: Duration) -> Result<Fetched, AcmeError> {
         match timeout(wait + ANSWER_TIME_MAX, self.0(request)).await {
+            Ok(Ok(answer)) if is_token_unknown(&answer) => {
+                Err(AcmeError::Denied("to be replaced, since the servers do not know it".into()))
+            }
             Ok(answer) => answer.map_err(|error| AcmeError::Cluster(error.to_string())),
             Err(_) => Err(AcmeError::Cluster("the request has timed out".to_owned())),
         }
@@ -165,6 +168,10 @@ fn pairs(answer: &Fetched, key: &str) -> Result<Vec<KvPair>, AcmeError> {
 fn decode<T: DeserializeOwned>(answer: &Fetched) -> Result<T, AcmeError> {
     serde_json::from_slice(&answer.body)
         .map_err(|_| AcmeError::Cluster("its response cannot be decoded".to_owned()))
+}
+
+fn is_token_unknown(answer: &Fetched) -> bool {
+    answer.status == 403 && String::from_utf8_lossy(&answer.body).contains("ACL not found")
 }
 
 fn denied_key(key: &str) -> AcmeError {

@@ -229,3 +229,11 @@ async fn a_client_that_never_completes_its_start_is_closed() {
         assert!(timeout(TIME_MAX, stream.read_u8()).await.unwrap().is_err());
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_request_does_not_wait_for_the_tags_again_after_its_handshake() {
+    let edge = Edge::new(load(json!({ "routes_from_tags": true })).unwrap());
+    assert!(timeout(Duration::from_secs(1), edge.shared.completion()).await.is_err());
+    assert!(!edge.shared.completion().await);
+    assert_eq!(timeout(Duration::from_secs(1), edge.shared.completion()).await, Ok(false));
+}

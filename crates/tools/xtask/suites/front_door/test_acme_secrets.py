@@ -77,3 +77,26 @@ def test_a_refused_token_is_explained(sandbox):
         process = start(agent, pebble, address, f"-token={token}").process
         eventually(lambda it=process, text=explanation: text in it.log(), explanation)
     assert pebble.accounts() == 0
+
+
+def test_a_token_that_loses_its_permissions_keeps_its_certificates(sandbox):
+    agent, pebble = acl_agent(sandbox), Pebble(sandbox)
+    pebble.resolve_to(FIRST)
+    agent.run("kv", "limits", "-history=0", "tribune/acme/")
+    token = agent.api.create_token(rules=POLICY)
+    balancer = start(agent, pebble, FIRST, f"-token={token['SecretID']}")
+    register(agent, HOST)
+    serial = balancer.wait_for_serial()
+
+    (policy,) = token["Policies"]
+    rules = POLICY.replace("tribune/acme/", "other/")
+    agent.api.put(f"/v1/acl/policy/{policy['ID']}", {"Name": policy["Name"], "Rules": rules})
+    # A change wakes the balancer's query, which then shows it no keys.
+    (record,) = keys(agent, "/names/")
+    agent.run("kv", "put", record, agent.run("kv", "get", record).stdout)
+    assert wait_for_problem(agent, "needs write permission")["Expires"]
+    assert balancer.serial() == serial
+
+    agent.run("acl", "token", "delete", f"-accessor-id={token['AccessorID']}")
+    eventually(lambda: "needs to be replaced" in balancer.process.log(), "the new cause")
+    assert "needs session write permission" not in balancer.process.log()
