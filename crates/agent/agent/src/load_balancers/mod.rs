@@ -33,7 +33,7 @@ pub struct LoadBalancers {
     api: Arc<dyn AgentApi>,
     observers: Observers,
     running: Vec<Running>,
-    /// Earlier ones that still complete requests.
+    /// Earlier balancers that are still completing requests.
     ending: Vec<JoinHandle<()>>,
 }
 
@@ -188,15 +188,18 @@ impl LoadBalancers {
     /// Ends the load balancers that the configuration no longer has, and uses the new ones.
     ///
     /// # Errors
-    /// If the system has no thread left for one of them. The others run.
+    /// Names each balancer that does not run as configured, for example because the system has no
+    /// thread left. The others run.
     pub fn replace(&mut self, prepared: Prepared) -> Result<(), Failure> {
         let mut earlier_ones = Vec::from_iter(self.running.drain(..).map(Some));
-        let mut result = Ok(());
+        let mut failures = Vec::new();
         for Next { setup, earlier, ready } in prepared.0 {
             let earlier = earlier.and_then(|position| earlier_ones.get_mut(position)?.take());
             let mut balancer = earlier.map(|running| running.balancer);
-            if let Some(ready) = ready {
-                result = result.and(self.apply(ready, &mut balancer, &setup.sockets));
+            if let Some(ready) = ready
+                && let Err(error) = self.apply(ready, &mut balancer, &setup.sockets)
+            {
+                failures.push(format!("{}: {error}", setup.name()));
             }
             self.running.extend(balancer.map(|balancer| Running { setup, balancer }));
         }
@@ -215,7 +218,7 @@ impl LoadBalancers {
             }
             self.end(balancer);
         }
-        result
+        if failures.is_empty() { Ok(()) } else { Err(failures.join("; ").into()) }
     }
 
     /// Changes a running balancer, or starts one.
@@ -295,13 +298,14 @@ impl Owner<'_> {
     }
 
     fn place(self) -> Place {
-        let node = match self {
-            Owner::Agent(config) => &config.node,
+        let RuntimeConfig { node, role, dev, .. } = match self {
+            Owner::Agent(config) => config,
             Owner::Command { place, .. } => return place.clone(),
         };
         let (region, zone) = (node.region.clone(), node.zone.clone());
         let instance = Instance { node: node.name.clone(), region, zone, ..Instance::default() };
-        Place { instance, datacenter: node.datacenter.clone() }
+        let data_dir = role.data_dir.clone().filter(|_| !dev);
+        Place { instance, datacenter: node.datacenter.clone(), data_dir }
     }
 }
 
@@ -322,6 +326,12 @@ impl Running {
 }
 
 impl Setup {
+    /// What an error calls the balancer.
+    fn name(&self) -> String {
+        let addresses = Vec::from_iter(self.config.addresses().iter().map(ToString::to_string));
+        format!("the load balancer at {}", addresses.join(" and "))
+    }
+
     /// Each address of the configuration with its socket.
     fn ports(&self) -> impl Iterator<Item = (SocketAddr, &TcpListener)> {
         self.config.addresses().into_iter().zip(&self.sockets)
@@ -334,5 +344,32 @@ impl Balancer {
             Balancer::Plain(_) => None,
             Balancer::FrontDoor(front_door) => Some(front_door),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tribune_balancer::LoadBalancer;
+    use tribune_front_door::RemoteAgent;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn the_error_names_each_balancer_that_does_not_start() {
+        let client = tribune_client::Client::new(tribune_client::Config::default()).unwrap();
+        let api: Arc<dyn AgentApi> = Arc::new(RemoteAgent::new(client));
+        // Without a service it sends no request, and without a socket it cannot start.
+        let next = |listen: &str| {
+            let settings = LoadBalancer { listen: listen.to_owned(), ..LoadBalancer::default() };
+            let ready = plain::Ready::new(&settings, Instance::default(), api.clone()).unwrap();
+            let config = BalancerConfig::Plain(LoadBalancer { service: "web".into(), ..settings });
+            let setup = Setup { config, place: Place::default(), sockets: Vec::new() };
+            Next { setup, earlier: None, ready: Some(Ready::Plain(Box::new(ready))) }
+        };
+        let prepared = Prepared(vec![next("127.0.0.1:81"), next("127.0.0.1:82")]);
+        let mut balancers = LoadBalancers::new(api, Observers::default());
+        let error = balancers.replace(prepared).unwrap_err().to_string();
+        assert!(error.starts_with("the load balancer at 127.0.0.1:81: "), "{error}");
+        assert!(error.contains("; the load balancer at 127.0.0.1:82: "), "{error}");
     }
 }
