@@ -67,7 +67,13 @@ impl<'a> Capture<'a> {
 
     async fn agent(&self) -> CaptureResult {
         let answer = self.client.get("/v1/agent/self").await?;
-        self.append("agent", "agent.json", redact::agent(&answer)?.as_bytes())
+        self.append("agent", "agent.json", redact::agent(&answer)?.as_bytes())?;
+        match self.client.get("/v1/agent/load-balancers/routes?pretty").await {
+            Ok(tables) => self.append("agent", "routes.json", redact::routes(&tables).as_bytes()),
+            // Consul and earlier versions have no tables of routes.
+            Err(why) if why.status() == Some(404) => Ok(()),
+            Err(why) => Err(format!("the routes of its load balancers: {why}").into()),
+        }
     }
 
     async fn metrics(&self) -> CaptureResult {

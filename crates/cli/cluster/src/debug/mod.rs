@@ -22,10 +22,10 @@ pub const COMMAND: Command = Command {
     name: "debug",
     synopsis: "Collects metrics, logs and profiles in an archive",
     help: "
-Watches an agent for a while, and writes its metrics, its log, its profiles
-and its configuration without secrets to one archive. The log contains the
-names of keys and services. Profiles need enable_debug. Ctrl-C stops early and
-keeps what was captured.
+Watches an agent for a while, and writes its metrics, its log, its profiles,
+its routes and its configuration without secrets to one archive. The log
+contains the names of keys and services. Profiles need enable_debug. Ctrl-C
+stops early and keeps what was captured.
 
     $ {program} debug -duration=1m
 ",

@@ -19,6 +19,11 @@ pub(super) fn agent(answer: &[u8]) -> serde_json::Result<String> {
     Ok(with_hosts_only(&serde_json::to_string_pretty(&agent)?))
 }
 
+/// The answer of `agent/load-balancers/routes`, which has no passwords or values of headers.
+pub(super) fn routes(answer: &[u8]) -> String {
+    with_hosts_only(&String::from_utf8_lossy(answer))
+}
+
 pub(super) fn log(lines: &str) -> String {
     let hide = |line: &str| match line.split_once(" output=") {
         Some((start, _)) => format!("{start} output=hidden\n"),

@@ -9,11 +9,13 @@ mod intentions;
 mod source;
 
 use serde::Serialize;
+use tribune_api::health::CheckServiceNode;
 use tribune_cli_base::output::{FORMAT_FLAG, show, table, wants_json};
 use tribune_cli_base::{Command, Console, Failure, Parsed, Run};
 use tribune_mesh_rules::intention::Call;
+use tribune_mesh_rules::plan::Way;
 
-use self::catalog::Catalog;
+use self::catalog::{Catalog, no_sidecar};
 use crate::Agent;
 
 pub const COMMAND: Command = Command {
@@ -23,7 +25,8 @@ pub const COMMAND: Command = Command {
     help: "
 Follows a call through the mesh: the upstream, the discovery chain, the
 healthy sidecars, their certificates and the intention. It stops at the first
-thing that fails, and then exits with 2.
+thing that fails, and then exits with 2. If the source has no sidecar, it goes
+on as for a load balancer whose mesh_service is the source.
 
     $ {program} why connection web db
 ",
@@ -52,7 +55,7 @@ struct Passed<T> {
 #[serde(rename_all = "PascalCase")]
 struct Report {
     steps: Vec<Step>,
-    /// The name of the step that has failed; empty if none has.
+    /// The name of the last step that has failed; empty if none has.
     broken: &'static str,
 }
 
@@ -75,6 +78,9 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     let walked = Catalog::read(agent, flags.given("datacenter"))
         .and_then(|catalog| walk(&catalog, Call { source, destination }, &mut report));
     let verdict = match walked {
+        Ok(()) if !report.broken.is_empty() => {
+            format!("Only a load balancer with mesh_service = {source:?} can call {destination}")
+        }
         Ok(()) => format!("{source} can call {destination}"),
         Err(Stop::Broken(_)) => format!("Broken: {}", report.broken),
         Err(Stop::Unknown(failure)) => return Err(failure),
@@ -89,11 +95,43 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
 }
 
 fn walk(catalog: &Catalog, call: Call<'_>, report: &mut Report) -> Result<(), Stop> {
-    let caller = report.add("upstream", source::find(catalog, call))?;
+    let Some(caller) = source::find(catalog, call).transpose() else {
+        return walk_without_sidecar(catalog, call, report);
+    };
+    let caller = report.add("upstream", caller)?;
     let way = report.add("chain", caller.way())?;
+    walk_destination(catalog, call, &caller.proxies, way, report)
+}
+
+/// The catalog does not show whether the source is a load balancer or lacks its sidecar by mistake.
+/// So the first step counts as failed, and the others are checked too.
+fn walk_without_sidecar(
+    catalog: &Catalog,
+    call: Call<'_>,
+    report: &mut Report,
+) -> Result<(), Stop> {
+    let why = format!(
+        "{}. A load balancer with this mesh_service needs none",
+        no_sidecar(call.source, call.source)
+    );
+    report.fail("upstream", &why);
+    let way = source::direct_way(catalog, call);
+    match way.and_then(|way| walk_destination(catalog, call, &[], &way, report)) {
+        Err(Stop::Unknown(_)) => Err(Stop::Broken(why)),
+        outcome => outcome,
+    }
+}
+
+fn walk_destination(
+    catalog: &Catalog,
+    call: Call<'_>,
+    callers: &[CheckServiceNode],
+    way: &Way,
+    report: &mut Report,
+) -> Result<(), Stop> {
     let callees = report.add("sidecars", destination::find(catalog, call.destination, way))?;
-    let verifier = report
-        .add("certificate", destination::verify(catalog, call.source, &caller.proxies, &callees))?;
+    let verifier =
+        report.add("certificate", destination::verify(catalog, call.source, callers, &callees))?;
     report.add("intention", intentions::decide(catalog, call.source, &callees))?;
     // Not every proxy can tell, so this step is shown only if it fails.
     match destination::dead_application(catalog, &verifier, &callees) {
@@ -105,11 +143,15 @@ fn walk(catalog: &Catalog, call: Call<'_>, report: &mut Report) -> Result<(), St
 impl Report {
     fn add<T>(&mut self, name: &'static str, outcome: Result<Passed<T>, Stop>) -> Result<T, Stop> {
         if let Err(Stop::Broken(why)) = &outcome {
-            self.steps.push(Step { name, is_ok: false, detail: why.clone() });
-            self.broken = name;
+            self.fail(name, why);
         }
         let Passed { result, detail } = outcome?;
         self.steps.push(Step { name, is_ok: true, detail });
         Ok(result)
+    }
+
+    fn fail(&mut self, name: &'static str, why: &str) {
+        self.steps.push(Step { name, is_ok: false, detail: why.to_owned() });
+        self.broken = name;
     }
 }

@@ -7,10 +7,10 @@ use tribune_api::proxy::{ConnectProxy, Upstream};
 use tribune_api::service::NodeService;
 use tribune_cli_base::Failure;
 use tribune_mesh_model::plan::SourceKind;
-use tribune_mesh_model::{ProxyKind, Registration, kind};
+use tribune_mesh_model::{EntryTables, ProxyKind, Registration, kind};
 use tribune_mesh_rules::gateway::GatewayService;
 use tribune_mesh_rules::intention::Call;
-use tribune_mesh_rules::plan::{self, Way, check_upstream};
+use tribune_mesh_rules::plan::{self, PlanInputs, Way, check_upstream};
 
 use super::catalog::{Catalog, failing_check, fault, no_sidecar};
 use super::destination::target_name;
@@ -22,19 +22,34 @@ pub(super) struct Caller {
     way: Way,
 }
 
-pub(super) fn find(catalog: &Catalog, call: Call<'_>) -> Result<Passed<Caller>, Stop> {
+/// None if the catalog does not show the source as a member of the mesh.
+pub(super) fn find(catalog: &Catalog, call: Call<'_>) -> Result<Option<Passed<Caller>>, Stop> {
     let all: Vec<CheckServiceNode> = catalog.get("/v1/health/connect/", call.source, &[])?;
     if all.iter().any(|instance| instance.service.connect.native) {
-        native(catalog, call)
+        native(catalog, call).map(Some)
     } else if all.iter().any(|instance| ProxyKind::Sidecar.to_string() == instance.service.kind) {
-        with_sidecars(catalog, call, all)
+        with_sidecars(catalog, call, all).map(Some)
+    } else if catalog.entries.get(kind::INGRESS, call.source).is_some() {
+        ingress(catalog, call).map(Some)
     } else {
-        ingress(catalog, call)
+        Ok(None)
     }
+}
+
+/// The way of a load balancer with `mesh_service`, which ignores routers, splitters and resolvers.
+pub(super) fn direct_way(catalog: &Catalog, call: Call<'_>) -> Result<Way, Stop> {
+    let inputs = PlanInputs { entries: &EntryTables::default(), ..catalog.inputs(&[]) };
+    way_of_sidecar(inputs, &imagined_sidecar(call), "", call.destination)
 }
 
 /// Such a service is taken to do what a sidecar would.
 fn native(catalog: &Catalog, call: Call<'_>) -> Result<Passed<Caller>, Stop> {
+    let way = way_of_sidecar(catalog.inputs(&[]), &imagined_sidecar(call), "", call.destination)?;
+    let detail = format!("{} joins the mesh without a sidecar", call.source);
+    Ok(Passed { result: Caller { proxies: Vec::new(), way }, detail })
+}
+
+fn imagined_sidecar(call: Call<'_>) -> NodeService {
     let destination_name = call.destination.to_owned();
     let upstream = Upstream { destination_name, local_bind_port: 1, ..Upstream::default() };
     let proxy = ConnectProxy {
@@ -42,11 +57,7 @@ fn native(catalog: &Catalog, call: Call<'_>) -> Result<Passed<Caller>, Stop> {
         upstreams: Some(vec![upstream]),
         ..ConnectProxy::default()
     };
-    let service =
-        NodeService { kind: ProxyKind::Sidecar.to_string(), proxy, ..NodeService::default() };
-    let way = way_of_sidecar(catalog, &service, "", call.destination)?;
-    let detail = format!("{} joins the mesh without a sidecar", call.source);
-    Ok(Passed { result: Caller { proxies: Vec::new(), way }, detail })
+    NodeService { kind: ProxyKind::Sidecar.to_string(), proxy, ..NodeService::default() }
 }
 
 fn with_sidecars(
@@ -62,7 +73,7 @@ fn with_sidecars(
         // Most sidecars of a service have the same upstreams.
         if !seen.contains(&&service.proxy.upstreams) {
             seen.push(&service.proxy.upstreams);
-            way = Some(way_of_sidecar(catalog, service, &node.node, destination)?);
+            way = Some(way_of_sidecar(catalog.inputs(&[]), service, &node.node, destination)?);
         }
     }
     let way = way.ok_or_else(|| Stop::Broken(no_sidecar(source, source)))?;
@@ -87,14 +98,14 @@ fn with_sidecars(
 }
 
 fn way_of_sidecar(
-    catalog: &Catalog,
+    inputs: PlanInputs<'_>,
     sidecar: &NodeService,
     node: &str,
     destination: &str,
 ) -> Result<Way, Stop> {
     let registration =
         Registration::try_from(sidecar.clone()).map_err(|why| Stop::Broken(why.to_string()))?;
-    let plan = plan::build(&registration, catalog.inputs(&[]));
+    let plan = plan::build(&registration, inputs);
     if let Some(way) = Way::find(&plan, destination) {
         return Ok(way);
     }
@@ -118,9 +129,6 @@ fn ingress(
     catalog: &Catalog,
     Call { source, destination }: Call<'_>,
 ) -> Result<Passed<Caller>, Stop> {
-    if catalog.entries.get(kind::INGRESS, source).is_none() {
-        return Err(Stop::Broken(no_sidecar(source, source)));
-    }
     let links: Vec<GatewayService> = catalog.get("/v1/catalog/gateway-services/", source, &[])?;
     let wildcard =
         links.into_iter().filter(|link| link.from_wildcard).map(|link| link.service.name);
