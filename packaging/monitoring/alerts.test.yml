@@ -422,3 +422,26 @@ tests:
             exp_annotations:
               summary: s1 could not reload, and still uses its old settings.
               runbook_url: docs/user/platforms/monitoring.md#tribunereloadfailed
+
+  - name: TribuneBalancerFailing fires for a balancer in an agent and for tribune lb
+    interval: 1m
+    input_series:
+      - series: consul_load_balancer_failing{job="tribune", instance="c1", balancer="0.0.0.0:80"}
+        values: 0x9 1x50
+      - series: tribune_load_balancer_failing{job="lb", instance="c2", balancer="0.0.0.0:80"}
+        values: 0x9 1x50
+    alert_rule_test:
+      - alertname: TribuneBalancerFailing
+        eval_time: 11m
+        exp_alerts: []
+      - alertname: TribuneBalancerFailing
+        eval_time: 12m
+        exp_alerts:
+          - exp_labels: {severity: critical, job: tribune, instance: c1, balancer: "0.0.0.0:80"}
+            exp_annotations:
+              summary: The load balancer 0.0.0.0:80 of c1 cannot serve some or all of its routes.
+              runbook_url: docs/user/platforms/monitoring.md#tribunebalancerfailing
+          - exp_labels: {severity: critical, job: lb, instance: c2, balancer: "0.0.0.0:80"}
+            exp_annotations:
+              summary: The load balancer 0.0.0.0:80 of c2 cannot serve some or all of its routes.
+              runbook_url: docs/user/platforms/monitoring.md#tribunebalancerfailing

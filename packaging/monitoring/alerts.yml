@@ -168,3 +168,12 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} could not reload, and still uses its old settings."
           runbook_url: docs/user/platforms/monitoring.md#tribunereloadfailed
+
+      - alert: TribuneBalancerFailing
+        expr: '{__name__=~"(consul|tribune)_load_balancer_failing"} == 1'
+        for: 2m
+        labels:
+          severity: critical
+        annotations:
+          summary: "The load balancer {{ $labels.balancer }} of {{ $labels.instance }} cannot serve some or all of its routes."
+          runbook_url: docs/user/platforms/monitoring.md#tribunebalancerfailing

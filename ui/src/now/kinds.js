@@ -17,6 +17,7 @@ export const wordingOf = (problem) =>
   ofServices(problem) ??
   ofMesh(problem) ??
   ofConfiguration(problem) ??
+  ofFrontDoors(problem) ??
   ofBalancers(problem) ??
   ofUpkeep(problem) ?? { what: user(problem.Summary, 600), next: user(problem.NextStep, 600) };
 
@@ -388,6 +389,27 @@ function ofConfiguration({ Kind, Node = '', Prefix = '', Nodes }) {
         what: rich('The staged rollout of {prefix} has failed.', { prefix }),
         next: t('Correct the keys, and push them again.'),
         href,
+      };
+  }
+}
+
+/** @param {Problem} problem @returns {Wording | undefined} */
+function ofFrontDoors({ Kind, Severity, Service = '', Nodes }) {
+  const values = { name: bold(Service), names: Nodes && nameList(Nodes, bold) };
+  switch (Kind) {
+    case 'balancer-failing':
+      return {
+        what:
+          Severity === 'critical'
+            ? rich('A load balancer on {names} cannot serve some or all of its routes.', values)
+            : rich('A load balancer on {names} may be out of date.', values),
+        next: t('Fix the cause. The balancer tries again by itself.'),
+      };
+    case 'balancer-tags':
+      return {
+        what: rich('A load balancer on {names} refuses routes of {name}.', values),
+        next: t('Correct the tags of the service, or the settings of the balancer.'),
+        href: serviceLink(Service),
       };
   }
 }

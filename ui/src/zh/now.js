@@ -103,6 +103,13 @@ export default {
   'The certificate {name} on {names} is valid until {day}.':
     '{names} 上的证书 {name} 有效期至 {day}。',
   'The certificate {name} on {names} is not available.': '{names} 上的证书 {name} 不可用。',
+  'A load balancer on {names} cannot serve some or all of its routes.':
+    '{names} 上的负载均衡器有部分或全部路由无法提供服务。',
+  'A load balancer on {names} may be out of date.': '{names} 上的负载均衡器的数据可能已过时。',
+  'A load balancer on {names} refuses routes of {name}.':
+    '{names} 上的负载均衡器拒绝了 {name} 的路由。',
+  'Correct the tags of the service, or the settings of the balancer.':
+    '请更正该服务的标签或负载均衡器的设置。',
   'Fix the cause. The balancer tries again by itself.': '请排除原因，负载均衡器会自动重试。',
   'It has not been renewed or replaced.': '它尚未续期或更换。',
   'Find its file on that node, replace it, and send the agent SIGHUP.':

@@ -1,5 +1,5 @@
-//! What a front door does in the cluster for its certificates: it orders those for the hosts of
-//! its routes, and reports files that expire.
+//! What a front door does in the cluster: it orders certificates for the hosts of its routes, and
+//! reports files that expire and routes that do not work.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use tokio::task::JoinSet;
 use tribune_acme::{
-    Acme, AcmeError, CertificateFile, CertificateStatus, Cluster, FileReporter, Store,
+    Acme, AcmeError, CertificateFile, CertificateStatus, Cluster, FileReporter, Reporter, Store,
 };
 use tribune_base::task::boxed;
 use tribune_certificates::expiry::{self, FRONT_DOOR};
@@ -27,6 +27,7 @@ const NAMES_PAUSE: Duration = Duration::from_millis(200);
 pub struct CertificateWork {
     acme: SharedAcme,
     reporter: Option<FileReporter>,
+    pub(crate) routing_reporter: Option<Reporter>,
     tasks: JoinSet<()>,
 }
 
@@ -44,8 +45,12 @@ impl CertificateWork {
         progress: &Arc<Progress>,
         data_dir: Option<&Path>,
     ) -> Result<CertificateWork, AcmeError> {
-        let mut work =
-            CertificateWork { acme: acme.clone(), reporter: None, tasks: JoinSet::new() };
+        let mut work = CertificateWork {
+            acme: acme.clone(),
+            reporter: None,
+            routing_reporter: None,
+            tasks: JoinSet::new(),
+        };
         *acme.lock() = Acme::start(settings, store.clone(), cluster.clone(), data_dir)?;
         if settings.tls.acme.is_some() {
             work.tasks.spawn(boxed(follow_names(edge.clone(), acme.clone(), progress.clone())));
@@ -64,7 +69,10 @@ impl CertificateWork {
     /// Gives up its locks, so that another balancer continues an order at once.
     pub async fn stop(mut self) {
         let (acme, reporter) = (self.acme.lock().take(), self.reporter.take());
-        let stops = futures_util::future::join(
+        let stops = futures_util::future::join3(
+            futures_util::future::OptionFuture::from(
+                self.routing_reporter.take().map(Reporter::stop),
+            ),
             futures_util::future::OptionFuture::from(acme.map(Acme::stop)),
             futures_util::future::OptionFuture::from(reporter.map(FileReporter::stop)),
         );

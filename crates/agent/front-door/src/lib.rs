@@ -16,6 +16,7 @@ mod check;
 mod door;
 #[cfg(test)]
 mod fake_agent;
+mod health;
 mod identity;
 pub mod instances;
 mod observer;
@@ -29,5 +30,6 @@ pub use self::agent_api::{AgentApi, Parts, RemoteAgent};
 pub use self::certificates::CertificateWork;
 pub use self::check::{check, files};
 pub use self::door::{FrontDoor, Place, Ready};
+pub use self::health::Health;
 pub use self::observer::Observer;
 pub use self::queries::QueryLimit;

@@ -237,6 +237,8 @@ problem_kinds! {
     ServiceFailing "service-failing"
     SidecarFailing "sidecar-failing"
     ProxyFailing "proxy-failing"
+    BalancerFailing "balancer-failing"
+    BalancerTags "balancer-tags"
     CallsFailing "calls-failing"
     CallsDenied "calls-denied"
     ProxyOutdated "proxy-outdated"

@@ -66,7 +66,7 @@ pub(crate) fn summary(problem: &Problem) -> String {
             format!("The root of the built-in CA has expired or expires today: {expires}.")
         }
         CertificateExpiring => format!("A certificate of {nodes} is valid until {expires}."),
-        BalancerCertificate => of_balancer_certificate(problem),
+        BalancerFailing | BalancerTags | BalancerCertificate => of_balancer(problem),
         CaExpiring => format!("The root of the built-in CA is valid until {expires}."),
         BackupFailed => "The last backup failed.".to_owned(),
         BackupLate => "Backups are late.".to_owned(),
@@ -79,12 +79,22 @@ pub(crate) fn summary(problem: &Problem) -> String {
     }
 }
 
+fn of_balancer(problem: &Problem) -> String {
+    let start = format!("A load balancer on {}", problem.nodes);
+    match (problem.kind, problem.severity) {
+        (BalancerCertificate, _) => of_balancer_certificate(problem),
+        (BalancerTags, _) => format!("{start} refuses routes of {}.", problem.subject.service),
+        (_, Severity::Critical) => format!("{start} cannot serve some or all of its routes."),
+        (_, Severity::Warning) => format!("{start} may be out of date."),
+    }
+}
+
 fn of_balancer_certificate(Problem { subject, nodes, severity, .. }: &Problem) -> String {
     let Subject { certificate, expires, .. } = subject;
     let state = match severity {
         _ if expires.is_empty() => "is not available".to_owned(),
         Severity::Critical => format!("has expired or expires today: {expires}"),
-        Severity::Warning => format!("is valid until {expires}"),
+        Severity::Warning => format!("needs attention, and is valid until {expires}"),
     };
     format!("The certificate {certificate} of a load balancer on {nodes} {state}.")
 }
@@ -134,7 +144,10 @@ pub(crate) fn next_step(kind: ProblemKind) -> &'static str {
         CopyFailing => "Test the links and the replication token.",
         CopyDiffers => "See the rows, and choose which version to keep.",
         CertificateExpiring => "Find its file on that node, replace it, and send the agent SIGHUP.",
-        BalancerCertificate => "Fix the cause. The balancer tries again by itself.",
+        BalancerTags => "Correct the tags of the service, or the settings of the balancer.",
+        BalancerCertificate | BalancerFailing => {
+            "Fix the cause. The balancer tries again by itself."
+        }
         CaExpiring => "Replace the root. If that fails, the error says why.",
         BackupFailed => "Repair the destination. The leader tries again within a minute.",
         BackupLate => "Give every server the same backup block, and read the leader's log.",
@@ -179,6 +192,7 @@ pub(crate) fn command(problem: &Problem, remote: Option<&str>) -> Option<String>
             command_line("status", Some(format!("-datacenter={datacenter}")), &[])
         }
         CallsFailing | CallsDenied => of_servers("why connection", &[caller, service]),
+        BalancerFailing | BalancerTags => of_agent("lb routes"),
         TokenRefused => of_servers("acl report", &[]),
         ConfigurationRefused => of_servers("kv applied", &[prefix]),
         RolloutFailed => of_servers("kv steps", &[prefix]),

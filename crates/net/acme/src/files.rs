@@ -1,25 +1,19 @@
 //! Reports the certificate files of a balancer or gateway that expire soon, or cannot be read.
 
 use std::ops::Range;
-use std::sync::Arc;
 
-use tokio::task::JoinSet;
-use tokio::time::sleep;
 use tribune_api::time::GoTime;
 use tribune_base::clock::now_s;
-use tribune_base::task::boxed;
 use tribune_cert_store::{CertificateStore, FileStatus, is_near_end};
 use tribune_diagnosis::balancers::CertificateTrouble;
 
-use crate::cluster::{Cluster, HeldKey};
+use crate::cluster::Cluster;
 use crate::loader::FILES_PAUSE;
+use crate::reporter::Reporter;
 use crate::status::{report, report_key};
 
 /// It uses the cluster only while there is something to report, and works until it is dropped.
-pub struct FileReporter {
-    key: Arc<HeldKey>,
-    task: JoinSet<()>,
-}
+pub struct FileReporter(Reporter);
 
 impl FileReporter {
     /// Starts on the current runtime. `owner` is a phrase such as "the balancer at :443", and
@@ -29,23 +23,18 @@ impl FileReporter {
         owner: String,
         files: impl Fn() -> Vec<CertificateFile> + Send + 'static,
     ) -> FileReporter {
-        let key = Arc::new(report_key(cluster));
-        let (mut task, task_key) = (JoinSet::new(), key.clone());
-        task.spawn(boxed(async move {
-            loop {
-                let now_s = now_s();
-                let troubles = files().into_iter().filter_map(|file| file.trouble(&owner, now_s));
-                report(&task_key, troubles.collect());
-                sleep(FILES_PAUSE).await;
-            }
-        }));
-        FileReporter { key, task }
+        FileReporter(Reporter::start(report_key(cluster), FILES_PAUSE, move |key| {
+            let now_s = now_s();
+            report(
+                key,
+                files().into_iter().filter_map(|file| file.trouble(&owner, now_s)).collect(),
+            );
+        }))
     }
 
     /// Withdraws the report.
-    pub async fn stop(mut self) {
-        self.task.shutdown().await;
-        self.key.release().await;
+    pub async fn stop(self) {
+        self.0.stop().await;
     }
 }
 

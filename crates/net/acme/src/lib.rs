@@ -22,6 +22,7 @@ mod follower;
 mod loader;
 mod orders;
 mod records;
+mod reporter;
 mod schedule;
 mod shared;
 mod snapshot;
@@ -34,12 +35,14 @@ use std::sync::Arc;
 
 use tokio::task::JoinSet;
 use tribune_base::task::boxed;
+pub use tribune_diagnosis::balancers::{RoutingReport, TROUBLES_MAX};
 use tribune_routes::settings::Settings;
 
 pub use self::cluster::{Cluster, ClusterRequest};
 use self::config::Config;
 pub use self::error::AcmeError;
 pub use self::files::{CertificateFile, FileReporter};
+pub use self::reporter::Reporter;
 use self::shared::Shared;
 pub use self::status::CertificateStatus;
 pub use self::store::Store;

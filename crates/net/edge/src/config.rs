@@ -8,6 +8,7 @@ use rustls::ClientConfig;
 use rustls::pki_types::ServerName;
 use tribune_balancer::proxy::router::ServerNameSource;
 use tribune_balancer::{Instance, LoadBalancer};
+use tribune_base::file_stamp::FileStamp;
 use tribune_client::tls::{self, Credentials, TlsError, TlsFiles};
 use tribune_request_log::{Recorder, SetupError};
 use tribune_routes::model::Step;
@@ -29,7 +30,10 @@ pub struct Config {
     /// None without certificates, and once they are in force.
     pub(crate) tls: Option<PreparedTls>,
     pub(crate) mesh: Option<MeshTls>,
+    pub(crate) mesh_refusal: Option<MeshRefusal>,
     pub(crate) recorder: Option<Arc<Recorder>>,
+    /// The state of `tracing.ca_file` just before it was read.
+    tracing_ca: Option<FileStamp>,
 }
 
 /// Says how to call a service of the mesh in a datacenter, which is empty for the balancer's own.
@@ -38,6 +42,9 @@ pub type MeshTls = Arc<
         + Send
         + Sync,
 >;
+
+/// Tells a client why the balancer cannot call into the mesh at all. None if it can.
+pub(crate) type MeshRefusal = Arc<dyn Fn() -> Option<&'static str> + Send + Sync>;
 
 #[derive(Debug, thiserror::Error)]
 pub enum ConfigError {
@@ -89,11 +96,15 @@ impl Config {
             }
         }
         let tls = PreparedTls::load(&settings.tls)?;
+        let tracing_ca = settings.tracing.as_ref().and_then(|tracing| tracing.ca_file.as_ref());
+        let tracing_ca = tracing_ca.and_then(FileStamp::of);
         let recorder = recorder::start(&settings)?;
         Ok(Config {
             tls,
             recorder,
+            tracing_ca,
             mesh: None,
+            mesh_refusal: None,
             settings,
             balancer,
             own_place,
@@ -107,11 +118,19 @@ impl Config {
         Config { mesh: Some(mesh), ..self }
     }
 
+    /// Requests into the mesh get 503 with the text that `refusal` returns, while it returns one.
+    pub fn with_mesh_refusal(
+        self,
+        refusal: impl Fn() -> Option<&'static str> + Send + Sync + 'static,
+    ) -> Config {
+        Config { mesh_refusal: Some(Arc::new(refusal)), ..self }
+    }
+
     /// Open connections hold their recorder, so each reload would otherwise leave its threads.
     pub(crate) fn keep_recorder_of(&mut self, earlier: &Config) {
         let (old, new) = (&earlier.settings, &self.settings);
-        if (&old.access_log, &old.tracing, old.request_id)
-            == (&new.access_log, &new.tracing, new.request_id)
+        if (&old.access_log, &old.tracing, old.request_id, earlier.tracing_ca)
+            == (&new.access_log, &new.tracing, new.request_id, self.tracing_ca)
         {
             self.recorder.clone_from(&earlier.recorder);
         }

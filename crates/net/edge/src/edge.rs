@@ -3,26 +3,27 @@
 
 use std::collections::BTreeSet;
 use std::future::poll_fn;
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use tokio::sync::watch;
 use tribune_api::balancing::{BalancedInstance, BalancedService};
-use tribune_api::health::CheckServiceNode;
+use tribune_balancer::Selection;
 use tribune_balancer::proxy::Rules;
 use tribune_cert_store::CertificateStore;
 use tribune_routes::model::BackendKey;
 use tribune_routes::settings::Listener;
 use tribune_routes::table::{Changes, Table};
 
-use crate::backends::{Backends, Feed, Rows, status};
+use crate::backends::{Backends, Feed, Rows, SharedRow, status};
 use crate::config::Config;
 use crate::lock;
 use crate::plan::Plan;
 use crate::port::Port;
 use crate::shared::{Challenges, Routing, Shared};
 use crate::steps::basic_auth::UserFiles;
+use crate::steps::counters::Counters;
 use crate::tls::ServerTls;
 
 /// A front door. A clone stands for the same one.
@@ -38,6 +39,7 @@ pub(crate) struct State {
     routing: Routing,
     backends: Backends,
     user_files: UserFiles,
+    counters: Counters,
     tls_host_changes: watch::Sender<()>,
 }
 
@@ -51,6 +53,7 @@ impl Edge {
             backends: Backends::new(config.clone()),
             routing: Routing { table, config, tls, challenges: None },
             user_files: UserFiles::default(),
+            counters: Counters::default(),
             tls_host_changes: watch::Sender::new(()),
         };
         let shared = Arc::new(Shared::new(state.routing.clone(), certificates));
@@ -63,13 +66,7 @@ impl Edge {
         config.keep_recorder_of(&self.shared.routing.load().config);
         let tls = config.tls.take();
         let config = Arc::new(config);
-        if !config.settings.routes_from_tags {
-            let services = lock(&self.state).backends.declaring_services();
-            for service in services {
-                self.set_service(&service, Vec::new(), &BTreeSet::new());
-            }
-            self.shared.set_complete();
-        }
+        let has_tags = config.settings.routes_from_tags;
         let mut state = lock(&self.state);
         state.user_files.read_again();
         state.backends.set_config(config.clone());
@@ -78,17 +75,20 @@ impl Edge {
         let earlier = state.routing.tls.take();
         state.routing.tls = ServerTls::activate(tls, &self.shared.certificates, earlier.as_deref());
         state.publish(&changes, &self.shared);
+        // Only now, so that a host that moves from a tag to `routes` is never without a route.
+        if !has_tags {
+            let services = state.backends.declaring_services();
+            drop(state);
+            self.shared.set_complete();
+            for service in services {
+                self.set_service(&service, Vec::new(), &BTreeSet::new());
+            }
+        }
     }
 
     /// For the proxy of one listener, at its start and after each [change](Edge::change).
     pub fn rules(&self, listener: &Listener) -> Rules {
         Port { shared: self.shared.clone(), listener: listener.clone() }.rules()
-    }
-
-    /// The nodes to look up before [`Edge::set_service`] with these rows, to learn which of them
-    /// have left the cluster.
-    pub fn missing_nodes(&self, service: &str, rows: &[CheckServiceNode]) -> BTreeSet<String> {
-        lock(&self.state).backends.missing_nodes(service, None, rows)
     }
 
     /// Reads the routes in the tags of a service. `rows` are all its instances, whatever their
@@ -99,14 +99,14 @@ impl Edge {
     pub fn set_service(
         &self,
         service: &str,
-        rows: Vec<CheckServiceNode>,
+        rows: Vec<SharedRow>,
         left: &BTreeSet<String>,
     ) -> Option<Duration> {
         let rows = Rows::new(rows, left);
         let mut state = lock(&self.state);
         let away_time = state.backends.away_time(service, &rows);
         let changes = match away_time {
-            Some(_) => Changes::default(),
+            Some(_) => state.routing.table.set_down(service),
             None => state.routing.table.set_service(service, &rows.registrations()),
         };
         let is_gone = rows.is_empty() && away_time.is_none();
@@ -138,6 +138,11 @@ impl Edge {
         Feed::new(demand, Arc::downgrade(&self.state))
     }
 
+    /// True for one of `trusted_proxies`.
+    pub fn trusts(&self, client: IpAddr) -> bool {
+        self.shared.routing.load().config.balancer.trusts(client.to_canonical())
+    }
+
     pub fn table(&self) -> Table {
         self.shared.routing.load().table.clone()
     }
@@ -164,9 +169,27 @@ impl Edge {
         status::of(&slots, listen, &self.shared.routing.load().config.balancer)
     }
 
+    /// None if no route has this backend.
+    pub fn selection(&self, key: &BackendKey) -> Option<Arc<Selection>> {
+        lock(&self.state).backends.find(key).map(|backend| backend.selection())
+    }
+
     pub fn instances(&self, key: &BackendKey) -> Vec<BalancedInstance> {
         let backend = lock(&self.state).backends.find(key);
         backend.map(|backend| backend.status()).unwrap_or_default()
+    }
+
+    /// For `service = "*"`. The first call starts to follow the service, and returns None until
+    /// the catalog has been read.
+    pub fn named_instances(&self, service: &str) -> Option<Vec<BalancedInstance>> {
+        let slot = lock(&self.state).backends.by_host();
+        slot.backend().map_or(Some(Vec::new()), |backend| backend.family().named_instances(service))
+    }
+
+    /// Blocks until its access log lines and spans have left the process, or for three seconds.
+    pub fn flush_logs(&self) {
+        let recorder = self.shared.routing.load().config.recorder.clone();
+        tribune_request_log::flush(recorder.as_deref(), None);
     }
 }
 
@@ -184,13 +207,23 @@ impl State {
 
     fn publish(&mut self, changes: &Changes, shared: &Shared) {
         for entry in &changes.routes_added {
-            entry.attach(Plan::new(&entry.route, &mut self.backends, &mut self.user_files));
+            entry.attach(Plan::new(
+                &entry.route,
+                &mut self.backends,
+                &mut self.user_files,
+                &mut self.counters,
+            ));
         }
         changes.backends_removed.iter().for_each(|key| self.backends.remove(key));
         self.fill_backends();
         shared.routing.store(Arc::new(self.routing.clone()));
         for warning in &changes.warnings {
-            tracing::warn!(%warning, "a load balancer cannot follow a tag as it is written");
+            match warning.service.is_empty() {
+                true => tracing::warn!(%warning, "a setting of a load balancer has no effect"),
+                false => {
+                    tracing::warn!(%warning, "a load balancer cannot follow a tag as it is written")
+                }
+            }
         }
         if !changes.tls_hosts_set.is_empty() || !changes.tls_hosts_removed.is_empty() {
             self.tls_host_changes.send_replace(());

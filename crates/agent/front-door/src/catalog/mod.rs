@@ -116,7 +116,7 @@ impl CatalogError {
         }
     }
 
-    fn denial(&self) -> Option<Denial> {
+    pub fn denial(&self) -> Option<Denial> {
         match self {
             CatalogError::Request(error) => Denial::of(error),
             _ => None,

@@ -5,8 +5,8 @@ use std::sync::Arc;
 use arc_swap::ArcSwap;
 use tribune_api::balancing::{BalancedInstance, BalancedService};
 use tribune_balancer::proxy::Observer;
-use tribune_front_door::Observer as FrontDoorObserver;
 use tribune_front_door::report::{RoutesQuery, RoutesReport, UrlReport};
+use tribune_front_door::{Health, Observer as FrontDoorObserver};
 use tribune_http_server::params::Params;
 use tribune_metrics::{ComputedGauge, Registry, count_as_f64};
 use tribune_routes::explain::{Question, QuestionError};
@@ -94,10 +94,18 @@ impl Observers {
         Ok(reports)
     }
 
-    /// Adds gauges for each instance.
+    /// Adds gauges for each front door and each instance.
     pub fn register(&self, registry: &Registry) {
         let balancers = self.clone();
         registry.compute(move |gauges| {
+            let running = balancers.0.load_full();
+            for (address, health) in
+                running.front_doors.iter().filter_map(FrontDoorObserver::health)
+            {
+                let labels = vec![("balancer", address.to_string())];
+                let gauge = |(name, value)| ComputedGauge { name, labels: labels.clone(), value };
+                gauges.extend(health_values(health).map(gauge));
+            }
             for BalancedService { listen, service, instances, .. } in balancers.status() {
                 for instance in instances {
                     let id = format!("{}/{}", instance.node, instance.id);
@@ -131,6 +139,15 @@ fn question(params: &Params) -> Result<Question, HttpError> {
         client: client.map_err(|_| HttpError::bad("client must be an IP address"))?,
         listener: given("listener").map(str::to_owned),
     })
+}
+
+fn health_values(health: Health) -> [(&'static str, f64); 4] {
+    [
+        ("load_balancer.failing", f64::from(health.is_failing)),
+        ("load_balancer.outdated", f64::from(health.is_outdated)),
+        ("load_balancer.closed_routes", count_as_f64(health.closed_routes)),
+        ("load_balancer.refused_tags", count_as_f64(health.refused_tags)),
+    ]
 }
 
 fn values(instance: &BalancedInstance) -> [(&'static str, f64); 6] {

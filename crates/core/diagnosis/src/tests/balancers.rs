@@ -1,4 +1,4 @@
-//! The reports of load balancers about their certificates.
+//! The reports of load balancers about their certificates and routes.
 
 use tribune_state::acl::Resource;
 use tribune_state::kv::{KvCommand, KvSet};
@@ -6,7 +6,7 @@ use tribune_state::session::{SessionCommand, SessionCreate};
 use tribune_state::{Command, SessionId};
 
 use super::World;
-use crate::balancers::REPORT_PREFIX;
+use crate::balancers::{CertificateTrouble, REPORT_PREFIX, RoutingReport};
 
 /// The report of a balancer on a node whose name is one digit.
 fn report(world: &mut World, node: &str, json: &str) -> SessionId {
@@ -26,7 +26,8 @@ fn balancers_that_share_a_certificate_have_one_problem_until_their_sessions_end(
     let json = r#"[{"Name": "a.test", "Expires": "2026-01-03T10:00:00Z", "Cause": "refused"}]"#;
     let sessions = [report(&mut world, "1", json), report(&mut world, "2", json)];
     let start = "The certificate a.test of a load balancer on 1, 2";
-    let problem = world.expect(&[&format!("warning: {start} is valid until 2026-01-03.")]);
+    let problem = world
+        .expect(&[&format!("warning: {start} needs attention, and is valid until 2026-01-03.")]);
     assert_eq!((&*problem.id, &*problem.cause), ("balancer-certificate/a.test", "refused"));
     assert_eq!(world.diagnose_with(&[(Resource::Service, ""), (Resource::Node, "")]).total, 0);
 
@@ -44,4 +45,33 @@ fn a_missing_certificate_is_a_warning_and_a_damaged_report_hides_no_other() {
     report(&mut world, "1", "[{");
     report(&mut world, "2", r#"[{"Name": "a.test", "Cause": "refused"}]"#);
     world.expect(&["warning: The certificate a.test of a load balancer on 2 is not available."]);
+}
+
+#[test]
+fn a_front_door_is_critical_only_if_its_requests_fail() {
+    for (field, expected) in [
+        ("Failures", "critical: A load balancer on 1 cannot serve some or all of its routes."),
+        ("Delays", "warning: A load balancer on 1 may be out of date."),
+    ] {
+        let mut world = World::formed();
+        report(&mut world, "1", &format!(r#"{{"Balancer": ":80", "{field}": ["a", "b"]}}"#));
+        let problem = world.expect(&[expected]);
+        assert_eq!((&*problem.id, &*problem.cause), ("balancer-failing/1/:80", ":80: a; b"));
+    }
+}
+
+#[test]
+fn front_doors_that_refuse_the_tags_of_a_service_have_one_problem() {
+    let mut world = World::formed();
+    for node in ["1", "2"] {
+        report(&mut world, node, r#"{"RefusedTags": {"web": "closed"}, "OfALaterVersion": 1}"#);
+    }
+    let problem = world.expect(&["warning: A load balancer on 1, 2 refuses routes of web."]);
+    assert_eq!((&*problem.cause, &*problem.command), ("closed", "tribune lb routes"));
+}
+
+#[test]
+fn an_earlier_server_finds_no_certificate_in_a_report_of_routes() {
+    let json = serde_json::to_vec(&RoutingReport::default()).unwrap();
+    assert!(serde_json::from_slice::<Vec<CertificateTrouble>>(&json).is_err());
 }

@@ -1,0 +1,53 @@
+//! Keeps a report for `tribune status` up to date, for as long as there is something to report.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::task::JoinSet;
+use tokio::time::sleep;
+use tribune_base::task::boxed;
+use tribune_diagnosis::balancers::RoutingReport;
+
+use crate::cluster::{Cluster, HeldKey, to_json};
+use crate::status::held_report;
+
+const ROUTING_PAUSE: Duration = Duration::from_secs(3);
+
+/// It uses the cluster only while there is something to report, and works until it is dropped.
+pub struct Reporter {
+    key: Arc<HeldKey>,
+    task: JoinSet<()>,
+}
+
+impl Reporter {
+    /// Starts on the current runtime. `examine` is called every few seconds.
+    pub fn of_routing(
+        cluster: Cluster,
+        mut examine: impl FnMut() -> Option<RoutingReport> + Send + 'static,
+    ) -> Reporter {
+        let key = held_report(cluster, "report the trouble with its routes to `tribune status`");
+        Reporter::start(key, ROUTING_PAUSE, move |key| key.set(examine().as_ref().map(to_json)))
+    }
+
+    pub(crate) fn start(
+        key: HeldKey,
+        pause: Duration,
+        mut update: impl FnMut(&HeldKey) + Send + 'static,
+    ) -> Reporter {
+        let key = Arc::new(key);
+        let (mut task, task_key) = (JoinSet::new(), key.clone());
+        task.spawn(boxed(async move {
+            loop {
+                update(&task_key);
+                sleep(pause).await;
+            }
+        }));
+        Reporter { key, task }
+    }
+
+    /// Withdraws the report.
+    pub async fn stop(mut self) {
+        self.task.shutdown().await;
+        self.key.release().await;
+    }
+}
