@@ -1,4 +1,4 @@
-//! Builds backends. Those that reach their instances in the same way share one family, with its
+//! Builds backends. Backends that reach their instances in the same way share one family, with its
 //! settings and its connections.
 
 use std::collections::BTreeMap;
@@ -6,8 +6,10 @@ use std::io;
 use std::sync::{Arc, Weak};
 
 use rustls::ClientConfig;
+use rustls::pki_types::ServerName;
 use tokio::sync::mpsc;
 use tribune_api::duration::GoDuration;
+use tribune_balancer::matcher::host;
 use tribune_balancer::proxy::Instances;
 use tribune_balancer::proxy::router::{Backend, Family, ServerNameSource, now};
 use tribune_balancer::route::BY_HOST;
@@ -30,6 +32,8 @@ struct Way {
     is_tcp: bool,
     is_http2: bool,
     security: Security,
+    /// For the handshake and the certificate, if the balancer has no `instance_server_name`.
+    server_name: Option<String>,
     proxy_protocol: Option<ProxyProtocol>,
     /// True for a server outside the catalog, to which the settings for instances do not apply.
     is_external: bool,
@@ -82,7 +86,7 @@ impl Families {
         &self.config
     }
 
-    /// Returns the earlier one.
+    /// Returns the earlier configuration.
     pub fn set_config(&mut self, config: Arc<Config>) -> Arc<Config> {
         if !config.reaches_instances_like(&self.config) {
             self.known.clear();
@@ -90,7 +94,7 @@ impl Families {
         std::mem::replace(&mut self.config, config)
     }
 
-    /// It has no instances yet.
+    /// A backend without instances.
     pub fn backend(&mut self, key: &BackendKey, is_tcp: bool) -> Option<Arc<Backend>> {
         let way = Way { is_tcp, ..Way::of(key, &self.config.balancer) };
         let mut backend = logged(&key.service, self.member(&way, &key.service))?;
@@ -168,6 +172,8 @@ impl Way {
                 }
                 (false, false) => Security::Plain,
             },
+            server_name: tagged_name(key)
+                .filter(|_| has_tls && !key.is_mesh && balancer.instance_server_name.is_empty()),
             is_http2: key.protocol == InstanceProtocol::H2c,
             proxy_protocol: key.proxy_protocol,
             selected: match &key.subset {
@@ -189,8 +195,19 @@ impl Way {
         }
         let Selected { service, tags, filter } = self.selected.clone().unwrap_or_default();
         let protocol = if self.is_tcp { Protocol::Tcp } else { Protocol::Http };
-        LoadBalancer { service, tags, filter, protocol, ..balancer.clone() }
+        let name = self.server_name.as_ref().unwrap_or(&balancer.instance_server_name);
+        let instance_server_name = name.clone();
+        LoadBalancer { service, tags, filter, protocol, instance_server_name, ..balancer.clone() }
     }
+}
+
+/// Fabio's `host=NAME` is also the name of the instance in TLS.
+fn tagged_name(key: &BackendKey) -> Option<String> {
+    let (Subset::Declared(_), HostHeader::Fixed(fixed)) = (&key.subset, &key.host) else {
+        return None;
+    };
+    let name = host::name(fixed);
+    ServerName::try_from(name).is_ok().then(|| name.to_owned())
 }
 
 /// None without TLS.

@@ -2,8 +2,10 @@
 
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
-use tribune_api::health::CheckServiceNode;
+use tribune_api::health::{CheckServiceNode, STATUS_CRITICAL};
+use tribune_api::service::panic_threshold::PANIC_THRESHOLD;
 use tribune_balancer::Selection;
 use tribune_balancer::proxy::router::now;
 use tribune_routes::model::BackendKey;
@@ -11,13 +13,23 @@ use tribune_routes::table::{Registration, Table};
 
 #[derive(Default)]
 pub(crate) struct Rows {
-    rows: Vec<CheckServiceNode>,
-    /// Those of each row. They are kept apart, so that a copy of a row is cheap.
-    tags: Vec<Vec<String>>,
+    rows: Vec<SharedRow>,
     /// The nodes that have left the cluster.
     pub left: BTreeSet<String>,
     /// True if the token may not read them.
     is_hidden: bool,
+}
+
+/// An instance, without what neither routes nor selections read. So a new output of a check is not
+/// a change. A clone shares its memory.
+#[derive(Clone, Debug, PartialEq)]
+pub struct SharedRow(Arc<TaggedRow>);
+
+#[derive(Debug, PartialEq)]
+struct TaggedRow {
+    row: CheckServiceNode,
+    /// They are kept apart, so that a copy of the row is cheap.
+    tags: Box<[String]>,
 }
 
 /// The instances whose tags declare one backend.
@@ -27,11 +39,36 @@ pub(super) struct Declaring<'a> {
     pub among: &'a Rows,
 }
 
+impl SharedRow {
+    pub fn new(mut row: CheckServiceNode) -> SharedRow {
+        let CheckServiceNode { node, service, checks } = &mut row;
+        let tags = service.tags.take().unwrap_or_default().into_boxed_slice();
+        let threshold = service.meta.take().and_then(|mut meta| meta.remove_entry(PANIC_THRESHOLD));
+        service.meta = threshold.map(|entry| [entry].into());
+        let destination = std::mem::take(&mut service.proxy).destination_service_id;
+        service.proxy.destination_service_id = destination;
+        service.tagged_addresses = None;
+        (node.tagged_addresses, node.meta, node.modify_index) = Default::default();
+        checks.shrink_to_fit();
+        for check in checks {
+            (check.service_tags, check.notes, check.definition) = Default::default();
+            // It only matters whether a check has run, and whether it has ever changed.
+            check.output = if check.output.is_empty() { String::new() } else { "…".to_owned() };
+            check.modify_index = check.modify_index.min(check.create_index.saturating_add(1));
+        }
+        SharedRow(Arc::new(TaggedRow { row, tags }))
+    }
+
+    /// Without its tags.
+    pub fn row(&self) -> &CheckServiceNode {
+        &self.0.row
+    }
+}
+
 impl Rows {
-    pub fn new(mut rows: Vec<CheckServiceNode>, left: &BTreeSet<String>) -> Rows {
+    pub fn new(mut rows: Vec<SharedRow>, left: &BTreeSet<String>) -> Rows {
         rows.shrink_to_fit();
-        let tags = rows.iter_mut().map(|row| row.service.tags.take().unwrap_or_default()).collect();
-        Rows { rows, tags, left: left.clone(), is_hidden: false }
+        Rows { rows, left: left.clone(), is_hidden: false }
     }
 
     pub fn hidden() -> Rows {
@@ -43,26 +80,26 @@ impl Rows {
     }
 
     pub fn registrations(&self) -> Vec<Registration<'_>> {
-        let all = self.rows.iter().zip(&self.tags);
-        all.map(|(row, tags)| Registration { tags, index: row.service.modify_index }).collect()
+        let all = self.rows.iter().map(|shared| &*shared.0);
+        all.map(|TaggedRow { row, tags }| {
+            let is_healthy = row.checks.iter().all(|check| check.status != STATUS_CRITICAL);
+            Registration { tags, index: row.service.modify_index, is_healthy }
+        })
+        .collect()
     }
 
     /// The backends that the tags of each row declare.
-    pub fn declarations<'a>(
-        &self,
-        service: &str,
-        table: &'a Table,
-    ) -> Vec<Cow<'a, BTreeSet<BackendKey>>> {
-        self.tags.iter().map(|tags| table.declared_backends(service, tags)).collect()
+    pub fn declarations<'a>(&self, service: &str, table: &'a Table) -> Vec<Cow<'a, [BackendKey]>> {
+        self.rows.iter().map(|shared| table.declared_backends(service, &shared.0.tags)).collect()
     }
 
     /// The rows of each backend in their [declarations](Rows::declarations).
     pub fn by_backend<'a>(
         &'a self,
-        declarations: &'a [Cow<'_, BTreeSet<BackendKey>>],
+        declarations: &'a [Cow<'_, [BackendKey]>],
     ) -> BTreeMap<&'a BackendKey, Vec<&'a CheckServiceNode>> {
         let mut all = BTreeMap::<_, Vec<_>>::new();
-        for (row, keys) in self.rows.iter().zip(declarations) {
+        for (row, keys) in self.rows.iter().map(SharedRow::row).zip(declarations) {
             keys.iter().for_each(|key| all.entry(key).or_default().push(row));
         }
         all
@@ -77,20 +114,24 @@ impl Rows {
         declaring: Option<Declaring<'_>>,
     ) -> Selection {
         let (instances, declared) = declaring.map(|found| (found.instances, found.among)).unzip();
-        let mut rows = match instances {
-            None => Cow::Borrowed(&*self.rows),
+        let all = self.rows.iter().map(SharedRow::row);
+        let rows: Vec<&CheckServiceNode> = match instances {
+            None => all.collect(),
             Some(instances) if key.is_mesh => {
-                let is_used = |row: &&CheckServiceNode| instances.iter().any(|of| serves(row, of));
-                self.rows.iter().filter(is_used).cloned().collect()
+                all.filter(|row| instances.iter().any(|instance| serves(row, instance))).collect()
             }
-            Some(instances) if instances.len() == self.rows.len() => Cow::Borrowed(&*self.rows),
-            Some(instances) => instances.iter().copied().cloned().collect(),
+            Some(instances) => instances.to_vec(),
         };
-        if let Some(port) = key.port.filter(|_| !key.is_mesh) {
-            rows.to_mut().iter_mut().for_each(|row| row.service.port = port.into());
-        }
         let left = self.left.iter().chain(declared.iter().flat_map(|declared| &declared.left));
-        let mut selection = earlier.follow(&rows, &left.cloned().collect(), now());
+        let left = left.cloned().collect();
+        let mut selection = match key.port.filter(|_| !key.is_mesh) {
+            None => earlier.follow_borrowed(&rows, &left, now()),
+            Some(port) => {
+                let mut rows = Vec::from_iter(rows.into_iter().cloned());
+                rows.iter_mut().for_each(|row| row.service.port = port.into());
+                earlier.follow(&rows, &left, now())
+            }
+        };
         selection.is_hidden = self.is_hidden || declared.is_some_and(|declared| declared.is_hidden);
         selection
     }
@@ -108,6 +149,29 @@ fn serves(member: &CheckServiceNode, instance: &CheckServiceNode) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_row_keeps_only_what_routes_and_selections_read() {
+        let shared = |row| SharedRow::new(serde_json::from_value(row).unwrap());
+        let full = shared(serde_json::json!({
+            "Node": { "Node": "n", "TaggedAddresses": { "lan": "a" }, "Meta": { "a": "b" } },
+            "Service": {
+                "Meta": { "version": "1" },
+                "TaggedAddresses": { "lan_ipv4": { "Address": "a" } },
+                "Proxy": { "DestinationServiceID": "web-1", "Upstreams": [{}] },
+            },
+            "Checks": [{ "Output": "long", "Notes": "a", "Definition": { "HTTP": "http://a" } }],
+        }));
+        let bare = shared(serde_json::json!({
+            "Node": { "Node": "n" },
+            "Service": { "Proxy": { "DestinationServiceID": "web-1" } },
+            "Checks": [{ "Output": "other" }],
+        }));
+        assert_eq!(full, bare);
+        let guarded =
+            shared(serde_json::json!({ "Service": { "Meta": { PANIC_THRESHOLD: "50" } } }));
+        assert!(guarded.row().service.meta.as_ref().unwrap().contains_key(PANIC_THRESHOLD));
+    }
 
     #[test]
     fn a_route_into_the_mesh_gets_the_proxies_of_the_instances_that_declare_it() {
@@ -128,7 +192,8 @@ mod tests {
         let instances = [&row("a", "web-1", None), &row("c", "native", None)];
         let declaring = Declaring { instances: &instances, among: &Rows::default() };
         let key = BackendKey { is_mesh: true, ..BackendKey::of("web") };
-        let members = Rows::new(members, &BTreeSet::new());
+        let members =
+            Rows::new(members.into_iter().map(SharedRow::new).collect(), &BTreeSet::new());
         let selection = members.follow(&Selection::default(), &key, Some(declaring));
         let ids = Vec::from_iter(selection.targets().map(|target| &target.instance.id));
         assert_eq!(ids, ["a/own", "a/unnamed", "c/native"]);

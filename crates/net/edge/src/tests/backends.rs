@@ -80,6 +80,8 @@ async fn tags_bring_routes_with_the_instances_that_have_them() {
         ..Default::default()
     });
     front.register("web", &rows);
+    assert_eq!(front.instances("a.test/api", "", 4).await, ["two"]);
+    front.register("web", &rows[..1]);
     assert_eq!(front.get("a.test/api", "").await.status, 503);
     front.edge.hide_services();
     assert!(front.get("a.test/", "").await.body.contains("token"));
@@ -104,7 +106,8 @@ async fn before_all_tags_are_read_only_the_routes_of_the_settings_answer() {
     let own = json!([{ "path": "/health", "respond": { "status": 204 } }]);
     let front = Front::start(json!({ "routes_from_tags": true, "routes": own }));
     let web = Echo::start("web").await;
-    front.edge.set_service("web", vec![web.row("web", &["urlprefix-/"])], &BTreeSet::new());
+    let rows = vec![crate::SharedRow::new(web.row("web", &["urlprefix-/"]))];
+    front.edge.set_service("web", rows, &BTreeSet::new());
     let mut early = front.begin("GET", "a/admin", "connection: close").await;
     assert_eq!(front.get("a/health", "").await.status, 204);
     front.register("admin", &[web.row("admin", &["urlprefix-/admin allow=ip:10.0.0.0/8"])]);
@@ -112,12 +115,27 @@ async fn before_all_tags_are_read_only_the_routes_of_the_settings_answer() {
 }
 
 #[tokio::test]
+async fn a_successor_gets_all_requests_of_an_instance_whose_agent_is_away() {
+    let (old, new) = (Echo::start("old").await, Echo::start("new").await);
+    let router = |name| format!("traefik.http.routers.{name}.rule=Host(`b`)");
+    let front = Front::start(json!({ "routes_from_tags": true }));
+    for (name, echo) in [("blue", &old), ("green", &new)] {
+        let tags = ["urlprefix-a/", "traefik.enable=true", &router(name)];
+        front.register(name, &[echo.row(name, &tags)]);
+    }
+    let left = BTreeSet::from(["node".to_owned()]);
+    assert!(front.edge.set_service("blue", Vec::new(), &left).is_some());
+    for url in ["a/", "b/"] {
+        assert_eq!(front.instances(url, "", 20).await, ["new"], "{url}");
+    }
+}
+
+#[tokio::test]
 async fn routes_stay_while_the_agent_of_their_last_instance_is_away() {
     let (front, web) =
         (Front::start(json!({ "routes_from_tags": true })), Echo::start("web").await);
     front.register("web", &[web.row("web", &["urlprefix-/"])]);
-    let left = front.edge.missing_nodes("web", &[]);
-    assert_eq!(Vec::from_iter(&left), ["node"]);
+    let left = BTreeSet::from(["node".to_owned()]);
     assert!(front.edge.set_service("web", Vec::new(), &left).is_some());
     assert_eq!(front.get("a/", "").await.instance(), "web");
 }
@@ -171,4 +189,16 @@ async fn a_feed_lasts_as_long_as_a_route_needs_its_instances() {
     assert_eq!(front.feed(&[]).await.pop().unwrap().source().datacenter, "dc2");
     assert_eq!(answer(&feed, &catalog), None);
     assert_eq!(front.get("a/", "").await.status, 503);
+}
+
+#[tokio::test]
+async fn the_tags_of_an_instance_count_while_no_check_is_critical() {
+    let (old, new) = (Echo::start("old").await, Echo::start("new").await);
+    let front = Front::start(json!({ "routes_from_tags": true }));
+    for (status, expected) in [("critical", "old"), ("warning", "new"), ("critical", "old")] {
+        let mut row = new.row("web", &["urlprefix-a/api"]);
+        row.checks.push(HealthCheck { status: status.to_owned(), ..HealthCheck::default() });
+        front.register("web", &[old.row("web", &["urlprefix-a/"]), row]);
+        assert_eq!(front.get("a/api", "").await.instance(), expected, "{status}");
+    }
 }

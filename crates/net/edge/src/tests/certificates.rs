@@ -195,3 +195,24 @@ async fn a_route_that_needs_a_client_certificate_redirects_to_https_first() {
         assert_eq!(front.get(url, headers).await.status, 403, "{url}");
     }
 }
+
+#[tokio::test]
+async fn the_host_of_a_fabio_tag_is_the_name_of_its_instances_in_tls() {
+    let ca = Ca::new(&[]);
+    let web = Echo::speaking("web-1", Speaks::Tls(ca.acceptor("inner.test"))).await;
+    let tags = [
+        "urlprefix-a/ proto=https host=inner.test:8443",
+        "urlprefix-b/ proto=https host=other.test",
+        "urlprefix-c/ proto=https",
+    ];
+    for (name, expected) in [("", [200, 503, 503]), ("inner.test", [200; 3])] {
+        let front = Front::start(json!({
+            "routes_from_tags": true, "instance_tls": true, "instance_ca_file": ca.file(),
+            "instance_server_name": name,
+        }));
+        front.register("web", &[web.row("web", &tags)]);
+        for (url, status) in ["a/", "b/", "c/"].into_iter().zip(expected) {
+            assert_eq!(front.get(url, "").await.status, status, "{url} {name}");
+        }
+    }
+}

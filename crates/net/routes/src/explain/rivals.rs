@@ -4,7 +4,7 @@ use serde::{Deserialize, Serialize};
 use tribune_balancer::matcher::path;
 
 use super::{ROWS_MAX, RouteRow};
-use crate::model::{Condition, Priority, Request, Route};
+use crate::model::{Condition, Priority, Request, Route, Transport};
 use crate::settings::Listener;
 use crate::table::{Entry, Table};
 
@@ -17,7 +17,7 @@ pub struct Rival {
     pub reason: String,
 }
 
-/// Those that match come first.
+/// The routes that match come first.
 pub(super) fn of(
     table: &Table,
     request: &Request<'_>,
@@ -35,7 +35,7 @@ pub(super) fn of(
     }));
     rivals.sort_by(|one, other| one.rank().cmp(&other.rank()));
     rivals.sort_by_cached_key(|entry| !matches(&entry.route));
-    let rival = |route: &Route| Rival {
+    let rival = |entry @ Entry { route, standing, .. }: &Entry| Rival {
         route: RouteRow::of(route),
         matches: matches(route),
         reason: if !route.transport.accepts(request.is_tls) {
@@ -44,11 +44,25 @@ pub(super) fn of(
             format!("it is only on the listeners {}", route.listeners.join(", "))
         } else if let Some(test) = failed_test(&route.condition, &request) {
             format!("this is not true: {test}")
+        } else if route.leads_back(&request) {
+            "it would redirect the request to its own URL".to_owned()
+        } else if standing.is_down && winner.is_some_and(|winner| has_passed(winner, entry)) {
+            "it has no healthy instance".to_owned()
+        } else if standing.is_unplaced && winner.is_some_and(|winner| has_passed(winner, entry)) {
+            "it is for an unknown listener, and another route names this one".to_owned()
+        } else if winner.is_some_and(|winner| has_passed(winner, entry)) {
+            "over HTTPS, a router with tls comes first".to_owned()
         } else {
             precedence(route, winner.map(|winner| &winner.route))
         },
     };
-    rivals.iter().take(ROWS_MAX).map(|entry| rival(&entry.route)).collect()
+    rivals.iter().take(ROWS_MAX).map(|entry| rival(entry)).collect()
+}
+
+/// True if a route has yielded to a later one of its kind.
+fn has_passed(winner: &Entry, loser: &Entry) -> bool {
+    winner.route.transport.is_tcp() == loser.route.transport.is_tcp()
+        && loser.rank() < winner.rank()
 }
 
 /// False if the host alone rules the condition out.
@@ -79,6 +93,13 @@ fn precedence(loser: &Route, winner: Option<&Route>) -> String {
         (Settings { .. }, Settings { .. }) => "it comes later in the setting routes",
         (_, Fallback) => "it gets only what no other route takes",
         (Settings { .. }, _) => "the setting routes comes before tags",
+        (Traefik(first), Traefik(second))
+            if first == second
+                && winner.transport == Transport::Https
+                && loser.transport == Transport::HttpOrHttps =>
+        {
+            "over HTTPS, a router with tls comes first"
+        }
         (first, second) if first == second => "it has the same priority, and sorts later",
         (Traefik(first), Traefik(second)) if first < second => {
             return format!("its priority {} is below {}", second.0, first.0);

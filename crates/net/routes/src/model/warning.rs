@@ -5,6 +5,7 @@ use std::fmt;
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Warning {
+    /// Empty for a setting, which `subject` then names.
     pub service: String,
     /// The Fabio tag without its options, or the name of the Traefik router, middleware or service.
     /// Empty if it is about the whole service.
@@ -34,12 +35,18 @@ pub enum Problem {
     UnknownService(String),
     #[error("several services define {0:?} in different ways")]
     AmbiguousName(String),
+    #[error("several services define {0:?} in different ways, so list one in traefik_shared_from")]
+    AmbiguousReference(String),
+    #[error("the service that defines {0:?} is not in the balancer's setting traefik_shared_from")]
+    NotShared(String),
     #[error("the chain {0:?} is too long, or contains itself")]
     EndlessChain(String),
     #[error("the balancer needs the setting {0} for this")]
     NeedsSetting(&'static str),
     #[error("{value:?} is not in the balancer's setting {setting}")]
     NotAllowed { setting: &'static str, value: String },
+    #[error("the balancer's setting allowed_hosts gives {host:?} to the service {owner:?}")]
+    Reserved { host: String, owner: String },
     #[error("it does not name its hosts, so it gets only those in allowed_hosts")]
     Confined,
     #[error("allowed_hosts gives this service no host")]
@@ -48,6 +55,15 @@ pub enum Problem {
     Conflict(String),
     #[error("the instances of the service declare it in different ways")]
     Disagreement,
+    #[error(
+        "it has no tls, so over HTTPS it comes after the routers with tls, unless it protects \
+         more; add tls or entryPoints"
+    )]
+    HidesTlsRouter,
+    #[error("{other} sets the cookie {name:?} too, so clients change instances; rename one cookie")]
+    SharedCookie { name: String, other: String },
+    #[error("{0}")]
+    Doubtful(String),
     #[error("there are more than {max} {what}")]
     TooMany { what: &'static str, max: usize },
 }
@@ -64,6 +80,9 @@ pub enum Effect {
 
 impl fmt::Display for Warning {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        if self.service.is_empty() {
+            return write!(out, "setting {}: {}", self.subject, self.problem);
+        }
         write!(out, "service {:?}", self.service)?;
         if !self.subject.is_empty() {
             write!(out, ", {:?}", self.subject)?;

@@ -5,6 +5,7 @@
 mod allowed_hosts;
 mod block;
 mod certificates;
+pub(crate) mod doubts;
 mod listeners;
 mod observation;
 mod routes;
@@ -59,6 +60,8 @@ pub struct TagSettings {
     pub traefik_default_rule: String,
     /// True if any of Traefik's tags gives a service routes, also without `traefik.enable=true`.
     pub traefik_enable_by_default: bool,
+    /// The services whose middlewares and Traefik services others may use; `*` stands for all.
+    pub traefik_shared_from: Vec<String>,
     /// What `$DC` stands for in Fabio's tags. It is not a key: the agent fills it in.
     pub datacenter: String,
     /// None lets any service claim any host.
@@ -73,8 +76,8 @@ pub struct TagSettings {
 pub struct SplitBlock {
     /// None if the block uses nothing of a front door.
     pub front_door: Option<Settings>,
-    /// For `LoadBalancer::parse`. That of a front door has no `routes`. Since the balancer insists
-    /// on both, it always has a `listen`, and a `service`, which may be [`NO_SERVICE`].
+    /// For `LoadBalancer::parse`. For a front door it has no `routes`, but it always has the two
+    /// keys that the balancer requires: `listen`, and `service`, which may be [`NO_SERVICE`].
     pub rest: Value,
 }
 
@@ -181,6 +184,17 @@ impl TagSettings {
         })
     }
 
+    /// True if the routers of other services may use the Traefik services that this one defines.
+    pub fn shares_services(&self, service: &str) -> bool {
+        let mut listed = self.traefik_shared_from.iter();
+        listed.any(|name| name == "*" || name.eq_ignore_ascii_case(service))
+    }
+
+    /// The same for its middlewares. Without a list, all services share these, as in Traefik.
+    pub fn shares_middlewares(&self, service: &str) -> bool {
+        self.traefik_shared_from.is_empty() || self.shares_services(service)
+    }
+
     fn read(block: &mut Block<'_>, is_on: bool) -> Result<TagSettings, SettingsError> {
         if let Some(key) = TAG_KEYS.iter().find(|key| !is_on && block.has(key)) {
             return Err(block.error(key, "has no effect without routes_from_tags = true"));
@@ -197,6 +211,7 @@ impl TagSettings {
                 .text("traefik_default_rule")?
                 .unwrap_or(usual.traefik_default_rule),
             traefik_enable_by_default: block.flag("traefik_enable_by_default")?,
+            traefik_shared_from: block.list("traefik_shared_from")?,
             datacenter: usual.datacenter,
             allowed_hosts: AllowedHosts::read(block)?,
             allowed_user_files: block.list("allowed_user_files")?,
@@ -212,6 +227,7 @@ impl Default for TagSettings {
             traefik_prefix: "traefik".to_owned(),
             traefik_default_rule: "Host(`{{ normalize .Name }}`)".to_owned(),
             traefik_enable_by_default: false,
+            traefik_shared_from: Vec::new(),
             datacenter: String::new(),
             allowed_hosts: None,
             allowed_user_files: Vec::new(),
@@ -256,9 +272,10 @@ pub const KEYS: &[&str] = &[
     "traefik_default_rule",
     "traefik_enable_by_default",
     "traefik_prefix",
+    "traefik_shared_from",
 ];
 
-const TAG_KEYS: [&str; 7] = [
+const TAG_KEYS: [&str; 8] = [
     "allowed_auth_urls",
     "allowed_hosts",
     "allowed_user_files",
@@ -266,4 +283,5 @@ const TAG_KEYS: [&str; 7] = [
     "traefik_default_rule",
     "traefik_enable_by_default",
     "traefik_prefix",
+    "traefik_shared_from",
 ];

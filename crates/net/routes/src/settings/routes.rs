@@ -27,7 +27,12 @@ pub(super) fn read(
 ) -> Result<Vec<Route>, SettingsError> {
     let service = top.text("service")?.unwrap_or_default();
     let fallback = BackendKey { service, subset: subset(top)?, ..BackendKey::default() };
-    if fallback.service.is_empty() && fallback.subset != Subset::All && !top.has("routes") {
+    let is_unused = fallback.service.is_empty() && fallback.subset != Subset::All;
+    if is_unused && settings.routes_from_tags {
+        let reason = "and filter do not select the services with routing tags; use allowed_hosts";
+        return Err(top.error("tags", reason));
+    }
+    if is_unused && !top.has("routes") {
         return Err(top.error("tags", "and filter have no effect without service"));
     }
     let reader = RouteReader { settings, https_port, fallback };

@@ -105,6 +105,13 @@ fn a_mistake_is_named_with_its_place() {
         (json!({"tracing": {"otlp_endpoint": "a:1"}}), "tracing.otlp_endpoint must be a URL"),
         (json!({"listeners": [{"name": "a", "listen": ":80"}]}), "listeners cannot share"),
         (json!({"service": "", "request_id": true}), "service is missing"),
+        (
+            json!({
+                "service": "", "routes_from_tags": true, "tags": ["public"],
+                "routes": [{"service": "a"}],
+            }),
+            "tags and filter do not select",
+        ),
     ] {
         check(extra, expected);
     }

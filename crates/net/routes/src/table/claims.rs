@@ -31,7 +31,7 @@ pub(super) fn admit(route: &mut Route, settings: &Settings, problems: &mut Vec<P
     }
     route.tls.domains.retain(|name| {
         let is_allowed = allowed.claim(owner, &name.to_ascii_lowercase()) == Claim::Whole;
-        problems.extend((!is_allowed).then(|| refused_host(name)));
+        problems.extend((!is_allowed).then(|| refused_host(name, allowed)));
         is_allowed
     });
     true
@@ -152,7 +152,7 @@ fn confined(
 ) -> Option<Condition> {
     let claim = |pattern: &str| allowed.claim(service, pattern);
     let refused = condition.named_hosts().into_iter().filter(|name| claim(name) == Claim::Nothing);
-    problems.extend(refused.map(refused_host));
+    problems.extend(refused.map(|name| refused_host(name, allowed)));
     let left = without_hosts(condition, &|pattern| claim(pattern) == Claim::Nothing)?;
     let is_whole = left.named_hosts().into_iter().all(|name| claim(name) == Claim::Whole);
     if is_whole && left.is_bound_to_hosts() {
@@ -177,8 +177,11 @@ fn without_hosts(condition: &Condition, is_refused: &dyn Fn(&str) -> bool) -> Op
     }
 }
 
-fn refused_host(name: &str) -> Problem {
-    Problem::NotAllowed { setting: "allowed_hosts", value: name.to_owned() }
+fn refused_host(name: &str, allowed: &AllowedHosts) -> Problem {
+    match allowed.owner(&name.to_ascii_lowercase()) {
+        Some(owner) => Problem::Reserved { host: name.to_owned(), owner: owner.to_owned() },
+        None => Problem::NotAllowed { setting: "allowed_hosts", value: name.to_owned() },
+    }
 }
 
 /// The highest that common tools choose by default. The logins of all routes share a few threads.

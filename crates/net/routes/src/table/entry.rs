@@ -9,6 +9,7 @@ use std::sync::OnceLock;
 
 use tribune_balancer::matcher::host;
 
+use super::yielding::Standing;
 use crate::model::{Origin, Route, Transport};
 use crate::settings::{Listener, Settings};
 
@@ -16,6 +17,7 @@ use crate::settings::{Listener, Settings};
 pub struct Entry {
     pub id: RouteId,
     pub route: Route,
+    pub(crate) standing: Standing,
     pub(super) tls_hosts: Vec<TlsHost>,
     state: OnceLock<Box<dyn Any + Send + Sync>>,
 }
@@ -35,9 +37,17 @@ pub struct TlsHost {
     pub asks_client_certificate: bool,
 }
 
+impl TlsHost {
+    /// False for a pattern, an address, and a name for which no CA issues a certificate.
+    pub fn is_dns_name(&self) -> bool {
+        is_dns_name(&self.name)
+    }
+}
+
 impl Entry {
-    pub(super) fn new(id: RouteId, route: Route, settings: &Settings) -> Entry {
-        Entry { id, tls_hosts: tls_hosts(&route, settings), route, state: OnceLock::new() }
+    pub(super) fn new(id: RouteId, route: Route, standing: Standing, settings: &Settings) -> Entry {
+        let tls_hosts = tls_hosts(&route, settings);
+        Entry { id, route, standing, tls_hosts, state: OnceLock::new() }
     }
 
     /// Keeps the proxy's own state for this route. Only the first call has an effect.
@@ -49,17 +59,19 @@ impl Entry {
         self.state.get()?.downcast_ref()
     }
 
-    /// The smallest wins. After the priority, a route for some listeners comes before one for all,
-    /// and the rest only makes the order the same on every balancer.
+    /// The smallest wins. After the priority, a route for one protocol or some listeners comes
+    /// before one for all, and the rest only makes the order the same on every balancer.
     pub(crate) fn rank(&self) -> impl Ord {
         let Route { origin, priority, listeners, transport, condition, .. } = &self.route;
         // It takes every connection, so routes that look at the server name come first.
         let is_last = *transport == Transport::Tcp && !matches!(origin, Origin::Settings { .. });
-        (is_last, priority, listeners.is_empty(), origin, Reverse(transport), listeners, condition)
+        let breadth = (*transport == Transport::HttpOrHttps, listeners.is_empty());
+        (is_last, priority, breadth, origin, Reverse(transport), listeners, condition)
     }
 
     pub(super) fn is_like(&self, other: &Entry) -> bool {
-        self.route == other.route && self.tls_hosts == other.tls_hosts
+        (&self.route, self.standing) == (&other.route, other.standing)
+            && self.tls_hosts == other.tls_hosts
     }
 }
 

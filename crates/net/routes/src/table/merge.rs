@@ -1,8 +1,10 @@
 //! Makes one route of all that are declared for exactly the same requests. Fabio's form a pool.
 //! Traefik's do so only if they are one router with one service; otherwise they conflict.
+//! The route of a healthy instance comes before the others.
 
 use std::collections::BTreeSet;
 
+use super::yielding::{Standing, has_guards_of, is_guarded_like};
 use crate::model::{
     Action, Condition, Effect, Forward, Origin, Priority, Problem, Route, Share, Transport, Warning,
 };
@@ -14,6 +16,13 @@ pub(super) struct MatchKey {
     transport: Transport,
     listeners: Vec<String>,
     condition: Condition,
+}
+
+/// A route as one service declares it.
+#[derive(Clone, PartialEq, Eq)]
+pub(super) struct Candidate {
+    pub route: Route,
+    pub standing: Standing,
 }
 
 impl MatchKey {
@@ -28,15 +37,50 @@ impl MatchKey {
 }
 
 /// The routes are in the order of their services' names, and for each the latest comes first.
-pub(super) fn merge(routes: &[&Route]) -> Option<(Route, BTreeSet<Warning>)> {
-    let first = *routes.first()?;
+pub(super) fn merge(candidates: &[&Candidate]) -> Option<(Candidate, BTreeSet<Warning>)> {
+    let first = *candidates.first()?;
     let mut warnings = BTreeSet::new();
-    let route = match first.origin {
-        _ if routes.len() == 1 => first.clone(),
-        Origin::Fabio { .. } => pool(first, routes, &mut warnings),
-        _ => router(first, routes, &mut warnings),
+    let (route, mut standing) = match first.route.origin {
+        _ if candidates.len() == 1 => (first.route.clone(), first.standing),
+        Origin::Fabio { .. } => {
+            let members = pool_members(candidates, &mut warnings);
+            let is_down = members.iter().all(|member| member.standing.is_down);
+            let routes = Vec::from_iter(members.iter().map(|member| &member.route));
+            let route = pool(routes.first()?, &routes, &mut warnings);
+            (route, Standing { is_down, ..first.standing })
+        }
+        _ => {
+            let leader = leading_router(candidates).unwrap_or(first);
+            (router(leader, candidates, &mut warnings), leader.standing)
+        }
     };
-    Some((route, warnings))
+    standing.is_unplaced = candidates.iter().all(|candidate| candidate.standing.is_unplaced);
+    Some((Candidate { route, standing }, warnings))
+}
+
+/// A service whose route is closed leaves the pool to the others. Next to a healthy member, one
+/// that is down stays only to forward, so its protections stay too.
+fn pool_members<'a>(all: &[&'a Candidate], warnings: &mut BTreeSet<Warning>) -> Vec<&'a Candidate> {
+    let closed = all.iter().filter(|member| member.route.is_closed());
+    let closed = BTreeSet::from_iter(closed.map(|member| member.route.origin.service()));
+    let (left_out, mut members): (Vec<&Candidate>, Vec<&Candidate>) =
+        all.iter().copied().partition(|member| closed.contains(&member.route.origin.service()));
+    let Some(first) = members.first() else { return left_out };
+    let left_out = left_out.iter().filter(|member| !member.standing.is_down);
+    warnings.extend(left_out.map(|member| conflict(&member.route, &first.route, Effect::Dropped)));
+    let forwards = |member: &Candidate| matches!(member.route.action, Action::Forward(_));
+    if members.iter().any(|member| !member.standing.is_down) {
+        let has_forward = members.iter().any(|member| !member.standing.is_down && forwards(member));
+        members.retain(|member| !member.standing.is_down || has_forward && forwards(member));
+    }
+    members
+}
+
+/// The first healthy one, unless it lacks a protection of those that it would replace.
+fn leading_router<'a>(candidates: &[&'a Candidate]) -> Option<&'a Candidate> {
+    let healthy = *candidates.iter().find(|candidate| !candidate.standing.is_down)?;
+    let mut replaced = candidates.iter().take_while(|candidate| candidate.standing.is_down);
+    replaced.all(|down| is_guarded_like(&healthy.route, &down.route)).then_some(healthy)
 }
 
 /// A pool has the protections of all its members, since a request may reach any of them.
@@ -68,24 +112,36 @@ fn pool(first: &Route, routes: &[&Route], warnings: &mut BTreeSet<Warning>) -> R
     pool
 }
 
-/// Of routers with different names, the first keeps the requests.
-fn router(first: &Route, routes: &[&Route], warnings: &mut BTreeSet<Warning>) -> Route {
-    let (namesakes, others): (Vec<&Route>, Vec<&Route>) =
-        routes.iter().copied().partition(|route| subject(route) == subject(first));
-    let hidden = others.iter().filter(|route| !does_the_same(route, first));
-    warnings.extend(hidden.map(|route| conflict(route, first, Effect::Dropped)));
+/// Of routers with different names, the leader keeps the requests.
+fn router(leader: &Candidate, all: &[&Candidate], warnings: &mut BTreeSet<Warning>) -> Route {
+    let first = &leader.route;
     let mut merged = first.clone();
     let pool_name = |route: &Route| route.action.backends().next().map(|key| key.subset.clone());
-    for route in &namesakes {
+    for Candidate { route, standing } in all.iter().copied() {
+        let is_replaced = standing.is_down && !leader.standing.is_down;
+        // Its instances may still get requests, as they do while their agent restarts.
+        let is_older = leader.standing.is_down && route.origin.service() == first.origin.service();
+        let is_exposed = is_older && !has_guards_of(first, route);
+        if subject(route) != subject(first) && !is_exposed {
+            let is_hidden = !is_replaced && !does_the_same(route, first);
+            warnings.extend(is_hidden.then(|| conflict(route, first, Effect::Dropped)));
+            continue;
+        }
         let fits = (&route.steps, &route.tls) == (&first.steps, &first.tls)
             && pool_name(route) == pool_name(first)
             && (route.action == first.action || add_splits(&mut merged.action, &route.action));
-        if !fits {
-            warnings.insert(conflict(first, route, Effect::Closed));
-            warnings.insert(conflict(route, first, Effect::Closed));
-            let problem = conflict(first, route, Effect::Closed).problem;
-            return Route { steps: Vec::new(), action: Action::Closed(problem), ..merged };
+        if fits || is_replaced {
+            continue;
         }
+        if is_older && !is_exposed {
+            add_splits(&mut merged.action, &route.action);
+            warnings.insert(conflict(route, first, Effect::Served));
+            continue;
+        }
+        warnings.insert(conflict(first, route, Effect::Closed));
+        warnings.insert(conflict(route, first, Effect::Closed));
+        let problem = conflict(first, route, Effect::Closed).problem;
+        return Route { steps: Vec::new(), action: Action::Closed(problem), ..merged };
     }
     merged
 }

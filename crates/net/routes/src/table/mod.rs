@@ -5,6 +5,7 @@
 #![expect(clippy::mutable_key_type, reason = "a pattern compares by its text, not by its cache")]
 
 mod claims;
+mod cookies;
 mod entry;
 mod index;
 mod maps;
@@ -15,6 +16,7 @@ mod service;
 #[cfg(test)]
 pub(crate) mod tests;
 mod usage;
+mod yielding;
 
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
@@ -25,13 +27,13 @@ use tribune_balancer::matcher::{host, path};
 pub use self::entry::{Entry, RouteId, TlsHost};
 use self::index::Index;
 use self::maps::{OrdMap, OrdSet};
-use self::merge::MatchKey;
+use self::merge::{Candidate, MatchKey};
 use self::names::Names;
 use self::resolve::Resolved;
 pub use self::service::Registration;
 use self::service::Service;
 use self::usage::{Usage, is_unplaced_tls};
-use crate::model::{BackendKey, Connection, Request, Warning};
+use crate::model::{BackendKey, Connection, Redirect, Request, Warning, challenge_token};
 use crate::settings::Settings;
 
 #[derive(Clone)]
@@ -131,6 +133,14 @@ impl Table {
         self.refresh(&stale, BTreeSet::new(), changes)
     }
 
+    /// Keeps the routes of a service, as if none of its instances were healthy.
+    pub fn set_down(&mut self, name: &str) -> Changes {
+        let Some(service) = self.services.get(name).cloned() else { return Changes::default() };
+        let mut instances = service.registrations();
+        instances.iter_mut().for_each(|instance| instance.is_healthy = false);
+        self.set_service(name, &instances)
+    }
+
     /// Finds the route of a request. It allocates only for a path with several spellings.
     ///
     /// # Errors
@@ -138,7 +148,7 @@ impl Table {
     pub fn lookup(&self, request: &Request<'_>) -> Result<Found<'_>, LookupError> {
         let find = |path: &str| {
             let request = Request { path, ..*request };
-            Choice(self.http.find(request.host, path, |entry| entry.route.matches(&request)))
+            Choice(yielding::find(&self.http, &request, |entry| entry.route.matches(&request)))
         };
         let sent = request.path;
         let (Choice(entry), path) = match path::normalized(sent) {
@@ -153,8 +163,17 @@ impl Table {
         Ok(Found { entry: entry.ok_or(LookupError::NoRoute)?, path })
     }
 
-    /// Finds the route that takes a whole connection. On a listener for HTTPS, a route for requests
-    /// that names the host comes before a TCP route that does not, and the operator's before tags.
+    /// The redirect that comes before all routes. It spares an ACME challenge that a route takes,
+    /// since an instance may order its own certificate.
+    pub fn https_redirect(&self, request: &Request<'_>) -> Option<Redirect> {
+        let redirect = self.settings.https_redirect(request.listener)?;
+        let is_spared = challenge_token(request.path).is_some() && self.lookup(request).is_ok();
+        (!is_spared).then_some(redirect)
+    }
+
+    /// Finds the route that takes a whole connection. On a listener for HTTPS, the operator's
+    /// routes come before tags. Within each, a route for requests that names the host comes before
+    /// a TCP route that does not.
     pub fn lookup_tcp(&self, connection: Connection<'_>) -> Option<&Arc<Entry>> {
         let listener = self.settings.listener(connection.listener)?;
         let request = Request::from(connection);
@@ -166,22 +185,9 @@ impl Table {
             listener.carries(entry.route.transport)
                 && entry.route.matches(&request)
                 && !(has_plain_route && is_unplaced_tls(&entry.route))
+                && (listener.is_tcp || !self.yields_to_requests(entry, &request))
         };
-        let entry = self.tcp.find(request.host, "", takes)?;
-        if listener.is_tcp {
-            return Some(entry);
-        }
-        let name = host::name(request.host).to_ascii_lowercase();
-        let https = self.usage.https_routes(&name);
-        let names_host = || {
-            entry.route.condition.named_hosts().contains(&name.as_str())
-                && !entry.route.tls.implied_hosts.contains(&name)
-        };
-        let yields = match entry.route.origin.service() {
-            Some(_) if https.of_operator > 0 => true,
-            _ => https.all > 0 && !names_host(),
-        };
-        (!yields).then_some(entry)
+        yielding::find(&self.tcp, &request, takes)
     }
 
     /// True if a TCP route on this listener waits for the client to start with TLS.
@@ -195,11 +201,7 @@ impl Table {
     }
 
     /// All backends that the tags of one instance declare.
-    pub fn declared_backends(
-        &self,
-        service: &str,
-        tags: &[String],
-    ) -> Cow<'_, BTreeSet<BackendKey>> {
+    pub fn declared_backends(&self, service: &str, tags: &[String]) -> Cow<'_, [BackendKey]> {
         let known = self.services.get(service).map(Arc::as_ref);
         service::declared_backends((service, known), tags, &self.settings)
     }
@@ -233,7 +235,31 @@ impl Table {
         let of_services = self.resolved.values().flat_map(|resolved| &resolved.warnings);
         let of_groups = self.groups.values().flat_map(|group| group.warnings.iter());
         let all = of_services.chain(of_groups).cloned().chain(self.names.warnings());
-        BTreeSet::from_iter(all).into_iter().collect()
+        let serving = self.entries().filter(|entry| !entry.standing.is_down);
+        let of_cookies = cookies::warnings(serving.map(|entry| &entry.route));
+        BTreeSet::from_iter(all.chain(of_cookies)).into_iter().collect()
+    }
+
+    /// True if a TCP route leaves a connection to the routes for requests.
+    fn yields_to_requests(&self, tcp: &Entry, request: &Request<'_>) -> bool {
+        let name = host::name(request.host).to_ascii_lowercase();
+        let https = self.usage.https_routes(request.listener, &name);
+        let names_host = || {
+            tcp.route.condition.named_hosts().contains(&name.as_str())
+                && !tcp.route.tls.implied_hosts.contains(&name)
+        };
+        let Some(service) = tcp.route.origin.service() else {
+            return https.of_operator > 0 && !names_host();
+        };
+        let request = Request { path: "/", ..*request };
+        let is_healthy_own = |http: &Entry| {
+            !http.standing.is_down
+                && http.route.origin.service() == Some(service)
+                && http.route.matches(&request)
+        };
+        https.of_operator > 0
+            || https.all > 0 && !names_host()
+            || tcp.standing.is_down && self.http.find(&name, "/", is_healthy_own).is_some()
     }
 
     /// Returns the services whose routes must be resolved again.
@@ -249,10 +275,10 @@ impl Table {
             false => self.services.insert(name.to_owned(), new.clone()),
         };
         let old = old.unwrap_or_default();
-        if old.versions == new.versions {
+        if old.declares_the_same(&new) {
             return BTreeSet::new();
         }
-        let mut stale = self.names.redefine(name, &old, &new, warnings);
+        let mut stale = self.names.redefine(name, &old, &new, &self.settings.tags, warnings);
         stale.insert(name.to_owned());
         stale
     }
@@ -317,11 +343,11 @@ impl Table {
         let Some(mut group) = self.groups.remove(&key) else { return };
         let of_service = |name: &String| self.resolved.get(name)?.routes.get(&key);
         let routes = Vec::from_iter(group.services.iter().filter_map(of_service).flatten());
-        let Some((route, warnings)) = merge::merge(&routes) else {
+        let Some((Candidate { route, standing }, warnings)) = merge::merge(&routes) else {
             changes.routes_removed.extend(group.entry);
             return;
         };
-        let new = Entry::new(RouteId(self.last_id + 1), route, &self.settings);
+        let new = Entry::new(RouteId(self.last_id + 1), route, standing, &self.settings);
         if !group.entry.as_ref().is_some_and(|old| old.is_like(&new)) {
             self.last_id += 1;
             let new = Arc::new(new);

@@ -5,20 +5,21 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use super::claims;
-use super::merge::{MatchKey, add_splits, warning};
+use super::merge::{Candidate, MatchKey, add_splits, warning};
 use super::names::{Definition, Name, Names, Undefined};
 use super::service::Service;
+use super::yielding::{Standing, TlsRouters};
 use crate::model::{
     Action, Declarations, DeclaredRoute, Effect, Origin, Part, Problem, Reference, Route, Step,
     Target, Warning,
 };
-use crate::settings::Settings;
+use crate::settings::{Settings, doubts};
 
-/// The routes of one service, before they meet those of others.
+/// The routes of one service, before they are merged with other services' routes.
 #[derive(Default)]
 pub(super) struct Resolved {
-    /// For each key, those of the latest instance come first.
-    pub routes: BTreeMap<Arc<MatchKey>, Vec<Route>>,
+    /// For each key, the latest instance's routes come first. All are healthy, or none is.
+    pub routes: BTreeMap<Arc<MatchKey>, Vec<Candidate>>,
     pub warnings: BTreeSet<Warning>,
     /// The names that it has looked for in other services.
     pub foreign_names: BTreeSet<Name>,
@@ -38,7 +39,10 @@ struct Resolver<'a> {
 impl Resolved {
     pub fn of_settings(settings: &Settings) -> Resolved {
         let mut resolved = Resolved::default();
-        settings.routes.iter().for_each(|route| resolved.add(route.clone()));
+        resolved.warnings.extend(doubts::warnings(settings));
+        for route in &settings.routes {
+            resolved.add(Candidate { route: route.clone(), standing: Standing::default() });
+        }
         resolved
     }
 
@@ -52,13 +56,17 @@ impl Resolved {
             step_bytes: 0,
         };
         let mut resolved = Resolved::default();
-        let mut routes = Vec::<Route>::new();
+        let (mut routes, mut down) = (Vec::<Route>::new(), Vec::new());
         // For each Traefik router, the latest version that has it, and its positions in `routes`.
         let mut routers = BTreeMap::<(&Origin, bool), (usize, Vec<usize>)>::new();
-        for (version, declarations) in service.declarations().enumerate() {
+        for (version, (declarations, is_down)) in service.all_declarations().enumerate() {
             resolved.warnings.extend(declarations.warnings.iter().cloned());
             for declared in &declarations.routes {
                 let route = resolver.route(declared, declarations);
+                if is_down {
+                    down.push((route, true));
+                    continue;
+                }
                 if matches!(route.origin, Origin::Traefik { .. }) {
                     let router = routers.entry((&declared.origin, route.transport.is_tcp()));
                     let (latest, positions) = router.or_insert((version, Vec::new()));
@@ -71,7 +79,7 @@ impl Resolved {
                 routes.push(route);
             }
         }
-        for route in routes {
+        for (route, is_down) in routes.into_iter().map(|route| (route, false)).chain(down) {
             if resolved.routes.len() == ROUTES_PER_SERVICE_MAX {
                 let problem = Problem::TooMany { what: "routes", max: ROUTES_PER_SERVICE_MAX };
                 let (service, subject) = (name.to_owned(), String::new());
@@ -83,8 +91,9 @@ impl Resolved {
                 });
                 break;
             }
-            resolved.admit(route, settings);
+            resolved.admit(route, is_down, settings);
         }
+        resolved.mark_plain_routers(settings);
         Resolved { foreign_names: resolver.foreign_names, ..resolved }
     }
 
@@ -107,7 +116,7 @@ impl Resolved {
         }
     }
 
-    fn admit(&mut self, mut route: Route, settings: &Settings) {
+    fn admit(&mut self, mut route: Route, is_down: bool, settings: &Settings) {
         let mut problems = Vec::new();
         let is_admitted = claims::admit(&mut route, settings, &mut problems);
         let effect = if is_admitted { Effect::Served } else { Effect::Dropped };
@@ -115,17 +124,42 @@ impl Resolved {
         if !is_admitted {
             return;
         }
+        let rivals = is_down.then(|| self.routes.get(&MatchKey::of(&route))).flatten();
+        let is_replaced =
+            rivals.and_then(|all| all.first()).is_some_and(|own| !own.standing.is_down);
+        let is_unplaced = matches!(route.action, Action::Closed(Problem::UnknownListener(_)));
         if let Err(problem) = claims::check_route(&route, settings) {
-            self.warnings.insert(warning(&route, problem.clone(), Effect::Closed));
+            let effect = if is_replaced { Effect::Dropped } else { Effect::Closed };
+            self.warnings.insert(warning(&route, problem.clone(), effect));
             (route.steps, route.action) = (Vec::new(), Action::Closed(problem));
         }
-        self.add(route);
+        if !is_replaced {
+            let standing = Standing { is_down, is_unplaced, hides_tls_router: false };
+            self.add(Candidate { route, standing });
+        }
     }
 
-    fn add(&mut self, route: Route) {
-        let routes = self.routes.entry(Arc::new(MatchKey::of(&route))).or_default();
-        if !routes.contains(&route) {
-            routes.push(route);
+    fn mark_plain_routers(&mut self, settings: &Settings) {
+        for is_down in [false, true] {
+            let mut secure = TlsRouters::default();
+            let alike =
+                self.routes.values().flatten().filter(|own| own.standing.is_down == is_down);
+            alike.for_each(|own| secure.add(&own.route));
+            for Candidate { route, standing } in self.routes.values_mut().flatten() {
+                if standing.is_down == is_down && secure.are_hidden_by(route, settings) {
+                    standing.hides_tls_router = true;
+                    self.warnings.insert(warning(route, Problem::HidesTlsRouter, Effect::Served));
+                }
+            }
+        }
+    }
+
+    fn add(&mut self, candidate: Candidate) {
+        let key = Arc::new(MatchKey::of(&candidate.route));
+        // Most keys have only one route.
+        let routes = self.routes.entry(key).or_insert_with(|| Vec::with_capacity(1));
+        if !routes.contains(&candidate) {
+            routes.push(candidate);
         }
     }
 }
@@ -208,7 +242,8 @@ impl<'a> Resolver<'a> {
         }
         match self.foreign(Name::Middleware(name.to_owned())) {
             Ok(Definition::Middleware(parts)) => Ok((parts, None)),
-            Err(Undefined::Ambiguous) => Err(Problem::AmbiguousName(name.to_owned())),
+            Err(Undefined::Ambiguous) => Err(Problem::AmbiguousReference(name.to_owned())),
+            Err(Undefined::NotShared) => Err(Problem::NotShared(name.to_owned())),
             _ => Err(Problem::UnknownMiddleware(name.to_owned())),
         }
     }
@@ -220,13 +255,14 @@ impl<'a> Resolver<'a> {
         }
         match self.foreign(Name::Service(name.to_owned())) {
             Ok(Definition::Service(action)) => Ok(action.clone()),
-            Err(Undefined::Ambiguous) => Err(Problem::AmbiguousName(name.to_owned())),
+            Err(Undefined::Ambiguous) => Err(Problem::AmbiguousReference(name.to_owned())),
+            Err(Undefined::NotShared) => Err(Problem::NotShared(name.to_owned())),
             _ => Err(Problem::UnknownService(name.to_owned())),
         }
     }
 
     fn foreign(&mut self, name: Name) -> Result<&'a Definition, Undefined> {
-        let definition = self.names.definition(&name).map(Arc::as_ref);
+        let definition = self.names.definition(&name, &self.settings.tags).map(Arc::as_ref);
         self.foreign_names.insert(name);
         definition
     }
@@ -235,7 +271,7 @@ impl<'a> Resolver<'a> {
 /// It bounds the time that one change of the catalog can take.
 const ROUTES_PER_SERVICE_MAX: usize = 16_384;
 
-/// With those of all chains. It also ends a chain that contains itself.
+/// Including the parts of all chains. It also ends a chain that contains itself.
 const PARTS_PER_ROUTE_MAX: usize = 64;
 /// Each route has its own copy of a middleware, so a few tags could otherwise fill the memory.
 const STEP_BYTES_PER_SERVICE_MAX: usize = 32 << 20;

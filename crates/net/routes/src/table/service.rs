@@ -13,27 +13,33 @@ use crate::tags;
 #[derive(Clone, Copy, Debug)]
 pub struct Registration<'a> {
     pub tags: &'a [String],
-    /// The index of its last change. If instances disagree, the highest one counts.
+    /// The index of its last change. If healthy instances disagree, the highest one counts.
     pub index: u64,
+    /// False if one of its checks is critical.
+    pub is_healthy: bool,
 }
 
 #[derive(Default)]
 pub(super) struct Service {
     by_tags: BTreeMap<Vec<String>, TagSet>,
-    /// The different things that the instances declare, the latest first.
-    pub versions: Vec<Arc<Version>>,
+    /// The different things that the instances declare: the healthy first, then the latest.
+    versions: Vec<Arc<Version>>,
+    /// How many of the versions have a healthy instance.
+    healthy_count: usize,
 }
 
 struct TagSet {
-    /// The highest among its instances.
+    /// The highest among its healthy instances, or among all if it has none.
     index: u64,
+    is_healthy: bool,
     version: Arc<Version>,
 }
 
 #[derive(PartialEq, Eq)]
-pub(super) struct Version {
-    pub declarations: Declarations,
-    backends: BTreeSet<BackendKey>,
+struct Version {
+    declarations: Declarations,
+    /// Sorted, and without duplicates.
+    backends: Vec<BackendKey>,
 }
 
 impl Service {
@@ -45,20 +51,28 @@ impl Service {
         old: Option<&Service>,
     ) -> Service {
         let mut latest_first = instances.to_vec();
-        latest_first.sort_by_key(|instance| (Reverse(instance.index), instance.tags));
+        latest_first
+            .sort_by_key(|instance| (!instance.is_healthy, Reverse(instance.index), instance.tags));
         let mut service = Service::default();
-        for Registration { tags, index } in latest_first {
+        // Each instance may have tags of its own, so a version is compared with only a few others.
+        let mut by_backends = BTreeMap::<Vec<BackendKey>, Vec<Arc<Version>>>::new();
+        for Registration { tags, index, is_healthy } in latest_first {
             if service.by_tags.contains_key(tags) {
                 continue;
             }
             let known = old.and_then(|old| old.by_tags.get(tags)).map(|set| set.version.clone());
             let mut version =
                 known.unwrap_or_else(|| Arc::new(Version::read(name, tags, settings)));
-            match service.versions.iter().find(|other| **other == version) {
+            let similar = by_backends.entry(version.backends.clone()).or_default();
+            match similar.iter().find(|other| **other == version) {
                 Some(equal) => version = equal.clone(),
-                None => service.versions.push(version.clone()),
+                None => {
+                    similar.push(version.clone());
+                    service.versions.push(version.clone());
+                    service.healthy_count += usize::from(is_healthy);
+                }
             }
-            service.by_tags.insert(tags.to_vec(), TagSet { index, version });
+            service.by_tags.insert(tags.to_vec(), TagSet { index, is_healthy, version });
         }
         service
     }
@@ -69,20 +83,36 @@ impl Service {
 
     /// One for each set of tags.
     pub fn registrations(&self) -> Vec<Registration<'_>> {
-        self.by_tags.iter().map(|(tags, set)| Registration { tags, index: set.index }).collect()
+        self.by_tags
+            .iter()
+            .map(|(tags, set)| Registration { tags, index: set.index, is_healthy: set.is_healthy })
+            .collect()
     }
 
+    pub fn declares_the_same(&self, other: &Service) -> bool {
+        self.healthy_count == other.healthy_count && self.versions == other.versions
+    }
+
+    /// What the healthy instances declare, or all if none is healthy. The latest comes first.
     pub fn declarations(&self) -> impl Iterator<Item = &Declarations> {
-        self.versions.iter().map(|version| &version.declarations)
+        let decides = |(_, is_down): &(&Declarations, bool)| !is_down || self.healthy_count == 0;
+        self.all_declarations().take_while(decides).map(|(declarations, _)| declarations)
+    }
+
+    /// Each with true if none of its instances is healthy. These come last.
+    pub fn all_declarations(&self) -> impl Iterator<Item = (&Declarations, bool)> {
+        let all = self.versions.iter().enumerate();
+        all.map(|(position, version)| (&version.declarations, position >= self.healthy_count))
     }
 }
 
 impl Version {
     fn read(service: &str, instance_tags: &[String], settings: &Settings) -> Version {
-        let declarations = match settings.routes_from_tags {
+        let mut declarations = match settings.routes_from_tags {
             true => tags::read(service, instance_tags, settings),
             false => Declarations::default(),
         };
+        declarations.routes.shrink_to_fit();
         let Declarations { routes, middlewares, services, .. } = &declarations;
         let actions = routes.iter().filter_map(|route| match &route.target {
             Target::Action(action) => Some(action),
@@ -94,7 +124,9 @@ impl Version {
             _ => None,
         });
         let of_actions = actions.chain(services.values()).flat_map(|action| action.backends());
-        let backends = of_actions.chain(of_steps).cloned().collect();
+        let backends = BTreeSet::from_iter(of_actions.chain(of_steps));
+        let mut backends = Vec::from_iter(backends.into_iter().cloned());
+        backends.shrink_to_fit();
         Version { declarations, backends }
     }
 }
@@ -104,7 +136,7 @@ pub(super) fn declared_backends<'a>(
     (name, known): (&str, Option<&'a Service>),
     tags: &[String],
     settings: &Settings,
-) -> Cow<'a, BTreeSet<BackendKey>> {
+) -> Cow<'a, [BackendKey]> {
     match known.and_then(|service| service.by_tags.get(tags)) {
         Some(set) => Cow::Borrowed(&set.version.backends),
         None => Cow::Owned(Version::read(name, tags, settings).backends),

@@ -11,6 +11,8 @@ use crate::model::{BackendKey, Condition, Route, Step, Transport};
 pub(super) struct Usage {
     backends: OrdMap<BackendKey, isize>,
     hosts: OrdMap<String, HostUsage>,
+    /// The routes for requests that name their listeners, by listener and host.
+    placed_https: OrdMap<String, OrdMap<String, HttpsRoutes>>,
     /// The TCP routes for TLS, by listener. The operator's for all listeners have an empty name.
     tls_routes: OrdMap<String, isize>,
     /// Those that are [`is_unplaced_tls`].
@@ -25,6 +27,7 @@ struct HostUsage {
     all: isize,
     with_acme: isize,
     with_client_certificate: isize,
+    /// Only the routes for all listeners.
     https: HttpsRoutes,
 }
 
@@ -100,8 +103,13 @@ impl Usage {
             || parents.any(|parent| asks(&format!("*{parent}")))
     }
 
-    pub fn https_routes(&self, name: &str) -> HttpsRoutes {
-        self.hosts.get(name).map(|usage| usage.https).unwrap_or_default()
+    pub fn https_routes(&self, listener: &str, name: &str) -> HttpsRoutes {
+        let mut routes = self.hosts.get(name).map(|usage| usage.https).unwrap_or_default();
+        if let Some(placed) = self.placed_https.get(listener).and_then(|hosts| hosts.get(name)) {
+            routes.all += placed.all;
+            routes.of_operator += placed.of_operator;
+        }
+        routes
     }
 
     pub fn has_tls_routes(&self, listener: &str) -> bool {
@@ -113,14 +121,29 @@ impl Usage {
     }
 
     fn count_host(&mut self, entry: &Entry, host: &TlsHost, step: isize) {
-        let is_https = !entry.route.transport.is_tcp();
-        let is_of_operator = entry.route.origin.service().is_none();
+        let route = &entry.route;
+        let count = |routes: &mut HttpsRoutes| {
+            routes.all += step;
+            routes.of_operator += step * isize::from(route.origin.service().is_none());
+        };
+        for listener in route.listeners.iter().filter(|_| !route.transport.is_tcp()) {
+            let hosts = self.placed_https.entry(listener.clone()).or_default();
+            let routes = hosts.entry(host.name.clone()).or_default();
+            count(routes);
+            if routes.all == 0 {
+                hosts.remove(&host.name);
+            }
+            if hosts.is_empty() {
+                self.placed_https.remove(listener);
+            }
+        }
         let usage = self.hosts.entry(host.name.clone()).or_default();
         usage.all += step;
         usage.with_acme += step * isize::from(host.wants_acme);
         usage.with_client_certificate += step * isize::from(host.asks_client_certificate);
-        usage.https.all += step * isize::from(is_https);
-        usage.https.of_operator += step * isize::from(is_https && is_of_operator);
+        if route.listeners.is_empty() && !route.transport.is_tcp() {
+            count(&mut usage.https);
+        }
         if usage.all == 0 {
             self.hosts.remove(&host.name);
         }

@@ -42,10 +42,28 @@ pub(super) fn without_prefix<'a>(tag: &'a str, settings: &TagSettings) -> Option
     tag.trim().strip_prefix(&settings.fabio_prefix)
 }
 
-pub(super) fn read(reader: &Reader<'_>, tag: &str) -> Option<DeclaredRoute> {
+/// The routes of an instance. A list of addresses in a tag of its own may be meant for any of them.
+pub(super) fn read(reader: &Reader<'_>, tags: &[String]) -> Vec<DeclaredRoute> {
+    let mut routes = Vec::from_iter(tags.iter().filter_map(|tag| read_tag(reader, tag)));
+    let stray = tags.iter().find_map(|tag| {
+        let (name, value) = tag.trim().split_once('=')?;
+        (matches!(name, "allow" | "deny") && value.starts_with("ip:")).then_some(name)
+    });
+    if let Some(name) = stray {
+        let problem = invalid(name, "it is a tag of its own, so move it into the tag of its route");
+        routes.iter_mut().for_each(|route| route.parts.insert(0, Part::Closed(problem.clone())));
+    }
+    routes
+}
+
+fn read_tag(reader: &Reader<'_>, tag: &str) -> Option<DeclaredRoute> {
     let mut words = without_prefix(tag, reader.settings)?.split_whitespace();
     let source = words.next().unwrap_or_default();
     let subject = shortened(&format!("{}{source}", reader.settings.fabio_prefix));
+    if source.contains(&format!(",{}", reader.settings.fabio_prefix)) {
+        let reason = "a comma does not start another route, so give each route its own tag";
+        reader.warn(&subject, invalid(&subject, reason), Effect::Served);
+    }
     let mut options = RouteOptions::default();
     if tag.len() > ROUTING_TAG_BYTES_MAX {
         options.parts.push(Part::Closed(too_long()));
@@ -168,6 +186,9 @@ impl RouteOptions {
             "weight" => {
                 let weight = millionths(value).ok_or_else(|| expected("a share, such as 0.05"))?;
                 self.weight_millionths = Some(weight).filter(|weight| *weight > 0);
+                if weight > Share::WHOLE {
+                    return Err(invalid(name, "1 is all requests, so write 0.1 for a tenth"));
+                }
             }
             "host" if value == "dst" => self.backend.host = HostHeader::Instance,
             "host" if value.splitn(2, ':').all(is_host_name) => {

@@ -25,7 +25,7 @@ pub fn read(service: &str, tags: &[String], settings: &Settings) -> Declarations
             Effect::Dropped,
         );
     } else {
-        declared.routes.extend(tags.iter().filter_map(|tag| fabio::read(&reader, tag)));
+        declared.routes = fabio::read(&reader, tags);
         traefik::read(&reader, tags, &mut declared);
     }
     declared.warnings = reader.into_warnings();

@@ -44,12 +44,15 @@ class Request:
 class Service:
     name: str
     tags: list[str] = field(default_factory=list)
+    check: str | None = None
 
 
 @dataclass
 class TagSet:
     name: str
     syntax: str = "v3"
+    # False if the entry point at port 443 has no `http.tls`.
+    has_entry_point_tls: bool = True
     services: list[Service] = field(default_factory=list)
     requests: list[Request] = field(default_factory=list)
     warnings: list[str] = field(default_factory=list)
@@ -75,6 +78,10 @@ def read_sets(*files: str) -> list[TagSet]:
             sets[-1].syntax = rest
         elif word == "service":
             sets[-1].services.append(Service(rest))
+        elif word == "check":
+            sets[-1].services[-1].check = rest
+        elif word == "without":
+            sets[-1].has_entry_point_tls = False
         elif word == "warning":
             sets[-1].warnings.append(rest)
         elif word == "=>":

@@ -19,6 +19,8 @@ TRIBUNE = "127.0.2.1"
 STATUS_PORT = 9090
 # For each syntax, the addresses of the entry points `web` and `websecure`, and `http` and `https`.
 TRAEFIK = {"v2": ("127.0.2.2", "127.0.2.3"), "v3": ("127.0.2.4", "127.0.2.5")}
+# The same for entry points without `http.tls`.
+TRAEFIK_BARE = {"v2": "127.0.2.6", "v3": "127.0.2.7"}
 
 _markers = itertools.count()
 
@@ -60,6 +62,8 @@ def balancer(agent: Agent) -> Process:
 @pytest.mark.parametrize("tag_set", TRAEFIK_SETS, ids=lambda tag_set: tag_set.name)
 def test_traefik_does_what_is_recorded(agent, traefiks, tag_set):
     address = TRAEFIK[tag_set.syntax][tag_set.names_entry_point_http()]
+    if not tag_set.has_entry_point_tls:
+        address = TRAEFIK_BARE[tag_set.syntax]
     with registered(agent, tag_set) as marker:
         wait_for_marker(traefiks[tag_set.syntax], address, marker)
         results = [send(tag_set, request, address) for request in tag_set.requests]
@@ -95,7 +99,8 @@ def registered(agent: Agent, tag_set: TagSet) -> Iterator[str]:
     ids = [f"{marker}-{number}" for number, _ in enumerate(tag_set.services, 1)]
     for number, service in enumerate(tag_set.services, 1):
         fields = {"ID": ids[number - 1], "Address": f"127.0.1.{number}", "Tags": service.tags}
-        agent.api.register(service.name, SERVICE_PORT, **fields)
+        checks = [{"TTL": "1h", "Status": service.check}] if service.check else []
+        agent.api.register(service.name, SERVICE_PORT, Checks=checks, **fields)
     tags = ["traefik.enable=true", f"traefik.http.routers.{marker}.priority=1000000"]
     agent.api.register(marker, SERVICE_PORT, Address="127.0.3.1", Tags=tags)
     try:
@@ -135,6 +140,8 @@ def start_traefik(agent: Agent, syntax: str) -> Process:
         f"--entryPoints.http.address={second}:80",
         f"--entryPoints.https.address={second}:443",
         "--entryPoints.https.http.tls=true",
+        f"--entryPoints.bare.address={TRAEFIK_BARE[syntax]}:80",
+        f"--entryPoints.baresecure.address={TRAEFIK_BARE[syntax]}:443",
         f"--entryPoints.db.address={first}:3306",
         f"--providers.file.filename={agent.sandbox.write(f'{syntax}.toml', store)}",
         "--providers.providersThrottleDuration=10ms",

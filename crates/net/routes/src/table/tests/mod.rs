@@ -1,5 +1,7 @@
 //! Builds tables from settings and tags, as the agent does.
 
+mod health;
+mod precedence;
 mod properties;
 mod rules;
 mod scale;
@@ -28,8 +30,22 @@ pub fn table(extra: Value) -> Table {
 
 /// Each instance is newer than the one before it.
 pub fn register(table: &mut Table, service: &str, instances: &[&[&str]]) -> Changes {
-    let tags = Vec::from_iter(instances.iter().map(|tags| strings(tags)));
-    let instances = tags.iter().zip(1..).map(|(tags, index)| Registration { tags, index });
+    let instances = Vec::from_iter(instances.iter().map(|tags| (*tags, true)));
+    register_with_health(table, service, &instances)
+}
+
+/// Each instance has true if it is healthy.
+pub fn register_with_health(
+    table: &mut Table,
+    service: &str,
+    instances: &[(&[&str], bool)],
+) -> Changes {
+    let all = Vec::from_iter(instances.iter().map(|(tags, health)| (strings(tags), *health)));
+    let instances = all.iter().zip(1..).map(|((tags, is_healthy), index)| Registration {
+        tags,
+        index,
+        is_healthy: *is_healthy,
+    });
     table.set_service(service, &Vec::from_iter(instances))
 }
 

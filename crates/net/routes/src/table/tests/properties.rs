@@ -9,7 +9,7 @@ use proptest::sample::select;
 use serde_json::json;
 use tribune_balancer::matcher::path;
 
-use super::{register, request, settings, table};
+use super::{register_with_health, request, settings, table};
 use crate::explain::listing;
 use crate::model::{
     Action, Condition, Origin, PathMatch, Pattern, Priority, Request, Route, TlsNeeds, Transport,
@@ -98,14 +98,21 @@ proptest! {
 
     #[test]
     fn the_order_of_changes_does_not_matter(
-        changes in vec((select(&["a", "b", "c"]), vec(vec(select(&TAGS), 0..5), 0..3)), 1..8),
+        changes in vec(
+            (select(&["a", "b", "c"]), vec((vec(select(&TAGS), 0..5), any::<bool>()), 0..3)),
+            1..8,
+        ),
+        sharing in vec(select(&["a", "b", "*"]), 0..3),
     ) {
-        let block = json!({"allowed_hosts": {"*": ["*.org"], "b": ["b.net"]}});
-        let set = |table: &mut Table, service: &str, instances: &[Vec<&str>]| {
-            let tags = Vec::from_iter(instances.iter().map(|tags| {
+        let hosts = json!({"*": ["*.org"], "b": ["b.net"]});
+        let block = json!({"allowed_hosts": hosts, "traefik_shared_from": sharing});
+        let set = |table: &mut Table, service: &str, instances: &[(Vec<&str>, bool)]| {
+            let tags = Vec::from_iter(instances.iter().map(|(tags, _)| {
                 [tags.as_slice(), &["traefik.enable=true"]].concat()
             }));
-            register(table, service, &Vec::from_iter(tags.iter().map(Vec::as_slice)))
+            let health = instances.iter().map(|(_, is_healthy)| *is_healthy);
+            let instances = Vec::from_iter(tags.iter().map(Vec::as_slice).zip(health));
+            register_with_health(table, service, &instances)
         };
         let mut stepwise = table(block.clone());
         let (mut backends, mut hosts) = (BTreeSet::new(), BTreeSet::new());

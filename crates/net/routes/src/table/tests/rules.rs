@@ -86,6 +86,8 @@ fn a_service_gets_only_its_hosts_and_their_certificates() {
     }
     assert_eq!(table.tls_host("shop.org"), None);
     assert!(has_warning(&table, &Problem::Confined, Effect::Served));
+    let reserved = Problem::Reserved { host: "shop.org".into(), owner: "shop".into() };
+    assert!(has_warning(&table, &reserved, Effect::Served));
 }
 
 #[test]
@@ -145,11 +147,45 @@ fn a_route_follows_a_middleware_of_another_service() {
     register(&mut table, "one", &[&[ENABLE, "traefik.http.middlewares.m.addprefix.prefix=/1"]]);
     assert_eq!(steps(&table), ["add the prefix /1"]);
     register(&mut table, "two", &[&[ENABLE, "traefik.http.middlewares.m.addprefix.prefix=/2"]]);
-    assert!(has_warning(&table, &Problem::AmbiguousName("m".into()), Effect::Closed));
+    assert!(has_warning(&table, &Problem::AmbiguousReference("m".into()), Effect::Closed));
     register(&mut table, "one", &[]);
     assert_eq!(steps(&table), ["add the prefix /2"]);
     register(&mut table, "two", &[&[ENABLE, "traefik.http.middlewares.m.chain.middlewares=m"]]);
     assert!(has_warning(&table, &Problem::EndlessChain("m".into()), Effect::Closed));
+}
+
+#[test]
+fn a_service_that_may_not_share_neither_closes_nor_replaces_a_middleware() {
+    let mut table = table(json!({"traefik_shared_from": ["SSO"]}));
+    register(&mut table, "web", &[&[ENABLE, RULE, USES_M]]);
+    register(&mut table, "sso", &[&[ENABLE, "traefik.http.middlewares.m.addprefix.prefix=/1"]]);
+    register(&mut table, "other", &[&[ENABLE, "traefik.http.middlewares.m.addprefix.prefix=/2"]]);
+    assert_eq!(steps(&table), ["add the prefix /1"]);
+    register(&mut table, "sso", &[]);
+    assert_eq!(destination(&table, "a", "/"), "closed");
+    assert!(has_warning(&table, &Problem::NotShared("m".into()), Effect::Closed));
+    table.set_settings(settings(json!({"traefik_shared_from": ["*"]})));
+    assert_eq!(steps(&table), ["add the prefix /2"]);
+}
+
+#[test]
+fn a_router_exposes_another_service_only_if_the_operator_shares_that() {
+    let mut table = table(json!({}));
+    let defines = "traefik.http.services.s.loadbalancer.server.port=80";
+    let protected = [
+        ENABLE,
+        defines,
+        "traefik.http.routers.own.rule=Host(`b`)",
+        "traefik.http.routers.own.middlewares=m",
+        "traefik.http.middlewares.m.ipallowlist.sourcerange=10.0.0.0/8",
+    ];
+    register(&mut table, "admin", &[&protected]);
+    register(&mut table, "web", &[&[ENABLE, RULE, "traefik.http.routers.r.service=s"]]);
+    assert_eq!(["a", "b"].map(|host| destination(&table, host, "/")), ["closed", "admin"]);
+    assert!(has_warning(&table, &Problem::NotShared("s".into()), Effect::Closed));
+    table.set_settings(settings(json!({"traefik_shared_from": ["admin"]})));
+    register(&mut table, "other", &[&[ENABLE, defines]]);
+    assert_eq!(destination(&table, "a", "/"), "admin");
 }
 
 #[test]

@@ -4,7 +4,7 @@ use std::cell::Cell;
 
 use serde_json::json;
 
-use super::{register, request, table};
+use super::{register, register_with_health, request, table};
 use crate::table::Table;
 
 /// Half of the routes differ by host, and half by path.
@@ -30,4 +30,15 @@ fn a_request_tests_one_route_and_a_change_replaces_one() {
     }
     let changes = register(&mut table, "s7", &[&["urlprefix-h7.org/", "urlprefix-all.org/new/"]]);
     assert_eq!((changes.routes_added.len(), changes.routes_removed.len()), (1, 1));
+}
+
+#[test]
+fn a_change_in_health_replaces_only_the_routes_that_it_decides() {
+    let mut table = with_services(500);
+    let tags: &[&str] = &["urlprefix-h7.org/", "urlprefix-all.org/p7/"];
+    assert!(register_with_health(&mut table, "s7", &[(tags, true), (tags, false)]).is_empty());
+    assert!(register_with_health(&mut table, "s7", &[(tags, false), (tags, true)]).is_empty());
+    let changes = register_with_health(&mut table, "s7", &[(tags, false), (tags, false)]);
+    assert_eq!((changes.routes_added.len(), changes.routes_removed.len()), (2, 2));
+    assert!(changes.backends_removed.is_empty() && changes.tls_hosts_set.is_empty());
 }

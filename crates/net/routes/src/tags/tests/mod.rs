@@ -122,6 +122,18 @@ fn a_misspelled_protection_closes_its_fabio_route() {
 }
 
 #[test]
+fn slips_that_fabio_accepts_are_not_silent() {
+    for (tag, expected) in
+        [("urlprefix-a/ weight=10", "0.1"), ("urlprefix-a/,urlprefix-b/", "comma")]
+    {
+        let Declarations { routes, warnings, .. } = declared(&[tag]);
+        assert!(!is_closed(&routes[0]) && warnings[0].to_string().contains(expected), "{tag}");
+    }
+    assert!(is_closed(&declared(&["urlprefix-a/", "allow=ip:10.0.0.0/8"]).routes[0]));
+    assert!(!has_complaint(&declared(&["urlprefix-a/ weight=1", "allow=everything"])));
+}
+
+#[test]
 fn options_say_how_to_talk_to_instances() {
     let split = |action: &Action| match action {
         Action::Forward(forward) => forward.splits[0].clone(),

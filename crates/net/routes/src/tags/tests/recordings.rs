@@ -16,6 +16,8 @@ use crate::table::{Registration, Table};
 struct TagSet<'a> {
     name: &'a str,
     instances: Vec<(&'a str, Vec<String>)>,
+    /// The positions of the instances that are not healthy.
+    critical: Vec<usize>,
     /// Each request with its result, and with ours if that is different.
     requests: Vec<(&'a str, &'a str, Option<&'a str>)>,
     warnings: Vec<&'a str>,
@@ -26,7 +28,7 @@ struct Exchange<'a> {
     request: Request<'a>,
     path: String,
     sent: BTreeMap<String, String>,
-    /// The new values of headers. The flag is true for those of the response.
+    /// The new values of headers. The flag is true for response headers.
     changes: BTreeMap<(bool, String), String>,
 }
 
@@ -56,6 +58,7 @@ fn parse(text: &str) -> Vec<TagSet<'_>> {
         let Some(set) = sets.last_mut() else { continue };
         match word {
             "service" => set.instances.push((rest, Vec::new())),
+            "check" => set.critical.push(set.instances.len() - 1),
             "warning" => set.warnings.push(rest),
             "GET" | "POST" | "OPTIONS" => set.requests.push((line, "", None)),
             "=>" => set.requests.last_mut().unwrap().1 = rest,
@@ -104,11 +107,20 @@ impl TagSet<'_> {
         settings.tags.datacenter = "dc1".to_owned();
         let mut table = Table::new(Arc::new(settings)).0;
         for (service, _) in &self.instances {
-            let own = self.instances.iter().zip(1..).filter(|((name, _), _)| name == service);
-            let own = own.map(|((_, tags), index)| Registration { tags, index });
-            table.set_service(service, &Vec::from_iter(own));
+            table.set_service(service, &Vec::from_iter(self.registrations(service)));
         }
         table
+    }
+
+    fn registrations(&self, service: &str) -> impl Iterator<Item = Registration<'_>> {
+        let all = self.instances.iter().enumerate().zip(1..);
+        all.filter(move |((_, (name, _)), _)| *name == service).map(
+            |((position, (_, tags)), index)| Registration {
+                tags,
+                index,
+                is_healthy: !self.critical.contains(&position),
+            },
+        )
     }
 
     fn send(&self, table: &Table, line: &str) -> String {
@@ -169,9 +181,10 @@ impl TagSet<'_> {
         assert!(weights.all(|(_, weight)| weight == 0), "{}: several backends", self.name);
         split.rewrites.iter().for_each(|rewrite| exchange.rewrite(rewrite));
         let key = &split.backend;
-        let own = self.instances.iter().filter(|(name, _)| *name == key.service).zip(1..);
+        let own = self.registrations(&key.service).zip(1..);
         let declares = |tags: &[String]| table.declared_backends(&key.service, tags).contains(key);
-        let chosen = own.filter(|((_, tags), _)| declares(tags)).map(|(_, count)| count);
+        let chosen =
+            own.filter(|(own, _)| own.is_healthy && declares(own.tags)).map(|(_, count)| count);
         let number = match Vec::from_iter(chosen).as_slice() {
             [1] => String::new(),
             [count] => format!("#{count}"),

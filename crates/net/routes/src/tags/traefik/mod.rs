@@ -144,6 +144,7 @@ impl<'a> Section<'a> {
             own_services.push(qualified);
         }
         let names = Vec::from_iter(routers.keys().cloned());
+        let mut read = Vec::new();
         for (name, options) in routers {
             // A stray tag that names no router may be meant for any of them.
             let concerns = |stray: &str| {
@@ -151,12 +152,14 @@ impl<'a> Section<'a> {
                     || !names.iter().any(|other| other.eq_ignore_ascii_case(stray))
             };
             let closing = strays.iter().find(|(stray, _)| concerns(stray));
-            let route = routers::read(reader, protocol, &name, options, &own_services);
-            declared.routes.extend(route.map(|mut route| {
-                route.parts.splice(..0, closing.map(|(_, problem)| Part::Closed(problem.clone())));
-                route
+            let router = routers::read(reader, protocol, &name, options, &own_services);
+            read.extend(router.map(|mut router| {
+                let closed = closing.map(|(_, problem)| Part::Closed(problem.clone()));
+                router.route.parts.splice(..0, closed);
+                router
             }));
         }
+        declared.routes.extend(routers::routes(reader, read));
         for (name, problem) in strays.into_iter().filter(|_| names.is_empty()) {
             reader.warn(&name, problem, Effect::Dropped);
         }

@@ -1,5 +1,7 @@
 //! Traefik's routers for HTTP and TCP. Each is one route.
 
+use std::collections::BTreeMap;
+
 use super::matchers::{Syntax, Translator};
 use super::middlewares;
 use super::names::{Protocol, name_and_provider, normalized};
@@ -10,22 +12,54 @@ use crate::model::{
 };
 use crate::tags::reader::{Reader, invalid, shortened};
 
-/// `own_services` are the Traefik services of the same instance and protocol. There is no route if
-/// it is unclear which requests the router is for.
+pub(super) struct Router {
+    pub route: DeclaredRoute,
+    /// Set if it may be for any request, because a matcher cannot be tested.
+    untested: Option<Problem>,
+}
+
+/// `own_services` are the Traefik services of the same instance and protocol. There is no router if
+/// it is unclear which requests it is for, unless it may protect them.
 pub(super) fn read(
     reader: &Reader<'_>,
     protocol: Protocol,
     name: &str,
     mut options: Options<'_>,
     own_services: &[String],
-) -> Option<DeclaredRoute> {
-    let route = matching(reader, protocol, name, &mut options);
-    let mut route = route.map_err(|problem| reader.warn(name, problem, Effect::Dropped)).ok()?;
+) -> Option<Router> {
+    let router = matching(reader, protocol, name, &mut options);
+    let mut router = router.map_err(|problem| reader.warn(name, problem, Effect::Dropped)).ok()?;
     options.skip(reader, name, &["observability"]);
-    if let Err(problem) = complete(&mut route, protocol, options, own_services) {
-        route.target = Target::Action(Action::Closed(problem));
+    if let Err(problem) = complete(&mut router.route, protocol, options, own_services) {
+        router.route.target = Target::Action(Action::Closed(problem));
     }
-    Some(route)
+    Some(router)
+}
+
+/// The routes of an instance's routers. One that may be for any request would hide the routes of
+/// every other service, so it closes only what the instance's other routers match. The highest
+/// priority does that for all of a transport, since each copy of the conditions takes memory.
+pub(super) fn routes(reader: &Reader<'_>, mut routers: Vec<Router>) -> Vec<DeclaredRoute> {
+    let mut untested = Vec::from_iter(routers.extract_if(.., |router| router.untested.is_some()));
+    untested.sort_by_key(|router| router.route.priority);
+    let mut routes = Vec::from_iter(routers.into_iter().map(|router| router.route));
+    let mut closing = BTreeMap::<Transport, DeclaredRoute>::new();
+    for Router { mut route, untested } in untested {
+        match closing.get_mut(&route.transport) {
+            Some(first) if first.listeners != route.listeners => first.listeners.clear(),
+            None if !routes.is_empty() => {
+                route.condition = Condition::any(routes.iter().map(|own| own.condition.clone()));
+                closing.insert(route.transport, route);
+                continue;
+            }
+            _ => {}
+        }
+        if let (Origin::Traefik { router, .. }, Some(problem)) = (&route.origin, untested) {
+            reader.warn(router, problem, Effect::Dropped);
+        }
+    }
+    routes.extend(closing.into_values());
+    routes
 }
 
 /// The rule of an HTTP router that has none.
@@ -55,7 +89,7 @@ fn matching(
     protocol: Protocol,
     name: &str,
     options: &mut Options<'_>,
-) -> Result<DeclaredRoute, Problem> {
+) -> Result<Router, Problem> {
     let rule = match protocol {
         Protocol::Tcp => options.required("rule")?.to_owned(),
         Protocol::Http => match options.text("rule")? {
@@ -75,16 +109,18 @@ fn matching(
     let mut translator =
         Translator { reader, option, protocol, syntax, oddities: Vec::new(), untested: None };
     let condition = translator.translate(&rule)?;
+    let untested = translator.untested.clone().filter(|_| condition == Condition::ALWAYS);
     match translator.untested {
-        // Closed, it would hide the routes of every other service.
-        Some(problem) if condition == Condition::ALWAYS => return Err(problem),
+        Some(problem) if untested.is_some() && !options.has("middlewares") => return Err(problem),
         Some(problem) => or_close(problem),
         None => {}
     }
     translator.oddities.into_iter().for_each(|problem| reader.warn(name, problem, Effect::Served));
     let priority = match options.number("priority").map_err(&mut or_close) {
         Ok(Some(priority)) if priority != 0 => priority,
-        _ if protocol == Protocol::Tcp && condition == Condition::ALWAYS => -1,
+        _ if protocol == Protocol::Tcp && condition == Condition::ALWAYS && untested.is_none() => {
+            -1
+        }
         _ => i64::try_from(rule.len()).unwrap_or(i64::MAX),
     };
     let listeners = options.list("entrypoints")?.into_iter().map(shortened).collect();
@@ -103,7 +139,7 @@ fn matching(
         let reason = "a server name needs TLS, so add the option tls, or use HostSNI(`*`)";
         return Err(invalid(&options.name("rule"), reason));
     }
-    Ok(DeclaredRoute {
+    let route = DeclaredRoute {
         origin: Origin::Traefik { service: reader.service.to_owned(), router: shortened(name) },
         priority: Priority::traefik(priority),
         listeners,
@@ -112,7 +148,8 @@ fn matching(
         tls: TlsNeeds { wants_acme: transport.terminates_tls(), ..TlsNeeds::default() },
         parts,
         target: Target::Service(String::new()),
-    })
+    };
+    Ok(Router { route, untested })
 }
 
 fn complete(

@@ -1,0 +1,206 @@
+//! Rolling deployments and blue/green: whose tags count while some instances are not healthy.
+
+use serde_json::json;
+
+use super::{destination, register, register_with_health, request, table};
+use crate::explain::{Question, explain};
+use crate::model::{Connection, Effect, Step};
+use crate::table::Table;
+
+const ENABLE: &str = "traefik.enable=true";
+const RULE: &str = "traefik.http.routers.r.rule=Host(`a`)";
+const USES_M: &str = "traefik.http.routers.r.middlewares=m";
+const LOGIN: &str = "traefik.http.middlewares.m.basicauth.users=ann:{SHA}x";
+const OTHER_LOGIN: &str = "traefik.http.middlewares.m.basicauth.users=bob:{SHA}x";
+const TYPO: &str = "traefik.http.middlewares.m.stripprefix.prefixs=/x";
+
+/// The destination, and whether the route needs a login or is down.
+fn outcome(table: &Table, host: &str, path: &str) -> String {
+    let mut text = destination(table, host, path);
+    if let Ok(found) = table.lookup(&request(host, path)) {
+        let has_login = found.entry.route.steps.iter().any(Step::protects);
+        text.extend(has_login.then_some(", guarded"));
+        text.extend(found.entry.standing.is_down.then_some(", down"));
+    }
+    text
+}
+
+/// A router with the name of its service.
+fn set_router(table: &mut Table, service: &str, is_healthy: bool, options: &[&str]) {
+    let own = format!("routers.{service}.");
+    let tags = Vec::from_iter(options.iter().map(|tag| tag.replace("routers.r.", &own)));
+    let tags = Vec::from_iter(tags.iter().map(String::as_str).chain([ENABLE]));
+    register_with_health(table, service, &[(&tags, is_healthy)]);
+}
+
+#[test]
+fn a_new_instance_changes_no_route_until_it_is_healthy() {
+    let old: &[&str] = &[ENABLE, RULE, USES_M, LOGIN];
+    let moved = "traefik.http.routers.r.rule=Host(`b`)";
+    let wider = "traefik.http.routers.r.rule=Host(`a`) || Host(`b`)";
+    for (new, once_healthy) in [
+        (&[ENABLE, moved][..], "NoRoute"),
+        (&[ENABLE, RULE, USES_M, TYPO], "closed"),
+        (&[ENABLE, wider, USES_M, TYPO], "closed"),
+        (&[ENABLE, RULE], "web"),
+        (&[ENABLE, RULE, "traefik.http.routers.r.priority=99"], "web"),
+        (&[ENABLE, "traefik.http.routers.renamed.rule=Host(`a`)"], "web"),
+    ] {
+        let mut table = table(json!({}));
+        register_with_health(&mut table, "web", &[(old, true), (new, false)]);
+        assert_eq!(outcome(&table, "a", "/"), "web, guarded", "{new:?}");
+        register(&mut table, "web", &[old, new]);
+        assert_eq!(outcome(&table, "a", "/"), once_healthy, "{new:?}");
+    }
+}
+
+#[test]
+fn the_fabio_tags_of_an_unhealthy_instance_take_nothing_from_a_healthy_one() {
+    let mut table = table(json!({}));
+    let new: &[&str] = &["urlprefix-a/ auth=unknown", "urlprefix-a/api"];
+    register_with_health(&mut table, "web", &[(&["urlprefix-a/"], true), (new, false)]);
+    assert_eq!(["/", "/api/x"].map(|path| outcome(&table, "a", path)), ["web", "web"]);
+    let effects = Vec::from_iter(table.warnings().into_iter().map(|warning| warning.effect));
+    assert_eq!(effects, [Effect::Dropped]);
+    register_with_health(&mut table, "next", &[(&["urlprefix-a/ auth=unknown"], false)]);
+    assert_eq!(outcome(&table, "a", "/"), "web");
+    register_with_health(&mut table, "next", &[(&["urlprefix-a/ allow=ip:10.0.0.0/8"], false)]);
+    assert_eq!(outcome(&table, "a", "/"), "next web, guarded");
+}
+
+#[test]
+fn a_route_without_a_healthy_instance_stays() {
+    let mut table = table(json!({"service": "last"}));
+    register(&mut table, "other", &[&["urlprefix-/", "urlprefix-*.org/", "urlprefix-c/"]]);
+    let guarded = ["urlprefix-a/admin allow=ip:10.0.0.0/8", "urlprefix-a/root auth=unknown"];
+    let down = [&guarded[..], &["urlprefix-b.org/", "urlprefix-c/api"]].concat();
+    register_with_health(&mut table, "web", &[(&["urlprefix-a/"], true), (&down, false)]);
+    for (host, path, expected) in [
+        ("a", "/admin", "web, guarded, down"),
+        ("a", "/root", "closed, down"),
+        ("b.org", "/", "web, down"),
+        ("c", "/api", "web, down"),
+    ] {
+        assert_eq!(outcome(&table, host, path), expected, "{host}{path}");
+    }
+}
+
+/// Instances get requests while their agent restarts, or if most of them fail their checks.
+#[test]
+fn without_any_healthy_instance_the_newest_tags_remove_no_host_and_no_login() {
+    let old: &[&str] = &[ENABLE, RULE, USES_M, LOGIN];
+    let limit = "traefik.http.routers.r.middlewares=m,limit";
+    for (new, expected) in [
+        (&[ENABLE, "traefik.http.routers.r.rule=Host(`b`)"][..], "web, guarded, down"),
+        (&[ENABLE, RULE], "closed, down"),
+        (&[ENABLE, "traefik.http.routers.renamed.rule=Host(`a`)"], "closed, down"),
+        (
+            &[ENABLE, RULE, limit, LOGIN, "traefik.http.middlewares.limit.inflightreq.amount=1"],
+            "web, guarded, down",
+        ),
+    ] {
+        let mut table = table(json!({}));
+        register_with_health(&mut table, "web", &[(old, false), (new, false)]);
+        assert_eq!(outcome(&table, "a", "/"), expected, "{new:?}");
+    }
+}
+
+#[test]
+fn an_unhealthy_instance_redefines_no_borrowed_middleware() {
+    let mut table = table(json!({}));
+    register(&mut table, "sso", &[&[ENABLE, LOGIN]]);
+    let old: &[&str] = &[ENABLE, RULE, USES_M];
+    let new: &[&str] = &[ENABLE, RULE, USES_M, "traefik.http.middlewares.m.addprefix.prefix=/1"];
+    register_with_health(&mut table, "web", &[(old, true), (new, false)]);
+    assert_eq!(outcome(&table, "a", "/"), "web, guarded");
+}
+
+#[test]
+fn of_two_services_with_the_same_route_the_healthy_one_serves() {
+    let preferred = "traefik.http.routers.r.priority=99";
+    let wider = "traefik.http.routers.r.rule=Host(`a`) || Host(`blue`)";
+    let narrower = "traefik.http.routers.r.rule=Host(`a`) && PathPrefix(`/x`)";
+    for (blue, green, expected) in [
+        (&[RULE][..], &[RULE][..], "green"),
+        (&[RULE, preferred], &[RULE], "green"),
+        (&[wider], &[RULE], "green"),
+        (&[RULE, USES_M, LOGIN], &[RULE, USES_M, OTHER_LOGIN], "green, guarded"),
+        (&[RULE, USES_M, TYPO], &[RULE], "green"),
+        (&[RULE, USES_M, LOGIN], &[RULE], "blue, guarded, down"),
+        (&[RULE, USES_M, LOGIN, preferred], &[RULE], "blue, guarded, down"),
+        (&[narrower], &[RULE], "blue, down"),
+    ] {
+        let mut table = table(json!({}));
+        set_router(&mut table, "green", true, green);
+        set_router(&mut table, "blue", false, blue);
+        assert_eq!(outcome(&table, "a", "/x"), expected, "{blue:?}");
+        set_router(&mut table, "blue", true, blue);
+        assert_ne!(destination(&table, "a", "/x"), "green", "{blue:?}");
+    }
+}
+
+#[test]
+fn an_explanation_says_that_a_route_is_down() {
+    let mut table = table(json!({}));
+    set_router(&mut table, "blue", false, &[RULE, "traefik.http.routers.r.priority=99"]);
+    set_router(&mut table, "green", true, &[RULE]);
+    let found = explain(&table, &Question { url: "http://a/".into(), ..Question::default() });
+    assert_eq!(found.unwrap().rivals[0].reason, "it has no healthy instance");
+}
+
+#[test]
+fn a_router_of_an_unhealthy_service_does_not_close_its_namesake() {
+    for (down, healthy) in [("blue", "green"), ("green", "blue")] {
+        let mut table = table(json!({}));
+        register(&mut table, healthy, &[&[ENABLE, RULE]]);
+        register_with_health(&mut table, down, &[(&[ENABLE, RULE], false)]);
+        assert_eq!((outcome(&table, "a", "/").as_str(), table.warnings()), (healthy, Vec::new()));
+    }
+}
+
+#[test]
+fn a_service_takes_over_only_a_host_that_it_may_claim() {
+    for (hosts, expected) in [
+        (json!({"*": ["*.org"], "blue": ["a.org"]}), "blue, down"),
+        (json!({"blue": ["a.org"], "green": ["a.org"]}), "green"),
+    ] {
+        let mut table = table(json!({"allowed_hosts": hosts}));
+        let rule = ["traefik.http.routers.r.rule=Host(`a.org`)"];
+        set_router(&mut table, "blue", false, &rule);
+        set_router(&mut table, "green", true, &rule);
+        assert_eq!(outcome(&table, "a.org", "/"), expected);
+    }
+}
+
+#[test]
+fn a_takeover_does_not_skip_a_guarded_path() {
+    let mut table = table(json!({}));
+    let admin = [
+        "traefik.http.routers.admin.rule=Host(`a`) && PathPrefix(`/admin`)",
+        "traefik.http.routers.admin.middlewares=m",
+    ];
+    set_router(&mut table, "blue", false, &[RULE, admin[0], admin[1], LOGIN]);
+    set_router(&mut table, "green", true, &[RULE]);
+    let outcomes = ["/", "/admin"].map(|path| outcome(&table, "a", path));
+    assert_eq!(outcomes, ["green", "blue, guarded, down"]);
+}
+
+#[test]
+fn tcp_routes_follow_health_too() {
+    let mut table = table(json!({}));
+    let taker = |table: &Table| {
+        let (listener, server_name, client) = ("https", Some("a"), [1; 4].into());
+        let found = table.lookup_tcp(Connection { listener, server_name, client });
+        found.map(|entry| entry.route.origin.service().unwrap().to_owned())
+    };
+    let tcp =
+        ["traefik.tcp.routers.r.rule=HostSNI(`a`)", "traefik.tcp.routers.r.tls.passthrough=true"];
+    let new: &[&str] = &[ENABLE, tcp[0], tcp[1]];
+    register_with_health(&mut table, "web", &[(&[ENABLE, RULE], true), (new, false)]);
+    assert_eq!(taker(&table), None);
+    register(&mut table, "web", &[]);
+    set_router(&mut table, "blue", false, &[tcp[0], tcp[1], "traefik.tcp.routers.r.priority=99"]);
+    assert_eq!(taker(&table).unwrap(), "blue");
+    set_router(&mut table, "green", true, &tcp);
+    assert_eq!(taker(&table).unwrap(), "green");
+}

@@ -1,0 +1,204 @@
+//! The three cases in which the first route that matches leaves a request to a later one: it has no
+//! healthy instance, it is a router without `tls` that hides one with it, or it is for a listener
+//! that the balancer lacks. Any other route pays only for a look at its [`Standing`].
+//! Invariant: no request loses a login or a list of addresses because another service is down.
+
+use std::cell::LazyCell;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use tribune_balancer::matcher::host;
+
+use super::Entry;
+use super::index::Index;
+use crate::model::{Condition, Origin, Priority, Request, Route, Step, Transport};
+use crate::settings::Settings;
+
+/// Why a route may have to yield.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Standing {
+    /// True if no healthy instance declares it.
+    pub is_down: bool,
+    /// True for a router without `tls` whose priority is above that of a `tls` router next to it.
+    pub hides_tls_router: bool,
+    /// True if it is closed because the balancer has none of its listeners.
+    pub is_unplaced: bool,
+}
+
+/// The lowest priorities among the routers with `tls` of one service.
+#[derive(Default)]
+pub(super) struct TlsRouters {
+    by_host: BTreeMap<String, Priority>,
+    of_patterns: Option<Priority>,
+    of_all: Option<Priority>,
+}
+
+type Test<'a> = &'a dyn Fn(&Entry) -> bool;
+
+/// The route that gets a request, among those that the test accepts.
+pub(super) fn find<'a>(
+    index: &'a Index,
+    request: &Request<'_>,
+    accepts: impl Fn(&Entry) -> bool,
+) -> Option<&'a Arc<Entry>> {
+    let first = index.find(request.host, request.path, &accepts)?;
+    match first.standing == Standing::default() {
+        true => Some(first),
+        false => find_again(index, request, &accepts),
+    }
+}
+
+#[cold]
+fn find_again<'a>(
+    index: &'a Index,
+    request: &Request<'_>,
+    accepts: Test<'_>,
+) -> Option<&'a Arc<Entry>> {
+    let best = |test: Test<'_>| {
+        index.find(request.host, request.path, |entry| test(entry) && accepts(entry))
+    };
+    // If a route names this listener, the unknown name stands for another one.
+    let is_named = LazyCell::new(|| best(&|entry| !entry.route.listeners.is_empty()).is_some());
+    let placed =
+        |test: Test<'_>| best(&|entry| test(entry) && !(entry.standing.is_unplaced && *is_named));
+    let chosen = |test: Test<'_>| {
+        let first = placed(test)?;
+        if !(request.is_tls && first.standing.hides_tls_router) {
+            return Some(first);
+        }
+        let secure = placed(&|entry| test(entry) && is_tls_router(&entry.route));
+        secure.filter(|secure| comes_before(&secure.route, &first.route)).or(Some(first))
+    };
+    let first = chosen(&|_| true)?;
+    if !first.standing.is_down {
+        return Some(first);
+    }
+    let Some(healthy) = chosen(&|entry| !entry.standing.is_down) else { return Some(first) };
+    let stays = |entry: &Entry| {
+        entry.standing.is_down && !may_replace(&healthy.route, &entry.route, request.host)
+    };
+    let is_blocked =
+        stays(first) || placed(&stays).is_some_and(|down| down.rank() < healthy.rank());
+    Some(if is_blocked { first } else { healthy })
+}
+
+impl TlsRouters {
+    pub fn add(&mut self, route: &Route) {
+        if !is_tls_router(route) {
+            return;
+        }
+        let priority = Some(route.priority);
+        self.of_all = self.of_all.max(priority);
+        let Some(hosts) = whole_hosts(&route.condition) else {
+            self.of_patterns = self.of_patterns.max(priority);
+            return;
+        };
+        for name in hosts {
+            let lowest = self.by_host.entry(name.to_owned()).or_insert(route.priority);
+            *lowest = route.priority.max(*lowest);
+        }
+    }
+
+    /// A router that names only listeners for HTTPS is meant for them, so its priority counts.
+    pub fn are_hidden_by(&self, route: &Route, settings: &Settings) -> bool {
+        let is_on = |has_tls: bool| {
+            let mut listeners = settings.listeners.iter().filter(|listener| !listener.is_tcp);
+            listeners.any(|listener| listener.has_tls == has_tls && route.is_on(&listener.name))
+        };
+        let lowest = || match whole_hosts(&route.condition) {
+            Some(hosts) => {
+                let named = hosts.into_iter().filter_map(|name| self.by_host.get(name).copied());
+                named.max().max(self.of_patterns)
+            }
+            None => self.of_all,
+        };
+        matches!(route.origin, Origin::Traefik { .. })
+            && route.transport == Transport::HttpOrHttps
+            && !route.is_closed()
+            && is_on(true)
+            && (route.listeners.is_empty() || is_on(false))
+            && lowest().is_some_and(|lowest| route.priority < lowest)
+    }
+}
+
+/// True if a route asks for a login wherever the other does, and likewise for an address. The users
+/// and the networks may differ, as they do between two versions of a service.
+pub(super) fn is_guarded_like(route: &Route, other: &Route) -> bool {
+    let kinds: [fn(&Step) -> bool; 2] = [is_login, is_address_list];
+    kinds.iter().all(|kind| route.steps.iter().any(kind) || !other.steps.iter().any(kind))
+}
+
+/// True if a route has the very logins and lists of addresses that the other has.
+pub(super) fn has_guards_of(route: &Route, other: &Route) -> bool {
+    let mut guards = other.steps.iter().filter(|step| is_login(step) || is_address_list(step));
+    guards.all(|step| route.steps.contains(step))
+}
+
+/// A less specific route replaces only a route of its own service, and only if that is no loss of
+/// protection. Another service needs the same route.
+fn may_replace(healthy: &Route, down: &Route, host: &str) -> bool {
+    let (Some(service), Some(owner)) = (healthy.origin.service(), down.origin.service()) else {
+        return false;
+    };
+    let is_own = service == owner || healthy.action.backends().any(|key| key.service == owner);
+    match is_same_for(host, &healthy.condition, &down.condition) {
+        true => is_own || is_guarded_like(healthy, down),
+        false => is_own && !down.is_closed() && has_guards_of(healthy, down),
+    }
+}
+
+/// Traefik gives HTTPS to a router without `tls` only if the entry point has `http.tls`. Tags do
+/// not tell, so that router keeps a request only if it protects it better.
+fn comes_before(secure: &Route, plain: &Route) -> bool {
+    secure.is_closed() || has_guards_of(secure, plain) || !is_guarded_like(plain, secure)
+}
+
+/// True if two conditions are equal, or both name this host and differ only in further hosts.
+fn is_same_for(host: &str, one: &Condition, other: &Condition) -> bool {
+    let names_host = |condition: &Condition| {
+        let lists = conjuncts(condition).iter().filter(|part| is_host_list(part));
+        lists.flat_map(alternatives).any(|part| match part {
+            Condition::Host(name) => name.eq_ignore_ascii_case(host::name(host)),
+            _ => false,
+        })
+    };
+    let [rest, other_rest] =
+        [one, other].map(|all| conjuncts(all).iter().filter(|part| !is_host_list(part)));
+    one == other || names_host(one) && names_host(other) && rest.eq(other_rest)
+}
+
+fn conjuncts(condition: &Condition) -> &[Condition] {
+    match condition {
+        Condition::All(parts) => parts,
+        only => std::slice::from_ref(only),
+    }
+}
+
+fn alternatives(condition: &Condition) -> &[Condition] {
+    match condition {
+        Condition::Any(parts) => parts,
+        only => std::slice::from_ref(only),
+    }
+}
+
+fn is_host_list(condition: &Condition) -> bool {
+    alternatives(condition).iter().all(|part| matches!(part, Condition::Host(_)))
+}
+
+/// None if it may match other hosts too.
+fn whole_hosts(condition: &Condition) -> Option<Vec<&str>> {
+    let hosts = condition.named_hosts();
+    (condition.is_bound_to_hosts() && !hosts.iter().any(|name| name.contains('*'))).then_some(hosts)
+}
+
+fn is_tls_router(route: &Route) -> bool {
+    route.transport == Transport::Https && matches!(route.origin, Origin::Traefik { .. })
+}
+
+fn is_login(step: &Step) -> bool {
+    matches!(step, Step::BasicAuth(_) | Step::ForwardAuth(_))
+}
+
+fn is_address_list(step: &Step) -> bool {
+    matches!(step, Step::Allow(_) | Step::Deny(_))
+}
