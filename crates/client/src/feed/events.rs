@@ -1,4 +1,4 @@
-//! Reads the events of the feed across connections, however these are made. It does not decode rows.
+//! Reads the events of the feed across connections of any kind. It does not decode rows.
 //! Invariant: after an error, the next stream starts after the last event that had an id.
 
 use std::time::Duration;

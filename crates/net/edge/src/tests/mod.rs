@@ -24,7 +24,7 @@ use tribune_balancer::{Instance, LoadBalancer};
 use tribune_routes::settings::Settings;
 
 use self::instance::Echo;
-use crate::{Config, ConfigError, Edge, Feed};
+use crate::{Config, ConfigError, Edge, Feed, SharedRow};
 
 struct Front {
     edge: Edge,
@@ -66,7 +66,8 @@ impl Front {
     }
 
     fn register(&self, service: &str, rows: &[CheckServiceNode]) {
-        assert_eq!(self.edge.set_service(service, rows.to_vec(), &BTreeSet::new()), None);
+        let rows = rows.iter().cloned().map(SharedRow::new).collect();
+        assert_eq!(self.edge.set_service(service, rows, &BTreeSet::new()), None);
         self.edge.set_complete();
     }
 
@@ -149,13 +150,14 @@ fn load(mut block: Value) -> Result<Config, ConfigError> {
     Config::load(split.front_door.unwrap(), balancer, Instance::default())
 }
 
-fn answer(feed: &Feed, catalog: &[CheckServiceNode]) -> Option<Duration> {
+/// None if no backend needs the feed.
+fn answer(feed: &Feed, catalog: &[CheckServiceNode]) -> Option<()> {
     let source = feed.source();
     let rows = Vec::from_iter(catalog.iter().filter(|row| {
         let has = |tag| row.service.tags.iter().flatten().any(|present| present == tag);
         row.service.service == source.service && source.tags.iter().all(has)
     }));
-    feed.take_over(&serde_json::to_vec(&rows).unwrap(), &BTreeSet::new())
+    feed.set_rows(rows.into_iter().cloned().collect(), &BTreeSet::new()).then_some(())
 }
 
 const TIME_MAX: Duration = Duration::from_secs(60);
