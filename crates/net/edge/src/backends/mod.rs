@@ -236,7 +236,8 @@ impl Backends {
         let declared = self.declared.get(service);
         let declarations =
             declared.map(|rows| rows.declarations(service, table)).unwrap_or_default();
-        let by_backend = declared.map(|rows| rows.by_backend(&declarations)).unwrap_or_default();
+        let by_backend = declared.map(|rows| rows.by_backend((service, table), &declarations));
+        let by_backend = by_backend.unwrap_or_default();
         for slot in self.slots_of(service) {
             let rows = match self.source_of(slot) {
                 Some(source) => self.followed.get(&source).and_then(|feed| feed.rows.as_ref()),

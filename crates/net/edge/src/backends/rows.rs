@@ -94,13 +94,28 @@ impl Rows {
     }
 
     /// The rows of each backend in their [declarations](Rows::declarations).
+    ///
+    /// Below a panic threshold, critical instances get requests. One whose tags do not count would
+    /// get them without its protections, so it stays out of the backends of healthy instances.
     pub fn by_backend<'a>(
         &'a self,
+        (service, table): (&str, &Table),
         declarations: &'a [Cow<'_, [BackendKey]>],
     ) -> BTreeMap<&'a BackendKey, Vec<&'a CheckServiceNode>> {
+        let rows = self.rows.iter().map(|shared| &*shared.0).zip(declarations);
+        let healthy = rows.clone().filter(|(one, _)| !table.is_down(service, &one.tags));
+        let of_healthy = BTreeSet::from_iter(healthy.flat_map(|(_, keys)| keys.iter()));
+        let has_threshold = self.rows.iter().any(|shared| shared.row().service.meta.is_some());
+        // In the mesh, the threshold may be in the rows of the proxies.
+        let may_panic = |key: &BackendKey| has_threshold || key.is_mesh;
         let mut all = BTreeMap::<_, Vec<_>>::new();
-        for (row, keys) in self.rows.iter().map(SharedRow::row).zip(declarations) {
-            keys.iter().for_each(|key| all.entry(key).or_default().push(row));
+        for (TaggedRow { row, tags }, keys) in rows {
+            let is_down = table.is_down(service, tags);
+            for key in keys.iter() {
+                if !(is_down && may_panic(key) && of_healthy.contains(key)) {
+                    all.entry(key).or_default().push(row);
+                }
+            }
         }
         all
     }

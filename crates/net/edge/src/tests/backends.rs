@@ -1,6 +1,7 @@
 //! Splits, sticky cookies, and what happens to backends when the catalog or the settings change.
 
 use tribune_api::health::HealthCheck;
+use tribune_api::service::panic_threshold::PANIC_THRESHOLD;
 
 use super::*;
 
@@ -201,4 +202,37 @@ async fn the_tags_of_an_instance_count_while_no_check_is_critical() {
         front.register("web", &[old.row("web", &["urlprefix-a/"]), row]);
         assert_eq!(front.get("a/api", "").await.instance(), expected, "{status}");
     }
+}
+
+#[tokio::test]
+async fn a_panic_threshold_exposes_no_instance_whose_tags_do_not_count() {
+    let (open, alike) = (Echo::start("open").await, Echo::start("alike").await);
+    let guarded = Echo::start("guarded").await;
+    let mut rows = [
+        open.row("web", &["urlprefix-a/"]),
+        alike.row("web", &["urlprefix-a/", "unrelated"]),
+        guarded.row("web", &["urlprefix-a/ allow=ip:10.0.0.0/8"]),
+    ];
+    for row in &mut rows[1..] {
+        row.service.meta = Some([(PANIC_THRESHOLD.to_owned(), "90".to_owned())].into());
+        row.checks.push(HealthCheck { status: "critical".to_owned(), ..HealthCheck::default() });
+    }
+    let front = Front::start(json!({ "routes_from_tags": true }));
+    front.register("web", &rows);
+    assert_eq!(front.instances("a/", "", 6).await, ["alike", "open"]);
+}
+
+#[tokio::test]
+async fn a_host_that_moves_from_a_tag_to_the_settings_is_never_without_a_route() {
+    let (ca, web) = (pki::Ca::new(&["a.test"]), Echo::start("web").await);
+    let front =
+        Front::start(json!({ "certificate_dir": ca.directory(), "routes_from_tags": true }));
+    front.register("web", &[web.row("web", &["urlprefix-a.test/"])]);
+    let changes = front.edge.tls_host_changes();
+    let routes = json!([{ "host": "a.test", "service": "web" }]);
+    front
+        .edge
+        .change(load(json!({ "certificate_dir": ca.directory(), "routes": routes })).unwrap());
+    assert!(front.edge.table().tls_host("a.test").is_some());
+    assert!(!changes.has_changed().unwrap(), "the host was gone for a moment");
 }

@@ -44,7 +44,10 @@ pub(super) fn merge(candidates: &[&Candidate]) -> Option<(Candidate, BTreeSet<Wa
         _ if candidates.len() == 1 => (first.route.clone(), first.standing),
         Origin::Fabio { .. } => {
             let members = pool_members(candidates, &mut warnings);
-            let is_down = members.iter().all(|member| member.standing.is_down);
+            // A pool that yields might lead to the very service whose closed route it has left out.
+            let has_closed = |all: &[&Candidate]| all.iter().any(|one| one.route.is_closed());
+            let is_down = members.iter().all(|member| member.standing.is_down)
+                && has_closed(candidates) == has_closed(&members);
             let routes = Vec::from_iter(members.iter().map(|member| &member.route));
             let route = pool(routes.first()?, &routes, &mut warnings);
             (route, Standing { is_down, ..first.standing })

@@ -206,6 +206,11 @@ impl Table {
         service::declared_backends((service, known), tags, &self.settings)
     }
 
+    /// True if only unhealthy instances of the service declare what these tags declare.
+    pub fn is_down(&self, service: &str, tags: &[String]) -> bool {
+        self.services.get(service).is_some_and(|service| service.is_down(tags))
+    }
+
     pub fn backends(&self) -> impl Iterator<Item = &BackendKey> {
         self.usage.backends()
     }

@@ -25,6 +25,16 @@ pub(super) struct Resolved {
     pub foreign_names: BTreeSet<Name>,
 }
 
+/// Which instances declare a route.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Health {
+    Up,
+    Down,
+    /// Only unhealthy ones, and healthy ones have another version of this router. It must go, or it
+    /// would lead to those with its own middlewares.
+    Outdated,
+}
+
 struct Resolver<'a> {
     service: &'a Service,
     settings: &'a Settings,
@@ -64,7 +74,9 @@ impl Resolved {
             for declared in &declarations.routes {
                 let route = resolver.route(declared, declarations);
                 if is_down {
-                    down.push((route, true));
+                    let is_outdated =
+                        routers.contains_key(&(&declared.origin, route.transport.is_tcp()));
+                    down.push((route, if is_outdated { Health::Outdated } else { Health::Down }));
                     continue;
                 }
                 if matches!(route.origin, Origin::Traefik { .. }) {
@@ -79,7 +91,7 @@ impl Resolved {
                 routes.push(route);
             }
         }
-        for (route, is_down) in routes.into_iter().map(|route| (route, false)).chain(down) {
+        for (route, health) in routes.into_iter().map(|route| (route, Health::Up)).chain(down) {
             if resolved.routes.len() == ROUTES_PER_SERVICE_MAX {
                 let problem = Problem::TooMany { what: "routes", max: ROUTES_PER_SERVICE_MAX };
                 let (service, subject) = (name.to_owned(), String::new());
@@ -91,7 +103,7 @@ impl Resolved {
                 });
                 break;
             }
-            resolved.admit(route, is_down, settings);
+            resolved.admit(route, health, settings);
         }
         resolved.mark_plain_routers(settings);
         Resolved { foreign_names: resolver.foreign_names, ..resolved }
@@ -116,7 +128,8 @@ impl Resolved {
         }
     }
 
-    fn admit(&mut self, mut route: Route, is_down: bool, settings: &Settings) {
+    fn admit(&mut self, mut route: Route, health: Health, settings: &Settings) {
+        let is_down = health != Health::Up;
         let mut problems = Vec::new();
         let is_admitted = claims::admit(&mut route, settings, &mut problems);
         let effect = if is_admitted { Effect::Served } else { Effect::Dropped };
@@ -125,8 +138,8 @@ impl Resolved {
             return;
         }
         let rivals = is_down.then(|| self.routes.get(&MatchKey::of(&route))).flatten();
-        let is_replaced =
-            rivals.and_then(|all| all.first()).is_some_and(|own| !own.standing.is_down);
+        let is_replaced = health == Health::Outdated
+            || rivals.and_then(|all| all.first()).is_some_and(|own| !own.standing.is_down);
         let is_unplaced = matches!(route.action, Action::Closed(Problem::UnknownListener(_)));
         if let Err(problem) = claims::check_route(&route, settings) {
             let effect = if is_replaced { Effect::Dropped } else { Effect::Closed };

@@ -32,6 +32,8 @@ struct TagSet {
     /// The highest among its healthy instances, or among all if it has none.
     index: u64,
     is_healthy: bool,
+    /// True if no healthy instance declares the same, with these tags or with others.
+    is_down: bool,
     version: Arc<Version>,
 }
 
@@ -55,7 +57,7 @@ impl Service {
             .sort_by_key(|instance| (!instance.is_healthy, Reverse(instance.index), instance.tags));
         let mut service = Service::default();
         // Each instance may have tags of its own, so a version is compared with only a few others.
-        let mut by_backends = BTreeMap::<Vec<BackendKey>, Vec<Arc<Version>>>::new();
+        let mut by_backends = BTreeMap::<Vec<BackendKey>, Vec<(Arc<Version>, bool)>>::new();
         for Registration { tags, index, is_healthy } in latest_first {
             if service.by_tags.contains_key(tags) {
                 continue;
@@ -64,21 +66,26 @@ impl Service {
             let mut version =
                 known.unwrap_or_else(|| Arc::new(Version::read(name, tags, settings)));
             let similar = by_backends.entry(version.backends.clone()).or_default();
-            match similar.iter().find(|other| **other == version) {
-                Some(equal) => version = equal.clone(),
+            let mut is_down = !is_healthy;
+            match similar.iter().find(|(other, _)| *other == version) {
+                Some(equal) => (version, is_down) = equal.clone(),
                 None => {
-                    similar.push(version.clone());
+                    similar.push((version.clone(), is_down));
                     service.versions.push(version.clone());
                     service.healthy_count += usize::from(is_healthy);
                 }
             }
-            service.by_tags.insert(tags.to_vec(), TagSet { index, is_healthy, version });
+            service.by_tags.insert(tags.to_vec(), TagSet { index, is_healthy, is_down, version });
         }
         service
     }
 
     pub fn is_gone(&self) -> bool {
         self.by_tags.is_empty()
+    }
+
+    pub fn is_down(&self, tags: &[String]) -> bool {
+        self.by_tags.get(tags).is_some_and(|set| set.is_down)
     }
 
     /// One for each set of tags.

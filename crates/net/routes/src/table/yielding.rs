@@ -66,7 +66,11 @@ fn find_again<'a>(
         if !(request.is_tls && first.standing.hides_tls_router) {
             return Some(first);
         }
-        let secure = placed(&|entry| test(entry) && is_tls_router(&entry.route));
+        let is_secure = |entry: &Entry| test(entry) && is_tls_router(&entry.route);
+        let is_own = |entry: &Entry| entry.route.origin.service() == first.route.origin.service();
+        // Where it hides none of its own service, no other service gets its requests.
+        let hidden = placed(&|entry| is_secure(entry) && is_own(entry));
+        let secure = hidden.and_then(|_| placed(&is_secure));
         secure.filter(|secure| comes_before(&secure.route, &first.route)).or(Some(first))
     };
     let first = chosen(&|_| true)?;

@@ -204,3 +204,26 @@ fn tcp_routes_follow_health_too() {
     set_router(&mut table, "green", true, &tcp);
     assert_eq!(taker(&table).unwrap(), "green");
 }
+
+#[test]
+fn a_failing_version_of_a_router_is_no_way_around_the_healthy_one() {
+    let healthy: &[&str] = &[ENABLE, RULE, USES_M, LOGIN];
+    let narrower = "traefik.http.routers.r.rule=Host(`a`) && PathPrefix(`/x`)";
+    for failing in
+        [&[ENABLE, "traefik.http.routers.r.rule=Host(`b`)"][..], &[ENABLE, narrower, USES_M, TYPO]]
+    {
+        let mut table = table(json!({}));
+        register_with_health(&mut table, "web", &[(failing, false), (healthy, true)]);
+        let outcomes = ["a", "b"].map(|host| outcome(&table, host, "/x"));
+        assert_eq!(outcomes, ["web, guarded", "NoRoute"], "{failing:?}");
+    }
+}
+
+#[test]
+fn a_pool_that_is_down_does_not_lead_around_a_closed_route() {
+    let mut table = table(json!({}));
+    register(&mut table, "web", &[&["urlprefix-a/", "urlprefix-a/admin auth=unknown"]]);
+    let instances = [(&["urlprefix-a/"][..], true), (&["urlprefix-a/admin"], false)];
+    register_with_health(&mut table, "other", &instances);
+    assert_eq!(["/", "/admin"].map(|path| destination(&table, "a", path)), ["other web", "other"]);
+}

@@ -149,3 +149,17 @@ fn routes_that_overwrite_each_others_cookie_get_a_warning() {
     let text = table.warnings()[0].to_string();
     assert!(text.contains("\"two\", \"r\": setting routes[0] sets the cookie \"seat\""), "{text}");
 }
+
+#[test]
+fn a_router_without_tls_loses_no_request_to_another_service_alone() {
+    let mut table = with_routers(&[
+        "plain.rule=Host(`a`)",
+        "plain.priority=99",
+        "secure.rule=Host(`a`) && Path(`/x`)",
+        "secure.tls=true",
+    ]);
+    let rest = ["rule=PathPrefix(`/`)", "priority=1", "tls=true"];
+    let rest = rest.map(|tag| format!("traefik.http.routers.rest.{tag}"));
+    register(&mut table, "other", &[&["traefik.enable=true", &rest[0], &rest[1], &rest[2]]]);
+    assert_eq!(["/", "/x"].map(|path| router(&table, "https", path)), ["plain", "secure"]);
+}
