@@ -204,6 +204,22 @@ mod tests {
     }
 
     #[test]
+    fn the_files_that_a_front_door_reads_only_at_a_reload_are_watched() {
+        let block = r#"load_balancer {
+            listen_https = ":8443" service = "web" allow_on_server = true
+            client_ca_file = "clients.pem" certificate_dir = "public"
+            acme {
+                accept_terms = true ca_file = "acme.pem" eab_key_id = "a" eab_key_file = "eab.key"
+            }
+            tracing { otlp_endpoint = "https://127.0.0.1:4318" ca_file = "traces.pem" }
+        }"#;
+        let args = parse_agent_args(&["-dev", "-hcl", block].map(str::to_owned)).unwrap();
+        let files = ConfigFiles::new(&args, &load(&args, &Machine).unwrap().config);
+        let expected = ["clients.pem", "traces.pem", "acme.pem", "eab.key"];
+        assert_eq!(files.certificates, expected.map(PathBuf::from));
+    }
+
+    #[test]
     fn every_way_to_change_a_file_is_noticed_and_copies_of_editors_are_not() {
         let root = std::env::temp_dir().join(format!("tribune-stamps-{}", std::process::id()));
         let _ = fs::remove_dir_all(&root);

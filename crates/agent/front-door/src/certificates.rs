@@ -11,7 +11,6 @@ use tribune_acme::{
     Acme, AcmeError, CertificateFile, CertificateStatus, Cluster, FileReporter, Reporter, Store,
 };
 use tribune_base::task::boxed;
-use tribune_certificates::expiry::{self, FRONT_DOOR};
 use tribune_edge::Edge;
 use tribune_routes::settings::Settings;
 
@@ -57,7 +56,6 @@ impl CertificateWork {
         }
         let listener = settings.listeners.iter().min_by_key(|listener| !listener.has_tls);
         if let Some(listener) = listener.filter(|_| settings.tls.has_files()) {
-            work.tasks.spawn(boxed(expiry::warn_of_store(edge.certificates().clone(), FRONT_DOOR)));
             let certificates = edge.certificates().clone();
             let files = move || CertificateFile::of_store(&certificates);
             let owner = format!("the balancer at {}", listener.address);
@@ -91,9 +89,9 @@ impl SharedAcme {
         self.lock().as_ref().map(Acme::status).unwrap_or_default()
     }
 
-    /// False if a file of the `acme` block has changed since it was read.
-    pub fn has_current_files(&self) -> bool {
-        self.lock().as_ref().is_none_or(Acme::has_current_files)
+    /// False if a file of the `acme` block has changed since it was read, or could not be used.
+    pub fn is_current(&self, has_block: bool) -> bool {
+        self.lock().as_ref().map_or(!has_block, Acme::has_current_files)
     }
 
     fn lock(&self) -> MutexGuard<'_, Option<Acme>> {
@@ -127,5 +125,16 @@ async fn follow_names(edge: Edge, acme: SharedAcme, progress: Arc<Progress>) {
             acme.set_names(names);
         }
         tokio::time::sleep(NAMES_PAUSE).await;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_acme_block_that_did_not_start_is_tried_again_at_the_next_reload() {
+        let stopped = SharedAcme::default();
+        assert_eq!([true, false].map(|has_block| stopped.is_current(has_block)), [false, true]);
     }
 }

@@ -11,6 +11,7 @@ use tribune_balancer::Instance;
 use tribune_balancer::proxy::Proxy;
 use tribune_base::Failure;
 use tribune_base::task::{boxed, spawn_blocking};
+use tribune_cert_store::CertificateStore;
 use tribune_config::runtime::FrontDoorConfig;
 use tribune_edge::{Challenges, Config, Edge};
 use tribune_routes::settings::{Listener, Settings};
@@ -37,7 +38,7 @@ pub struct FrontDoor {
     ordered: Arc<Store>,
     data_dir: Option<PathBuf>,
     certificate_work: CertificateWork,
-    _followers: JoinSet<()>,
+    followers: JoinSet<()>,
 }
 
 struct Port {
@@ -143,7 +144,7 @@ impl FrontDoor {
             ordered,
             data_dir: ready.data_dir,
             certificate_work: CertificateWork::default(),
-            _followers: followers,
+            followers,
         };
         // In this order, the first handshake already waits for its certificate.
         door.start_certificate_work().and_then(|()| door.serve(sockets)).map(|()| door)
@@ -164,9 +165,17 @@ impl FrontDoor {
         });
         // An order under way would be interrupted.
         let is_same = (&old.tls, &old.listeners) == (&new.tls, &new.listeners)
-            && self.acme.has_current_files();
+            && self.acme.is_current(new.tls.acme.is_some());
         let started = if is_same { Ok(()) } else { self.start_certificate_work() };
         self.serve(sockets).and(started)
+    }
+
+    /// Runs a task on its certificates for as long as it serves, also across reloads.
+    pub fn watch_certificates<F: Future<Output = ()> + Send + 'static>(
+        &mut self,
+        watch: impl FnOnce(Arc<CertificateStore>) -> F,
+    ) {
+        self.followers.spawn(boxed(watch(self.edge.certificates().clone())));
     }
 
     /// The proxies that a reload has replaced. To drop one waits for its requests.

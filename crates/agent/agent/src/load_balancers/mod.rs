@@ -17,6 +17,7 @@ use tribune_balancer::Instance;
 use tribune_base::Failure;
 pub use tribune_base::listeners::{ENDING_TIME_MAX, ENDING_TIME_OPTIONAL};
 use tribune_base::task::spawn_blocking;
+use tribune_certificates::expiry::{FRONT_DOOR, warn_of_store};
 use tribune_config::RuntimeConfig;
 use tribune_config::runtime::BalancerConfig;
 pub use tribune_front_door::Place;
@@ -240,7 +241,8 @@ impl LoadBalancers {
                 changed?;
             }
             (Ready::FrontDoor(ready), balancer) => {
-                let front_door = FrontDoor::start(*ready, self.api.clone(), sockets)?;
+                let mut front_door = FrontDoor::start(*ready, self.api.clone(), sockets)?;
+                front_door.watch_certificates(|store| warn_of_store(store, FRONT_DOOR));
                 *balancer = Some(Balancer::FrontDoor(Box::new(front_door)));
             }
         }

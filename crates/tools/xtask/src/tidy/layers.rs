@@ -166,6 +166,7 @@ const LAYERS: &[(&str, Layer)] = &[
 const NEVER: &[(&str, &str)] = &[
     ("mesh/sidecar", "core/replica"),
     ("mesh/control", "agent/http-api"),
+    ("agent/front-door", "node/server"),
     ("platform/cloud", "mesh/model"),
     ("platform/cloud", "mesh/rules"),
     ("platform/kubernetes", "mesh/model"),

@@ -94,6 +94,25 @@ def test_after_a_restore_the_newer_certificate_is_stored_again(sandbox):
     assert pebble.orders() == 2
 
 
+def test_a_leaked_key_is_replaced_on_all_balancers_by_deleting_its_record(sandbox):
+    agent, pebble = dev_agent(sandbox), Pebble(sandbox)
+    pebble.resolve_to(FIRST)
+    balancers = [start(agent, pebble, address) for address in (FIRST, SECOND)]
+    register(agent, HOST)
+    (old,) = {balancer.wait_for_serial() for balancer in balancers}
+    (path,) = (f"/v1/kv/{key}" for key in keys(agent, f"/certificates/{HOST}"))
+
+    def private_key() -> str:
+        return json.loads(base64.b64decode(agent.api.get(path)[0]["Value"]))["Key"]
+
+    leaked = private_key()
+    agent.run("kv", "delete", "-recurse", "tribune/acme/")
+    assert eventually(private_key, "the key to be stored again") == leaked
+    agent.run("kv", "delete", *keys(agent, f"/names/{HOST}"))
+    assert len({balancer.wait_for_serial(after=old) for balancer in balancers}) == 1
+    assert (private_key() != leaked, pebble.orders()) == (True, 2)
+
+
 def test_a_long_session_ttl_min_stops_no_order(sandbox):
     agent, pebble = dev_agent(sandbox, '-hcl=session_ttl_min = "90s"'), Pebble(sandbox)
     pebble.resolve_to(FIRST)
