@@ -12,6 +12,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::time::sleep;
+use tribune_base::clock::now_s;
 use tribune_base::task::spawn_blocking;
 use tribune_disk::private_file;
 
@@ -74,6 +75,7 @@ pub(crate) async fn run(shared: Arc<Shared>, data_dir: PathBuf) {
 
 impl Cache {
     /// It skips a file that cannot be used, which the next [`Cache::save`] of its name replaces.
+    /// It leaves out expired certificates, so that a handshake waits for a valid one.
     fn open(path: PathBuf, directory: &str) -> (Cache, Certificates) {
         let read = |entry: fs::DirEntry| {
             let name = entry.file_name().into_string().ok().filter(|name| is_dns_name(name))?;
@@ -81,9 +83,11 @@ impl Cache {
             Some((name, HeldCertificate::parse(&json, directory)?))
         };
         let entries = fs::read_dir(&path).into_iter().flatten().flatten();
-        let found: Certificates = entries.filter_map(read).collect();
+        let mut found: Certificates = entries.filter_map(read).collect();
         let saved = found.iter().map(|(name, held)| (name.clone(), held.info().serial.clone()));
-        (Cache { path, saved: saved.collect() }, found)
+        let (saved, now_s) = (saved.collect(), now_s());
+        found.retain(|_, held| now_s <= held.info().not_after_s);
+        (Cache { path, saved }, found)
     }
 
     fn save(&mut self, held: &Certificates) -> io::Result<()> {
@@ -103,4 +107,32 @@ impl Cache {
 /// True if the file is gone.
 fn remove(file: &Path) -> bool {
     fs::remove_file(file).is_ok() || !file.exists()
+}
+
+#[cfg(test)]
+mod tests {
+    use rcgen::{CertificateParams, KeyPair, date_time_ymd};
+
+    use super::*;
+    use crate::records::CertificateSecret;
+
+    #[test]
+    fn an_expired_copy_is_not_served_and_is_removed() {
+        let path = std::env::temp_dir().join(format!("tribune-acme-{}", std::process::id()));
+        let held = |(name, year): (&str, i32)| {
+            let mut params = CertificateParams::new([name.to_owned()]).unwrap();
+            params.not_after = date_time_ymd(year, 1, 1);
+            let key = KeyPair::generate().unwrap();
+            let chain = params.self_signed(&key).unwrap().pem();
+            let secret = CertificateSecret { chain, key: key.serialize_pem() };
+            (name.to_owned(), HeldCertificate::parse(&to_json(&secret), "ca").unwrap())
+        };
+        let both = [("old.test", 2001), ("new.test", 3001)].map(held).into();
+        Cache::open(path.clone(), "ca").0.save(&both).unwrap();
+        let (mut cache, found) = Cache::open(path.clone(), "ca");
+        assert_eq!(Vec::from_iter(found.keys()), ["new.test"]);
+        cache.save(&found).unwrap();
+        assert_eq!(["old.test", "new.test"].map(|name| path.join(name).exists()), [false, true]);
+        fs::remove_dir_all(path).unwrap();
+    }
 }

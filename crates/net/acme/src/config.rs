@@ -91,6 +91,21 @@ fn invalid(key: &'static str, reason: String) -> AcmeError {
 mod tests {
     use super::*;
 
+    impl Config {
+        pub fn example() -> Config {
+            Config {
+                directory: "https://ca.test/".to_owned(),
+                email: None,
+                trusted: Arc::new(Credentials::load(&TlsFiles::default()).unwrap()),
+                external_account: None,
+                challenges: vec![ChallengeKind::Http01],
+                keys: Keys::new("acme/", "https://ca.test/"),
+                new_names_max: 1,
+                files: Vec::new(),
+            }
+        }
+    }
+
     #[test]
     fn the_key_of_an_external_account_may_be_in_either_alphabet() {
         for text in ["-_8", "+/8=", "-_8=\r\n"] {

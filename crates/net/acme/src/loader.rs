@@ -44,12 +44,14 @@ pub(crate) async fn run(shared: Arc<Shared>) {
     loop {
         let (snapshot, mut pause) = (snapshots.borrow_and_update().clone(), FILES_PAUSE);
         if let Some(snapshot) = snapshot {
-            match settle_all(&shared, &snapshot, &mut settled).await {
-                Ok(()) => shared.store.end_loading(),
-                Err(error) => {
-                    tracing::debug!(%error, "a load balancer cannot read or store a certificate");
-                    pause = RETRY_PAUSE;
-                }
+            let outcome = settle_all(&shared, &snapshot, &mut settled).await;
+            // A refusal needs an operator, so a handshake gains nothing by waiting.
+            if !matches!(outcome, Err(AcmeError::Cluster(_))) {
+                shared.store.end_loading();
+            }
+            if let Err(error) = outcome {
+                tracing::debug!(%error, "a load balancer cannot read or store a certificate");
+                pause = RETRY_PAUSE;
             }
         }
         tokio::select! {
@@ -197,4 +199,36 @@ async fn read(
         value: HeldCertificate::parse(&pair.value.0, &shared.config.directory),
         index: pair.modify_index,
     }))
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::time::Instant;
+    use tribune_cert_store::Issuer as _;
+    use tribune_client::raw::Fetched;
+
+    use super::*;
+    use crate::cluster::Cluster;
+    use crate::config::Config;
+    use crate::store::Store;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_handshake_waits_for_a_cluster_that_fails_but_not_for_one_that_refuses() {
+        for (status, expected_s) in [(500, 10), (403, 0)] {
+            let cluster = Cluster::new(move |_| async move {
+                Ok(Fetched { status, index: 0, is_filtered: false, body: "".into() })
+            });
+            let store = Store::attach(&Arc::default());
+            store.begin_loading();
+            let shared = Arc::new(Shared::start(Config::example(), store.clone(), cluster));
+            let names = [("a.test".to_owned(), Versioned::default())].into();
+            shared.snapshot.send_replace(Some(Arc::new(Snapshot { names, ..Snapshot::default() })));
+            let began = Instant::now();
+            tokio::select! {
+                () = run(shared) => {}
+                () = store.wait_for("b.test") => {}
+            }
+            assert_eq!(began.elapsed().as_secs(), expected_s, "{status}");
+        }
+    }
 }
