@@ -174,7 +174,7 @@ mod tests {
     use serde_json::json;
     use tokio::sync::watch;
     use tokio::task::JoinSet;
-    use tokio::time::{sleep, timeout};
+    use tokio::time::timeout;
 
     use super::*;
     use crate::fake_agent::{FakeAgent, found};
@@ -205,7 +205,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn hundreds_of_services_are_followed_with_fewer_connections_than_an_agent_accepts() {
-        let (index, counts) = (watch::Sender::new(1), Arc::new([0, 0].map(AtomicUsize::new)));
+        let (index, counts) = (watch::Sender::new(0), Arc::new([0, 0].map(AtomicUsize::new)));
         let (changes, counted) = (index.subscribe(), counts.clone());
         let api = Arc::new(FakeAgent::reading(move |target| {
             let (mut changes, counts) = (changes.clone(), counted.clone());
@@ -214,19 +214,21 @@ mod tests {
                 open_max.fetch_max(open.fetch_add(1, Relaxed) + 1, Relaxed);
                 let after = target.split(['=', '&']).nth(1).map_or(0, |text| text.parse().unwrap());
                 let index = *changes.wait_for(|index| *index > after).await.unwrap();
-                sleep(Duration::from_millis(5)).await;
                 open.fetch_sub(1, Relaxed);
                 Ok(found(index, &json!([{ "Service": { "Port": index } }])))
             }
         }));
         let mut tasks = JoinSet::new();
         let mut ports = Vec::from_iter((0..500).map(|_| start(&api, &mut tasks)));
+        // Before the first index, every request that may start stays open.
+        let first_answer = ports.first_mut().unwrap().changed();
+        assert!(timeout(Duration::from_secs(1), first_answer).await.is_err());
         for expected in [1, 2, 3] {
+            index.send_modify(|index| *index += 1);
             let all = ports.iter_mut().map(|port| async move {
                 port.wait_for(|port| *port == Some(expected)).await.map(drop).unwrap();
             });
             timeout(Duration::from_secs(6), futures_util::future::join_all(all)).await.unwrap();
-            index.send_modify(|index| *index += 1);
         }
         assert_eq!(counts.last().unwrap().load(Relaxed), 128 + 8);
     }
@@ -236,8 +238,9 @@ mod tests {
         let good = r#"[{"Service": {"Port": 80}}]"#;
         for (status, body, expected) in [(200, "<html>", true), (500, "", true), (403, "", false)] {
             let answers = watch::Sender::new((200, good));
-            let current = answers.subscribe();
+            let (current, (asked, mut requests)) = (answers.subscribe(), watch::channel(()));
             let api = Arc::new(FakeAgent::reading(move |_| {
+                asked.send_replace(());
                 let (status, body) = *current.borrow();
                 async move { Ok(Fetched { status, body: body.into(), ..found(1, &json!([])) }) }
             }));
@@ -247,7 +250,11 @@ mod tests {
                 [((200, good), true), ((status, body), expected), ((200, good), true)]
             {
                 answers.send_replace(answer);
-                sleep(PAUSE_MAX * 2).await;
+                requests.mark_unchanged();
+                // The second request shows that the answer to the first has been handled.
+                for _ in 0..2 {
+                    timeout(PAUSE_MAX * 2, requests.changed()).await.unwrap().unwrap();
+                }
                 assert_eq!(*port.borrow(), is_kept.then_some(80), "{status} {answer:?}");
             }
         }

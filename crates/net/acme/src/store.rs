@@ -179,7 +179,7 @@ mod tests {
                 began.elapsed()
             };
             let later = async {
-                tokio::time::sleep(Duration::from_secs(1)).await;
+                tokio::time::advance(Duration::from_secs(1)).await;
                 event();
             };
             tokio::join!(wait, later).0.as_secs()
