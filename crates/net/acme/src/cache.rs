@@ -15,10 +15,10 @@ use tokio::time::sleep;
 use tribune_base::clock::now_s;
 use tribune_base::task::spawn_blocking;
 use tribune_disk::private_file;
+use tribune_routes::table::is_dns_name;
 
 use crate::cluster::to_json;
 use crate::records::short_hash;
-use crate::schedule::is_dns_name;
 use crate::shared::Shared;
 use crate::store::{Certificates, HeldCertificate};
 
@@ -127,7 +127,7 @@ mod tests {
             let secret = CertificateSecret { chain, key: key.serialize_pem() };
             (name.to_owned(), HeldCertificate::parse(&to_json(&secret), "ca").unwrap())
         };
-        let both = [("old.test", 2001), ("new.test", 3001)].map(held).into();
+        let both = Certificates::from_iter([("old.test", 2001), ("new.test", 3001)].map(held));
         Cache::open(path.clone(), "ca").0.save(&both).unwrap();
         let (mut cache, found) = Cache::open(path.clone(), "ca");
         assert_eq!(Vec::from_iter(found.keys()), ["new.test"]);

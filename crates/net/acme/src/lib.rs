@@ -93,7 +93,7 @@ impl Acme {
     /// Sets the hosts that need a certificate. A host that a file covers is not ordered. Before
     /// the first call, nothing is ordered, and nothing is removed from the store.
     pub fn set_names(&self, mut names: BTreeSet<String>) {
-        names.retain(|name| schedule::is_dns_name(name));
+        names.retain(|name| tribune_routes::table::is_dns_name(name));
         self.shared.names.send_replace(Some(Arc::new(names)));
     }
 

@@ -11,12 +11,13 @@ use futures_util::future::join_all;
 use tokio::time::sleep;
 use tribune_base::clock::{now_s, wall_ms};
 use tribune_client::txn;
+use tribune_routes::table::is_dns_name;
 
 use crate::ca::order;
 use crate::cluster::{Consistency, RETRY_PAUSE, to_json};
 use crate::error::AcmeError;
 use crate::records::Versioned;
-use crate::schedule::{NameRecord, is_dns_name};
+use crate::schedule::NameRecord;
 use crate::shared::Shared;
 use crate::snapshot::Snapshot;
 use crate::store::HeldCertificate;

@@ -32,7 +32,8 @@ pub struct Store {
     pub(crate) answers: ArcSwap<Answers>,
 }
 
-pub(crate) type Certificates = HashMap<String, Arc<HeldCertificate>>;
+/// A clone shares its structure, so a change copies only what it touches.
+pub(crate) type Certificates = imbl::HashMap<String, Arc<HeldCertificate>>;
 
 #[derive(Default)]
 pub(crate) struct Answers {
@@ -197,5 +198,20 @@ mod tests {
         assert_eq!(waited("b.test", &|| store.begin_loading()).await, 0);
         assert_eq!(waited("b.test", &|| store.end_loading()).await, 1);
         assert!(store.held("a.test", "ca").is_some() && store.held("a.test", "other").is_none());
+    }
+
+    #[test]
+    fn adding_a_certificate_does_not_copy_the_others() {
+        let made = rcgen::generate_simple_self_signed(["a.test".to_owned()]).unwrap();
+        let secret =
+            CertificateSecret { chain: made.cert.pem(), key: made.signing_key.serialize_pem() };
+        let held = HeldCertificate::parse(&crate::cluster::to_json(&secret), "ca").unwrap();
+        let store = Store::attach(&Arc::default());
+        let names = (0..5000).map(|number| (format!("{number}.test"), held.clone()));
+        store.change_certificates(&|all| all.extend(names.clone()));
+        let (earlier, count) = (store.certificates.load_full(), Arc::strong_count(&held));
+        store.change_certificates(&|all| drop(all.insert("new.test".to_owned(), held.clone())));
+        assert_eq!((earlier.len(), store.certificates.load().len()), (5000, 5001));
+        assert!(Arc::strong_count(&held) - count < 200);
     }
 }

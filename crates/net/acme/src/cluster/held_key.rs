@@ -176,7 +176,7 @@ impl Holder {
     /// The session depends on no check, since the balancer may outlive its agent's.
     async fn request_session(&self, ttl: Duration) -> Result<Fetched, AcmeError> {
         let session = SessionCreate {
-            name: "certificates of a load balancer".to_owned(),
+            name: "load balancer".to_owned(),
             lock_delay: Some(Duration::ZERO.into()),
             node_checks: Some(Vec::new()),
             behavior: "delete".to_owned(),

@@ -12,6 +12,8 @@ mod units;
 
 use std::collections::BTreeSet;
 
+use tribune_routes::table::is_dns_name;
+
 pub(crate) use self::backoff::NameRecord;
 pub(crate) use self::ledger::{Hold, Ledger, OrderKind};
 pub(crate) use self::renewal::Issued;
@@ -107,15 +109,4 @@ pub(crate) fn next_order(
     let hold = || is_new.then(of_name).flatten().or_else(|| ledger.hold_of_order(kind, now_ms));
     let hold = (due_ms <= now_ms).then(hold).flatten();
     NextOrder { at_ms: hold.as_ref().map_or(due_ms, |hold| hold.until_ms), hold }
-}
-
-/// True for a name in lower case that a challenge can prove: neither a wildcard nor an address.
-pub(crate) fn is_dns_name(name: &str) -> bool {
-    let is_label = |label: &str| {
-        (1..=63).contains(&label.len())
-            && label.bytes().all(|byte| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'-' | b'_'))
-    };
-    name.len() <= 253
-        && name.split('.').all(is_label)
-        && name.parse::<std::net::Ipv4Addr>().is_err()
 }

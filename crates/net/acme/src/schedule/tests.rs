@@ -71,9 +71,9 @@ fn renewals_come_before_new_names_and_a_lock_keeps_others_out() {
 #[test]
 fn a_name_that_nobody_wants_is_not_renewed_and_is_forgotten_long_after_its_end() {
     let mut snapshot = Snapshot::default();
-    with_certificate(&mut snapshot, "a", issued(90 * DAY_MS));
+    with_certificate(&mut snapshot, "a.test", issued(90 * DAY_MS));
     assert_eq!(steps(&snapshot, &[], START_MS + 119 * DAY_MS), [""; 0]);
-    assert_eq!(steps(&snapshot, &[], START_MS + 120 * DAY_MS), ["Forget a"]);
+    assert_eq!(steps(&snapshot, &[], START_MS + 120 * DAY_MS), ["Forget a.test"]);
 }
 
 #[test]
@@ -162,15 +162,15 @@ fn refused_names_leave_room_for_new_names_and_both_for_renewals() {
 #[test]
 fn a_refused_name_needs_room_among_the_new_names_and_is_forgotten_soon() {
     let mut snapshot = Snapshot::default();
-    for (name, has_lost_key) in [("bad", false), ("lost", true)] {
+    for (name, has_lost_key) in [("bad.test", false), ("lost.test", true)] {
         let value =
             NameRecord { refusals: 1, retry_ms: START_MS, has_lost_key, ..NameRecord::default() };
         snapshot.names.insert(name.to_owned(), Versioned { value, index: 1 });
     }
     (0..50).for_each(|name| snapshot.ledger.add_name(&name.to_string(), 50, START_MS).unwrap());
-    assert_eq!(steps(&snapshot, &["bad", "lost"], START_MS), ["Order lost"]);
+    assert_eq!(steps(&snapshot, &["bad.test", "lost.test"], START_MS), ["Order lost.test"]);
     assert_eq!(steps(&snapshot, &[], START_MS + DAY_MS - 1), [""; 0]);
-    assert_eq!(steps(&snapshot, &[], START_MS + DAY_MS), ["Forget bad"]);
+    assert_eq!(steps(&snapshot, &[], START_MS + DAY_MS), ["Forget bad.test"]);
 }
 
 #[test]
@@ -185,11 +185,4 @@ fn the_window_of_the_ca_moves_a_renewal_within_bounds() {
     assert_eq!(renew_ms(0..1), START_MS + HOUR_MS);
     assert_eq!(renew_ms(day(100)..day(101)), day(81));
     assert_eq!(renew_ms(day(12)..day(10)), day(60));
-}
-
-#[test]
-fn only_dns_names_are_ordered() {
-    assert!(["a.example.org", "intranet", "xn--bcher-kva.test"].into_iter().all(is_dns_name));
-    let others = ["", "*.a.test", "10.0.0.1", "::1", "a..test", "..", "a/b", "a?b", "A.test"];
-    assert!(!others.into_iter().any(is_dns_name));
 }

@@ -96,15 +96,33 @@ fn tls_hosts(route: &Route, settings: &Settings) -> Vec<TlsHost> {
     names.into_iter().map(host).collect()
 }
 
+/// True for a name in lower case for which a CA issues a certificate: neither a wildcard nor an
+/// address. Such a name is also safe as the name of a file or a key.
+///
 /// Source: RFC 1123, section 2.1; RFC 1035, section 2.3.4.
-fn is_dns_name(name: &str) -> bool {
+pub fn is_dns_name(name: &str) -> bool {
     let is_label = |label: &str| {
         (1..=63).contains(&label.len())
             && label.trim_matches('-') == label
-            && label.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'-')
+            && label.bytes().all(|byte| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'-'))
     };
     name.len() <= 253
         && name.contains('.')
         && name.split('.').all(is_label)
         && name.parse::<IpAddr>().is_err()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_whole_names_in_lower_case_are_dns_names() {
+        assert!(["a.example.org", "xn--bcher-kva.test"].into_iter().all(is_dns_name));
+        let malformed = ["", "a..test", "..", "a/b.test", "a?b.test", "-a.test", "a_b.test"];
+        let others = ["*.a.test", "10.0.0.1", "::1", "intranet", "A.test"];
+        for name in malformed.into_iter().chain(others) {
+            assert!(!is_dns_name(name), "{name}");
+        }
+    }
 }

@@ -24,7 +24,7 @@ use std::sync::Arc;
 
 use tribune_balancer::matcher::{host, path};
 
-pub use self::entry::{Entry, RouteId, TlsHost};
+pub use self::entry::{Entry, RouteId, TlsHost, is_dns_name};
 use self::index::Index;
 use self::maps::{OrdMap, OrdSet};
 use self::merge::{Candidate, MatchKey};
