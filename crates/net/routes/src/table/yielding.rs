@@ -126,9 +126,11 @@ impl TlsRouters {
 }
 
 /// True if a route asks for a login wherever the other does, and likewise for an address. The users
-/// and the networks may differ, as they do between two versions of a service.
+/// and the networks may differ, as they do between two versions of a service. `deny` admits all
+/// other clients, so it cannot stand in for `allow`.
 pub(super) fn is_guarded_like(route: &Route, other: &Route) -> bool {
-    let kinds: [fn(&Step) -> bool; 2] = [is_login, is_address_list];
+    let kinds: [fn(&Step) -> bool; 3] =
+        [is_login, is_address_list, |step| matches!(step, Step::Allow(_))];
     kinds.iter().all(|kind| route.steps.iter().any(kind) || !other.steps.iter().any(kind))
 }
 

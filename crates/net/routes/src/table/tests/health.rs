@@ -227,3 +227,28 @@ fn a_pool_that_is_down_does_not_lead_around_a_closed_route() {
     register_with_health(&mut table, "other", &instances);
     assert_eq!(["/", "/admin"].map(|path| destination(&table, "a", path)), ["other web", "other"]);
 }
+
+#[test]
+fn a_service_with_deny_does_not_replace_one_with_allow() {
+    for (down, healthy, expected) in [
+        ("allow", "deny", "blue, guarded, down"),
+        ("allow", "allow", "green, guarded"),
+        ("deny", "allow", "green, guarded"),
+    ] {
+        let networks = ["192.0.2.0/24"];
+        let lists = json!({ "allow": { "allow": networks }, "deny": { "deny": networks } });
+        let mut table = table(json!({ "middlewares": lists }));
+        for (service, is_healthy, list) in [("blue", false, down), ("green", true, healthy)] {
+            let uses = format!("traefik.http.routers.r.middlewares={list}@file");
+            set_router(&mut table, service, is_healthy, &[RULE, &uses]);
+        }
+        assert_eq!(outcome(&table, "a", "/"), expected, "{down} {healthy}");
+    }
+}
+
+#[test]
+fn a_redirect_that_leads_back_leaves_the_request_to_the_next_route_and_its_guards() {
+    let redirect = json!({ "redirect": "http://a/here", "allow": ["192.0.2.0/24"] });
+    let table = table(json!({ "routes": [redirect, { "service": "web" }] }));
+    assert_eq!(["/here", "/other"].map(|path| outcome(&table, "a", path)), ["web", ", guarded"]);
+}
