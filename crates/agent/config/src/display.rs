@@ -77,11 +77,20 @@ fn without_logins(value: Json) -> Json {
             members.into_iter().map(|(name, member)| (name, without_logins(member))).collect()
         }
         Json::Array(items) => items.into_iter().map(without_logins).collect(),
-        Json::String(text) if text.contains("://") => {
-            replace_login(&text, &format!("{HIDDEN}@")).into_owned().into()
-        }
+        Json::String(text) => without_login(&text).unwrap_or(text).into(),
         plain => plain,
     }
+}
+
+/// None if nothing is hidden. The text before a URL stays, unless it has a password of its own.
+fn without_login(text: &str) -> Option<String> {
+    let (start, rest) = text.split_once("://")?;
+    let has_password =
+        |word: &str| word.rsplit_once('@').is_some_and(|(login, _)| login.contains(':'));
+    if start.split_whitespace().any(has_password) {
+        return Some(replace_login(text, &format!("{HIDDEN}@")).into_owned());
+    }
+    Some(format!("{start}://{HIDDEN}@{}", rest.rsplit_once('@')?.1))
 }
 
 /// Headers as objects with a name and a value, which may be a password.
@@ -172,6 +181,20 @@ mod tests {
         assert_eq!(shown("ui_config.metrics_proxy.add_headers", headers), hidden);
         for key in ["services", "sync", "watches", "config_entries.bootstrap"] {
             assert_eq!(shown(key, values[2].clone()), json!([{ "Token": "hidden" }]));
+        }
+    }
+
+    #[test]
+    fn only_logins_are_hidden_in_a_string_with_a_url() {
+        for (text, expected) in [
+            ("https://ann:p/w@host/a", "https://hidden@host/a"),
+            ("/bin/curl https://ann:pw@host", "/bin/curl https://hidden@host"),
+            ("jdbc:mysql://ann:pw@host", "jdbc:mysql://hidden@host"),
+            ("ask: ann@a.org, https://host", "ask: ann@a.org, https://host"),
+            ("ann@a.org", "ann@a.org"),
+            ("ann:pw@proxy/?to=https://host", "hidden@proxy/?to=https://host"),
+        ] {
+            assert_eq!(without_logins(text.into()), expected);
         }
     }
 }
