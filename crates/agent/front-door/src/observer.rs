@@ -136,6 +136,15 @@ impl Observer {
         let keys = route.action.backends();
         report.backends =
             keys.map(|key| backend(key.service.clone(), self.edge.instances(key))).collect();
+        for key in route.action.backends() {
+            if self.edge.selection(key).is_some_and(|selection| selection.is_away()) {
+                report.problems.push(format!(
+                    "the instances of {} are on nodes whose agents have left, so they get requests \
+                     only for a short time, and only while no other instance can take them",
+                    key.service
+                ));
+            }
+        }
         if let (Action::ForwardByHost(_), Some(service)) =
             (&route.action, host::named_service(host))
         {
@@ -192,7 +201,89 @@ fn covers(certificate: &CertificateRow, host: &str) -> bool {
 
 #[cfg(test)]
 mod tests {
+    use std::collections::BTreeSet;
+    use std::sync::Arc;
+
+    use serde_json::{Value, json};
+    use tokio::sync::watch;
+    use tribune_api::health::CheckServiceNode;
+    use tribune_balancer::{Instance, LoadBalancer};
+    use tribune_edge::{Config, SharedRow};
+    use tribune_routes::settings::Settings;
+
     use super::*;
+
+    /// It has not read the catalog yet.
+    fn observer(block: &Value) -> Observer {
+        let split = Settings::split(block).unwrap();
+        let balancer = LoadBalancer::parse(&split.rest).unwrap();
+        let config = Config::load(split.front_door.unwrap(), balancer, Instance::default());
+        let (edge, identity) = (Edge::new(config.unwrap()), watch::channel(None).1);
+        let examiner = Examiner { edge: edge.clone(), progress: Arc::default(), identity };
+        Observer { edge, listeners: Vec::new(), examiner, acme: SharedAcme::default() }
+    }
+
+    fn ask(observer: &Observer, url: &str) -> UrlReport {
+        observer.explain(&Question { url: url.to_owned(), ..Question::default() }).unwrap()
+    }
+
+    fn row(service: &str, tag: &str) -> CheckServiceNode {
+        let mut row = CheckServiceNode::default();
+        (row.node.node, row.node.address) = ("node".to_owned(), "127.0.0.1".to_owned());
+        (row.service.id, row.service.service) = (service.to_owned(), service.to_owned());
+        (row.service.port, row.service.tags) = (1, Some(vec![tag.to_owned()]));
+        row
+    }
+
+    #[tokio::test]
+    async fn an_unread_catalog_is_an_obstacle_except_for_the_routes_of_the_settings() {
+        let routes = json!([{ "host": "own", "respond": { "status": 204 } }]);
+        let observer =
+            observer(&json!({ "listen": ":80", "routes_from_tags": true, "routes": routes }));
+        let obstacles = || ["http://a/", "http://own/"].map(|url| ask(&observer, url).obstacle);
+        assert_eq!(obstacles(), ["503, because the catalog has not been read yet", ""]);
+        observer.examiner.progress.is_complete.send_replace(true);
+        assert_eq!(obstacles(), ["", ""]);
+    }
+
+    #[tokio::test]
+    async fn an_authentication_service_without_an_instance_is_an_obstacle() {
+        let routes = json!([{ "service": "web", "forward_auth": { "service": "login" } }]);
+        let observer = observer(&json!({ "listen": ":80", "routes": routes }));
+        let expected = "503, because the authentication service login has no instance";
+        assert_eq!(ask(&observer, "http://a/").obstacle, expected);
+        for _ in ["web", "login"] {
+            let feed = observer.edge.next_feed().await;
+            feed.set_rows(vec![row(&feed.source().service, "v1")], &BTreeSet::new());
+        }
+        assert_eq!(ask(&observer, "http://a/").obstacle, "");
+    }
+
+    #[tokio::test]
+    async fn a_missing_certificate_is_an_obstacle_only_with_tls() {
+        let observer = observer(&json!({
+            "listen": ":80",
+            "listen_https": ":443",
+            "acme": { "directory": "https://ca.test/", "accept_terms": true },
+            "routes": [{ "host": "a.test", "service": "web" }],
+        }));
+        let found = ["https://a.test/", "http://a.test/"].map(|url| ask(&observer, url).obstacle);
+        assert_eq!(found, ["clients get no valid certificate for a.test", ""]);
+    }
+
+    #[tokio::test]
+    async fn instances_whose_agents_have_left_are_a_problem() {
+        let observer = observer(&json!({ "listen": ":80", "routes_from_tags": true }));
+        observer.examiner.progress.is_complete.send_replace(true);
+        for service in ["blue", "green"] {
+            let rows = vec![SharedRow::new(row(service, "urlprefix-a/"))];
+            observer.edge.set_service(service, rows, &BTreeSet::new());
+        }
+        assert!(ask(&observer, "http://a/").problems.is_empty());
+        observer.edge.set_service("blue", Vec::new(), &BTreeSet::from(["node".to_owned()]));
+        let [problem] = <[String; 1]>::try_from(ask(&observer, "http://a/").problems).unwrap();
+        assert!(problem.starts_with("the instances of blue are on nodes whose agents have left"));
+    }
 
     #[test]
     fn a_missing_or_expired_certificate_is_not_valid() {
