@@ -70,7 +70,7 @@ impl Entry {
     }
 
     pub(super) fn is_like(&self, other: &Entry) -> bool {
-        (&self.route, self.standing) == (&other.route, other.standing)
+        (&self.route, &self.standing) == (&other.route, &other.standing)
             && self.tls_hosts == other.tls_hosts
     }
 }

@@ -2,9 +2,11 @@
 //! Traefik's do so only if they are one router with one service; otherwise they conflict.
 //! The route of a healthy instance comes before the others.
 
+use std::cmp::Reverse;
 use std::collections::BTreeSet;
 
-use super::yielding::{Standing, has_guards_of, is_guarded_like};
+use super::guards;
+use super::yielding::Standing;
 use crate::model::{
     Action, Condition, Effect, Forward, Origin, Priority, Problem, Route, Share, Transport, Warning,
 };
@@ -41,7 +43,7 @@ pub(super) fn merge(candidates: &[&Candidate]) -> Option<(Candidate, BTreeSet<Wa
     let first = *candidates.first()?;
     let mut warnings = BTreeSet::new();
     let (route, mut standing) = match first.route.origin {
-        _ if candidates.len() == 1 => (first.route.clone(), first.standing),
+        _ if candidates.len() == 1 => (first.route.clone(), first.standing.clone()),
         Origin::Fabio { .. } => {
             let members = pool_members(candidates, &mut warnings);
             // A pool that yields might lead to the very service whose closed route it has left out.
@@ -50,19 +52,21 @@ pub(super) fn merge(candidates: &[&Candidate]) -> Option<(Candidate, BTreeSet<Wa
                 && has_closed(candidates) == has_closed(&members);
             let routes = Vec::from_iter(members.iter().map(|member| &member.route));
             let route = pool(routes.first()?, &routes, &mut warnings);
-            (route, Standing { is_down, ..first.standing })
+            (route, Standing { is_down, ..first.standing.clone() })
         }
         _ => {
             let leader = leading_router(candidates).unwrap_or(first);
-            (router(leader, candidates, &mut warnings), leader.standing)
+            (router(leader, candidates, &mut warnings), leader.standing.clone())
         }
     };
     standing.is_unplaced = candidates.iter().all(|candidate| candidate.standing.is_unplaced);
+    let replaced = candidates.iter().filter(|one| one.standing.is_down && !standing.is_down);
+    let replaced = BTreeSet::from_iter(replaced.filter_map(|one| one.route.origin.service()));
+    standing.replaced = replaced.into_iter().map(str::to_owned).collect();
     Some((Candidate { route, standing }, warnings))
 }
 
-/// A service whose route is closed leaves the pool to the others. Next to a healthy member, one
-/// that is down stays only to forward, so its protections stay too.
+/// A service whose route is closed or down leaves the pool to the others.
 fn pool_members<'a>(all: &[&'a Candidate], warnings: &mut BTreeSet<Warning>) -> Vec<&'a Candidate> {
     let closed = all.iter().filter(|member| member.route.is_closed());
     let closed = BTreeSet::from_iter(closed.map(|member| member.route.origin.service()));
@@ -71,19 +75,20 @@ fn pool_members<'a>(all: &[&'a Candidate], warnings: &mut BTreeSet<Warning>) -> 
     let Some(first) = members.first() else { return left_out };
     let left_out = left_out.iter().filter(|member| !member.standing.is_down);
     warnings.extend(left_out.map(|member| conflict(&member.route, &first.route, Effect::Dropped)));
-    let forwards = |member: &Candidate| matches!(member.route.action, Action::Forward(_));
     if members.iter().any(|member| !member.standing.is_down) {
-        let has_forward = members.iter().any(|member| !member.standing.is_down && forwards(member));
-        members.retain(|member| !member.standing.is_down || has_forward && forwards(member));
+        members.retain(|member| !member.standing.is_down);
     }
     members
 }
 
-/// The first healthy one, unless it lacks a protection of those that it would replace.
+/// Of the first healthy service, the router with the most protections. Its other routers may be
+/// versions of that one, and lead to the same instances.
 fn leading_router<'a>(candidates: &[&'a Candidate]) -> Option<&'a Candidate> {
-    let healthy = *candidates.iter().find(|candidate| !candidate.standing.is_down)?;
-    let mut replaced = candidates.iter().take_while(|candidate| candidate.standing.is_down);
-    replaced.all(|down| is_guarded_like(&healthy.route, &down.route)).then_some(healthy)
+    let first = *candidates.iter().min_by_key(|candidate| candidate.standing.is_down)?;
+    let service = first.route.origin.service();
+    let own = candidates.iter().copied().filter(|one| one.route.origin.service() == service);
+    let leader = own.min_by_key(|one| Reverse(guards::count(&one.route)));
+    leader.filter(|_| !first.route.is_closed()).or(Some(first))
 }
 
 /// A pool has the protections of all its members, since a request may reach any of them.
@@ -124,8 +129,7 @@ fn router(leader: &Candidate, all: &[&Candidate], warnings: &mut BTreeSet<Warnin
         let is_replaced = standing.is_down && !leader.standing.is_down;
         // Its instances may still get requests, as they do while their agent restarts.
         let is_older = leader.standing.is_down && route.origin.service() == first.origin.service();
-        let is_exposed = is_older && !has_guards_of(first, route);
-        if subject(route) != subject(first) && !is_exposed {
+        if subject(route) != subject(first) {
             let is_hidden = !is_replaced && !does_the_same(route, first);
             warnings.extend(is_hidden.then(|| conflict(route, first, Effect::Dropped)));
             continue;
@@ -136,7 +140,7 @@ fn router(leader: &Candidate, all: &[&Candidate], warnings: &mut BTreeSet<Warnin
         if fits || is_replaced {
             continue;
         }
-        if is_older && !is_exposed {
+        if is_older {
             add_splits(&mut merged.action, &route.action);
             warnings.insert(conflict(route, first, Effect::Served));
             continue;

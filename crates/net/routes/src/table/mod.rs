@@ -7,6 +7,7 @@
 mod claims;
 mod cookies;
 mod entry;
+mod guards;
 mod index;
 mod maps;
 mod merge;
@@ -16,6 +17,7 @@ mod service;
 #[cfg(test)]
 pub(crate) mod tests;
 mod usage;
+mod versions;
 mod yielding;
 
 use std::borrow::Cow;

@@ -1,16 +1,18 @@
 //! Turns what the instances of one service declare into routes: follows the names of middlewares
 //! and services, settles disagreements among the instances, and applies the operator's rules.
 
+use std::cell::LazyCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use super::claims;
-use super::merge::{Candidate, MatchKey, add_splits, warning};
+use super::merge::{Candidate, MatchKey, warning};
 use super::names::{Definition, Name, Names, Undefined};
 use super::service::Service;
+use super::versions::{router_name, settle};
 use super::yielding::{Standing, TlsRouters};
 use crate::model::{
-    Action, Declarations, DeclaredRoute, Effect, Origin, Part, Problem, Reference, Route, Step,
+    Action, BackendKey, Declarations, DeclaredRoute, Effect, Part, Problem, Reference, Route, Step,
     Target, Warning,
 };
 use crate::settings::{Settings, doubts};
@@ -30,8 +32,8 @@ pub(super) struct Resolved {
 enum Health {
     Up,
     Down,
-    /// Only unhealthy ones, and healthy ones have another version of this router. It must go, or it
-    /// would lead to those with its own middlewares.
+    /// Only unhealthy ones, and healthy ones have another version of this router, or are among its
+    /// instances. It must go, or it would lead to those with its own middlewares.
     Outdated,
 }
 
@@ -66,32 +68,16 @@ impl Resolved {
             step_bytes: 0,
         };
         let mut resolved = Resolved::default();
-        let (mut routes, mut down) = (Vec::<Route>::new(), Vec::new());
-        // For each Traefik router, the latest version that has it, and its positions in `routes`.
-        let mut routers = BTreeMap::<(&Origin, bool), (usize, Vec<usize>)>::new();
+        let (mut healthy, mut down) = (Vec::new(), Vec::new());
         for (version, (declarations, is_down)) in service.all_declarations().enumerate() {
             resolved.warnings.extend(declarations.warnings.iter().cloned());
-            for declared in &declarations.routes {
-                let route = resolver.route(declared, declarations);
-                if is_down {
-                    let is_outdated =
-                        routers.contains_key(&(&declared.origin, route.transport.is_tcp()));
-                    down.push((route, if is_outdated { Health::Outdated } else { Health::Down }));
-                    continue;
-                }
-                if matches!(route.origin, Origin::Traefik { .. }) {
-                    let router = routers.entry((&declared.origin, route.transport.is_tcp()));
-                    let (latest, positions) = router.or_insert((version, Vec::new()));
-                    if *latest != version {
-                        resolved.absorb(&mut routes, positions, &route);
-                        continue;
-                    }
-                    positions.push(routes.len());
-                }
-                routes.push(route);
-            }
+            let declared = declarations.routes.iter();
+            let routes = declared.map(|route| (version, resolver.route(route, declarations)));
+            if is_down { &mut down } else { &mut healthy }.extend(routes);
         }
-        for (route, health) in routes.into_iter().map(|route| (route, Health::Up)).chain(down) {
+        let healthy = settle(healthy, false, &mut resolved.warnings);
+        let down = with_health(down, &healthy, service, &mut resolved.warnings);
+        for (route, health) in healthy.into_iter().map(|route| (route, Health::Up)).chain(down) {
             if resolved.routes.len() == ROUTES_PER_SERVICE_MAX {
                 let problem = Problem::TooMany { what: "routes", max: ROUTES_PER_SERVICE_MAX };
                 let (service, subject) = (name.to_owned(), String::new());
@@ -113,21 +99,6 @@ impl Resolved {
         self.routes.is_empty() && self.warnings.is_empty() && self.foreign_names.is_empty()
     }
 
-    /// The latest version of a router counts, and the instances of an older one keep serving it.
-    fn absorb(&mut self, routes: &mut [Route], positions: &[usize], older: &Route) {
-        let mut is_same = false;
-        for position in positions {
-            let Some(latest) = routes.get_mut(*position) else { continue };
-            let is_pooled = add_splits(&mut latest.action, &older.action);
-            is_same |= (is_pooled || latest.action == older.action)
-                && MatchKey::of(latest) == MatchKey::of(older)
-                && (&latest.steps, &latest.tls) == (&older.steps, &older.tls);
-        }
-        if !is_same {
-            self.warnings.insert(warning(older, Problem::Disagreement, Effect::Served));
-        }
-    }
-
     fn admit(&mut self, mut route: Route, health: Health, settings: &Settings) {
         let is_down = health != Health::Up;
         let mut problems = Vec::new();
@@ -147,7 +118,7 @@ impl Resolved {
             (route.steps, route.action) = (Vec::new(), Action::Closed(problem));
         }
         if !is_replaced {
-            let standing = Standing { is_down, is_unplaced, hides_tls_router: false };
+            let standing = Standing { is_down, is_unplaced, ..Standing::default() };
             self.add(Candidate { route, standing });
         }
     }
@@ -175,6 +146,27 @@ impl Resolved {
             routes.push(candidate);
         }
     }
+}
+
+/// Settles the routes that only unhealthy instances declare, and marks the outdated ones.
+fn with_health(
+    down: Vec<(usize, Route)>,
+    healthy: &[Route],
+    service: &Service,
+    warnings: &mut BTreeSet<Warning>,
+) -> Vec<(Route, Health)> {
+    let routers = LazyCell::new(|| BTreeSet::from_iter(healthy.iter().filter_map(router_name)));
+    let backends = LazyCell::new(|| service.healthy_backends());
+    let is_outdated = |route: &Route| {
+        let is_foreign = |key: &BackendKey| route.origin.service() != Some(&key.service);
+        let is_healthy = |key| backends.contains(key) || !healthy.is_empty() && is_foreign(key);
+        router_name(route)
+            .is_some_and(|name| routers.contains(&name) || route.action.backends().any(is_healthy))
+    };
+    let (outdated, down): (Vec<_>, Vec<_>) =
+        down.into_iter().partition(|(_, route)| is_outdated(route));
+    let down = settle(down, true, warnings).into_iter().map(|route| (route, Health::Down));
+    down.chain(outdated.into_iter().map(|(_, route)| (route, Health::Outdated))).collect()
 }
 
 impl<'a> Resolver<'a> {

@@ -1,7 +1,7 @@
 //! The three cases in which the first route that matches leaves a request to a later one: it has no
 //! healthy instance, it is a router without `tls` that hides one with it, or it is for a listener
 //! that the balancer lacks. Any other route pays only for a look at its [`Standing`].
-//! Invariant: no request loses a login or a list of addresses because another service is down.
+//! Invariant: a protected path of a service that is down does not become open at another service.
 
 use std::cell::LazyCell;
 use std::collections::BTreeMap;
@@ -10,12 +10,13 @@ use std::sync::Arc;
 use tribune_balancer::matcher::host;
 
 use super::Entry;
+use super::guards::{has_guards_of, is_guarded_like};
 use super::index::Index;
-use crate::model::{Condition, Origin, Priority, Request, Route, Step, Transport};
+use crate::model::{Condition, Origin, Priority, Request, Route, Transport};
 use crate::settings::Settings;
 
-/// Why a route may have to yield.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+/// Why a route may have to yield, and to which it need not.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Standing {
     /// True if no healthy instance declares it.
     pub is_down: bool,
@@ -23,6 +24,8 @@ pub(crate) struct Standing {
     pub hides_tls_router: bool,
     /// True if it is closed because the balancer has none of its listeners.
     pub is_unplaced: bool,
+    /// The services that declare the same route, but have no healthy instance for it.
+    pub replaced: Vec<String>,
 }
 
 /// The lowest priorities among the routers with `tls` of one service.
@@ -42,9 +45,10 @@ pub(super) fn find<'a>(
     accepts: impl Fn(&Entry) -> bool,
 ) -> Option<&'a Arc<Entry>> {
     let first = index.find(request.host, request.path, &accepts)?;
-    match first.standing == Standing::default() {
-        true => Some(first),
-        false => find_again(index, request, &accepts),
+    let Standing { is_down, hides_tls_router, is_unplaced, .. } = first.standing;
+    match is_down || hides_tls_router || is_unplaced {
+        true => find_again(index, request, &accepts),
+        false => Some(first),
     }
 }
 
@@ -78,9 +82,8 @@ fn find_again<'a>(
         return Some(first);
     }
     let Some(healthy) = chosen(&|entry| !entry.standing.is_down) else { return Some(first) };
-    let stays = |entry: &Entry| {
-        entry.standing.is_down && !may_replace(&healthy.route, &entry.route, request.host)
-    };
+    let stays =
+        |entry: &Entry| entry.standing.is_down && !may_replace(healthy, &entry.route, request.host);
     let is_blocked =
         stays(first) || placed(&stays).is_some_and(|down| down.rank() < healthy.rank());
     Some(if is_blocked { first } else { healthy })
@@ -125,32 +128,19 @@ impl TlsRouters {
     }
 }
 
-/// True if a route asks for a login wherever the other does, and likewise for an address. The users
-/// and the networks may differ, as they do between two versions of a service. `deny` admits all
-/// other clients, so it cannot stand in for `allow`.
-pub(super) fn is_guarded_like(route: &Route, other: &Route) -> bool {
-    let kinds: [fn(&Step) -> bool; 3] =
-        [is_login, is_address_list, |step| matches!(step, Step::Allow(_))];
-    kinds.iter().all(|kind| route.steps.iter().any(kind) || !other.steps.iter().any(kind))
-}
-
-/// True if a route has the very logins and lists of addresses that the other has.
-pub(super) fn has_guards_of(route: &Route, other: &Route) -> bool {
-    let mut guards = other.steps.iter().filter(|step| is_login(step) || is_address_list(step));
-    guards.all(|step| route.steps.contains(step))
-}
-
-/// A less specific route replaces only a route of its own service, and only if that is no loss of
-/// protection. Another service needs the same route.
-fn may_replace(healthy: &Route, down: &Route, host: &str) -> bool {
-    let (Some(service), Some(owner)) = (healthy.origin.service(), down.origin.service()) else {
+/// Within one service, the tags of its healthy instances decide. Another service needs the same
+/// route, or must share a less specific one and protect that as well.
+fn may_replace(healthy: &Entry, down: &Route, host: &str) -> bool {
+    let Entry { route, standing, .. } = healthy;
+    let (Some(service), Some(owner)) = (route.origin.service(), down.origin.service()) else {
         return false;
     };
-    let is_own = service == owner || healthy.action.backends().any(|key| key.service == owner);
-    match is_same_for(host, &healthy.condition, &down.condition) {
-        true => is_own || is_guarded_like(healthy, down),
-        false => is_own && !down.is_closed() && has_guards_of(healthy, down),
-    }
+    let members = || route.action.backends().map(|key| key.service.as_str()).chain([service]);
+    let is_shared =
+        || members().chain(standing.replaced.iter().map(String::as_str)).any(|one| one == owner);
+    members().all(|member| member == owner)
+        || is_same_for(host, &route.condition, &down.condition)
+        || is_shared() && !down.is_closed() && is_guarded_like(route, down)
 }
 
 /// Traefik gives HTTPS to a router without `tls` only if the entry point has `http.tls`. Tags do
@@ -199,12 +189,4 @@ fn whole_hosts(condition: &Condition) -> Option<Vec<&str>> {
 
 fn is_tls_router(route: &Route) -> bool {
     route.transport == Transport::Https && matches!(route.origin, Origin::Traefik { .. })
-}
-
-fn is_login(step: &Step) -> bool {
-    matches!(step, Step::BasicAuth(_) | Step::ForwardAuth(_))
-}
-
-fn is_address_list(step: &Step) -> bool {
-    matches!(step, Step::Allow(_) | Step::Deny(_))
 }

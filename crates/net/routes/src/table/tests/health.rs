@@ -39,18 +39,54 @@ fn a_new_instance_changes_no_route_until_it_is_healthy() {
     let moved = "traefik.http.routers.r.rule=Host(`b`)";
     let wider = "traefik.http.routers.r.rule=Host(`a`) || Host(`b`)";
     for (new, once_healthy) in [
-        (&[ENABLE, moved][..], "NoRoute"),
+        (&[ENABLE, moved][..], "web, guarded"),
         (&[ENABLE, RULE, USES_M, TYPO], "closed"),
         (&[ENABLE, wider, USES_M, TYPO], "closed"),
-        (&[ENABLE, RULE], "web"),
-        (&[ENABLE, RULE, "traefik.http.routers.r.priority=99"], "web"),
-        (&[ENABLE, "traefik.http.routers.renamed.rule=Host(`a`)"], "web"),
+        (&[ENABLE, RULE], "web, guarded"),
+        (&[ENABLE, RULE, "traefik.http.routers.r.priority=99"], "web, guarded"),
+        (&[ENABLE, "traefik.http.routers.renamed.rule=Host(`a`)"], "web, guarded"),
     ] {
         let mut table = table(json!({}));
         register_with_health(&mut table, "web", &[(old, true), (new, false)]);
         assert_eq!(outcome(&table, "a", "/"), "web, guarded", "{new:?}");
         register(&mut table, "web", &[old, new]);
         assert_eq!(outcome(&table, "a", "/"), once_healthy, "{new:?}");
+    }
+}
+
+#[test]
+fn of_healthy_versions_the_newest_counts_unless_it_protects_less() {
+    let moved = "traefik.http.routers.r.rule=Host(`b`)";
+    let (open, guarded): (&[&str], &[&str]) = (&[ENABLE, RULE], &[ENABLE, RULE, USES_M, LOGIN]);
+    for (old, new, expected) in [
+        (open, &[ENABLE, moved][..], ["NoRoute", "web"]),
+        (open, guarded, ["web, guarded", "NoRoute"]),
+        (guarded, &[ENABLE, moved], ["web, guarded", "NoRoute"]),
+        (guarded, &[ENABLE, moved, USES_M, LOGIN], ["web, guarded", "web, guarded"]),
+    ] {
+        let mut table = table(json!({}));
+        register(&mut table, "web", &[old, new]);
+        assert_eq!(["a", "b"].map(|host| outcome(&table, host, "/")), expected, "{new:?}");
+    }
+}
+
+#[test]
+fn a_router_of_a_failing_version_neither_opens_nor_breaks_the_healthy_one() {
+    let api = "traefik.http.routers.api.rule=Host(`a`) && PathPrefix(`/api`)";
+    let api_uses = |name| format!("traefik.http.routers.api.middlewares={name}");
+    let (guarded, unknown) = (api_uses("m"), api_uses("unknown"));
+    let lan = "traefik.http.routers.lan.rule=Host(`b`)";
+    for (healthy, failing, expected) in [
+        (&[ENABLE, RULE, USES_M, LOGIN][..], &[ENABLE, lan, api][..], "web, guarded"),
+        (&[ENABLE, RULE], &[ENABLE, RULE, api, &guarded, LOGIN], "web"),
+        (&[ENABLE, RULE], &[ENABLE, RULE, api, &unknown], "web"),
+        (&["urlprefix-a/"], &["urlprefix-a/", "urlprefix-a/api allow=ip:10.0.0.0/8"], "web"),
+        (&["urlprefix-a/"], &["urlprefix-a/", "urlprefix-a/api auth=unknown"], "web"),
+    ] {
+        let mut table = table(json!({}));
+        register_with_health(&mut table, "web", &[(healthy, true), (failing, false)]);
+        let outcomes = ["a", "b"].map(|host| outcome(&table, host, "/api"));
+        assert_eq!(outcomes, [expected, "NoRoute"], "{failing:?}");
     }
 }
 
@@ -65,7 +101,7 @@ fn the_fabio_tags_of_an_unhealthy_instance_take_nothing_from_a_healthy_one() {
     register_with_health(&mut table, "next", &[(&["urlprefix-a/ auth=unknown"], false)]);
     assert_eq!(outcome(&table, "a", "/"), "web");
     register_with_health(&mut table, "next", &[(&["urlprefix-a/ allow=ip:10.0.0.0/8"], false)]);
-    assert_eq!(outcome(&table, "a", "/"), "next web, guarded");
+    assert_eq!(outcome(&table, "a", "/"), "web");
 }
 
 #[test]
@@ -74,7 +110,7 @@ fn a_route_without_a_healthy_instance_stays() {
     register(&mut table, "other", &[&["urlprefix-/", "urlprefix-*.org/", "urlprefix-c/"]]);
     let guarded = ["urlprefix-a/admin allow=ip:10.0.0.0/8", "urlprefix-a/root auth=unknown"];
     let down = [&guarded[..], &["urlprefix-b.org/", "urlprefix-c/api"]].concat();
-    register_with_health(&mut table, "web", &[(&["urlprefix-a/"], true), (&down, false)]);
+    register_with_health(&mut table, "web", &[(&["urlprefix-a/x"], true), (&down, false)]);
     for (host, path, expected) in [
         ("a", "/admin", "web, guarded, down"),
         ("a", "/root", "closed, down"),
@@ -92,8 +128,8 @@ fn without_any_healthy_instance_the_newest_tags_remove_no_host_and_no_login() {
     let limit = "traefik.http.routers.r.middlewares=m,limit";
     for (new, expected) in [
         (&[ENABLE, "traefik.http.routers.r.rule=Host(`b`)"][..], "web, guarded, down"),
-        (&[ENABLE, RULE], "closed, down"),
-        (&[ENABLE, "traefik.http.routers.renamed.rule=Host(`a`)"], "closed, down"),
+        (&[ENABLE, RULE], "web, guarded, down"),
+        (&[ENABLE, "traefik.http.routers.renamed.rule=Host(`a`)"], "web, guarded, down"),
         (
             &[ENABLE, RULE, limit, LOGIN, "traefik.http.middlewares.limit.inflightreq.amount=1"],
             "web, guarded, down",
@@ -126,8 +162,8 @@ fn of_two_services_with_the_same_route_the_healthy_one_serves() {
         (&[wider], &[RULE], "green"),
         (&[RULE, USES_M, LOGIN], &[RULE, USES_M, OTHER_LOGIN], "green, guarded"),
         (&[RULE, USES_M, TYPO], &[RULE], "green"),
-        (&[RULE, USES_M, LOGIN], &[RULE], "blue, guarded, down"),
-        (&[RULE, USES_M, LOGIN, preferred], &[RULE], "blue, guarded, down"),
+        (&[RULE, USES_M, LOGIN], &[RULE], "green"),
+        (&[RULE, USES_M, LOGIN, preferred], &[RULE], "green"),
         (&[narrower], &[RULE], "blue, down"),
     ] {
         let mut table = table(json!({}));
@@ -183,6 +219,20 @@ fn a_takeover_does_not_skip_a_guarded_path() {
     set_router(&mut table, "green", true, &[RULE]);
     let outcomes = ["/", "/admin"].map(|path| outcome(&table, "a", path));
     assert_eq!(outcomes, ["green", "blue, guarded, down"]);
+    set_router(&mut table, "green", true, &[RULE, USES_M, OTHER_LOGIN]);
+    assert_eq!(outcome(&table, "a", "/admin"), "green, guarded");
+}
+
+#[test]
+fn a_new_path_of_a_failing_colour_stays_with_the_healthy_one() {
+    let api = "traefik.http.routers.api.rule=Host(`a`) && PathPrefix(`/api`)";
+    let mut table = table(json!({}));
+    set_router(&mut table, "blue", true, &[RULE]);
+    set_router(&mut table, "green", false, &[RULE, api]);
+    assert_eq!(outcome(&table, "a", "/api"), "blue");
+    register(&mut table, "blue", &[&["urlprefix-a/"]]);
+    register_with_health(&mut table, "green", &[(&["urlprefix-a/", "urlprefix-a/api"], false)]);
+    assert_eq!(outcome(&table, "a", "/api"), "blue");
 }
 
 #[test]
@@ -238,11 +288,11 @@ fn a_service_with_deny_does_not_replace_one_with_allow() {
         let networks = ["192.0.2.0/24"];
         let lists = json!({ "allow": { "allow": networks }, "deny": { "deny": networks } });
         let mut table = table(json!({ "middlewares": lists }));
-        for (service, is_healthy, list) in [("blue", false, down), ("green", true, healthy)] {
-            let uses = format!("traefik.http.routers.r.middlewares={list}@file");
-            set_router(&mut table, service, is_healthy, &[RULE, &uses]);
-        }
-        assert_eq!(outcome(&table, "a", "/"), expected, "{down} {healthy}");
+        let uses = |router, list| format!("traefik.http.routers.{router}.middlewares={list}@file");
+        let admin = "traefik.http.routers.admin.rule=Host(`a`) && PathPrefix(`/admin`)";
+        set_router(&mut table, "blue", false, &[RULE, admin, &uses("admin", down)]);
+        set_router(&mut table, "green", true, &[RULE, &uses("r", healthy)]);
+        assert_eq!(outcome(&table, "a", "/admin"), expected, "{down} {healthy}");
     }
 }
 
