@@ -133,7 +133,9 @@ impl Rows {
         let rows: Vec<&CheckServiceNode> = match instances {
             None => all.collect(),
             Some(instances) if key.is_mesh => {
-                all.filter(|row| instances.iter().any(|instance| serves(row, instance))).collect()
+                let ids = instances.iter().map(|row| (&*row.node.node, &*row.service.id));
+                let ids = BTreeSet::from_iter(ids);
+                all.filter(|row| serves(row, &ids)).collect()
             }
             Some(instances) => instances.to_vec(),
         };
@@ -152,13 +154,15 @@ impl Rows {
     }
 }
 
-/// True if a member of the mesh is this instance, or its proxy. A proxy need not name an instance.
-fn serves(member: &CheckServiceNode, instance: &CheckServiceNode) -> bool {
+/// True if a member of the mesh is one of these instances, by node and id, or its proxy. A proxy
+/// need not name an instance.
+fn serves(member: &CheckServiceNode, instances: &BTreeSet<(&str, &str)>) -> bool {
     let id = match member.service.kind.is_empty() {
         true => &member.service.id,
         false => &member.service.proxy.destination_service_id,
     };
-    member.node.node == instance.node.node && (id.is_empty() || *id == instance.service.id)
+    let first = instances.range((&*member.node.node, &**id)..).next();
+    first.is_some_and(|(node, own)| *node == member.node.node && (id.is_empty() || own == id))
 }
 
 #[cfg(test)]

@@ -2,7 +2,6 @@
 //! Traefik's do so only if they are one router with one service; otherwise they conflict.
 //! The route of a healthy instance comes before the others.
 
-use std::cmp::Reverse;
 use std::collections::BTreeSet;
 
 use super::guards;
@@ -55,7 +54,8 @@ pub(super) fn merge(candidates: &[&Candidate]) -> Option<(Candidate, BTreeSet<Wa
             (route, Standing { is_down, ..first.standing.clone() })
         }
         _ => {
-            let leader = leading_router(candidates).unwrap_or(first);
+            let leader =
+                candidates.iter().copied().find(|one| !one.standing.is_down).unwrap_or(first);
             (router(leader, candidates, &mut warnings), leader.standing.clone())
         }
     };
@@ -79,16 +79,6 @@ fn pool_members<'a>(all: &[&'a Candidate], warnings: &mut BTreeSet<Warning>) -> 
         members.retain(|member| !member.standing.is_down);
     }
     members
-}
-
-/// Of the first healthy service, the router with the most protections. Its other routers may be
-/// versions of that one, and lead to the same instances.
-fn leading_router<'a>(candidates: &[&'a Candidate]) -> Option<&'a Candidate> {
-    let first = *candidates.iter().min_by_key(|candidate| candidate.standing.is_down)?;
-    let service = first.route.origin.service();
-    let own = candidates.iter().copied().filter(|one| one.route.origin.service() == service);
-    let leader = own.min_by_key(|one| Reverse(guards::count(&one.route)));
-    leader.filter(|_| !first.route.is_closed()).or(Some(first))
 }
 
 /// A pool has the protections of all its members, since a request may reach any of them.
@@ -120,24 +110,28 @@ fn pool(first: &Route, routes: &[&Route], warnings: &mut BTreeSet<Warning>) -> R
     pool
 }
 
-/// Of routers with different names, the leader keeps the requests.
+/// Of routers with different names, the leader keeps the requests. It also gets the protections of
+/// its service's other routers, which may be versions of it and lead to the same instances.
 fn router(leader: &Candidate, all: &[&Candidate], warnings: &mut BTreeSet<Warning>) -> Route {
     let first = &leader.route;
     let mut merged = first.clone();
     let pool_name = |route: &Route| route.action.backends().next().map(|key| key.subset.clone());
+    let is_own = |route: &Route| route.origin.service() == first.origin.service();
     for Candidate { route, standing } in all.iter().copied() {
-        let is_replaced = standing.is_down && !leader.standing.is_down;
+        if standing.is_down && !leader.standing.is_down {
+            continue;
+        }
         // Its instances may still get requests, as they do while their agent restarts.
-        let is_older = leader.standing.is_down && route.origin.service() == first.origin.service();
+        let is_older = leader.standing.is_down && is_own(route);
         if subject(route) != subject(first) {
-            let is_hidden = !is_replaced && !does_the_same(route, first);
+            let is_hidden = !does_the_same(route, first);
             warnings.extend(is_hidden.then(|| conflict(route, first, Effect::Dropped)));
             continue;
         }
         let fits = (&route.steps, &route.tls) == (&first.steps, &first.tls)
             && pool_name(route) == pool_name(first)
             && (route.action == first.action || add_splits(&mut merged.action, &route.action));
-        if fits || is_replaced {
+        if fits {
             continue;
         }
         if is_older {
@@ -149,6 +143,9 @@ fn router(leader: &Candidate, all: &[&Candidate], warnings: &mut BTreeSet<Warnin
         warnings.insert(conflict(route, first, Effect::Closed));
         let problem = conflict(first, route, Effect::Closed).problem;
         return Route { steps: Vec::new(), action: Action::Closed(problem), ..merged };
+    }
+    for own in all.iter().filter(|one| is_own(&one.route)) {
+        guards::inherit(&mut merged, &own.route);
     }
     merged
 }

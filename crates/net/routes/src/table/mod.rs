@@ -255,18 +255,16 @@ impl Table {
             tcp.route.condition.named_hosts().contains(&name.as_str())
                 && !tcp.route.tls.implied_hosts.contains(&name)
         };
-        let Some(service) = tcp.route.origin.service() else {
+        if tcp.route.origin.service().is_none() {
             return https.of_operator > 0 && !names_host();
-        };
+        }
         let request = Request { path: "/", ..*request };
-        let is_healthy_own = |http: &Entry| {
-            !http.standing.is_down
-                && http.route.origin.service() == Some(service)
-                && http.route.matches(&request)
-        };
+        let is_healthy = |http: &Entry| !http.standing.is_down && http.route.matches(&request);
         https.of_operator > 0
             || https.all > 0 && !names_host()
-            || tcp.standing.is_down && self.http.find(&name, "/", is_healthy_own).is_some()
+            || https.all > 0
+                && tcp.standing.is_down
+                && self.http.find(&name, "/", is_healthy).is_some()
     }
 
     /// Returns the services whose routes must be resolved again.

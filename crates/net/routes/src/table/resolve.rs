@@ -1,7 +1,6 @@
 //! Turns what the instances of one service declare into routes: follows the names of middlewares
 //! and services, settles disagreements among the instances, and applies the operator's rules.
 
-use std::cell::LazyCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -9,11 +8,11 @@ use super::claims;
 use super::merge::{Candidate, MatchKey, warning};
 use super::names::{Definition, Name, Names, Undefined};
 use super::service::Service;
-use super::versions::{router_name, settle};
+use super::versions::settle;
 use super::yielding::{Standing, TlsRouters};
 use crate::model::{
-    Action, BackendKey, Declarations, DeclaredRoute, Effect, Part, Problem, Reference, Route, Step,
-    Target, Warning,
+    Action, Declarations, DeclaredRoute, Effect, Part, Problem, Reference, Route, Step, Target,
+    Warning,
 };
 use crate::settings::{Settings, doubts};
 
@@ -32,8 +31,7 @@ pub(super) struct Resolved {
 enum Health {
     Up,
     Down,
-    /// Only unhealthy ones, and healthy ones have another version of this router, or are among its
-    /// instances. It must go, or it would lead to those with its own middlewares.
+    /// Only unhealthy ones, while healthy ones declare routes. Only its warnings count.
     Outdated,
 }
 
@@ -75,9 +73,13 @@ impl Resolved {
             let routes = declared.map(|route| (version, resolver.route(route, declarations)));
             if is_down { &mut down } else { &mut healthy }.extend(routes);
         }
-        let healthy = settle(healthy, false, &mut resolved.warnings);
-        let down = with_health(down, &healthy, service, &mut resolved.warnings);
-        for (route, health) in healthy.into_iter().map(|route| (route, Health::Up)).chain(down) {
+        let (counting, health, outdated) = match healthy.is_empty() {
+            true => (down, Health::Down, Vec::new()),
+            false => (healthy, Health::Up, down),
+        };
+        let routes = settle(counting, health == Health::Down, &mut resolved.warnings);
+        let outdated = outdated.into_iter().map(|(_, route)| (route, Health::Outdated));
+        for (route, health) in routes.into_iter().map(|route| (route, health)).chain(outdated) {
             if resolved.routes.len() == ROUTES_PER_SERVICE_MAX {
                 let problem = Problem::TooMany { what: "routes", max: ROUTES_PER_SERVICE_MAX };
                 let (service, subject) = (name.to_owned(), String::new());
@@ -100,7 +102,6 @@ impl Resolved {
     }
 
     fn admit(&mut self, mut route: Route, health: Health, settings: &Settings) {
-        let is_down = health != Health::Up;
         let mut problems = Vec::new();
         let is_admitted = claims::admit(&mut route, settings, &mut problems);
         let effect = if is_admitted { Effect::Served } else { Effect::Dropped };
@@ -108,32 +109,26 @@ impl Resolved {
         if !is_admitted {
             return;
         }
-        let rivals = is_down.then(|| self.routes.get(&MatchKey::of(&route))).flatten();
-        let is_replaced = health == Health::Outdated
-            || rivals.and_then(|all| all.first()).is_some_and(|own| !own.standing.is_down);
+        let (is_down, is_outdated) = (health == Health::Down, health == Health::Outdated);
         let is_unplaced = matches!(route.action, Action::Closed(Problem::UnknownListener(_)));
         if let Err(problem) = claims::check_route(&route, settings) {
-            let effect = if is_replaced { Effect::Dropped } else { Effect::Closed };
+            let effect = if is_outdated { Effect::Dropped } else { Effect::Closed };
             self.warnings.insert(warning(&route, problem.clone(), effect));
             (route.steps, route.action) = (Vec::new(), Action::Closed(problem));
         }
-        if !is_replaced {
+        if !is_outdated {
             let standing = Standing { is_down, is_unplaced, ..Standing::default() };
             self.add(Candidate { route, standing });
         }
     }
 
     fn mark_plain_routers(&mut self, settings: &Settings) {
-        for is_down in [false, true] {
-            let mut secure = TlsRouters::default();
-            let alike =
-                self.routes.values().flatten().filter(|own| own.standing.is_down == is_down);
-            alike.for_each(|own| secure.add(&own.route));
-            for Candidate { route, standing } in self.routes.values_mut().flatten() {
-                if standing.is_down == is_down && secure.are_hidden_by(route, settings) {
-                    standing.hides_tls_router = true;
-                    self.warnings.insert(warning(route, Problem::HidesTlsRouter, Effect::Served));
-                }
+        let mut secure = TlsRouters::default();
+        self.routes.values().flatten().for_each(|own| secure.add(&own.route));
+        for Candidate { route, standing } in self.routes.values_mut().flatten() {
+            if secure.are_hidden_by(route, settings) {
+                standing.hides_tls_router = true;
+                self.warnings.insert(warning(route, Problem::HidesTlsRouter, Effect::Served));
             }
         }
     }
@@ -146,27 +141,6 @@ impl Resolved {
             routes.push(candidate);
         }
     }
-}
-
-/// Settles the routes that only unhealthy instances declare, and marks the outdated ones.
-fn with_health(
-    down: Vec<(usize, Route)>,
-    healthy: &[Route],
-    service: &Service,
-    warnings: &mut BTreeSet<Warning>,
-) -> Vec<(Route, Health)> {
-    let routers = LazyCell::new(|| BTreeSet::from_iter(healthy.iter().filter_map(router_name)));
-    let backends = LazyCell::new(|| service.healthy_backends());
-    let is_outdated = |route: &Route| {
-        let is_foreign = |key: &BackendKey| route.origin.service() != Some(&key.service);
-        let is_healthy = |key| backends.contains(key) || !healthy.is_empty() && is_foreign(key);
-        router_name(route)
-            .is_some_and(|name| routers.contains(&name) || route.action.backends().any(is_healthy))
-    };
-    let (outdated, down): (Vec<_>, Vec<_>) =
-        down.into_iter().partition(|(_, route)| is_outdated(route));
-    let down = settle(down, true, warnings).into_iter().map(|route| (route, Health::Down));
-    down.chain(outdated.into_iter().map(|(_, route)| (route, Health::Outdated))).collect()
 }
 
 impl<'a> Resolver<'a> {

@@ -106,12 +106,6 @@ impl Service {
         self.all_declarations().take_while(decides).map(|(declarations, _)| declarations)
     }
 
-    /// The backends that have a healthy instance.
-    pub fn healthy_backends(&self) -> BTreeSet<&BackendKey> {
-        let healthy = self.versions.iter().take(self.healthy_count);
-        healthy.flat_map(|version| &version.backends).collect()
-    }
-
     /// Each with true if none of its instances is healthy. These come last.
     pub fn all_declarations(&self) -> impl Iterator<Item = (&Declarations, bool)> {
         let all = self.versions.iter().enumerate();

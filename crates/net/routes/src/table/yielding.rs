@@ -128,19 +128,15 @@ impl TlsRouters {
     }
 }
 
-/// Within one service, the tags of its healthy instances decide. Another service needs the same
-/// route, or must share a less specific one and protect that as well.
+/// A service needs the same route, or must share a less specific one and protect that as well.
 fn may_replace(healthy: &Entry, down: &Route, host: &str) -> bool {
     let Entry { route, standing, .. } = healthy;
-    let (Some(service), Some(owner)) = (route.origin.service(), down.origin.service()) else {
+    let Some(owner) = down.origin.service().filter(|_| route.origin.service().is_some()) else {
         return false;
     };
-    let members = || route.action.backends().map(|key| key.service.as_str()).chain([service]);
-    let is_shared =
-        || members().chain(standing.replaced.iter().map(String::as_str)).any(|one| one == owner);
-    members().all(|member| member == owner)
-        || is_same_for(host, &route.condition, &down.condition)
-        || is_shared() && !down.is_closed() && is_guarded_like(route, down)
+    let is_shared = standing.replaced.iter().any(|service| service == owner);
+    is_same_for(host, &route.condition, &down.condition)
+        || is_shared && !down.is_closed() && is_guarded_like(route, down)
 }
 
 /// Traefik gives HTTPS to a router without `tls` only if the entry point has `http.tls`. Tags do

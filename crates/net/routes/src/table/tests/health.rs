@@ -55,19 +55,52 @@ fn a_new_instance_changes_no_route_until_it_is_healthy() {
 }
 
 #[test]
-fn of_healthy_versions_the_newest_counts_unless_it_protects_less() {
+fn of_healthy_versions_the_newest_counts_with_the_protections_of_all() {
     let moved = "traefik.http.routers.r.rule=Host(`b`)";
+    let renamed = "traefik.http.routers.renamed.rule=Host(`a`)";
     let (open, guarded): (&[&str], &[&str]) = (&[ENABLE, RULE], &[ENABLE, RULE, USES_M, LOGIN]);
     for (old, new, expected) in [
         (open, &[ENABLE, moved][..], ["NoRoute", "web"]),
         (open, guarded, ["web, guarded", "NoRoute"]),
-        (guarded, &[ENABLE, moved], ["web, guarded", "NoRoute"]),
+        (guarded, &[ENABLE, moved], ["web, guarded", "web, guarded"]),
+        (&[ENABLE, RULE, USES_M, TYPO], open, ["closed", "NoRoute"]),
+        (&[ENABLE, RULE, USES_M, TYPO], &[ENABLE, renamed], ["closed", "NoRoute"]),
         (guarded, &[ENABLE, moved, USES_M, LOGIN], ["web, guarded", "web, guarded"]),
     ] {
         let mut table = table(json!({}));
         register(&mut table, "web", &[old, new]);
         assert_eq!(["a", "b"].map(|host| outcome(&table, host, "/")), expected, "{new:?}");
     }
+}
+
+#[test]
+fn a_list_of_addresses_does_not_displace_a_login() {
+    let list = "traefik.http.middlewares.m.ipallowlist.sourcerange=10.0.0.0/8";
+    for [old, new] in [[LOGIN, list], [list, LOGIN]] {
+        let mut table = table(json!({}));
+        register(&mut table, "web", &[&[ENABLE, RULE, USES_M, old], &[ENABLE, RULE, USES_M, new]]);
+        let steps = &table.lookup(&request("a", "/")).unwrap().entry.route.steps;
+        assert!(steps.iter().any(|step| matches!(step, Step::BasicAuth(_))), "{new}");
+        assert!(steps.iter().any(|step| matches!(step, Step::Allow(_))), "{new}");
+    }
+}
+
+#[test]
+fn a_failing_version_takes_no_path_from_another_service() {
+    let mut table = table(json!({}));
+    register(&mut table, "web", &[&["urlprefix-a/"]]);
+    let instances = [(&["urlprefix-a/v1"][..], true), (&["urlprefix-a/api"], false)];
+    register_with_health(&mut table, "api", &instances);
+    assert_eq!(outcome(&table, "a", "/api"), "web");
+}
+
+#[test]
+fn a_failing_colour_is_left_out_of_a_shared_traefik_service() {
+    let tags: &[&str] = &[ENABLE, RULE, "traefik.http.services.s.loadbalancer.server.port=80"];
+    let mut table = table(json!({}));
+    register(&mut table, "blue", &[tags]);
+    register_with_health(&mut table, "green", &[(tags, false)]);
+    assert_eq!(outcome(&table, "a", "/"), "blue");
 }
 
 #[test]
@@ -110,7 +143,7 @@ fn a_route_without_a_healthy_instance_stays() {
     register(&mut table, "other", &[&["urlprefix-/", "urlprefix-*.org/", "urlprefix-c/"]]);
     let guarded = ["urlprefix-a/admin allow=ip:10.0.0.0/8", "urlprefix-a/root auth=unknown"];
     let down = [&guarded[..], &["urlprefix-b.org/", "urlprefix-c/api"]].concat();
-    register_with_health(&mut table, "web", &[(&["urlprefix-a/x"], true), (&down, false)]);
+    register_with_health(&mut table, "web", &[(&["no route"], true), (&down, false)]);
     for (host, path, expected) in [
         ("a", "/admin", "web, guarded, down"),
         ("a", "/root", "closed, down"),
@@ -251,6 +284,8 @@ fn tcp_routes_follow_health_too() {
     register(&mut table, "web", &[]);
     set_router(&mut table, "blue", false, &[tcp[0], tcp[1], "traefik.tcp.routers.r.priority=99"]);
     assert_eq!(taker(&table).unwrap(), "blue");
+    set_router(&mut table, "green", true, &[RULE]);
+    assert_eq!(taker(&table), None);
     set_router(&mut table, "green", true, &tcp);
     assert_eq!(taker(&table).unwrap(), "green");
 }
@@ -273,9 +308,8 @@ fn a_failing_version_of_a_router_is_no_way_around_the_healthy_one() {
 fn a_pool_that_is_down_does_not_lead_around_a_closed_route() {
     let mut table = table(json!({}));
     register(&mut table, "web", &[&["urlprefix-a/", "urlprefix-a/admin auth=unknown"]]);
-    let instances = [(&["urlprefix-a/"][..], true), (&["urlprefix-a/admin"], false)];
-    register_with_health(&mut table, "other", &instances);
-    assert_eq!(["/", "/admin"].map(|path| destination(&table, "a", path)), ["other web", "other"]);
+    register_with_health(&mut table, "other", &[(&["urlprefix-a/", "urlprefix-a/admin"], false)]);
+    assert_eq!(["/", "/admin"].map(|path| destination(&table, "a", path)), ["web", "other"]);
 }
 
 #[test]
