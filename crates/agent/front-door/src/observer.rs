@@ -280,7 +280,10 @@ mod tests {
             observer.edge.set_service(service, rows, &BTreeSet::new());
         }
         assert!(ask(&observer, "http://a/").problems.is_empty());
-        observer.edge.set_service("blue", Vec::new(), &BTreeSet::from(["node".to_owned()]));
+        let left = BTreeSet::from(["node".to_owned()]);
+        observer.edge.set_service("green", Vec::new(), &left);
+        assert!(ask(&observer, "http://a/").problems.is_empty(), "blue has all requests");
+        observer.edge.set_service("blue", Vec::new(), &left);
         let [problem] = <[String; 1]>::try_from(ask(&observer, "http://a/").problems).unwrap();
         assert!(problem.starts_with("the instances of blue are on nodes whose agents have left"));
     }

@@ -5,6 +5,7 @@
 
 use std::borrow::Cow;
 use std::collections::HashMap;
+use std::hash::DefaultHasher;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
@@ -17,6 +18,7 @@ use tokio::time::{Instant, timeout_at};
 use tribune_base::task::BoxFuture;
 use tribune_cert_store::{CertificateStore, Issuer};
 use tribune_pki::CertificateInfo;
+use tribune_routes::table::FixedHashMap;
 
 use crate::records::CertificateSecret;
 
@@ -33,7 +35,7 @@ pub struct Store {
 }
 
 /// A clone shares its structure, so a change copies only what it touches.
-pub(crate) type Certificates = imbl::HashMap<String, Arc<HeldCertificate>>;
+pub(crate) type Certificates = FixedHashMap<String, Arc<HeldCertificate>, DefaultHasher>;
 
 #[derive(Default)]
 pub(crate) struct Answers {

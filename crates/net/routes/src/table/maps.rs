@@ -7,5 +7,4 @@ use imbl::shared_ptr::DefaultSharedPtr;
 pub(super) use imbl::{OrdMap, OrdSet};
 
 /// It has no random state.
-pub(super) type FixedHashMap<K, V, H> =
-    GenericHashMap<K, V, BuildHasherDefault<H>, DefaultSharedPtr>;
+pub type FixedHashMap<K, V, H> = GenericHashMap<K, V, BuildHasherDefault<H>, DefaultSharedPtr>;

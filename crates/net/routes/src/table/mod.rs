@@ -28,6 +28,7 @@ use tribune_balancer::matcher::{host, path};
 
 pub use self::entry::{Entry, RouteId, TlsHost, is_dns_name};
 use self::index::Index;
+pub use self::maps::FixedHashMap;
 use self::maps::{OrdMap, OrdSet};
 use self::merge::{Candidate, MatchKey};
 use self::names::Names;
