@@ -1,6 +1,7 @@
 //! A front door with a route for each of many services, compared with one that has a single route
-//! for all their hosts. Both get the same requests. They have neither TLS nor a log, whose cost
-//! would hide that of the routes.
+//! for all their hosts. Both get the same requests: for one host, which shows what the size of the
+//! table costs, and for all hosts in turn, which adds the cache misses. They have neither TLS nor a
+//! log, whose cost would hide that of the routes.
 
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
@@ -44,11 +45,14 @@ pub async fn many(options: &Options, report: &mut Report) -> Result<()> {
             load::run(balancer.http, CLIENTS, Until::Sent(routes), scattered(routes)).await?;
         }
         for _ in 0..TURNS {
-            let one_us = cpu_us_each(&with_one, routes).await?;
-            let many_us = cpu_us_each(&with_many, routes).await?;
-            report.note("one route: core time per request", "µs", one_us);
-            report.note(format!("{routes} routes: core time per request"), "µs", many_us);
-            report.note(format!("{routes} routes: ratio to one route"), "x", many_us / one_us);
+            for (asked, hosts) in [("one host", 1), ("all hosts", routes)] {
+                let one_us = cpu_us_each(&with_one, VISITS * routes, hosts).await?;
+                let many_us = cpu_us_each(&with_many, VISITS * routes, hosts).await?;
+                let name = format!("{asked}, {routes} routes");
+                report.note(format!("{asked}, one route: core time per request"), "µs", one_us);
+                report.note(format!("{name}: core time per request"), "µs", many_us);
+                report.note(format!("{name}: ratio to one route"), "x", many_us / one_us);
+            }
         }
         report.note("one route: memory", "MB", with_one.rss()? / 1e6);
         report.note(format!("{routes} routes: memory"), "MB", with_many.rss()? / 1e6);
@@ -83,10 +87,9 @@ async fn fill_catalog(agent: &Server, services: usize, origin: SocketAddr) -> Re
     load::run(agent.http, CLIENTS, Until::Sent(services), registration).await.map(drop)
 }
 
-async fn cpu_us_each(balancer: &Server, routes: usize) -> Result<f64> {
+async fn cpu_us_each(balancer: &Server, requests: usize, hosts: usize) -> Result<f64> {
     let open = load::connect(balancer.http, CLIENTS).await?;
-    let until = Until::Sent(VISITS * routes);
-    Ok(measured_on(balancer, open, until, scattered(routes)).await?.cpu_us_each)
+    Ok(measured_on(balancer, open, Until::Sent(requests), scattered(hosts)).await?.cpu_us_each)
 }
 
 /// Asks without a pause, so the result includes one connection and one whole request.
@@ -100,8 +103,8 @@ async fn time_until_routed(balancer: &Server, number: usize) -> Result<Duration>
 }
 
 /// No host is asked again before all others have been.
-fn scattered(routes: usize) -> impl Fn(usize) -> Request + Send + Sync + 'static {
-    move |number| get(&url(number * STRIDE % routes))
+fn scattered(hosts: usize) -> impl Fn(usize) -> Request + Send + Sync + 'static {
+    move |number| get(&url(number * STRIDE % hosts))
 }
 
 fn url(number: usize) -> String {
