@@ -65,11 +65,13 @@ impl<S: EventStream> EventReader<S> {
     }
 
     /// Closes the stream. The next one resumes after the last event.
+    #[cfg(feature = "internals")]
     pub fn close(&mut self) {
         self.stream = None;
     }
 
     /// Closes the stream. The next one starts with a snapshot.
+    #[cfg(feature = "internals")]
     pub fn rewind(&mut self) {
         self.close();
         self.last_id.clear();
