@@ -128,8 +128,8 @@ impl Backends {
     }
 
     pub fn find(&self, key: &BackendKey) -> Option<Arc<Backend>> {
-        let mut slots = self.slots_of(&key.service);
-        slots.find(|slot| slot.key == *key)?.backend.load_full()
+        let of_kind = |is_tcp| self.slots.get(&(key.clone(), is_tcp));
+        of_kind(false).or_else(|| of_kind(true))?.backend.load_full()
     }
 
     pub fn slots(&self) -> Vec<Arc<Slot>> {

@@ -96,9 +96,6 @@ pub(super) fn check_route(route: &Route, settings: &Settings) -> Result<(), Prob
     if settings.mesh_service.is_none() && backends.any(|key| key.is_mesh) {
         return Err(Problem::NeedsSetting("mesh_service"));
     }
-    if route.tls.needs_client_certificate && settings.tls.client_ca_file.is_none() {
-        return Err(Problem::NeedsSetting("client_ca_file"));
-    }
     if route.transport == Transport::TlsTerminated && !settings.tls.has_certificates() {
         return Err(Problem::NeedsSetting("certificates"));
     }

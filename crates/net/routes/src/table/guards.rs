@@ -1,32 +1,32 @@
-//! Compares routes by whom they admit: their logins, lists of addresses and client certificates.
+//! Compares routes from tags by their guards: the logins and the lists of addresses.
 
 use crate::model::{Route, Step};
 
-/// `deny` admits all other clients, so it cannot stand in for `allow`.
-const KINDS: [fn(&Step) -> bool; 3] = [
-    |step| matches!(step, Step::BasicAuth(_) | Step::ForwardAuth(_)),
-    |step| matches!(step, Step::Allow(_)),
-    |step| matches!(step, Step::Allow(_) | Step::Deny(_)),
-];
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Guard {
+    Login,
+    Allow,
+    Deny,
+}
 
 /// A closed route may ask for a protection that Tribune lacks.
 pub(super) fn is_guarded(route: &Route) -> bool {
-    route.is_closed() || route.tls.needs_client_certificate || route.steps.iter().any(is_guard)
+    route.is_closed() || guards(route).next().is_some()
 }
 
-/// True if a route has each kind of protection that the other has. The users and the networks may
-/// differ, as they do between two versions of a service.
+/// True if a route has each kind of guard that the other has. The users and the networks may
+/// differ, as they do between two versions of a service. `allow` can stand in for `deny`.
 pub(super) fn is_guarded_like(route: &Route, other: &Route) -> bool {
-    (route.tls.needs_client_certificate || !other.tls.needs_client_certificate)
-        && KINDS.iter().all(|kind| route.steps.iter().any(kind) || !other.steps.iter().any(kind))
+    guards(other)
+        .all(|(kind, _)| has(route, kind) || kind == Guard::Deny && has(route, Guard::Allow))
 }
 
 /// True if a route has the very logins and lists of addresses that the other has.
 pub(super) fn has_guards_of(route: &Route, other: &Route) -> bool {
-    other.steps.iter().filter(|step| is_guard(step)).all(|step| route.steps.contains(step))
+    guards(other).all(|(_, step)| route.steps.contains(step))
 }
 
-/// Gives a route the kinds of protection that only the other has, or closes it like the other.
+/// Gives a route the kinds of guard that only the other has, or closes it like the other.
 pub(super) fn inherit(route: &mut Route, other: &Route) {
     if other.is_closed() && !route.is_closed() {
         route.action = other.action.clone();
@@ -34,14 +34,20 @@ pub(super) fn inherit(route: &mut Route, other: &Route) {
     if route.is_closed() {
         return route.steps.clear();
     }
-    route.tls.needs_client_certificate |= other.tls.needs_client_certificate;
-    for kind in KINDS {
-        if !route.steps.iter().any(kind) {
-            route.steps.splice(..0, other.steps.iter().filter(|step| kind(step)).cloned());
-        }
-    }
+    let missing = guards(other).filter(|(kind, _)| !has(route, *kind));
+    let missing = Vec::from_iter(missing.map(|(_, step)| step.clone()));
+    route.steps.splice(..0, missing);
 }
 
-fn is_guard(step: &Step) -> bool {
-    KINDS.iter().any(|kind| kind(step))
+fn has(route: &Route, kind: Guard) -> bool {
+    guards(route).any(|(own, _)| own == kind)
+}
+
+fn guards(route: &Route) -> impl Iterator<Item = (Guard, &Step)> {
+    route.steps.iter().filter_map(|step| match step {
+        Step::BasicAuth(_) | Step::ForwardAuth(_) => Some((Guard::Login, step)),
+        Step::Allow(_) => Some((Guard::Allow, step)),
+        Step::Deny(_) => Some((Guard::Deny, step)),
+        _ => None,
+    })
 }

@@ -105,7 +105,6 @@ fn pool(first: &Route, routes: &[&Route], warnings: &mut BTreeSet<Warning>) -> R
                 pool.steps.push(step.clone());
             }
         }
-        pool.tls.needs_client_certificate |= route.tls.needs_client_certificate;
     }
     pool
 }

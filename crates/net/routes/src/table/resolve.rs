@@ -26,17 +26,10 @@ pub(super) struct Resolved {
     pub foreign_names: BTreeSet<Name>,
 }
 
-/// Which instances declare a route.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Health {
-    Up,
-    Down,
-    /// Only unhealthy ones, while healthy ones declare routes. Only its warnings count.
-    Outdated,
-}
-
 struct Resolver<'a> {
-    service: &'a Service,
+    /// The latest of each name that the service defines.
+    middlewares: BTreeMap<&'a str, &'a Vec<Part>>,
+    services: BTreeMap<&'a str, &'a Action>,
     settings: &'a Settings,
     names: &'a Names,
     foreign_names: BTreeSet<Name>,
@@ -57,14 +50,7 @@ impl Resolved {
     }
 
     pub fn of_service(name: &str, service: &Service, settings: &Settings, names: &Names) -> Self {
-        let mut resolver = Resolver {
-            service,
-            settings,
-            names,
-            foreign_names: BTreeSet::new(),
-            parts_left: 0,
-            step_bytes: 0,
-        };
+        let mut resolver = Resolver::new(service, settings, names);
         let mut resolved = Resolved::default();
         let (mut healthy, mut down) = (Vec::new(), Vec::new());
         for (version, (declarations, is_down)) in service.all_declarations().enumerate() {
@@ -73,13 +59,13 @@ impl Resolved {
             let routes = declared.map(|route| (version, resolver.route(route, declarations)));
             if is_down { &mut down } else { &mut healthy }.extend(routes);
         }
-        let (counting, health, outdated) = match healthy.is_empty() {
-            true => (down, Health::Down, Vec::new()),
-            false => (healthy, Health::Up, down),
-        };
-        let routes = settle(counting, health == Health::Down, &mut resolved.warnings);
-        let outdated = outdated.into_iter().map(|(_, route)| (route, Health::Outdated));
-        for (route, health) in routes.into_iter().map(|route| (route, health)).chain(outdated) {
+        let is_down = healthy.is_empty();
+        let (counting, left_out) = if is_down { (down, Vec::new()) } else { (healthy, down) };
+        for (_, route) in left_out {
+            // Only its warnings count.
+            resolved.admit(route, Effect::Dropped, settings);
+        }
+        for route in settle(counting, is_down, &mut resolved.warnings) {
             if resolved.routes.len() == ROUTES_PER_SERVICE_MAX {
                 let problem = Problem::TooMany { what: "routes", max: ROUTES_PER_SERVICE_MAX };
                 let (service, subject) = (name.to_owned(), String::new());
@@ -91,7 +77,11 @@ impl Resolved {
                 });
                 break;
             }
-            resolved.admit(route, health, settings);
+            if let Some(Candidate { route, standing }) =
+                resolved.admit(route, Effect::Closed, settings)
+            {
+                resolved.add(Candidate { route, standing: Standing { is_down, ..standing } });
+            }
         }
         resolved.mark_plain_routers(settings);
         Resolved { foreign_names: resolver.foreign_names, ..resolved }
@@ -101,25 +91,26 @@ impl Resolved {
         self.routes.is_empty() && self.warnings.is_empty() && self.foreign_names.is_empty()
     }
 
-    fn admit(&mut self, mut route: Route, health: Health, settings: &Settings) {
+    /// None if the operator's rules refuse it. `if_closed` is what a warning about that says.
+    fn admit(
+        &mut self,
+        mut route: Route,
+        if_closed: Effect,
+        settings: &Settings,
+    ) -> Option<Candidate> {
         let mut problems = Vec::new();
         let is_admitted = claims::admit(&mut route, settings, &mut problems);
         let effect = if is_admitted { Effect::Served } else { Effect::Dropped };
         self.warnings.extend(problems.into_iter().map(|problem| warning(&route, problem, effect)));
         if !is_admitted {
-            return;
+            return None;
         }
-        let (is_down, is_outdated) = (health == Health::Down, health == Health::Outdated);
         let is_unplaced = matches!(route.action, Action::Closed(Problem::UnknownListener(_)));
         if let Err(problem) = claims::check_route(&route, settings) {
-            let effect = if is_outdated { Effect::Dropped } else { Effect::Closed };
-            self.warnings.insert(warning(&route, problem.clone(), effect));
+            self.warnings.insert(warning(&route, problem.clone(), if_closed));
             (route.steps, route.action) = (Vec::new(), Action::Closed(problem));
         }
-        if !is_outdated {
-            let standing = Standing { is_down, is_unplaced, ..Standing::default() };
-            self.add(Candidate { route, standing });
-        }
+        Some(Candidate { route, standing: Standing { is_unplaced, ..Standing::default() } })
     }
 
     fn mark_plain_routers(&mut self, settings: &Settings) {
@@ -137,13 +128,27 @@ impl Resolved {
         let key = Arc::new(MatchKey::of(&candidate.route));
         // Most keys have only one route.
         let routes = self.routes.entry(key).or_insert_with(|| Vec::with_capacity(1));
-        if !routes.contains(&candidate) {
+        if routes.last() != Some(&candidate) {
             routes.push(candidate);
         }
     }
 }
 
 impl<'a> Resolver<'a> {
+    fn new(service: &'a Service, settings: &'a Settings, names: &'a Names) -> Resolver<'a> {
+        let (mut middlewares, mut services) = (BTreeMap::new(), BTreeMap::new());
+        for version in service.declarations() {
+            for (name, parts) in &version.middlewares {
+                middlewares.entry(name.as_str()).or_insert(parts);
+            }
+            for (name, action) in &version.services {
+                services.entry(name.as_str()).or_insert(action);
+            }
+        }
+        let (foreign_names, parts_left, step_bytes) = Default::default();
+        Resolver { middlewares, services, settings, names, foreign_names, parts_left, step_bytes }
+    }
+
     fn route(&mut self, declared: &'a DeclaredRoute, own: &'a Declarations) -> Route {
         self.parts_left = PARTS_PER_ROUTE_MAX;
         let mut steps = Vec::new();
@@ -214,9 +219,8 @@ impl<'a> Resolver<'a> {
         name: &str,
         own: Option<&'a Declarations>,
     ) -> Result<(&'a [Part], Option<&'a Declarations>), Problem> {
-        let mut versions = own.into_iter().chain(self.service.declarations());
-        let find = |version: &'a Declarations| version.middlewares.get(name);
-        if let Some(parts) = own.and_then(|_| versions.find_map(find)) {
+        let latest = self.middlewares.get(name).copied();
+        if let Some(parts) = own.and_then(|own| own.middlewares.get(name).or(latest)) {
             return Ok((parts, own));
         }
         match self.foreign(Name::Middleware(name.to_owned())) {
@@ -228,8 +232,7 @@ impl<'a> Resolver<'a> {
     }
 
     fn action(&mut self, name: &str, own: &'a Declarations) -> Result<Action, Problem> {
-        let mut versions = [own].into_iter().chain(self.service.declarations());
-        if let Some(action) = versions.find_map(|version| version.services.get(name)) {
+        if let Some(action) = own.services.get(name).or(self.services.get(name).copied()) {
             return Ok(action.clone());
         }
         match self.foreign(Name::Service(name.to_owned())) {

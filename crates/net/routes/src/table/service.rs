@@ -3,9 +3,10 @@
 use std::borrow::Cow;
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
+use std::iter::zip;
 use std::sync::Arc;
 
-use crate::model::{BackendKey, Declarations, Part, Target};
+use crate::model::{BackendKey, Condition, Declarations, Origin, Part, Target};
 use crate::settings::Settings;
 use crate::tags;
 
@@ -55,26 +56,25 @@ impl Service {
         let mut latest_first = instances.to_vec();
         latest_first
             .sort_by_key(|instance| (!instance.is_healthy, Reverse(instance.index), instance.tags));
+        let mut seen = BTreeSet::new();
+        latest_first.retain(|instance| seen.insert(instance.tags));
+        let versions = Vec::from_iter(latest_first.iter().map(|Registration { tags, .. }| {
+            let known = old.and_then(|old| old.by_tags.get(*tags)).map(|set| set.version.clone());
+            known.unwrap_or_else(|| Arc::new(Version::read(name, tags, settings)))
+        }));
         let mut service = Service::default();
         // Each instance may have tags of its own, so a version is compared with only a few others.
-        let mut by_backends = BTreeMap::<Vec<BackendKey>, Vec<(Arc<Version>, bool)>>::new();
-        for Registration { tags, index, is_healthy } in latest_first {
-            if service.by_tags.contains_key(tags) {
-                continue;
+        let mut by_outline = BTreeMap::<_, Vec<(&Arc<Version>, bool)>>::new();
+        for (Registration { tags, index, is_healthy }, own) in zip(latest_first, &versions) {
+            let similar = by_outline.entry(own.outline()).or_default();
+            let equal = similar.iter().copied().find(|(other, _)| *other == own);
+            let (version, is_down) = equal.unwrap_or((own, !is_healthy));
+            if equal.is_none() {
+                similar.push((version, is_down));
+                service.versions.push(version.clone());
+                service.healthy_count += usize::from(is_healthy);
             }
-            let known = old.and_then(|old| old.by_tags.get(tags)).map(|set| set.version.clone());
-            let mut version =
-                known.unwrap_or_else(|| Arc::new(Version::read(name, tags, settings)));
-            let similar = by_backends.entry(version.backends.clone()).or_default();
-            let mut is_down = !is_healthy;
-            match similar.iter().find(|(other, _)| *other == version) {
-                Some(equal) => (version, is_down) = equal.clone(),
-                None => {
-                    similar.push((version.clone(), is_down));
-                    service.versions.push(version.clone());
-                    service.healthy_count += usize::from(is_healthy);
-                }
-            }
+            let version = version.clone();
             service.by_tags.insert(tags.to_vec(), TagSet { index, is_healthy, is_down, version });
         }
         service
@@ -135,6 +135,12 @@ impl Version {
         let mut backends = Vec::from_iter(backends.into_iter().cloned());
         backends.shrink_to_fit();
         Version { declarations, backends }
+    }
+
+    /// Equal versions have the same.
+    fn outline(&self) -> (&[BackendKey], Vec<(&Origin, &Condition)>) {
+        let routes = self.declarations.routes.iter();
+        (&self.backends, routes.map(|route| (&route.origin, &route.condition)).collect())
     }
 }
 

@@ -59,7 +59,7 @@ fn find_again<'a>(
     accepts: Test<'_>,
 ) -> Option<&'a Arc<Entry>> {
     let best = |test: Test<'_>| {
-        index.find(request.host, request.path, |entry| test(entry) && accepts(entry))
+        index.find(request.host, request.path, |entry| accepts(entry) && test(entry))
     };
     // If a route names this listener, the unknown name stands for another one.
     let is_named = LazyCell::new(|| best(&|entry| !entry.route.listeners.is_empty()).is_some());
@@ -82,8 +82,12 @@ fn find_again<'a>(
         return Some(first);
     }
     let Some(healthy) = chosen(&|entry| !entry.standing.is_down) else { return Some(first) };
-    let stays =
-        |entry: &Entry| entry.standing.is_down && !may_replace(healthy, &entry.route, request.host);
+    let has_twin = |down: &Route| placed(&|entry| is_twin(entry, down, request.host)).is_some();
+    let stays = |Entry { route, standing, .. }: &Entry| {
+        standing.is_down
+            && !(healthy.route.origin.service().is_some()
+                && (has_twin(route) || stands_in_for(healthy, route)))
+    };
     let is_blocked =
         stays(first) || placed(&stays).is_some_and(|down| down.rank() < healthy.rank());
     Some(if is_blocked { first } else { healthy })
@@ -128,15 +132,19 @@ impl TlsRouters {
     }
 }
 
-/// A service needs the same route, or must share a less specific one and protect that as well.
-fn may_replace(healthy: &Entry, down: &Route, host: &str) -> bool {
-    let Entry { route, standing, .. } = healthy;
-    let Some(owner) = down.origin.service().filter(|_| route.origin.service().is_some()) else {
-        return false;
-    };
-    let is_shared = standing.replaced.iter().any(|service| service == owner);
-    is_same_for(host, &route.condition, &down.condition)
-        || is_shared && !down.is_closed() && is_guarded_like(route, down)
+/// True for a healthy route from tags with the same rule. The one that is down then hides nothing.
+fn is_twin(entry: &Entry, down: &Route, host: &str) -> bool {
+    !entry.standing.is_down
+        && entry.route.origin.service().is_some()
+        && is_same_for(host, &entry.route.condition, &down.condition)
+}
+
+/// Without a twin, a service must share a less specific route, and protect that as well.
+fn stands_in_for(healthy: &Entry, down: &Route) -> bool {
+    let is_owner = |service: &String| down.origin.service() == Some(service);
+    healthy.standing.replaced.iter().any(is_owner)
+        && !down.is_closed()
+        && is_guarded_like(&healthy.route, down)
 }
 
 /// Traefik gives HTTPS to a router without `tls` only if the entry point has `http.tls`. Tags do

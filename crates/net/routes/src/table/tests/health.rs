@@ -86,6 +86,21 @@ fn a_list_of_addresses_does_not_displace_a_login() {
 }
 
 #[test]
+fn a_new_version_keeps_both_lists_of_addresses() {
+    let lists = json!({ "lan": { "allow": ["10.0.0.0/8"] }, "guest": { "deny": ["10.0.0.9/32"] } });
+    let old: &[&str] = &[ENABLE, RULE, "traefik.http.routers.r.middlewares=lan@file,guest@file"];
+    let only_lan = "traefik.http.routers.r.middlewares=lan@file";
+    for new in [&[ENABLE, RULE][..], &[ENABLE, RULE, only_lan]] {
+        let mut table = table(json!({ "middlewares": lists }));
+        register(&mut table, "web", &[old, new]);
+        let steps = &table.lookup(&request("a", "/")).unwrap().entry.route.steps;
+        let refuses = |client: [u8; 4]| steps.iter().any(|step| step.refuses_client(client.into()));
+        let clients = [[10, 0, 0, 1], [10, 0, 0, 9], [11, 0, 0, 1]];
+        assert_eq!(clients.map(refuses), [false, true, true], "{new:?}");
+    }
+}
+
+#[test]
 fn a_failing_version_takes_no_path_from_another_service() {
     let mut table = table(json!({}));
     register(&mut table, "web", &[&["urlprefix-a/"]]);
@@ -205,6 +220,21 @@ fn of_two_services_with_the_same_route_the_healthy_one_serves() {
         assert_eq!(outcome(&table, "a", "/x"), expected, "{blue:?}");
         set_router(&mut table, "blue", true, blue);
         assert_ne!(destination(&table, "a", "/x"), "green", "{blue:?}");
+    }
+}
+
+#[test]
+fn a_failing_colour_with_a_higher_priority_hides_no_healthy_path() {
+    let api = "traefik.http.routers.api.rule=Host(`a`) && PathPrefix(`/api`)";
+    let preferred = "traefik.http.routers.r.priority=99";
+    let wider = "traefik.http.routers.r.rule=Host(`a`) || Host(`a-long-name-for-a-preview`)";
+    let api_preferred = "traefik.http.routers.api.priority=120";
+    for green in [&[RULE, preferred, api, api_preferred][..], &[RULE, preferred], &[wider]] {
+        let mut table = table(json!({}));
+        set_router(&mut table, "blue", true, &[RULE]);
+        set_router(&mut table, "third", true, &[api]);
+        set_router(&mut table, "green", false, green);
+        assert_eq!(["/", "/api"].map(|path| outcome(&table, "a", path)), ["blue", "third"]);
     }
 }
 
