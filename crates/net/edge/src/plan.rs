@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use hyper::StatusCode;
 use hyper::header::HeaderValue;
+use smallvec::SmallVec;
 use tribune_balancer::proxy::Refusal;
 use tribune_balancer::proxy::router::now;
 use tribune_routes::model::{Action, HostHeader, Origin, Route};
@@ -22,7 +23,7 @@ pub(crate) struct Plan {
     pub name: Box<str>,
     pub steps: Vec<PlannedStep>,
     /// One for each split of the route, if it forwards.
-    pub splits: Vec<PlannedSplit>,
+    pub splits: SmallVec<[PlannedSplit; 1]>,
     pub sticky: Option<Box<Sticky>>,
 }
 
