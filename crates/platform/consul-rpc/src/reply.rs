@@ -1,7 +1,6 @@
 //! The encoded reply of a method, and the fields that all replies to reads have.
 
 use std::cell::RefCell;
-use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use rmp::Marker;
@@ -96,9 +95,18 @@ impl From<Meta> for QueryMeta {
     }
 }
 
+/// A struct with one field: its name and its value.
+pub(crate) struct Field<'a, T>(pub &'a str, pub T);
+
+impl<T: Serialize> Serialize for Field<'_, T> {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.collect_map([(self.0, &self.1)])
+    }
+}
+
 /// Encodes a struct with one field.
 pub(crate) fn field(name: &str, value: &impl Serialize) -> Result<Bytes, CodecError> {
-    msgpack::encode(&BTreeMap::from([(name, value)]))
+    msgpack::encode(&Field(name, value))
 }
 
 /// The same for a list, whose items are converted one at a time. Without items it is nil, by which

@@ -5,12 +5,14 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::FutureExt as _;
 use tokio::runtime::Handle;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
 use tribune_base::client_slots::{ClientSlot, ClientSlots};
+use tribune_base::task::{Task, boxed};
 
 use crate::error::HttpError;
 
@@ -75,8 +77,14 @@ impl LongWork {
         &self,
         work: impl Future<Output = T> + Send + 'static,
     ) -> Result<T, HttpError> {
-        let done = AbortOnDropHandle::new(self.0.spawn(work)).await;
-        done.map_err(|error| HttpError::internal(error.to_string()))
+        let (done, mut result) = oneshot::channel();
+        self.run_task(boxed(work.map(|result| drop(done.send(result))))).await?;
+        result.try_recv().map_err(|error| HttpError::internal(error.to_string()))
+    }
+
+    fn run_task(&self, task: Task) -> Task<Result<(), HttpError>> {
+        let done = AbortOnDropHandle::new(self.0.spawn(task));
+        boxed(async { done.await.map_err(|error| HttpError::internal(error.to_string())) })
     }
 }
 

@@ -1,13 +1,12 @@
 //! Reads and writes tokens, policies, roles, auth methods and binding rules, through their routes.
 
-use std::collections::BTreeMap;
-
 use hyper::{Method, StatusCode};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use tribune_api::acl::{AuthMethod, BindingRule, Policy, Role, Token};
 use tribune_api::decode::{Unknown, decode};
 
+use crate::reply::Field;
 use crate::route::RouteRequest;
 use crate::{Context, Reply, RpcError};
 
@@ -72,7 +71,7 @@ pub(super) async fn read<N: Noun>(context: Context, row: RowName) -> Result<Repl
     };
     let response = request.send().await;
     let found = response.json_if_found::<N>()?;
-    Reply::with_meta(response.meta(), &BTreeMap::from([(N::FIELD, found)]))
+    Reply::with_meta(response.meta(), &Field(N::FIELD, found))
 }
 
 /// What the rows of a list must be linked to.
@@ -102,7 +101,7 @@ pub(super) async fn list<N: Noun>(context: Context, filter: ListFilter) -> Resul
     // Unlike serde, this takes null for an empty list, as in the summary of a policy.
     let rows: Vec<N> = decode(&response.reply.body, Unknown::Ignore)
         .map_err(|why| RpcError::failed(format!("cannot read this server's list: {why}")))?;
-    Reply::with_meta(response.meta(), &BTreeMap::from([(N::LIST_FIELD, rows)]))
+    Reply::with_meta(response.meta(), &Field(N::LIST_FIELD, rows))
 }
 
 #[derive(Default, Deserialize)]
