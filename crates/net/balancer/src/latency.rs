@@ -9,19 +9,19 @@ use std::time::Duration;
 /// The times of the current minute and of the one before it. They take 1.6 kB, but only from the
 /// first request on.
 #[derive(Debug, Default)]
-pub struct Latencies {
-    /// The last even and the last odd minute with a request, since the start of the balancer.
-    minutes: [AtomicU64; 2],
-    buckets: OnceLock<Box<[Buckets; 2]>>,
+pub struct Latencies(OnceLock<Box<[Minute; 2]>>);
+
+#[derive(Debug)]
+struct Minute {
+    /// Its number since the start of the balancer.
+    number: AtomicU64,
+    /// How many times fall into each bucket.
+    buckets: [AtomicU32; BUCKETS],
 }
 
-/// How many times of one minute fall into each bucket.
-#[derive(Debug)]
-struct Buckets([AtomicU32; BUCKETS]);
-
-impl Default for Buckets {
-    fn default() -> Buckets {
-        Buckets([const { AtomicU32::new(0) }; BUCKETS])
+impl Default for Minute {
+    fn default() -> Minute {
+        Minute { number: AtomicU64::new(0), buckets: [const { AtomicU32::new(0) }; BUCKETS] }
     }
 }
 
@@ -29,15 +29,13 @@ impl Latencies {
     /// Adds a time. `now` is the time since the start of the balancer.
     pub fn add(&self, time: Duration, now: Duration) {
         let number = now.as_secs() / 60;
-        let [even_minute, odd_minute] = &self.minutes;
-        let [Buckets(even), Buckets(odd)] = &**self.buckets.get_or_init(Box::default);
-        let (minute, buckets) =
-            if number.is_multiple_of(2) { (even_minute, even) } else { (odd_minute, odd) };
+        let [even, odd] = &**self.0.get_or_init(Box::default);
+        let minute = if number.is_multiple_of(2) { even } else { odd };
         // At the change of the minute, a time of another thread may be lost.
-        if minute.load(Relaxed) != number && minute.swap(number, Relaxed) != number {
-            buckets.iter().for_each(|bucket| bucket.store(0, Relaxed));
+        if minute.number.load(Relaxed) != number && minute.number.swap(number, Relaxed) != number {
+            minute.buckets.iter().for_each(|bucket| bucket.store(0, Relaxed));
         }
-        if let Some(bucket) = buckets.get(bucket_of(time)) {
+        if let Some(bucket) = minute.buckets.get(bucket_of(time)) {
             bucket.fetch_add(1, Relaxed);
         }
     }
@@ -45,13 +43,11 @@ impl Latencies {
     /// The times that half and 99 % of the requests did not exceed, or up to an eighth more. Zero
     /// without a request.
     pub fn p50_and_p99(&self, now: Duration) -> [Duration; 2] {
-        let is_recent = |minute: &AtomicU64| minute.load(Relaxed) + 1 >= now.as_secs() / 60;
+        let is_recent = |minute: &&Minute| minute.number.load(Relaxed) + 1 >= now.as_secs() / 60;
         let mut counts = [0_u64; BUCKETS];
-        let both = self.buckets.get().into_iter().flat_map(|both| both.iter());
-        for (_, Buckets(buckets)) in
-            self.minutes.iter().zip(both).filter(|(minute, _)| is_recent(minute))
-        {
-            for (count, bucket) in counts.iter_mut().zip(buckets) {
+        let minutes = self.0.get().into_iter().flat_map(|minutes| minutes.iter());
+        for minute in minutes.filter(is_recent) {
+            for (count, bucket) in counts.iter_mut().zip(&minute.buckets) {
                 *count += u64::from(bucket.load(Relaxed));
             }
         }
@@ -108,7 +104,7 @@ mod tests {
         let latencies = Latencies::default();
         let ms = Duration::from_millis;
         assert_eq!(latencies.p50_and_p99(ms(0)), [Duration::ZERO; 2]);
-        assert!(latencies.buckets.get().is_none(), "an instance without requests needs no buckets");
+        assert!(latencies.0.get().is_none(), "an instance without requests needs no buckets");
         for number in 1..=100 {
             latencies.add(ms(number), ms(59_000));
         }

@@ -6,7 +6,6 @@ use std::time::Duration;
 
 use hyper::StatusCode;
 use hyper::header::HeaderValue;
-use smallvec::SmallVec;
 use tribune_balancer::proxy::Refusal;
 use tribune_balancer::proxy::router::now;
 use tribune_routes::model::{Action, HostHeader, Origin, Route};
@@ -23,7 +22,7 @@ pub(crate) struct Plan {
     pub name: Box<str>,
     pub steps: Vec<PlannedStep>,
     /// One for each split of the route, if it forwards.
-    pub splits: SmallVec<[PlannedSplit; 1]>,
+    pub splits: Vec<PlannedSplit>,
     pub sticky: Option<Box<Sticky>>,
 }
 

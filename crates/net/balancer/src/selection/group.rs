@@ -1,17 +1,14 @@
 //! The ways to select one of several instances that are equally close.
 
-use smallvec::SmallVec;
-
 use super::hash::{GOLDEN_RATIO, hash_of, next};
 use crate::target::Target;
 
 /// The instances at one distance.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Group {
-    /// Many services have only one instance. It lies here, which saves a request a cache miss.
-    pub targets: SmallVec<[Target; 1]>,
+    pub targets: Vec<Target>,
     /// The sum of the weights up to each target.
-    weights: SmallVec<[u64; 1]>,
+    weights: Vec<u64>,
     has_equal_weights: bool,
 }
 
@@ -26,6 +23,7 @@ impl Group {
         self.targets.push(target);
     }
 
+    /// Many services have only one instance.
     pub fn shrink_to_fit(&mut self) {
         self.targets.shrink_to_fit();
         self.weights.shrink_to_fit();

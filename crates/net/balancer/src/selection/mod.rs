@@ -17,7 +17,6 @@ use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
-use smallvec::SmallVec;
 use tribune_api::balancing::BalancedInstance;
 use tribune_api::health::{CheckServiceNode, STATUS_CRITICAL};
 use tribune_api::service::panic_threshold::{MassFailure, PANIC_THRESHOLD, is_maintenance};
@@ -32,8 +31,8 @@ use crate::target::{Instance, Target, id_of};
 #[derive(Debug, Default)]
 pub struct Selection {
     settings: SelectionSettings,
-    /// The closest first. Most selections have one.
-    groups: SmallVec<[Group; 1]>,
+    /// The closest first.
+    groups: Vec<Group>,
     /// Those that get no requests, with the reason.
     out: Vec<(Target, String)>,
     turn: AtomicU64,
@@ -168,7 +167,7 @@ impl Selection {
         };
         let out = out.into_iter().map(take_out).collect();
         let turn = AtomicU64::new(self.turn.load(Relaxed));
-        let mut groups = SmallVec::from_iter(groups.into_values());
+        let mut groups = Vec::from_iter(groups.into_values());
         groups.iter_mut().for_each(Group::shrink_to_fit);
         groups.shrink_to_fit();
         Selection {

@@ -6,7 +6,6 @@ use std::collections::BTreeSet;
 use std::hash::Hasher;
 use std::sync::Arc;
 
-use smallvec::SmallVec;
 use tribune_balancer::matcher::host;
 
 use super::Entry;
@@ -15,9 +14,9 @@ use crate::model::{Condition, PathMatch};
 
 #[derive(Clone, Default)]
 pub(super) struct Index {
-    hosts: ByHash<HostRoutes>,
+    hosts: ByHash<Arc<HostRoutes>>,
     /// By the hash of a host and a path prefix that is not empty.
-    buckets: ByHash<Bucket>,
+    buckets: ByHash<Arc<Bucket>>,
     /// Without any, the ends of a host need no look.
     suffix_keys: usize,
 }
@@ -31,9 +30,9 @@ struct HostRoutes {
     path_tests: usize,
 }
 
-/// The routes of one key, in the order of rank. Most keys have one.
+/// The routes of one key, in the order of rank.
 #[derive(Clone, Default)]
-struct Bucket(SmallVec<[Arc<Entry>; 1]>);
+struct Bucket(Vec<Arc<Entry>>);
 
 #[derive(Clone, Copy)]
 struct PrefixCount {
@@ -101,7 +100,7 @@ impl Index {
     pub fn insert(&mut self, entry: &Arc<Entry>) {
         for key in keys(&entry.route.condition) {
             self.suffix_keys += usize::from(matches!(key.host, HostKey::Suffix(_)));
-            let routes = self.hosts.entry(key.host.hash()).or_default();
+            let routes = Arc::make_mut(self.hosts.entry(key.host.hash()).or_default());
             routes.path_tests += usize::from(entry.route.condition.tests_path());
             let bytes = key.prefix.len();
             if bytes == 0 {
@@ -115,7 +114,7 @@ impl Index {
                     routes.prefixes.sort_by_key(|count| count.bytes);
                 }
             }
-            self.buckets.entry(key.hash()).or_default().insert(entry);
+            Arc::make_mut(self.buckets.entry(key.hash()).or_default()).insert(entry);
         }
     }
 
@@ -123,7 +122,7 @@ impl Index {
     pub fn remove(&mut self, entry: &Entry) {
         for key in keys(&entry.route.condition) {
             self.suffix_keys -= usize::from(matches!(key.host, HostKey::Suffix(_)));
-            if let Some(routes) = self.hosts.get_mut(&key.host.hash()) {
+            if let Some(routes) = self.hosts.get_mut(&key.host.hash()).map(Arc::make_mut) {
                 routes.path_tests -= usize::from(entry.route.condition.tests_path());
                 if key.prefix.is_empty() {
                     routes.without_prefix.remove(entry);
@@ -136,7 +135,7 @@ impl Index {
                     self.hosts.remove(&key.host.hash());
                 }
             }
-            if let Some(bucket) = self.buckets.get_mut(&key.hash()) {
+            if let Some(bucket) = self.buckets.get_mut(&key.hash()).map(Arc::make_mut) {
                 bucket.remove(entry);
                 if bucket.is_empty() {
                     self.buckets.remove(&key.hash());
