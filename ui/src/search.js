@@ -106,15 +106,12 @@ async function find(typed, signal) {
       whole,
     ),
     isUuid && may('acl:read') && settings.hasAcl
-      ? get('acl/tokens?stale').then((/** @type {AclRow[]} */ all) =>
-          all
-            .filter((it) => it.AccessorID === name)
-            .map((it) => ({
-              kind: t('token'),
-              name,
-              href: link(`acls/tokens/${name}`),
-              note: it.Description,
-            })),
+      ? get(`acl/token/${name}?stale`).then(
+          (/** @type {AclRow} */ it) => [
+            { kind: t('token'), name, href: link(`acls/tokens/${name}`), note: it.Description },
+          ],
+          // The API answers 403 for an accessor that no token has.
+          (error) => (error.status === 403 ? [] : Promise.reject(error)),
         )
       : [],
     isUuid

@@ -6,7 +6,7 @@ import { after, test } from 'node:test';
 
 import Provider from 'oidc-provider';
 
-import { ACL, Agent, ROOT_TOKEN, newAddress } from './agents.js';
+import { ACL, Agent, ROOT_TOKEN, newAddress, until } from './agents.js';
 import { assertSound, launch, open } from './browser.js';
 
 const browser = await launch();
@@ -135,6 +135,31 @@ test('a new policy, role and token show in "who may write this key"', async () =
       ['pipeline', 'renamed'].includes(token.Description),
     ),
   );
+});
+
+test('a token is found by its accessor, and its list is searched without secrets', async () => {
+  const { AccessorID } = await agent.get('acl/token/self', secret);
+  const page = await open(browser, agent, 'dc1/acls/tokens', { token: ROOT_TOKEN });
+  const rows = page.locator('main tbody tr').filter({ hasText: /-.{4}-.{4}-/ });
+  const total = (await agent.get('acl/tokens')).length;
+  for (const [search, count] of [
+    [AccessorID.toUpperCase(), 1],
+    ['', total],
+    [secret, 0],
+  ]) {
+    await page.locator('main').getByLabel('Search').fill(search);
+    await until(`${count} tokens are listed`, async () => (await rows.count()) === count);
+  }
+
+  const paths = [];
+  page.on('request', (sent) => paths.push(new URL(sent.url()).pathname));
+  const box = page.getByRole('combobox', { name: /Search/ });
+  await box.fill(AccessorID);
+  await page.getByRole('option').filter({ hasText: AccessorID }).waitFor();
+  assert(paths.includes(`/v1/acl/token/${AccessorID}`) && !paths.includes('/v1/acl/tokens'));
+  await box.fill('00000000-0000-0000-0000-00000000abcd');
+  await page.getByText('Nothing matches.').waitFor();
+  await page.context().close();
 });
 
 /** A real OpenID provider, at which Ada logs in without a form. Only userinfo has her groups. */

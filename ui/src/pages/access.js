@@ -1,7 +1,7 @@
 // Tokens, policies and roles, and who has a right.
 import { get, lacks, may, send } from '../api.js';
 import { Code, Difference, Editor } from '../keys/code.js';
-import { html, useState } from '../lib.js';
+import { html, useMemo, useState } from '../lib.js';
 import { refresh, useLive } from '../live.js';
 import { Copy, Head, Write, facts, failure, needs, refusal } from '../parts/basics.js';
 import { ask, say } from '../parts/dialog.js';
@@ -51,6 +51,9 @@ const asText = (row) =>
     .filter(Boolean)
     .join('\n');
 
+/** @param {AclRow} row */
+const searchedText = (row) => JSON.stringify({ ...row, SecretID: '' }).toLowerCase();
+
 export function AccessPage() {
   const [first, id] = route.value.rest;
   const list = first || 'tokens';
@@ -99,11 +102,11 @@ function List({ list }) {
   /** @type {Loaded<AclRow[]>[]} */
   const [all] = useLive([`acl/${list}`]);
   const search = param('search').toLowerCase();
-  const rows = all.data?.filter((row) =>
-    JSON.stringify({ ...row, SecretID: '' })
-      .toLowerCase()
-      .includes(search),
+  const texts = useMemo(
+    () => (search ? all.data?.map(searchedText) : undefined),
+    [all.data, !search],
   );
+  const rows = texts ? all.data?.filter((_, at) => texts[at].includes(search)) : all.data;
   /** @type {Column<AclRow>[]} */
   const columns = [
     { title: t('name'), cell: (row) => anchor(list, row) },
