@@ -162,7 +162,7 @@ impl View {
             Query::Kv(query) => query.topics(&self.tables.kv),
             Query::Session(query) => query.topics(&self.tables.sessions),
             Query::Catalog(query) => gateways::topics(&self.tables, query),
-            Query::Entries(_) => vec![Topic::ConfigEntries],
+            Query::Entries(query) => config_entry::topics(&self.tables, query),
             Query::Copies(query) => query.topics(),
             Query::Txn(_) | Query::TxnBytes(_) | Query::Summary | Query::BackupSchedule => {
                 Vec::new()

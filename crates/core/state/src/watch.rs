@@ -4,7 +4,7 @@
 //! A query's topics cover everything that can change its answer, so that no change is missed. They
 //! cover little else, so that a write wakes few queries.
 
-use crate::config_entry::kind;
+use crate::config_entry::{EntryKey, kind};
 use crate::event::Event;
 use crate::ids::{Key, NodeName, ServiceName, SessionId};
 
@@ -53,8 +53,28 @@ pub enum Topic {
     ConfigEntries,
     /// The configuration entries of gateways.
     Gateways,
+    /// The configuration entries that apply to every service.
+    GlobalEntries,
+    /// The entries of one service that discovery chains are made of.
+    ChainEntries(ServiceName),
+    /// The intentions of one destination, or of the wildcard.
+    Intentions(ServiceName),
     /// What other datacenters copy, besides keys.
     Copies,
+}
+
+impl Topic {
+    /// The narrowest topic that a change of this entry touches.
+    pub(crate) fn of_entry(key: &EntryKey) -> Topic {
+        let service = || ServiceName::from(key.name.as_str()).folded();
+        match key.kind.as_str() {
+            kind::PROXY_DEFAULTS | kind::MESH => Topic::GlobalEntries,
+            kind::INTENTIONS => Topic::Intentions(service()),
+            other if kind::OF_CHAIN.contains(&other) => Topic::ChainEntries(service()),
+            other if kind::GATEWAYS.contains(&other) => Topic::Gateways,
+            _ => Topic::ConfigEntries,
+        }
+    }
 }
 
 /// The topics an event touches, without the prefixes of a key: those are found from the key.
@@ -94,9 +114,7 @@ pub fn touched(event: &Event, mut wake: impl FnMut(Topic)) {
         Event::PreparedQueries => wake(Topic::PreparedQueries),
         Event::ConfigEntry(key) => {
             wake(Topic::ConfigEntries);
-            if kind::GATEWAYS.contains(&&*key.kind) {
-                wake(Topic::Gateways);
-            }
+            wake(Topic::of_entry(key));
         }
         Event::Copies => wake(Topic::Copies),
         Event::System => wake(Topic::System),

@@ -5,6 +5,8 @@ pub(crate) mod gateways;
 pub mod kind;
 mod read;
 mod rows;
+#[cfg(test)]
+mod tests;
 
 use std::sync::Arc;
 
@@ -12,7 +14,7 @@ use serde::{Deserialize, Serialize};
 
 pub use self::kind::{EntryKey, WILDCARD};
 pub use self::read::EntryQuery;
-pub(crate) use self::read::{answer, may_ask};
+pub(crate) use self::read::{answer, may_ask, topics};
 pub use self::rows::{EntryIndexes, EntryRow, EntryTables};
 use crate::store::{Tables, Writer};
 use crate::{Event, Index, Outcome, ServiceName};

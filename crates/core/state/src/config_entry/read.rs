@@ -1,14 +1,17 @@
-//! Reads of configuration entries, and the permissions that they need.
+//! Reads of configuration entries, the permissions that they need, and the writes that wake them.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use super::{EntryRow, EntryTables, WILDCARD, kind};
+use super::{EntryKey, EntryRow, EntryTables, WILDCARD, kind};
 use crate::acl::{Access, Denial, Resource, RowFilter};
 use crate::store::Tables;
-use crate::{Body, Index, Rights};
+use crate::{Body, Index, Rights, Topic};
+
+/// Each topic of a waiting query takes memory. A query with more waits for any entry instead.
+pub(super) const TOPICS_MAX: usize = 64;
 
 /// Variants are appended, never reordered.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -90,9 +93,43 @@ pub(crate) fn answer(tables: &Tables, query: &EntryQuery, filter: &RowFilter<'_>
     (index(tables), Body::Entries(rows.into_iter().cloned().collect()))
 }
 
+/// The topics of all entries that the answer has, or would have if they existed. All entries share
+/// one index, so it may rise without waking the query.
+pub(crate) fn topics(tables: &Tables, query: &EntryQuery) -> Vec<Topic> {
+    let topic = |kind: &str, name: &str| Topic::of_entry(&EntryKey::new(kind, name));
+    let of_intentions = |name: &str| topic(kind::INTENTIONS, name);
+    let mut topics = BTreeSet::new();
+    match query {
+        EntryQuery::Get { kind, name } => topics.extend([topic(kind, name)]),
+        EntryQuery::Intentions { services, by_source: false } => {
+            topics.extend(with_wildcard(services).map(of_intentions));
+        }
+        EntryQuery::Related { chains, destinations } => {
+            // A chain gets another link only through a change of an entry that it already has.
+            let rows = of_chains(&tables.connect.mesh.entries, chains);
+            let services = chains.iter().chain(rows.into_iter().flat_map(|row| &row.links));
+            topics.extend(services.map(|name| topic(kind::DEFAULTS, name)));
+            topics.extend(with_wildcard(destinations).map(of_intentions));
+            topics.insert(Topic::GlobalEntries);
+            // The discovery chain of a service shows the virtual address that these reserve.
+            if let ([service], []) = (chains.as_slice(), destinations.as_slice()) {
+                topics.extend([of_intentions(service), Topic::Gateways]);
+            }
+        }
+        EntryQuery::Intentions { by_source: true, .. }
+        | EntryQuery::List(_)
+        | EntryQuery::Copies => topics.extend([Topic::ConfigEntries]),
+    }
+    if topics.len() > TOPICS_MAX { vec![Topic::ConfigEntries] } else { Vec::from_iter(topics) }
+}
+
+/// The names of the entries whose intentions apply to these destinations.
+fn with_wildcard(destinations: &[String]) -> impl Iterator<Item = &str> {
+    destinations.iter().map(String::as_str).chain(destinations.first().map(|_| WILDCARD))
+}
+
 fn of_destinations<'a>(entries: &'a EntryTables, names: &[String]) -> Vec<&'a Arc<EntryRow>> {
-    let all = names.iter().map(String::as_str).chain(names.first().map(|_| WILDCARD));
-    all.filter_map(|name| entries.get(kind::INTENTIONS, name)).collect()
+    with_wildcard(names).filter_map(|name| entries.get(kind::INTENTIONS, name)).collect()
 }
 
 fn of_chains<'a>(entries: &'a EntryTables, services: &[String]) -> Vec<&'a Arc<EntryRow>> {

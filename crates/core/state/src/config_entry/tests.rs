@@ -1,0 +1,159 @@
+//! Which writes of entries wake a waiting query: all that change its rows, and few others.
+
+use proptest::collection::vec;
+use proptest::prelude::*;
+use proptest::sample::select;
+
+use super::read::TOPICS_MAX;
+use super::*;
+use crate::tests::{apply, fresh, wakes};
+use crate::{Body, Command, Query, Rights, Secret, Store, Topic};
+
+const NAMES: [&str; 8] = ["web", "Web", "db", "API", "Ärger", WILDCARD, kind::GLOBAL, kind::MESH];
+const KINDS: [&str; 11] = [
+    kind::DEFAULTS,
+    kind::ROUTER,
+    kind::SPLITTER,
+    kind::RESOLVER,
+    kind::MANUAL_ADDRESSES,
+    kind::INTENTIONS,
+    kind::PROXY_DEFAULTS,
+    kind::MESH,
+    kind::INGRESS,
+    kind::TERMINATING,
+    kind::EXPORTS,
+];
+
+fn strings(names: &[&str]) -> Vec<String> {
+    names.iter().map(|name| (*name).to_owned()).collect()
+}
+
+fn row(kind: &str, name: &str, links: &[&str]) -> EntryRow {
+    EntryRow {
+        kind: kind.to_owned(),
+        name: name.to_owned(),
+        json: Secret::new("{}".to_owned()),
+        links: strings(links),
+        addresses: Vec::new(),
+        create_index: Index(0),
+        modify_index: Index(0),
+    }
+}
+
+fn related(chains: &[&str], destinations: &[&str]) -> EntryQuery {
+    EntryQuery::Related { chains: strings(chains), destinations: strings(destinations) }
+}
+
+fn write(store: &mut Store, put: Vec<EntryRow>, delete: Vec<EntryKey>) -> Vec<Event> {
+    let checked_at = store.view().entries().indexes.all;
+    apply(store, Command::Entries(EntryCommand { checked_at, put, delete }.into()))
+}
+
+fn topics_of(store: &Store, query: &EntryQuery) -> Vec<Topic> {
+    store.view().topics(&Query::Entries(query.clone().into()))
+}
+
+fn read(store: &Store, query: &EntryQuery) -> (Index, Vec<Arc<EntryRow>>) {
+    let answer = store.view().answer(&Query::Entries(query.clone().into()), &Rights::All);
+    let Body::Entries(rows) = answer.body else { panic!("not entries") };
+    (answer.index, rows)
+}
+
+fn names(count_max: usize) -> impl Strategy<Value = Vec<&'static str>> {
+    vec(select(NAMES.to_vec()), 0..=count_max)
+}
+
+/// The rows that one command puts, and the keys that it deletes.
+fn change() -> impl Strategy<Value = (Vec<EntryRow>, Vec<EntryKey>)> {
+    let key = || (select(KINDS.to_vec()), select(NAMES.to_vec()));
+    let put = (key(), names(2)).prop_map(|((kind, name), links)| row(kind, name, &links));
+    let delete = key().prop_map(|(kind, name)| EntryKey::new(kind, name));
+    (vec(put, 0..3), vec(delete, 0..3))
+}
+
+fn query() -> impl Strategy<Value = EntryQuery> {
+    prop_oneof![
+        4 => (names(2), names(2))
+            .prop_map(|(chains, destinations)| related(&chains, &destinations)),
+        2 => (select(KINDS.to_vec()), select(NAMES.to_vec()))
+            .prop_map(|(kind, name)| EntryQuery::Get { kind: kind.into(), name: name.into() }),
+        2 => (names(2), any::<bool>()).prop_map(|(services, by_source)| {
+            EntryQuery::Intentions { services: strings(&services), by_source }
+        }),
+        1 => select(KINDS.to_vec()).prop_map(|kind| EntryQuery::List(kind.into())),
+        1 => Just(EntryQuery::Copies),
+    ]
+}
+
+proptest! {
+    /// A waiting query keeps its topics until it is woken, however many writes pass it by.
+    #[test]
+    fn a_query_that_is_not_woken_has_the_current_rows(
+        changes in vec(change(), 0..40),
+        queries in vec(query(), 8),
+    ) {
+        let mut store = fresh();
+        let begin = |store: &Store, query| (topics_of(store, query), read(store, query));
+        let mut waits = Vec::from_iter(queries.iter().map(|query| begin(&store, query)));
+        for (put, delete) in changes {
+            let events = write(&mut store, put, delete);
+            for (query, (topics, (index, rows))) in queries.iter().zip(&mut waits) {
+                let (new_index, new_rows) = read(&store, query);
+                if wakes(&events, topics) {
+                    prop_assert!(new_index > *index, "{query:?} sleeps on after {events:?}");
+                    (*topics, (*index, *rows)) = begin(&store, query);
+                } else {
+                    prop_assert_eq!(&new_rows, &*rows, "{:?} missed {:?}", query, events);
+                }
+            }
+        }
+    }
+
+    #[test]
+    fn a_discovery_chain_wakes_when_an_entry_changes_its_virtual_address(
+        changes in vec(change(), 0..40),
+        service in select(NAMES.to_vec()),
+    ) {
+        let mut store = fresh();
+        let address = |store: &Store| store.view().catalog().virtuals.address(&service.into());
+        for (put, delete) in changes {
+            let (topics, before) = (topics_of(&store, &related(&[service], &[])), address(&store));
+            let events = write(&mut store, put, delete);
+            prop_assert!(address(&store) == before || wakes(&events, &topics), "{events:?}");
+        }
+    }
+}
+
+#[test]
+fn a_sidecar_wakes_only_for_the_entries_of_its_plan() {
+    let mut store = fresh();
+    write(&mut store, vec![row(kind::RESOLVER, "db", &["Standby"])], Vec::new());
+    let topics = topics_of(&store, &related(&["web", "db"], &["web"]));
+    for (kind, name, is_woken) in [
+        (kind::INTENTIONS, "WEB", true),
+        (kind::INTENTIONS, WILDCARD, true),
+        (kind::PROXY_DEFAULTS, kind::GLOBAL, true),
+        (kind::MESH, kind::MESH, true),
+        (kind::ROUTER, "db", true),
+        (kind::DEFAULTS, "standby", true),
+        (kind::INTENTIONS, "db", false),
+        (kind::INTENTIONS, "other", false),
+        (kind::DEFAULTS, "other", false),
+        (kind::INGRESS, "edge", false),
+        (kind::EXPORTS, "default", false),
+    ] {
+        let events = write(&mut store, vec![row(kind, name, &[])], Vec::new());
+        assert_eq!(wakes(&events, &topics), is_woken, "{kind} {name}");
+    }
+}
+
+#[test]
+fn a_query_about_many_services_waits_for_any_entry() {
+    let many = Vec::from_iter((0..TOPICS_MAX).map(|number| format!("s{number}")));
+    let many = Vec::from_iter(many.iter().map(String::as_str));
+    let mut store = fresh();
+    write(&mut store, vec![row(kind::ROUTER, "web", &many)], Vec::new());
+    for query in [related(&many, &[]), related(&[], &many), related(&["web"], &["web"])] {
+        assert_eq!(topics_of(&store, &query), [Topic::ConfigEntries]);
+    }
+}
