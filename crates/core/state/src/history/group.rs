@@ -12,7 +12,7 @@ use smallvec::SmallVec;
 use super::rows::{Before, Change, Rule};
 use crate::ids::Index;
 use crate::kv::KvRow;
-use crate::table::{Set, compare_by_key};
+use crate::table::{Tree, compare_by_key};
 
 /// What a key with history counts besides its name and its changes.
 const KEY_BYTES: u64 = 96;
@@ -21,8 +21,8 @@ const KEY_BYTES: u64 = 96;
 pub(super) struct Group {
     pub rule: Rule,
     pub bytes: u64,
-    changed: Set<ByAge>,
-    created: Set<Created>,
+    changed: Tree<ByAge>,
+    created: Tree<Created>,
 }
 
 /// The changes of a key, from old to new. There is at least one.
@@ -70,13 +70,13 @@ impl Group {
     }
 
     pub fn oldest(&self) -> Option<Age<'_>> {
-        let changed = self.changed.get_min().map(|it| it.0.age());
-        changed.into_iter().chain(self.created.get_min().map(Created::age)).min()
+        let changed = self.changed.first().map(|it| it.0.age());
+        changed.into_iter().chain(self.created.first().map(Created::age)).min()
     }
 
     /// The row of the oldest key, if that was written only once.
     pub fn oldest_created(&self) -> Option<Arc<KvRow>> {
-        self.created.get_min().filter(|it| Some(it.age()) == self.oldest()).map(|it| it.0.clone())
+        self.created.first().filter(|it| Some(it.age()) == self.oldest()).map(|it| it.0.clone())
     }
 
     pub fn put(&mut self, new: Arc<ChangeList>, old: Option<Arc<ChangeList>>) {
@@ -95,13 +95,18 @@ impl Group {
     }
 
     /// The rows of the keys that were written only once.
-    pub fn created(&self) -> impl ExactSizeIterator<Item = &Arc<KvRow>> {
+    pub fn created(&self) -> impl Iterator<Item = &Arc<KvRow>> {
         self.created.iter().map(|it| &it.0)
+    }
+
+    pub fn created_count(&self) -> usize {
+        self.created.len()
     }
 
     pub fn has_created(&self, row: &Arc<KvRow>) -> bool {
         let row = Created(row.clone());
-        self.created.get_min().is_some_and(|oldest| *oldest <= row) && self.created.contains(&row)
+        self.created.first().is_some_and(|oldest| *oldest <= row)
+            && self.created.get(&row).is_some()
     }
 
     pub fn put_created(&mut self, row: &Arc<KvRow>) {
@@ -183,6 +188,25 @@ mod tests {
         assert_eq!(history.rows().count(), history.row_count());
         let groups = Vec::from_iter(history.groups.iter().map(|it| (&it.rule, it.bytes)));
         format!("{groups:?} {:?}", Vec::from_iter(history.of(kv, &KeyOrPrefix::prefix(""))))
+    }
+
+    #[test]
+    fn a_purge_frees_the_old_values() {
+        let mut kv = KvTables::default();
+        let mut history = HistoryTables::default().emptied(Index(0));
+        let mut write_all = |kv: &mut KvTables, value: u8| {
+            let writes = Vec::from_iter((0..1000).map(|key| (key.to_string(), value)));
+            let index = Index(value.into());
+            let keys = write(kv, index, &writes);
+            history.record(kv, (index, 0), Default::default(), &keys);
+        };
+        write_all(&mut kv, 1);
+        let old = Vec::from_iter(kv.under(&Key::default()).map(Arc::downgrade));
+        let alive = || old.iter().filter(|row| row.strong_count() > 0).count();
+        write_all(&mut kv, 2);
+        assert_eq!(alive(), 1000);
+        history.purge(&KeyOrPrefix::prefix(""), |_| true);
+        assert_eq!(alive(), 0);
     }
 
     proptest! {

@@ -3,7 +3,6 @@
 //! Invariant: what is dropped depends only on the rows and the entry, so all servers drop the same.
 
 use std::borrow::Borrow;
-use std::ops::Bound::{Included, Unbounded};
 use std::sync::Arc;
 
 use super::group::{ChangeList, Changes, Group, KeyHistory, creation_of, first_change};
@@ -11,7 +10,7 @@ use super::rows::{Before, Change, HistoryRow, KeyOrPrefix, Limits, Rule};
 use crate::authorship::{Authorship, Creation};
 use crate::ids::{Index, Key};
 use crate::kv::{KeyChanges, KvRow, KvTables};
-use crate::table::{Set, compare_by_key};
+use crate::table::{Tree, compare_by_key};
 
 /// Each write compares its key with all rules.
 pub(super) const RULES_MAX: usize = 64;
@@ -29,7 +28,7 @@ const NOTE_REASON_BYTES_MAX: usize = 32;
 #[derive(Clone, Debug, Default)]
 pub(crate) struct HistoryTables {
     /// Without the keys that were written only once: see the module `group`.
-    keys: Set<ByKey>,
+    keys: Tree<ByKey>,
     /// By prefix; the first has the empty one.
     pub(super) groups: Arc<Vec<Group>>,
     pub(super) gaps: Arc<Vec<(Key, Index)>>,
@@ -228,7 +227,7 @@ impl HistoryTables {
         &'a self,
         target: &'a KeyOrPrefix,
     ) -> impl Iterator<Item = &'a ChangeList> {
-        let from = self.keys.range::<_, [u8]>((Included(target.key.as_bytes()), Unbounded));
+        let from = self.keys.starting_at(target.key.as_bytes());
         from.map(|found| &*found.0).take_while(|list| target.has(&list.key))
     }
 
@@ -367,7 +366,7 @@ impl HistoryTables {
     /// The number of [`HistoryTables::rows`].
     pub fn row_count(&self) -> usize {
         let changes = self.keys.iter().map(|it| it.0.changes.len());
-        let of_groups = self.groups.iter().map(|it| 1 + it.created().len());
+        let of_groups = self.groups.iter().map(|it| 1 + it.created_count());
         self.gaps.len() + self.restores.len() + changes.chain(of_groups).sum::<usize>()
     }
 

@@ -70,6 +70,13 @@ pub(crate) fn answer(
             rows.retain(|row| filter.shows(Resource::Key, row.key()));
             (prefix_index(tables, prefix, newest), KvBody::Rows(rows))
         }
+        // The index of any other prefix depends on all its rows, and so does `is_filtered`.
+        KvQuery::Keys { prefix, separator }
+            if prefix.is_empty() && filter.shows_all(Resource::Key) =>
+        {
+            let keys = tables.top_names(|key| cut(key, 0, separator));
+            (prefix_index(tables, prefix, None), KvBody::Keys(keys))
+        }
         KvQuery::Keys { prefix, separator } => {
             let mut newest = None;
             let rows = tables.under(prefix).filter(|row| {

@@ -1,7 +1,6 @@
 //! The rows of the key/value table. To save memory, a row has only two allocations.
 
 use std::borrow::Borrow;
-use std::ops::Bound::{Excluded, Included, Unbounded};
 use std::sync::Arc;
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
@@ -10,7 +9,7 @@ use smallvec::SmallVec;
 use crate::authorship::CreationSlot;
 use crate::backup::BackupBytes;
 use crate::ids::{Index, Key, SessionId, Tenancy};
-use crate::table::{Set, Table, compare_by_key};
+use crate::table::{Set, Table, Tree, compare_by_key};
 
 /// One key with its value.
 ///
@@ -202,7 +201,7 @@ pub(crate) struct Tombstone {
 /// The key/value tables: rows, the tombstones of deleted keys, and who holds which lock.
 #[derive(Clone, Debug, Default)]
 pub struct KvTables {
-    pub(crate) rows: Set<KvItem>,
+    pub(crate) rows: Tree<KvItem>,
     /// Deleted keys, so that a prefix's index never decreases.
     tombstones: Table<Key, Tombstone>,
     /// The same by index, to find the oldest.
@@ -248,8 +247,28 @@ impl KvTables {
     /// The rows under a prefix, in byte order.
     pub fn under<'a>(&'a self, prefix: &Key) -> impl Iterator<Item = &'a Arc<KvRow>> + use<'a> {
         let first = full_key(prefix.as_bytes());
-        let rows = self.rows.range::<_, [u8]>((Included(&*first), Unbounded)).map(|item| &item.0);
+        let rows = self.rows.starting_at(first.as_slice()).map(|item| &item.0);
         rows.take_while(move |row| row.full_key().starts_with(&first))
+    }
+
+    /// The distinct names of all keys, where `name_of` cuts a key after its first folder. This
+    /// visits at most two keys of each folder: a jump costs more than a step, so it waits for the
+    /// second.
+    pub(crate) fn top_names(&self, name_of: impl Fn(&[u8]) -> &[u8]) -> Vec<Key> {
+        let tenancy = full_key(&[]);
+        let mut rows = self.rows.starting_at(tenancy.as_slice());
+        let mut names: Vec<Key> = Vec::new();
+        while let Some(KvItem(row)) = rows.next()
+            && row.full_key().starts_with(&tenancy)
+        {
+            let name = name_of(row.key());
+            if names.last().is_some_and(|last| last.as_bytes() == name) {
+                rows = self.rows.starting_at(end_of(&full_key(name)).as_slice());
+            } else {
+                names.push(Key::from(name));
+            }
+        }
+        names
     }
 
     /// The start that a prefix without keys has in common with its neighbours: the keys that share
@@ -268,9 +287,9 @@ impl KvTables {
     fn shared_outside(&self, start: &[u8], name: &[u8]) -> usize {
         let start = KvRow::new(Tenancy::default(), start, &[], 0, Lock::default(), Index(0));
         let start = start.full_key();
-        let before = self.rows.range::<_, [u8]>((Unbounded, Excluded(start))).next_back();
+        let before = self.rows.last_before(start);
         let end = end_of(start);
-        let after = self.rows.range::<_, [u8]>((Included(end.as_slice()), Unbounded)).next();
+        let after = self.rows.starting_at(end.as_slice()).next();
         let shared = |item: &KvItem| {
             item.0.key().iter().zip(name).take_while(|(one, other)| one == other).count()
         };

@@ -1,13 +1,17 @@
 //! The key/value table compared with a naive model, and its surprising rules.
 
+use std::cell::Cell;
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use bytes::Bytes;
 use proptest::prelude::*;
 
 use super::*;
+use crate::acl::{Access, RowFilter};
 use crate::ids::{Index, Key};
 use crate::store::{Tables, Writer};
+use crate::tests::cluster::rights;
 
 fn set(key: &str, value: &str) -> KvSet {
     KvSet { key: Key::from(key), value: Bytes::copy_from_slice(value.as_bytes()), flags: 0 }
@@ -87,6 +91,76 @@ fn names_are_cut_after_the_first_separator_beyond_the_prefix() {
     let query = KvQuery::Keys { prefix: Key::from("web/"), separator: b"/".to_vec() };
     let (_, KvBody::Keys(keys)) = answer_all(&kv, &query) else { panic!("names were asked for") };
     assert_eq!(keys, vec![Key::from("web/a/"), Key::from("web/host")]);
+}
+
+#[test]
+fn the_names_at_the_top_take_two_visits_for_each_folder() {
+    let mut kv = KvTables::default();
+    for n in 0..500 {
+        apply(&mut kv, &KvCommand::Set(set(&format!("{}/{n}", n % 5), "1")), n + 1);
+    }
+    let visits = Cell::new(0);
+    let names = kv.top_names(|key| {
+        visits.set(visits.get() + 1);
+        &key[..2]
+    });
+    assert_eq!(names, ["0/", "1/", "2/", "3/", "4/"].map(Key::from));
+    assert_eq!(visits.get(), 10);
+}
+
+#[test]
+fn the_names_at_the_top_leave_out_what_the_caller_may_not_read() {
+    let mut kv = KvTables::default();
+    for key in ["a/1", "a/2", "a/3", "b/1"] {
+        apply(&mut kv, &KvCommand::Set(set(key, "1")), 1);
+    }
+    let query = KvQuery::Keys { prefix: Key::default(), separator: b"/".to_vec() };
+    for (denied, expected) in [("a/", &["b/"][..]), ("a/1", &["a/", "b/"]), ("a/3", &["a/", "b/"])]
+    {
+        let rights = rights(&[("", Access::Read), (denied, Access::Deny)]);
+        let filter = RowFilter::new(&rights);
+        let (_, KvBody::Keys(keys)) = answer(&kv, &query, &filter) else { panic!("no names") };
+        assert_eq!(Vec::from_iter(keys.iter().map(Key::to_string)), expected);
+        assert!(filter.is_filtered());
+    }
+}
+
+fn short_name(bytes_max: usize) -> impl Strategy<Value = Vec<u8>> {
+    prop::collection::vec(prop::sample::select(vec![0, b'/', b'0', 0xff]), 0..=bytes_max)
+}
+
+proptest! {
+    #[test]
+    fn jumping_over_folders_gives_the_names_of_a_scan(
+        keys in prop::collection::vec(short_name(4), 0..80),
+        separator in short_name(2),
+    ) {
+        let mut kv = KvTables::default();
+        for (index, key) in (1..).zip(keys) {
+            let set = KvSet { key: Key(key.into()), ..set("", "1") };
+            apply(&mut kv, &KvCommand::Set(set), index);
+        }
+        let prefix = Key::default();
+        let expected = (list_index(&kv, &prefix), names(kv.under(&prefix), &prefix, &separator));
+        let (index, body) = answer_all(&kv, &KvQuery::Keys { prefix, separator });
+        let KvBody::Keys(keys) = body else { panic!("names were asked for") };
+        prop_assert_eq!((index, keys), expected);
+    }
+}
+
+#[test]
+fn replaced_and_deleted_rows_are_freed() {
+    let mut kv = KvTables::default();
+    for n in 0..1000 {
+        apply(&mut kv, &KvCommand::Set(set(&n.to_string(), "old")), 1);
+    }
+    let old = Vec::from_iter(kv.under(&Key::default()).map(Arc::downgrade));
+    for n in 0..1000 {
+        let set = set(&n.to_string(), "new");
+        let command = if n % 3 == 0 { KvCommand::Delete(set.key) } else { KvCommand::Set(set) };
+        apply(&mut kv, &command, 2);
+    }
+    assert_eq!(old.iter().filter(|row| row.strong_count() > 0).count(), 0);
 }
 
 #[derive(Clone, Debug)]
@@ -184,5 +258,5 @@ fn reaping_removes_the_oldest_tombstones_up_to_its_limit() {
 }
 
 fn answer_all(kv: &KvTables, query: &KvQuery) -> (Index, KvBody) {
-    super::answer(kv, query, &crate::acl::RowFilter::new(&crate::Rights::All))
+    super::answer(kv, query, &RowFilter::new(&crate::Rights::All))
 }

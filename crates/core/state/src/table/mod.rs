@@ -1,7 +1,12 @@
 //! Persistent ordered tables: they share structure, so that a clone costs a few pointers.
 //!
-//! Only this file uses imbl; all tables and secondary indexes are built from these types.
+//! Only this module uses imbl; all tables and secondary indexes are built from these types.
 //! Most keys are pairs, so that the entries of one first part are next to each other.
+//!
+//! imbl keeps some keys in its branches after their entries are gone. So a key must not own a row:
+//! pointers to rows belong in a [`Tree`] or a [`RowSet`], or are the values of a [`Table`].
+
+mod tree;
 
 use std::cmp::Ordering;
 use std::fmt::Debug;
@@ -9,10 +14,12 @@ use std::sync::Arc;
 
 use equivalent::{Comparable, Equivalent};
 
+pub(crate) use self::tree::Tree;
+
 /// An ordered map that clones in O(1).
 pub type Table<K, V> = imbl::OrdMap<K, V>;
 
-/// An ordered set that clones in O(1); rows that hold their own key, and secondary indexes.
+/// An ordered set that clones in O(1), for secondary indexes and other small items.
 pub type Set<T> = imbl::OrdSet<T>;
 
 /// A queue that clones in O(1).
@@ -47,7 +54,7 @@ pub(crate) trait Order: Clone + Debug {
 
 /// Shared rows in an order. An entry is one pointer, where a [`Table`] also has a copy of the key.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct RowSet<O: Order>(Set<OrderedRow<O>>);
+pub(crate) struct RowSet<O: Order>(Tree<OrderedRow<O>>);
 
 impl<O: Order> RowSet<O> {
     pub fn len(&self) -> usize {
@@ -60,7 +67,7 @@ impl<O: Order> RowSet<O> {
 
     /// The first row from a key on.
     pub fn first_from(&self, key: O::Key<'_>) -> Option<&Arc<O::Row>> {
-        self.0.get_next(&Lookup(key)).map(|it| &it.0)
+        self.starting_at(key).next()
     }
 
     /// Returns the replaced row.
@@ -80,7 +87,7 @@ impl<O: Order> RowSet<O> {
         &'a self,
         key: O::Key<'_>,
     ) -> impl Iterator<Item = &'a Arc<O::Row>> + use<'a, O> {
-        self.0.range(Lookup(key)..).map(|it| &it.0)
+        self.0.starting_at(&Lookup(key)).map(|it| &it.0)
     }
 }
 
@@ -156,3 +163,44 @@ macro_rules! compare_by_key {
     };
 }
 pub(crate) use compare_by_key;
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[derive(Clone, Debug, Default)]
+    struct ByNumber;
+
+    impl Order for ByNumber {
+        type Row = u32;
+        type Key<'a> = u32;
+
+        fn key(row: &u32) -> Self::Key<'_> {
+            *row
+        }
+
+        fn compare(key: Self::Key<'_>, row: &u32) -> Ordering {
+            key.cmp(row)
+        }
+    }
+
+    #[test]
+    fn replaced_and_removed_rows_are_freed_with_the_last_clone_that_has_them() {
+        let mut rows = RowSet::<ByNumber>::default();
+        for number in 0..1000 {
+            rows.insert(&Arc::new(number));
+        }
+        let old = Vec::from_iter(rows.iter().map(Arc::downgrade));
+        let alive = || old.iter().filter(|row| row.strong_count() > 0).count();
+        let published = rows.clone();
+        for number in 0..1000 {
+            match number % 3 {
+                0 => rows.remove(&number),
+                _ => _ = rows.insert(&Arc::new(number)),
+            }
+        }
+        assert_eq!(alive(), 1000);
+        drop(published);
+        assert_eq!(alive(), 0);
+    }
+}

@@ -1,0 +1,446 @@
+//! A persistent B+ tree for sets of pointers to rows.
+//!
+//! It differs from imbl's in two ways. Each node has exactly its length, so a half-full node wastes
+//! no memory. And a branch never holds an item that has left the set, which would keep a replaced
+//! row alive with its whole value.
+//!
+//! Invariant: all leaves have the same depth, and every node but the root has [`NODE_ITEMS_MIN`] to
+//! [`NODE_ITEMS_MAX`] items. A branch has at least two children.
+
+use std::cmp::Ordering;
+use std::ops::Range;
+use std::sync::Arc;
+use std::{fmt, mem, slice};
+
+use equivalent::Comparable;
+use smallvec::SmallVec;
+
+/// An ordered set that clones in O(1). Its items must be cheap to clone.
+#[derive(Clone)]
+pub(crate) struct Tree<T> {
+    root: Node<T>,
+    len: usize,
+}
+
+impl<T> Tree<T> {
+    pub fn len(&self) -> usize {
+        self.len
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.len == 0
+    }
+
+    pub fn first(&self) -> Option<&T> {
+        self.root.items().first()
+    }
+
+    pub fn get<Q: Comparable<T> + ?Sized>(&self, key: &Q) -> Option<&T> {
+        let mut node = &self.root;
+        loop {
+            match search(node.items(), key) {
+                Ok(at) => return node.items().get(at),
+                Err(after) => node = node.children().get(after.checked_sub(1)?)?,
+            }
+        }
+    }
+
+    /// The last item that is less than a key.
+    pub fn last_before<Q: Comparable<T> + ?Sized>(&self, key: &Q) -> Option<&T> {
+        let mut node = &self.root;
+        loop {
+            let (Ok(end) | Err(end)) = search(node.items(), key);
+            let at = end.checked_sub(1)?;
+            match node.children().get(at) {
+                Some(child) => node = child,
+                None => return node.items().get(at),
+            }
+        }
+    }
+
+    pub fn iter(&self) -> Iter<'_, T> {
+        let mut later = SmallVec::new();
+        later.push(slice::from_ref(&self.root).iter());
+        Iter { leaf: [].iter(), later }
+    }
+
+    /// The items that are not less than a key.
+    pub fn starting_at<Q: Comparable<T> + ?Sized>(&self, key: &Q) -> Iter<'_, T> {
+        let mut later = SmallVec::new();
+        let mut node = &self.root;
+        loop {
+            let found = search(node.items(), key);
+            let Some([child, rest @ ..]) = node.children().get(child_at(found)..) else {
+                let (Ok(at) | Err(at)) = found;
+                return Iter { leaf: node.items().get(at..).unwrap_or_default().iter(), later };
+            };
+            later.push(rest.iter());
+            node = child;
+        }
+    }
+}
+
+impl<T: Clone + Ord> Tree<T> {
+    /// Returns the equal item that this one replaces.
+    pub fn insert(&mut self, item: T) -> Option<T> {
+        let old = self.root.insert(item);
+        self.len += usize::from(old.is_none());
+        if self.root.items().len() > NODE_ITEMS_MAX {
+            let children = regrouped(slice::from_ref(&self.root)).into_boxed_slice();
+            let firsts = firsts_of(&children).collect();
+            self.root = Node::Branch(Arc::new(Branch { firsts, children }));
+        }
+        old
+    }
+
+    pub fn remove<Q: Comparable<T> + ?Sized>(&mut self, key: &Q) -> Option<T> {
+        let old = self.root.remove(key)?;
+        self.len -= 1;
+        if let [only] = self.root.children() {
+            self.root = only.clone();
+        }
+        Some(old)
+    }
+}
+
+impl<T> Default for Tree<T> {
+    fn default() -> Self {
+        Tree { root: Node::Leaf(Arc::default()), len: 0 }
+    }
+}
+
+impl<T: fmt::Debug> fmt::Debug for Tree<T> {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter.debug_set().entries(self.iter()).finish()
+    }
+}
+
+/// The items of a [`Tree`], in ascending order.
+pub(crate) struct Iter<'a, T> {
+    leaf: slice::Iter<'a, T>,
+    /// For each level from the root down, the nodes that are still to come.
+    later: SmallVec<[slice::Iter<'a, Node<T>>; 6]>,
+}
+
+impl<'a, T> Iterator for Iter<'a, T> {
+    type Item = &'a T;
+
+    #[inline]
+    fn next(&mut self) -> Option<&'a T> {
+        loop {
+            if let Some(item) = self.leaf.next() {
+                return Some(item);
+            }
+            match self.later.last_mut()?.next() {
+                Some(Node::Leaf(items)) => self.leaf = items.iter(),
+                Some(Node::Branch(branch)) => self.later.push(branch.children.iter()),
+                None => _ = self.later.pop(),
+            }
+        }
+    }
+}
+
+#[derive(Clone)]
+enum Node<T> {
+    Leaf(Arc<[T]>),
+    Branch(Arc<Branch<T>>),
+}
+
+impl<T> Node<T> {
+    /// The items of a leaf, or the first item of each child.
+    fn items(&self) -> &[T] {
+        match self {
+            Node::Leaf(items) => items,
+            Node::Branch(branch) => &branch.firsts,
+        }
+    }
+
+    fn children(&self) -> &[Node<T>] {
+        match self {
+            Node::Leaf(_) => &[],
+            Node::Branch(branch) => &branch.children,
+        }
+    }
+}
+
+/// A change may leave a node one item beyond its bounds, which its parent then corrects.
+impl<T: Clone + Ord> Node<T> {
+    fn insert(&mut self, item: T) -> Option<T> {
+        let found = search(self.items(), &item);
+        match (self, found) {
+            (Node::Branch(branch), _) => {
+                Arc::make_mut(branch).change_child(found, |child| child.insert(item))
+            }
+            (Node::Leaf(items), Ok(at)) => {
+                Arc::make_mut(items).get_mut(at).map(|old| mem::replace(old, item))
+            }
+            (Node::Leaf(items), Err(at)) => {
+                *items = spliced(items, at..at, [item]);
+                None
+            }
+        }
+    }
+
+    fn remove<Q: Comparable<T> + ?Sized>(&mut self, key: &Q) -> Option<T> {
+        let found = search(self.items(), key);
+        match (self, found) {
+            (Node::Branch(branch), _) => {
+                Arc::make_mut(branch).change_child(found, |child| child.remove(key))
+            }
+            (Node::Leaf(items), Ok(at)) => {
+                let old = items.get(at).cloned();
+                *items = spliced(items, at..at + 1, []);
+                old
+            }
+            (Node::Leaf(_), Err(_)) => None,
+        }
+    }
+}
+
+#[derive(Clone)]
+struct Branch<T> {
+    /// The first item below each child. Few writes change these, so the copies of a branch share
+    /// them: that halves the reference counts that a copy raises, and it touches no row.
+    firsts: Arc<[T]>,
+    children: Box<[Node<T>]>,
+}
+
+impl<T: Clone> Branch<T> {
+    /// Changes the child that a search of `firsts` has led to, and restores the invariant.
+    fn change_child(
+        &mut self,
+        found: Result<usize, usize>,
+        change: impl FnOnce(&mut Node<T>) -> Option<T>,
+    ) -> Option<T> {
+        let at = child_at(found);
+        let child = self.children.get_mut(at)?;
+        let old = change(child);
+        let has_new_first = matches!(found, Ok(_) | Err(0));
+        if child.items().len() > NODE_ITEMS_MAX {
+            self.regroup(at..at + 1);
+        } else if child.items().len() < NODE_ITEMS_MIN {
+            let left = at.saturating_sub(1);
+            self.regroup(left..left + 2);
+        } else if has_new_first
+            && let Some(new) = child.items().first()
+            && let Some(first) = Arc::make_mut(&mut self.firsts).get_mut(at)
+        {
+            *first = new.clone();
+        }
+        old
+    }
+
+    fn regroup(&mut self, children: Range<usize>) {
+        let new = regrouped(self.children.get(children.clone()).unwrap_or_default());
+        self.firsts = spliced(&self.firsts, children.clone(), firsts_of(&new));
+        self.children = spliced(&self.children, children, new);
+    }
+}
+
+/// The content of neighbouring nodes as one node, or as two halves if it is too much for one.
+fn regrouped<T: Clone>(nodes: &[Node<T>]) -> Vec<Node<T>> {
+    let items = Vec::from_iter(nodes.iter().flat_map(Node::items).cloned());
+    let children = Vec::from_iter(nodes.iter().flat_map(Node::children).cloned());
+    let size = if items.len() > NODE_ITEMS_MAX { items.len().div_ceil(2) } else { NODE_ITEMS_MAX };
+    let mut children = children.chunks(size);
+    let node = |items: &[T]| match children.next() {
+        Some(children) => {
+            Node::Branch(Arc::new(Branch { firsts: items.into(), children: children.into() }))
+        }
+        None => Node::Leaf(items.into()),
+    };
+    items.chunks(size).map(node).collect()
+}
+
+fn firsts_of<T: Clone>(nodes: &[Node<T>]) -> impl Iterator<Item = T> {
+    nodes.iter().filter_map(|node| node.items().first()).cloned()
+}
+
+/// A copy of `all` with `new` in place of a range.
+fn spliced<T: Clone, C: FromIterator<T>>(
+    all: &[T],
+    range: Range<usize>,
+    new: impl IntoIterator<Item = T>,
+) -> C {
+    let before = all.get(..range.start).unwrap_or_default();
+    let after = all.get(range.end..).unwrap_or_default();
+    before.iter().cloned().chain(new).chain(after.iter().cloned()).collect()
+}
+
+/// As `binary_search_by`, which makes more comparisons to avoid jumps. Here each one reads a row.
+fn search<T, Q: Comparable<T> + ?Sized>(mut items: &[T], key: &Q) -> Result<usize, usize> {
+    let mut skipped = 0;
+    while let (before, [middle, after @ ..]) = items.split_at(items.len() / 2) {
+        match key.compare(middle) {
+            Ordering::Less => items = before,
+            Ordering::Equal => return Ok(skipped + before.len()),
+            Ordering::Greater => {
+                skipped += before.len() + 1;
+                items = after;
+            }
+        }
+    }
+    Err(skipped)
+}
+
+/// The child in which a key belongs, given the search for it in a branch.
+fn child_at(found: Result<usize, usize>) -> usize {
+    found.unwrap_or_else(|after| after.saturating_sub(1))
+}
+
+/// A write copies one node of each level. Smaller nodes make that cheaper, but take more memory.
+const NODE_ITEMS_MAX: usize = 32;
+/// Well below half, so that the halves of a split are not joined again by the next removal.
+const NODE_ITEMS_MIN: usize = 8;
+
+#[cfg(test)]
+mod tests {
+    use std::cell::Cell;
+    use std::collections::BTreeSet;
+
+    use proptest::prelude::*;
+
+    use super::*;
+
+    const KEYS: u16 = 3000;
+
+    /// Ordered by its key alone. The version tells an item from the one that it has replaced.
+    #[derive(Clone, Copy, Debug)]
+    struct Item {
+        key: u16,
+        version: usize,
+    }
+
+    crate::table::compare_by_key!(Item, |item| item.key);
+
+    fn whole(item: &Item) -> (u16, usize) {
+        (item.key, item.version)
+    }
+
+    /// Checks the invariant below a node, and returns its height.
+    fn check_node(node: &Node<Item>, items_min: usize) -> usize {
+        assert!((items_min..=NODE_ITEMS_MAX).contains(&node.items().len()));
+        let Node::Branch(branch) = node else { return 1 };
+        assert!(branch.children.len() >= 2);
+        let firsts = branch.children.iter().map(|child| whole(&child.items()[0]));
+        assert_eq!(Vec::from_iter(branch.firsts.iter().map(whole)), Vec::from_iter(firsts));
+        let heights = branch.children.iter().map(|child| check_node(child, NODE_ITEMS_MIN));
+        let heights = Vec::from_iter(heights);
+        assert!(heights.iter().all(|height| *height == heights[0]));
+        heights[0] + 1
+    }
+
+    /// Compares all reads with the model. Those by key start at `key`, and at both ends.
+    fn check(tree: &Tree<Item>, model: &BTreeSet<Item>, key: u16) {
+        check_node(&tree.root, 0);
+        assert_eq!((tree.len(), tree.is_empty()), (model.len(), model.is_empty()));
+        assert_eq!(tree.first().map(whole), model.first().map(whole));
+        assert!(tree.iter().map(whole).eq(model.iter().map(whole)));
+        let from = Item { key, version: 0 };
+        assert!(tree.starting_at(&from).map(whole).eq(model.range(from..).map(whole)));
+        for key in (key..key + 70).chain([0, u16::MAX]) {
+            let key = Item { key, version: 0 };
+            assert_eq!(tree.get(&key).map(whole), model.get(&key).map(whole));
+            assert_eq!(tree.starting_at(&key).next(), model.range(key..).next());
+            assert_eq!(tree.last_before(&key), model.range(..key).next_back());
+        }
+    }
+
+    /// Inserts or removes keys at equal distances: ascending, descending or scattered.
+    #[derive(Clone, Debug)]
+    struct Run {
+        inserts: bool,
+        start: u16,
+        stride: u16,
+        count: usize,
+        keeps_clone: bool,
+    }
+
+    fn run() -> impl Strategy<Value = Run> {
+        let stride = prop_oneof![Just(1), Just(KEYS - 1), 1..KEYS];
+        let count = prop_oneof![1..40_usize, 1..usize::from(KEYS)];
+        (any::<[bool; 2]>(), 0..KEYS, stride, count).prop_map(
+            |([inserts, keeps_clone], start, stride, count)| Run {
+                inserts,
+                start,
+                stride,
+                count,
+                keeps_clone,
+            },
+        )
+    }
+
+    proptest! {
+        #![proptest_config(ProptestConfig::with_cases(24))]
+
+        #[test]
+        fn a_tree_and_its_clones_agree_with_plain_sets(runs in prop::collection::vec(run(), 12)) {
+            let (mut tree, mut model) = (Tree::default(), BTreeSet::new());
+            let mut clones = Vec::new();
+            for (version, run) in runs.into_iter().enumerate() {
+                let mut key = run.start;
+                for _ in 0..run.count {
+                    let item = Item { key, version };
+                    let (old, expected) = match run.inserts {
+                        true => (tree.insert(item), model.replace(item)),
+                        false => (tree.remove(&item), model.take(&item)),
+                    };
+                    assert_eq!(old.as_ref().map(whole), expected.as_ref().map(whole));
+                    key = (key + run.stride) % KEYS;
+                }
+                check(&tree, &model, key);
+                if run.keeps_clone {
+                    clones.push((tree.clone(), model.clone(), key));
+                }
+            }
+            for (tree, model, key) in &clones {
+                check(tree, model, *key);
+            }
+        }
+    }
+
+    #[test]
+    fn the_invariant_holds_after_each_step_up_to_three_levels_and_back() {
+        const COUNT: u16 = 1100;
+        for stride in [1, COUNT - 1, 37] {
+            let keys = (0..COUNT).map(|n| u32::from(n) * u32::from(stride) % u32::from(COUNT));
+            let items = keys.map(|key| Item { key: key.try_into().unwrap(), version: 0 });
+            let mut tree = Tree::default();
+            for item in items.clone() {
+                tree.insert(item);
+                check_node(&tree.root, 1);
+            }
+            assert_eq!(check_node(&tree.root, 1), 3);
+            for item in items {
+                assert_eq!(tree.remove(&item), Some(item));
+                check_node(&tree.root, 0);
+            }
+            check(&tree, &BTreeSet::new(), 0);
+        }
+    }
+
+    /// Counts how often any item is cloned.
+    #[derive(PartialEq, Eq, PartialOrd, Ord)]
+    struct Counted<'a>(u16, &'a Cell<usize>);
+
+    impl Clone for Counted<'_> {
+        fn clone(&self) -> Self {
+            self.1.set(self.1.get() + 1);
+            Counted(self.0, self.1)
+        }
+    }
+
+    #[test]
+    fn a_write_to_a_shared_tree_clones_the_items_of_one_leaf() {
+        let clones = Cell::new(0);
+        let mut tree = Tree::default();
+        for key in 0..KEYS {
+            tree.insert(Counted(2 * key, &clones));
+        }
+        let published = tree.clone();
+        clones.set(0);
+        tree.insert(Counted(KEYS + 1, &clones));
+        assert_eq!(clones.get(), (NODE_ITEMS_MAX + 1).div_ceil(2));
+        assert_eq!(tree.len(), published.len() + 1);
+    }
+}
