@@ -161,11 +161,7 @@ impl Reading<'_> {
                 CatalogBody::Checks(self.checks(self.tables.checks_on(name)))
             }
             Catalog::ServiceChecks(service) => CatalogBody::Checks(self.service_checks(service)),
-            Catalog::State(state) => {
-                let rows = self.tables.checks.iter();
-                let wanted = rows.filter(|row| is_in(row, state));
-                CatalogBody::Checks(self.checks(wanted.filter(|row| self.wants_node(&row.node))))
-            }
+            Catalog::State(state) => CatalogBody::Checks(self.checks_in(state)),
             Catalog::NodeInfos => CatalogBody::NodeInfos(self.infos(self.tables.all_nodes())),
             Catalog::NodeInfo(name) => {
                 CatalogBody::NodeInfos(self.infos(self.tables.node(name).into_iter()))
@@ -339,6 +335,16 @@ impl Reading<'_> {
         let mut rows: Vec<_> = rows.cloned().collect();
         self.sort(&mut rows, |row| &row.node);
         rows
+    }
+
+    /// Few checks fail, so the others are visited only if the state includes them.
+    fn checks_in(&self, state: &str) -> Vec<Arc<CheckRow>> {
+        let is_wanted = |row: &&Arc<CheckRow>| is_in(row, state) && self.wants_node(&row.node);
+        if state == STATE_ANY || state.eq_ignore_ascii_case(CheckStatus::Passing.as_str()) {
+            self.checks(self.tables.all_checks().filter(is_wanted))
+        } else {
+            self.checks(self.tables.failing_checks().map(|(_, row)| row).filter(is_wanted))
+        }
     }
 
     fn service_checks(&self, service: &ServiceName) -> Vec<Arc<CheckRow>> {

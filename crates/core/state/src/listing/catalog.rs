@@ -221,8 +221,9 @@ impl<'a> Listing<'a> {
 
     pub fn instances(&self) -> Option<Page<ListedInstance>> {
         let matches = |row: &ServiceRow| {
-            self.search.accepts([row.id.as_str(), row.service.as_str(), &self.address(row)])
+            self.search.accepts([row.id.as_str(), row.service.as_str()])
                 || self.search.accepts(tags(row))
+                || self.search.accepts([self.address(row).as_str()])
         };
         let instances = self.listed(self.query.service.as_ref(), matches);
         let found = instances.map(|row| Found {
@@ -243,9 +244,10 @@ impl<'a> Listing<'a> {
 
     pub fn nodes(&self) -> Option<Page<ListedNode>> {
         let only = self.query.node.as_ref().map(NodeName::folded);
-        let rows = self.tables.nodes.iter().filter(|(name, row)| {
-            only.as_ref().is_none_or(|only| only == *name)
-                && self.rights.shows(Resource::Node, &row.node)
+        let all = only.is_none().then(|| self.tables.nodes.iter()).into_iter().flatten();
+        let one = only.and_then(|only| self.tables.nodes.get_key_value(&only));
+        let rows = all.chain(one).filter(|(_, row)| {
+            self.rights.shows(Resource::Node, &row.node)
                 && self.search.accepts([row.node.as_str(), &row.id, &row.address])
                 && self.passes(row)
         });
@@ -326,15 +328,26 @@ impl<'a> Listing<'a> {
         service: Option<&ServiceName>,
         matches: impl Fn(&ServiceRow) -> bool,
     ) -> impl Iterator<Item = &'a Arc<ServiceRow>> {
-        let all = service.is_none().then(|| self.tables.all_instances()).into_iter().flatten();
-        let some = service.map(|service| self.tables.instances(service)).into_iter().flatten();
-        let node = self.query.node.as_ref().map(|node| Folded(node.as_str()));
-        all.chain(some)
+        let node = self.query.node.as_ref();
+        let all = (service.is_none() && node.is_none()).then(|| self.tables.all_instances());
+        let of_service = service.map(|service| self.tables.instances(service));
+        let of_node = node.filter(|_| service.is_none()).map(|node| self.instances_on(node));
+        let node = node.map(|node| Folded(node.as_str()));
+        (all.into_iter().flatten())
+            .chain(of_service.into_iter().flatten())
+            .chain(of_node.into_iter().flatten())
             .filter(move |row| node.is_none_or(|node| node == Folded(row.node.as_str())))
             .filter(move |row| {
                 self.shows_all && !self.is_narrowed()
                     || self.rights.shows_instance(row) && matches(row) && self.instance_passes(row)
             })
+    }
+
+    /// The instances on a node, by service and id.
+    fn instances_on(&self, node: &NodeName) -> Vec<&'a Arc<ServiceRow>> {
+        let mut rows = Vec::from_iter(self.tables.services_on(node));
+        rows.sort_by_key(|&row| Folded(row.service.as_str()));
+        rows
     }
 
     /// Its own check comes first: maintenance of its node must not hide that it fails.

@@ -5,7 +5,9 @@ use std::collections::BTreeMap;
 use proptest::prelude::*;
 
 use super::*;
-use crate::catalog::{CatalogCommand, CheckRow, NodeRow, Register, ServiceRow};
+use crate::catalog::{
+    Catalog, CatalogBody, CatalogCommand, CheckRow, NodeRow, Register, ServiceRow,
+};
 use crate::kv::{KvRow, Lock};
 use crate::{Body, Command, Entry, LogIndex, Query, Rights, Stamp, Store, Tenancy};
 
@@ -14,9 +16,13 @@ const STATES: [(&str, Health); 3] =
 
 /// Registers a check of an instance, or of the node for the empty service.
 fn register(store: &mut Store, wall_s: u64, [node, service, status]: [&str; 3]) {
+    register_instance(store, wall_s, [node, service, service, status]);
+}
+
+fn register_instance(store: &mut Store, wall_s: u64, [node, id, service, status]: [&str; 4]) {
     let node = NodeRow { node: node.into(), address: "10.0.0.1".into(), ..NodeRow::default() };
-    let row = ServiceRow { id: service.into(), service: service.into(), ..ServiceRow::default() };
-    let (id, service_id) = (format!("of {service}").into(), service.into());
+    let row = ServiceRow { id: id.into(), service: service.into(), ..ServiceRow::default() };
+    let (id, service_id) = (format!("of {id}").into(), id.into());
     let checks = vec![CheckRow { id, service_id, status: status.into(), ..CheckRow::default() }];
     let service = (!service.is_empty()).then_some(row);
     let register = Register { node, skip_node_update: false, service, checks };
@@ -60,6 +66,51 @@ proptest! {
         }
         let found: Vec<_> = page.rows.into_iter().map(|row| (row.name, row.instances)).collect();
         prop_assert_eq!(found, Vec::from_iter(expected.into_iter().skip(offset).take(limit)));
+    }
+
+    #[test]
+    fn the_rows_of_a_node_or_a_state_are_those_of_the_whole_list(
+        instances in prop::collection::btree_map(
+            ("[mN]{1,2}", "[xY]{1,2}"),
+            ("[aAbB]", "passing|Passing|warning|critical|odd"),
+            0..24,
+        ),
+        node in "[mMnN]{1,2}",
+    ) {
+        let mut store = Store::default();
+        for ((node, id), (service, status)) in &instances {
+            register_instance(&mut store, 1, [node, id, service, status]);
+        }
+        let whole = |list| ListQuery { limit: 100, ..ListQuery::of(list) };
+        let of_node = |list| ListQuery { node: Some(node.as_str().into()), ..whole(list) };
+        let instances = |query| match ask(&store, query) {
+            Listed::Instances(page) => page.rows,
+            other => panic!("no instances: {other:?}"),
+        };
+        let mut expected = instances(whole(List::Instances));
+        expected.retain(|row| row.node.eq_ignore_ascii_case(&node));
+        prop_assert_eq!(instances(of_node(List::Instances)), expected);
+
+        let nodes = |query| match ask(&store, query) {
+            Listed::Nodes(page) => page.rows,
+            other => panic!("no nodes: {other:?}"),
+        };
+        let mut expected = nodes(whole(List::Nodes));
+        expected.retain(|row| row.name.eq_ignore_ascii_case(&node));
+        prop_assert_eq!(nodes(of_node(List::Nodes)), expected);
+
+        let checks = |state: &str| {
+            let query = Query::Catalog(Catalog::State(state.to_owned()).into());
+            match store.view().body(&query, &Rights::All) {
+                Body::Catalog(CatalogBody::Checks(rows)) => rows,
+                _ => panic!("no checks"),
+            }
+        };
+        for state in ["passing", "PASSING", "warning", "Critical", "odd", "ANY"] {
+            let mut expected = checks("any");
+            expected.retain(|row| row.status.as_str().eq_ignore_ascii_case(state));
+            prop_assert_eq!(checks(state), expected);
+        }
     }
 
     #[test]
