@@ -82,6 +82,9 @@ fn find_again<'a>(
         return Some(first);
     }
     let Some(healthy) = chosen(&|entry| !entry.standing.is_down) else { return Some(first) };
+    if !is_twin(healthy, &first.route, request.host) && !protects_like(healthy, &first.route) {
+        return Some(first);
+    }
     let has_twin = |down: &Route| placed(&|entry| is_twin(entry, down, request.host)).is_some();
     let stays = |Entry { route, standing, .. }: &Entry| {
         standing.is_down
@@ -132,7 +135,7 @@ impl TlsRouters {
     }
 }
 
-/// True for a healthy route from tags with the same rule. The one that is down then hides nothing.
+/// True for a healthy route from tags with the same rule.
 fn is_twin(entry: &Entry, down: &Route, host: &str) -> bool {
     !entry.standing.is_down
         && entry.route.origin.service().is_some()
@@ -142,9 +145,11 @@ fn is_twin(entry: &Entry, down: &Route, host: &str) -> bool {
 /// Without a twin, a service must share a less specific route, and protect that as well.
 fn stands_in_for(healthy: &Entry, down: &Route) -> bool {
     let is_owner = |service: &String| down.origin.service() == Some(service);
-    healthy.standing.replaced.iter().any(is_owner)
-        && !down.is_closed()
-        && is_guarded_like(&healthy.route, down)
+    healthy.standing.replaced.iter().any(is_owner) && protects_like(healthy, down)
+}
+
+fn protects_like(healthy: &Entry, down: &Route) -> bool {
+    !down.is_closed() && is_guarded_like(&healthy.route, down)
 }
 
 /// Traefik gives HTTPS to a router without `tls` only if the entry point has `http.tls`. Tags do

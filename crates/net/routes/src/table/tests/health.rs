@@ -239,6 +239,17 @@ fn a_failing_colour_with_a_higher_priority_hides_no_healthy_path() {
 }
 
 #[test]
+fn a_twin_with_a_low_priority_does_not_open_a_path_at_a_third_service() {
+    let admin = "traefik.http.routers.r.rule=Host(`a`) && PathPrefix(`/admin`)";
+    let priority = |value: u8| format!("traefik.http.routers.r.priority={value}");
+    let mut table = table(json!({}));
+    set_router(&mut table, "green", false, &[admin, &priority(110), USES_M, LOGIN]);
+    set_router(&mut table, "site", true, &[RULE, &priority(50)]);
+    set_router(&mut table, "blue", true, &[admin, &priority(20), USES_M, LOGIN]);
+    assert_eq!(outcome(&table, "a", "/admin"), "green, guarded, down");
+}
+
+#[test]
 fn an_explanation_says_that_a_route_is_down() {
     let mut table = table(json!({}));
     set_router(&mut table, "blue", false, &[RULE, "traefik.http.routers.r.priority=99"]);
