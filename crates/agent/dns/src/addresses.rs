@@ -60,7 +60,7 @@ impl<'a> Host<'a> {
             (false, [_, lan]) => std::slice::from_ref(lan),
         };
         let parsed = |address: &str| address.parse().ok().filter(|ip| has_address(qtype, *ip));
-        let tagged = tags.iter().find_map(|tag| parsed(&of_service?.get(*tag)?.address));
+        let tagged = tags.iter().find_map(|tag| parsed(&of_service?.get(tag)?.address));
         // The addresses of a node need not lead to an instance that has its own.
         let of_node = self.node.tagged_addresses.as_ref().filter(|_| own.is_none());
         let of_node = || tags.iter().find_map(|tag| parsed(of_node?.get(tag)?));
@@ -95,10 +95,16 @@ mod tests {
         let node = NodeRow { address, tagged_addresses, ..NodeRow::default() };
         let plain = ServiceRow::default();
         let ipv4 = ServiceRow { address: "10.0.0.2".into(), ..ServiceRow::default() };
-        let tagged = ("lan_ipv6".to_owned(), Address { address: "fd00::2".into(), port: 0 });
-        let both = ServiceRow { tagged_addresses: Some([tagged].into()), ..ipv4.clone() };
-        let tagged = ("lan_ipv4".to_owned(), Address { address: "10.0.0.3".into(), port: 0 });
-        let only_tags = ServiceRow { tagged_addresses: Some([tagged].into()), ..plain.clone() };
+        let tagged = BTreeMap::from([(
+            "lan_ipv6".to_owned(),
+            Address { address: "fd00::2".into(), port: 0 },
+        )]);
+        let both = ServiceRow { tagged_addresses: Some(tagged.into()), ..ipv4.clone() };
+        let tagged = BTreeMap::from([(
+            "lan_ipv4".to_owned(),
+            Address { address: "10.0.0.3".into(), port: 0 },
+        )]);
+        let only_tags = ServiceRow { tagged_addresses: Some(tagged.into()), ..plain.clone() };
         for (service, qtype, is_wan, expected) in [
             (None, TYPE_A, false, "10.0.0.1"),
             (None, TYPE_AAAA, false, "fd00::1"),

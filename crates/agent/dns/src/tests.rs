@@ -83,7 +83,7 @@ fn service_row(value: &Value) -> ServiceRow {
     ServiceRow {
         id: text(value, "ID").into(),
         service: text(value, "Service").into(),
-        address: text(value, "Address").to_owned(),
+        address: text(value, "Address").into(),
         port: value.get("Port").and_then(Value::as_i64).unwrap_or(0),
         tags: tags.map(|tags| tags.iter().filter_map(Value::as_str).map(str::to_owned).collect()),
         weights: DnsWeights {
@@ -98,7 +98,7 @@ fn check_row(value: &Value) -> CheckRow {
     CheckRow {
         node: NodeName::default(),
         id: text(value, "CheckID").into(),
-        name: text(value, "Name").to_owned(),
+        name: text(value, "Name").into(),
         status: text(value, "Status").into(),
         service_id: text(value, "ServiceID").into(),
         ..CheckRow::default()
@@ -397,7 +397,7 @@ fn small_world() -> Store {
         let service = ServiceRow {
             id: format!("x{n}").into(),
             service: "x".into(),
-            address: address.to_owned(),
+            address: address.into(),
             port: -1,
             ..ServiceRow::default()
         };
@@ -406,14 +406,14 @@ fn small_world() -> Store {
     let circle = ServiceRow {
         id: "circle".into(),
         service: "circle".into(),
-        address: "circle.service.consul".to_owned(),
+        address: "circle.service.consul".into(),
         ..ServiceRow::default()
     };
     put(&mut store, node("n.0", "127.0.0.3", &[]), Some(circle), Vec::new());
     let outside = ServiceRow {
         id: "outside".into(),
         service: "outside".into(),
-        address: "host.example.com".to_owned(),
+        address: "host.example.com".into(),
         ..ServiceRow::default()
     };
     put(&mut store, node("n.0", "127.0.0.3", &[]), Some(outside), Vec::new());
@@ -843,7 +843,7 @@ fn service_of(count: u16) -> Store {
     let mut store = recorded_agent(&[]);
     for n in 0..count {
         let host = node(&format!("n{:03}", n / 2), &format!("10.0.0.{}", n / 2), &[("rack", "r1")]);
-        let address = if n % 3 == 2 { format!("10.0.1.{n}") } else { String::new() };
+        let address = if n % 3 == 2 { format!("10.0.1.{n}").into() } else { "".into() };
         let (id, port) = (n.to_string().as_str().into(), i64::from(n) + 1);
         let service = ServiceRow { id, service: "web".into(), address, port, ..Default::default() };
         put(&mut store, host, Some(service), Vec::new());

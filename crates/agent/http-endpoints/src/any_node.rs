@@ -130,9 +130,9 @@ async fn in_catalog(api: &Api, call: &Call, request: RelayedRequest) -> Result<R
     let service_id = instance.map(|(_, id)| id);
     let check = |id: String, name: &str, status, notes: &str| CheckRow {
         id: id.into(),
-        name: name.to_owned(),
+        name: name.into(),
         status,
-        notes: notes.to_owned(),
+        notes: notes.into(),
         service_id: service_id.clone().unwrap_or_default(),
         ..CheckRow::default()
     };

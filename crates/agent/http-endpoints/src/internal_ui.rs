@@ -111,7 +111,7 @@ fn summary(instances: &[&Instance], proxies: &[&Instance]) -> wire::ServiceSumma
         checks.map(|row| ((row.node.as_str(), row.id.as_str()), &row.status)).collect();
     let count = |wanted: &CheckStatus| checks.values().filter(|status| **status == wanted).count();
     wire::ServiceSummary {
-        kind: instances.last().map(|instance| instance.service.kind.clone()).unwrap_or_default(),
+        kind: instances.last().map_or("", |instance| &instance.service.kind).to_owned(),
         tags: some(texts(tags.collect())),
         nodes: texts(instances.iter().map(|instance| instance.node.node.as_str()).collect()),
         external_sources: some(texts(sources.collect())),

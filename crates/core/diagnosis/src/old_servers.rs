@@ -95,7 +95,7 @@ fn of_listed(kind: ProblemKind, name: &str, check: &ListedCheck) -> Finding {
     let row = CheckRow {
         node: check.node.as_str().into(),
         id: check.check_id.as_str().into(),
-        name: check.name.clone(),
+        name: check.name.as_str().into(),
         output: check.output.clone(),
         service_id: check.service_id.as_str().into(),
         ..CheckRow::default()

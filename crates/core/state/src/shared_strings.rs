@@ -11,6 +11,10 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use serde_json::{Map, Value};
 
+/// A text that is usually short. Up to 15 bytes need no allocation, and clones share longer ones.
+/// The encoding is that of a `String`.
+pub type Text = ecow::EcoString;
+
 /// Tags as sent.
 pub type Tags = Arc<[String]>;
 

@@ -181,7 +181,7 @@ mod tests {
         Instance {
             node: Arc::new(NodeRow { node: "n".into(), ..NodeRow::default() }),
             service: Arc::new(ServiceRow { id: id.into(), ..ServiceRow::default() }),
-            checks: vec![Arc::new(check)],
+            checks: vec![Arc::new(check)].into(),
         }
     }
 

@@ -67,7 +67,7 @@ fn services(html: &mut String, services: usize, instances: &First<Instance>) {
 
 fn instance(html: &mut String, instance: &Instance) {
     let service = &instance.service;
-    let address =
+    let address: &str =
         if service.address.is_empty() { &instance.node.address } else { &service.address };
     let tags = service.tags.as_deref().unwrap_or_default().join(", ");
     let _ = write!(
@@ -155,7 +155,7 @@ mod tests {
     use super::*;
 
     fn check(status: CheckStatus, name: &str) -> Arc<CheckRow> {
-        Arc::new(CheckRow { name: name.to_owned(), status, ..CheckRow::default() })
+        Arc::new(CheckRow { name: name.into(), status, ..CheckRow::default() })
     }
 
     #[test]

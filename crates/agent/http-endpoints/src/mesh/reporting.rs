@@ -188,7 +188,7 @@ mod tests {
         let proxy = Instance {
             node: Arc::new(NodeRow { node: "n1".into(), ..NodeRow::default() }),
             service: Arc::new(ServiceRow::default()),
-            checks: Vec::new(),
+            checks: Default::default(),
         };
         assert_eq!(announcements.reporting(&[&proxy], false), Some(Reporting::Complete));
         assert_eq!(announcements.reporting(&[&proxy], true), Some(Reporting::Partial));

@@ -200,7 +200,7 @@ fn services(
     let counted = BTreeSet::from_iter(received.map(|(pair, _)| &pair.destination));
     let describe = |name: &String| {
         let Registered { instances, proxies } = registered.get(&name.to_lowercase())?;
-        let kind = instances.first()?.service.kind.clone();
+        let kind = instances.first()?.service.kind.to_string();
         let mut counts = HealthCounts::default();
         instances.iter().for_each(|instance| counts.add(health.of(instance)));
         let reporting = announcements.reporting(proxies, hides_instances);

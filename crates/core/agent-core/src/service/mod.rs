@@ -14,7 +14,7 @@ use tribune_api::agent::ServiceDefinition;
 use tribune_api::catalog::{NodeService, ServiceAddress};
 use tribune_api::proxy::ServiceConnect;
 use tribune_state::Tags;
-use tribune_state::catalog::{Address, ServiceRow};
+use tribune_state::catalog::{Address, ServiceRow, TaggedAddresses};
 use tribune_state::ids::ServiceId;
 
 use crate::settings::Settings;
@@ -82,11 +82,7 @@ impl Service {
     /// True if the catalog's row equals ours. Addresses that servers add are ignored, and so are
     /// the tags if the catalog's win.
     pub fn is_synced(&self, in_catalog: &ServiceRow) -> bool {
-        let own_addresses = |row: &ServiceRow| -> Vec<(String, Address)> {
-            let all = row.tagged_addresses.clone().unwrap_or_default();
-            all.into_iter().filter(|(tag, _)| !tag.starts_with(SERVER_ADDRESS_PREFIX)).collect()
-        };
-        if own_addresses(&self.row) != own_addresses(in_catalog) {
+        if own_addresses(&self.row).ne(own_addresses(in_catalog)) {
             return false;
         }
         let mut desired = self.row.as_ref().clone();
@@ -118,6 +114,12 @@ impl Service {
 
 /// The prefix of the tags of addresses that servers add, such as virtual ones.
 const SERVER_ADDRESS_PREFIX: &str = "consul-";
+
+/// The tagged addresses of a row, without those that servers add.
+fn own_addresses(row: &ServiceRow) -> impl Iterator<Item = (&str, &Address)> {
+    let all = row.tagged_addresses.iter().flat_map(TaggedAddresses::iter);
+    all.filter(|(tag, _)| !tag.starts_with(SERVER_ADDRESS_PREFIX))
+}
 
 /// The fields of a definition that the catalog has too.
 fn catalog_fields(definition: &ServiceDefinition) -> NodeService {

@@ -314,7 +314,7 @@ fn an_ip_address_also_gets_the_tags_lan_and_wan() {
     let found: Vec<String> = world.services["addr"]
         .tagged_addresses
         .iter()
-        .flatten()
+        .flat_map(|all| all.iter())
         .map(|(tag, tagged)| format!("{tag}={}:{}", tagged.address, tagged.port))
         .collect();
     assert_eq!(found, ["lan_ipv4=127.0.0.20:1", "wan=198.51.100.1:12", "wan_ipv4=127.0.0.20:1"]);

@@ -98,7 +98,7 @@ fn is_of_passing_check(kind: ProblemKind) -> bool {
 /// A finding with the details of the check that shows it.
 pub(crate) fn of_check(kind: ProblemKind, key: &str, check: &CheckRow, now_ms: u64) -> Finding {
     let name = if check.name.is_empty() { check.id.as_str() } else { &check.name };
-    let output = [&check.output, &check.notes].into_iter().find(|text| !text.is_empty());
+    let output = [&*check.output, &*check.notes].into_iter().find(|text| !text.is_empty());
     let output = output.map_or("no output yet", |output| output.trim());
     let (node, check_name) = (cut_name(check.node.as_str()), cut_name(name));
     let output = match kind {

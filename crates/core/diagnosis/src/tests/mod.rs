@@ -210,7 +210,7 @@ fn instance(service: &str) -> ServiceRow {
 
 fn sidecar(service: &str) -> ServiceRow {
     ServiceRow {
-        kind: KIND_CONNECT_PROXY.to_owned(),
+        kind: KIND_CONNECT_PROXY.into(),
         proxy_destination: service.into(),
         ..instance(&format!("{service}-sidecar-proxy"))
     }

@@ -53,27 +53,29 @@ impl From<&NodeRow> for Node {
     }
 }
 
+impl From<ServiceAddress> for Address {
+    fn from(sent: ServiceAddress) -> Address {
+        Address { address: sent.address.into(), port: sent.port }
+    }
+}
+
 impl From<NodeService> for ServiceRow {
     fn from(mut sent: NodeService) -> ServiceRow {
         // Only agents use the definition of a sidecar.
         sent.connect.sidecar_service = None;
         sent.ports = sent.ports.filter(|ports| !ports.is_empty());
-        let address = |(tag, tagged): (String, ServiceAddress)| {
-            (tag, Address { address: tagged.address, port: tagged.port })
-        };
-        let addresses = take(&mut sent.tagged_addresses);
         // Invalid weights count as absent: the official Go client always sends weights, with zeros
         // if none are set. Source: recordings random/catalog7, random/catalog10.
         let weights =
             take(&mut sent.weights).filter(|weights| weights_complaint(*weights).is_none());
         let weights = weights.unwrap_or(api::Weights::ONE);
         ServiceRow {
-            kind: take(&mut sent.kind),
+            kind: take(&mut sent.kind).into(),
             id: take(&mut sent.id).into(),
             service: take(&mut sent.service).into(),
             tags: take(&mut sent.tags).map(Into::into),
-            address: take(&mut sent.address),
-            tagged_addresses: addresses.map(|all| all.into_iter().map(address).collect()),
+            address: take(&mut sent.address).into(),
+            tagged_addresses: take(&mut sent.tagged_addresses).map(Into::into),
             meta: take(&mut sent.meta).map(Into::into),
             port: take(&mut sent.port),
             weights: Weights { passing: weights.passing, warning: weights.warning },
@@ -90,11 +92,11 @@ impl From<NodeService> for ServiceRow {
 impl From<&ServiceRow> for NodeService {
     fn from(row: &ServiceRow) -> NodeService {
         NodeService {
-            kind: row.kind.clone(),
+            kind: row.kind.as_str().to_owned(),
             id: row.id.to_string(),
             service: row.service.to_string(),
             tags: row.tags.as_deref().map(<[String]>::to_vec),
-            address: row.address.clone(),
+            address: row.address.as_str().to_owned(),
             tagged_addresses: addresses(row),
             meta: row.meta.as_ref().map(Into::into),
             port: row.port,
@@ -115,11 +117,11 @@ pub fn service_node(node: &NodeRow, row: &ServiceRow) -> ServiceNode {
         datacenter: node.datacenter.clone(),
         tagged_addresses: node.tagged_addresses.as_ref().map(Into::into),
         node_meta: node.meta.as_ref().map(Into::into),
-        service_kind: row.kind.clone(),
+        service_kind: row.kind.as_str().to_owned(),
         service_id: row.id.to_string(),
         service_name: row.service.to_string(),
         service_tags: Some(row.tags.as_deref().unwrap_or_default().to_vec()),
-        service_address: row.address.clone(),
+        service_address: row.address.as_str().to_owned(),
         service_tagged_addresses: addresses(row),
         service_weights: weights(row),
         service_meta: Some(row.meta.as_ref().map(Into::into).unwrap_or_default()),
@@ -133,13 +135,13 @@ pub fn service_node(node: &NodeRow, row: &ServiceRow) -> ServiceNode {
 /// A service as its agent shows it.
 pub fn agent_service(row: &ServiceRow, datacenter: &str) -> AgentService {
     let mut shown = AgentService {
-        kind: row.kind.clone(),
+        kind: row.kind.as_str().to_owned(),
         id: row.id.to_string(),
         service: row.service.to_string(),
         tags: row.tags.as_deref().unwrap_or_default().to_vec(),
         meta: row.meta.as_ref().map(Into::into).unwrap_or_default(),
         port: row.port,
-        address: row.address.clone(),
+        address: row.address.as_str().to_owned(),
         tagged_addresses: addresses(row),
         weights: weights(row),
         datacenter: datacenter.to_owned(),
@@ -150,8 +152,9 @@ pub fn agent_service(row: &ServiceRow, datacenter: &str) -> AgentService {
 }
 
 fn addresses(row: &ServiceRow) -> Option<BTreeMap<String, ServiceAddress>> {
-    let shown = |(tag, tagged): (&String, &Address)| {
-        (tag.clone(), ServiceAddress { address: tagged.address.clone(), port: tagged.port })
+    let shown = |(tag, tagged): (&str, &Address)| {
+        let address = tagged.address.as_str().to_owned();
+        (tag.to_owned(), ServiceAddress { address, port: tagged.port })
     };
     let all = row.tagged_addresses.as_ref().filter(|all| !all.is_empty())?;
     Some(all.iter().map(shown).collect())
@@ -166,17 +169,17 @@ impl From<HealthCheck> for CheckRow {
         CheckRow {
             node: take(&mut sent.node).into(),
             id: take(&mut sent.check_id).into(),
-            name: take(&mut sent.name),
+            name: take(&mut sent.name).into(),
             status: CheckStatus::from(take(&mut sent.status).as_str()),
-            notes: take(&mut sent.notes),
+            notes: take(&mut sent.notes).into(),
             output: take(&mut sent.output),
             service_id: take(&mut sent.service_id).into(),
             service_name: take(&mut sent.service_name).into(),
             service_tags: take(&mut sent.service_tags).map(Into::into),
             changes: Default::default(),
-            kind: take(&mut sent.kind),
-            interval: take(&mut sent.interval),
-            timeout: take(&mut sent.timeout),
+            kind: take(&mut sent.kind).into(),
+            interval: take(&mut sent.interval).into(),
+            timeout: take(&mut sent.timeout).into(),
             create_index: Index(take(&mut sent.create_index)),
             modify_index: Index(take(&mut sent.modify_index)),
             other: OtherFields::of(&sent),
@@ -189,16 +192,16 @@ impl From<&CheckRow> for HealthCheck {
         HealthCheck {
             node: row.node.to_string(),
             check_id: row.id.to_string(),
-            name: row.name.clone(),
+            name: row.name.as_str().to_owned(),
             status: row.status.as_str().to_owned(),
-            notes: row.notes.clone(),
+            notes: row.notes.as_str().to_owned(),
             output: row.output.clone(),
             service_id: row.service_id.to_string(),
             service_name: row.service_name.to_string(),
             service_tags: row.service_tags.as_deref().map(<[String]>::to_vec),
-            kind: row.kind.clone(),
-            interval: row.interval.clone(),
-            timeout: row.timeout.clone(),
+            kind: row.kind.as_str().to_owned(),
+            interval: row.interval.as_str().to_owned(),
+            timeout: row.timeout.as_str().to_owned(),
             create_index: row.create_index.0,
             modify_index: row.modify_index.0,
             ..row.other.read()

@@ -21,7 +21,7 @@ pub fn serf_health(node: NodeName, is_alive: bool) -> CheckRow {
     CheckRow {
         node,
         id: SERF_HEALTH.into(),
-        name: "Serf Health Status".to_owned(),
+        name: "Serf Health Status".into(),
         status,
         output: output.to_owned(),
         ..CheckRow::default()

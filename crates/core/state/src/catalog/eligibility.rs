@@ -60,7 +60,7 @@ pub fn panic_threshold(service: &ServiceRow) -> Option<&str> {
 }
 
 fn reason(check: &CheckRow) -> Reason {
-    let notes = || check.notes.clone();
+    let notes = || check.notes.to_string();
     let (check_id, status) = (check.id.to_string(), check.status.as_str().to_owned());
     match check.id.as_str() {
         NODE_MAINTENANCE_CHECK => Reason::NodeMaintenance { notes: notes() },

@@ -14,6 +14,7 @@ mod read;
 mod rows;
 mod status_changes;
 mod tables;
+mod tagged_addresses;
 #[cfg(test)]
 mod tests;
 mod virtual_address;
@@ -34,6 +35,7 @@ pub use self::rows::{Address, CheckRow, CheckStatus, Locality, NodeRow, ServiceR
 pub use self::status_changes::StatusChanges;
 pub use self::tables::CatalogTables;
 pub(crate) use self::tables::InstanceKey;
+pub use self::tagged_addresses::TaggedAddresses;
 pub use self::virtual_address::VIRTUAL_TAG;
 pub use self::wan_addresses::{translate_body, translate_instance, translate_row, wan_address};
 pub(crate) use self::watch_indexes::TableIndexes;

@@ -13,6 +13,10 @@ pub(crate) struct Folded<'a>(pub &'a str);
 impl Ord for Folded<'_> {
     #[inline]
     fn cmp(&self, other: &Self) -> Ordering {
+        // Most comparisons are between rows of one node or one service.
+        if self.0 == other.0 {
+            return Ordering::Equal;
+        }
         let mut others = other.0.bytes();
         for own in self.0.bytes() {
             let Some(theirs) = others.next() else { break };

@@ -5,6 +5,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
+use smallvec::SmallVec;
 
 use super::eligibility::Consumer;
 use super::rows::{CheckRow, CheckStatus, NodeRow, ServiceRow};
@@ -98,8 +99,8 @@ pub struct Instance {
     /// Where it runs.
     pub node: Arc<NodeRow>,
     pub service: Arc<ServiceRow>,
-    /// The node's checks, then its own.
-    pub checks: Vec<Arc<CheckRow>>,
+    /// The node's checks, then its own. Usually there is one of each.
+    pub checks: SmallVec<[Arc<CheckRow>; 2]>,
 }
 
 impl Instance {

@@ -1,15 +1,15 @@
 //! The rows of the catalog: shared, so that an answer holds pointers and copies nothing.
 //! Filters find their fields by the names under which they serialise; snapshots hold no names.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 use tribune_api::catalog::rules::KIND_CONNECT_PROXY;
 
 use super::status_changes::StatusChanges;
+use super::tagged_addresses::TaggedAddresses;
 use crate::ids::{CheckId, Index, NodeName, ServiceId, ServiceName};
-use crate::shared_strings::{OtherFields, Tags, TextMap};
+use crate::shared_strings::{OtherFields, Tags, Text, TextMap};
 
 /// One node.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -48,7 +48,7 @@ pub struct Locality {
 #[serde(rename_all = "PascalCase")]
 pub struct Address {
     /// Host name or IP address.
-    pub address: String,
+    pub address: Text,
     /// The port; some clients send invalid numbers, and Consul keeps them.
     pub port: i64,
 }
@@ -78,7 +78,7 @@ pub struct ServiceRow {
     /// Its permanent identity, made by the leader's admission at its first registration.
     pub uuid: uuid::Uuid,
     /// Empty for a typical service, else the kind of proxy or gateway.
-    pub kind: String,
+    pub kind: Text,
     /// Its id on its node.
     #[serde(rename = "ID")]
     pub id: ServiceId,
@@ -87,9 +87,9 @@ pub struct ServiceRow {
     /// Its tags; absent differs from empty.
     pub tags: Option<Tags>,
     /// Its address, empty if it is the node's.
-    pub address: String,
+    pub address: Text,
     /// Further addresses by tag; absent differs from empty.
-    pub tagged_addresses: Option<BTreeMap<String, Address>>,
+    pub tagged_addresses: Option<TaggedAddresses>,
     /// Its metadata; absent differs from empty.
     pub meta: Option<TextMap>,
     /// Its port, 0 if it has none.
@@ -178,11 +178,11 @@ pub struct CheckRow {
     #[serde(rename = "CheckID")]
     pub id: CheckId,
     /// Its display name.
-    pub name: String,
+    pub name: Text,
     /// Its state.
     pub status: CheckStatus,
     /// Free notes.
-    pub notes: String,
+    pub notes: Text,
     /// The output of the last run.
     pub output: String,
     /// The instance it checks, empty for a node's check.
@@ -194,11 +194,11 @@ pub struct CheckRow {
     pub service_tags: Option<Tags>,
     /// The kind of check, such as `http`; empty if unknown.
     #[serde(rename = "Type")]
-    pub kind: String,
+    pub kind: Text,
     /// Its interval as a Go duration, empty if it has none.
-    pub interval: String,
+    pub interval: Text,
     /// Its timeout as a Go duration, empty if it has none.
-    pub timeout: String,
+    pub timeout: Text,
     /// The index of its creation.
     pub create_index: Index,
     /// The index of its last change.
@@ -209,4 +209,19 @@ pub struct CheckRow {
     /// When its status changed.
     #[serde(skip)]
     pub changes: StatusChanges,
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::catalog::Instance;
+
+    /// With the counts of its `Arc`, each row fills its block of glibc's allocator to the last
+    /// byte: one more would cost 16 for each instance.
+    #[test]
+    fn rows_stay_small() {
+        assert!(size_of::<ServiceRow>() <= 216, "{}", size_of::<ServiceRow>());
+        assert!(size_of::<CheckRow>() <= 264, "{}", size_of::<CheckRow>());
+        assert!(size_of::<Instance>() <= 40, "{}", size_of::<Instance>());
+    }
 }

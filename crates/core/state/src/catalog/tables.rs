@@ -3,6 +3,8 @@
 use std::net::Ipv4Addr;
 use std::sync::Arc;
 
+use smallvec::SmallVec;
+
 use super::order::{ByInstance, ByNode, ByService, ChecksByNode, Folded};
 use super::query::{Instance, InstanceStatus};
 use super::rows::{CheckRow, CheckStatus, NodeRow, ServiceRow};
@@ -276,7 +278,7 @@ impl CatalogTables {
                 }
             };
             let of_service = self.checks_of(&service.node, &service.id);
-            let mut checks = Vec::with_capacity(of_node.len() + 1);
+            let mut checks = SmallVec::with_capacity(of_node.len() + 1);
             checks.extend(of_node.iter().copied().chain(of_service).cloned());
             Some(Instance { node: node.clone(), service: service.clone(), checks })
         })

@@ -133,17 +133,17 @@ fn check(id: &str, service: &str, status: &str) -> CheckRow {
     CheckRow {
         node: NodeName::default(),
         id: id.into(),
-        name: id.to_owned(),
+        name: id.into(),
         status: status.into(),
-        notes: String::new(),
+        notes: "".into(),
         output: String::new(),
         service_id: service.into(),
         service_name: ServiceName::default(),
         service_tags: None,
         changes: Default::default(),
-        kind: String::new(),
-        interval: String::new(),
-        timeout: String::new(),
+        kind: "".into(),
+        interval: "".into(),
+        timeout: "".into(),
         other: crate::shared_strings::OtherFields::default(),
         create_index: Index(0),
         modify_index: Index(0),
@@ -203,7 +203,7 @@ fn a_critical_check_decides_the_status_then_any_other_that_does_not_pass() {
 #[test]
 fn an_address_leads_to_its_node_else_to_an_instance() {
     let mut world = World::default();
-    let at = |address: &str| ServiceRow { address: address.to_owned(), ..service("w", "web", 80) };
+    let at = |address: &str| ServiceRow { address: address.into(), ..service("w", "web", 80) };
     world.done(register(node("a"), Some(at("2001:DB8::1")), vec![]));
     for (address, found) in
         [("127.0.0.1", "a 127.0.0.1: "), ("2001:db8::1", "a 127.0.0.1: w"), ("127.0.0.2", "none")]
@@ -335,7 +335,7 @@ fn names_are_found_in_any_case_and_each_row_keeps_the_spelling_of_its_last_write
 fn invalid_checks_are_refused_before_any_write() {
     let mut world = World::default();
     let elsewhere = |id: &str| CheckRow { node: "other".into(), ..check(id, "", "passing") };
-    let nameless = CheckRow { name: String::new(), ..check("", "", "") };
+    let nameless = CheckRow { name: "".into(), ..check("", "", "") };
     for (checks, text) in [
         (
             vec![nameless.clone(), check("c2", "no", "")],
@@ -513,7 +513,7 @@ fn an_instance_keeps_its_uuid_and_its_checks_are_found_by_its_new_name() {
 fn mesh_endpoints_show_the_virtual_address_of_their_service() {
     let mut world = World::default();
     let proxy = |id: &str, of: &str, port| ServiceRow {
-        kind: KIND_CONNECT_PROXY.to_owned(),
+        kind: KIND_CONNECT_PROXY.into(),
         proxy_destination: of.into(),
         ..service(id, "proxy", port)
     };
@@ -547,7 +547,7 @@ fn mesh_endpoints_show_the_virtual_address_of_their_service() {
 fn mesh_endpoints_are_proxies_and_native_instances() {
     let mut world = World::default();
     let proxy = ServiceRow {
-        kind: KIND_CONNECT_PROXY.to_owned(),
+        kind: KIND_CONNECT_PROXY.into(),
         proxy_destination: "web".into(),
         ..service("p1", "web-proxy", 21_000)
     };

@@ -118,9 +118,9 @@ impl VirtualAddresses {
 pub(super) fn put_on(tables: &CatalogTables, row: &mut ServiceRow) {
     let Some(destination) = row.connect_destination() else { return };
     let Some(number) = tables.virtuals.number_for(&destination) else { return };
-    let address = Ipv4Addr::from(NETWORK + number).to_string();
+    let address = Ipv4Addr::from(NETWORK + number).to_string().into();
     let all = row.tagged_addresses.get_or_insert_default();
-    all.insert(VIRTUAL_TAG.to_owned(), Address { address, port: row.port });
+    all.insert(VIRTUAL_TAG, Address { address, port: row.port });
 }
 
 fn number_on(row: &ServiceRow) -> Option<u32> {

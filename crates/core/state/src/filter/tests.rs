@@ -8,7 +8,9 @@ use serde_json::{Value as Json, json};
 use tribune_api::schema::Type;
 
 use super::*;
-use crate::catalog::{Address, CheckRow, CheckStatus, Instance, Locality, NodeRow, ServiceRow};
+use crate::catalog::{
+    Address, CheckRow, CheckStatus, Instance, Locality, NodeRow, ServiceRow, TaggedAddresses,
+};
 use crate::shared_strings::OtherFields;
 
 #[derive(Default, Deserialize)]
@@ -231,12 +233,12 @@ fn full_rows() -> (NodeRow, ServiceRow, CheckRow) {
         ..NodeRow::default()
     };
     let service = ServiceRow {
-        kind: x(),
+        kind: "x".into(),
         id: "x".into(),
         service: "x".into(),
         tags: Some([x()].into()),
-        address: x(),
-        tagged_addresses: Some([("lan".to_owned(), Address { address: x(), port: 7 })].into()),
+        address: "x".into(),
+        tagged_addresses: lan(Address { address: "x".into(), port: 7 }),
         meta: pairs(),
         port: 7,
         weights: crate::catalog::Weights { passing: 7, warning: 7 },
@@ -246,20 +248,24 @@ fn full_rows() -> (NodeRow, ServiceRow, CheckRow) {
     let check = CheckRow {
         node: "x".into(),
         id: "x".into(),
-        name: x(),
+        name: "x".into(),
         status: CheckStatus::Other(x()),
-        notes: x(),
+        notes: "x".into(),
         output: x(),
         service_id: "x".into(),
         service_name: "x".into(),
         service_tags: Some([x()].into()),
-        kind: x(),
-        interval: x(),
-        timeout: x(),
+        kind: "x".into(),
+        interval: "x".into(),
+        timeout: "x".into(),
         other: OtherFields(r#"{"ExposedPort":7,"PeerName":"x"}"#.into()),
         ..CheckRow::default()
     };
     (node, service, check)
+}
+
+fn lan(address: Address) -> Option<TaggedAddresses> {
+    Some(BTreeMap::from([("lan".to_owned(), address)]).into())
 }
 
 #[test]
@@ -274,7 +280,7 @@ fn every_model_agrees_with_its_rows() {
         checks: vec![check.clone()],
     };
     agree(&NODE_INFO, &info);
-    let instance = Instance { node, service, checks: vec![check] };
+    let instance = Instance { node, service, checks: vec![check].into() };
     agree(&INSTANCE, &instance);
     agree(&SERVICE_NODE, &instance);
 }
@@ -291,15 +297,18 @@ fn the_model_selects_every_field_of_a_service() {
         },
     });
     let service = ServiceRow {
-        tagged_addresses: Some([("lan".to_owned(), Address::default())].into()),
+        tagged_addresses: lan(Address::default()),
         other: OtherFields(other.to_string().into()),
         ..ServiceRow::default()
     };
     let locality = Some(Box::new(Locality { region: "r".into(), zone: "z".into() }));
     let node = NodeRow { locality, ..NodeRow::default() };
     let check = CheckRow { status: CheckStatus::Warning, ..CheckRow::default() };
-    let instance =
-        Instance { node: node.into(), service: service.into(), checks: vec![check.into()] };
+    let instance = Instance {
+        node: node.into(),
+        service: service.into(),
+        checks: vec![Arc::new(check)].into(),
+    };
     for (text, expected) in [
         ("Service.Proxy.Upstreams.DestinationName == db", true),
         ("Service.Proxy.Upstreams.LocalBindPort == 80", false),

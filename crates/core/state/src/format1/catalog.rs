@@ -1,8 +1,6 @@
 //! The rows of the catalog in format 1. Fields that only clients use were fields of the row; today
 //! they are one JSON object. The row of a node has not changed.
 
-use std::collections::BTreeMap;
-
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
@@ -10,22 +8,22 @@ use tribune_api::catalog::{Locality, NodeService};
 use tribune_api::health::HealthCheck;
 use tribune_api::service::ServicePort;
 
-use crate::catalog::{self as today, Address, CheckStatus, Weights};
+use crate::catalog::{self as today, CheckStatus, TaggedAddresses, Weights};
 use crate::codec::CodecError;
 use crate::ids::{CheckId, Index, NodeName, ServiceId, ServiceName};
-use crate::shared_strings::{Tags, TextMap};
+use crate::shared_strings::{Tags, Text, TextMap};
 
 /// A service instance.
 #[derive(Deserialize)]
 pub(super) struct Service {
     node: NodeName,
     uuid: uuid::Uuid,
-    kind: String,
+    kind: Text,
     id: ServiceId,
     service: ServiceName,
     tags: Option<Tags>,
-    address: String,
-    tagged_addresses: Option<BTreeMap<String, Address>>,
+    address: Text,
+    tagged_addresses: Option<TaggedAddresses>,
     meta: Option<TextMap>,
     port: i64,
     /// Name and port, and whether it is the default.
@@ -83,16 +81,16 @@ impl Service {
 pub(super) struct Check {
     node: NodeName,
     id: CheckId,
-    name: String,
+    name: Text,
     status: CheckStatus,
-    notes: String,
+    notes: Text,
     output: String,
     service_id: ServiceId,
     service_name: ServiceName,
     service_tags: Option<Tags>,
-    kind: String,
-    interval: String,
-    timeout: String,
+    kind: Text,
+    interval: Text,
+    timeout: Text,
     exposed_port: i64,
     /// JSON, empty for the default.
     definition: String,

@@ -73,7 +73,7 @@ fn answers() -> Vec<Answer> {
     let node = || std::sync::Arc::new(NodeRow { node: "n".into(), ..NodeRow::default() });
     let service = || std::sync::Arc::new(ServiceRow { id: "s".into(), ..ServiceRow::default() });
     let check = || std::sync::Arc::new(CheckRow { id: "c".into(), ..CheckRow::default() });
-    let instance = Instance { node: node(), service: service(), checks: vec![check()] };
+    let instance = Instance { node: node(), service: service(), checks: vec![check()].into() };
     let info = NodeInfo { node: node(), services: vec![service()], checks: vec![check()] };
     let status = InstanceStatus { node: node(), service: service(), status: CheckStatus::Warning };
     let left = system::LeftServer {

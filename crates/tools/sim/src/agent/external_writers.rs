@@ -127,7 +127,7 @@ fn register(node: NodeRow, service: Option<ServiceRow>, check: Option<&str>) -> 
     let checks = check.map(|id| CheckRow {
         node: node.node.clone(),
         id: id.into(),
-        name: id.to_owned(),
+        name: id.into(),
         status: CheckStatus::Passing,
         output: "theirs".to_owned(),
         service_id: of,
@@ -141,7 +141,7 @@ fn service(number: u64, id: &str) -> ServiceRow {
     ServiceRow {
         id: id.into(),
         service: "theirs".into(),
-        address: HOST.to_owned(),
+        address: HOST.into(),
         port: 7000 + i64::try_from(number).unwrap_or(0),
         tags: Some(Tags::default()),
         meta: Some(TextMap::default()),

@@ -78,7 +78,7 @@ impl DetailedWhy {
             let worst = sidecars.of(&row.service).min_by_key(|sidecar| instance_health(sidecar));
             DetailedInstance {
                 why,
-                kind: row.service.kind.clone(),
+                kind: row.service.kind.to_string(),
                 meta: row.service.meta.as_ref().map(Into::into).unwrap_or_default(),
                 weights: row.service.weights,
                 region: place.region,
@@ -108,7 +108,7 @@ impl ShownSidecar {
         let failing = sidecar.checks.iter().filter(|check| check.status != CheckStatus::Passing);
         let worst = failing.min_by_key(|check| check.status != CheckStatus::Critical);
         let output = worst.map(|check| {
-            let text = if check.output.is_empty() { &check.notes } else { &check.output };
+            let text: &str = if check.output.is_empty() { &check.notes } else { &check.output };
             text.split_at(text.floor_char_boundary(OUTPUT_BYTES_MAX)).0.to_owned()
         });
         ShownSidecar {

@@ -158,12 +158,12 @@ fn instance(instance: &Instance, tags: &[String], only_passing: bool) -> WhyInst
         dns.notes
             .push(format!("its {PANIC_THRESHOLD} {text:?} is not a whole number from 0 to 100"));
     }
-    let address = if service.address.is_empty() { &node.address } else { &service.address };
+    let address: &str = if service.address.is_empty() { &node.address } else { &service.address };
     let all_pass = instance.checks.iter().all(|check| check.status == CheckStatus::Passing);
     WhyInstance {
         node: node.node.to_string(),
         id: service.id.to_string(),
-        address: address.clone(),
+        address: address.to_owned(),
         port: service.port,
         tags: service.tags.as_deref().unwrap_or_default().to_vec(),
         weight: if all_pass { service.weights.passing } else { service.weights.warning },
@@ -248,7 +248,7 @@ fn unsynced(
         if in_catalog.iter().any(|found| found.service.id == service.id && is_own(found)) {
             continue;
         }
-        let checks = local.checks_concerning(service.id.as_str());
+        let checks = local.checks_concerning(service.id.as_str()).into();
         instances.push(Instance { node: node.clone().into(), service, checks });
     }
     instances
@@ -328,12 +328,12 @@ fn add_names(service: &str, instance: &mut WhyInstance) {
 fn check(row: &CheckRow) -> WhyCheck {
     WhyCheck {
         check_id: row.id.to_string(),
-        name: row.name.clone(),
-        kind: row.kind.clone(),
+        name: row.name.to_string(),
+        kind: row.kind.to_string(),
         service_id: row.service_id.to_string(),
         status: row.status.as_str().to_owned(),
         output: row.output.clone(),
-        notes: row.notes.clone(),
+        notes: row.notes.to_string(),
         runs: None,
     }
 }

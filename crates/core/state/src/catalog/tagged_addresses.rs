@@ -1,0 +1,119 @@
+//! The further addresses of an instance. An agent gives two to each service with an IP address,
+//! and a `BTreeMap` would take the memory of eleven for them.
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::sync::Arc;
+
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
+
+use super::rows::Address;
+use crate::shared_strings::Text;
+
+/// Addresses, ascending by unique tag. Clones share the memory. The encoding is that of a
+/// `BTreeMap`.
+// A slice would make the pointer in each row twice as large.
+#[derive(Clone, Default, PartialEq, Eq)]
+pub struct TaggedAddresses(Arc<Vec<(Text, Address)>>);
+
+impl TaggedAddresses {
+    /// The address under a tag.
+    pub fn get(&self, tag: &str) -> Option<&Address> {
+        self.0.get(self.position(tag).ok()?).map(|(_, address)| address)
+    }
+
+    /// The addresses, ascending by tag.
+    pub fn iter(&self) -> impl Iterator<Item = (&str, &Address)> {
+        self.0.iter().map(|(tag, address)| (tag.as_str(), address))
+    }
+
+    /// True if there is no address.
+    pub fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    /// Adds or replaces the address under a tag.
+    pub(super) fn insert(&mut self, tag: &str, address: Address) {
+        let (start, end) = match self.position(tag) {
+            Ok(at) => (at, at + 1),
+            Err(at) => (at, at),
+        };
+        let (before, after) = (self.0.iter().take(start), self.0.iter().skip(end));
+        let new = (Text::from(tag), address);
+        *self = TaggedAddresses::of_ascending(before.chain([&new]).chain(after).cloned());
+    }
+
+    fn position(&self, tag: &str) -> Result<usize, usize> {
+        self.0.binary_search_by(|(own, _)| own.as_str().cmp(tag))
+    }
+
+    fn of_ascending(pairs: impl Iterator<Item = (Text, Address)>) -> TaggedAddresses {
+        // `collect` may reserve room for four.
+        let mut all = Vec::with_capacity(pairs.size_hint().0);
+        all.extend(pairs);
+        TaggedAddresses(Arc::new(all))
+    }
+}
+
+impl<A: Into<Address>> From<BTreeMap<String, A>> for TaggedAddresses {
+    fn from(map: BTreeMap<String, A>) -> TaggedAddresses {
+        let pairs = map.into_iter().map(|(tag, address)| (tag.into(), address.into()));
+        TaggedAddresses::of_ascending(pairs)
+    }
+}
+
+impl fmt::Debug for TaggedAddresses {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_map().entries(self.iter()).finish()
+    }
+}
+
+impl Serialize for TaggedAddresses {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.collect_map(self.iter())
+    }
+}
+
+impl<'de> Deserialize<'de> for TaggedAddresses {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<TaggedAddresses, D::Error> {
+        BTreeMap::<String, Address>::deserialize(deserializer).map(TaggedAddresses::from)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::collection::btree_map;
+    use proptest::prelude::*;
+
+    use super::*;
+
+    const TAG: &str = "[ab]{0,2}|a tag of more than 15 bytes";
+
+    fn address() -> impl Strategy<Value = Address> {
+        ("[0-9.]{0,20}", any::<i64>())
+            .prop_map(|(address, port)| Address { address: address.into(), port })
+    }
+
+    proptest! {
+        #[test]
+        fn it_reads_changes_and_is_encoded_as_a_map(
+            old in btree_map(TAG, address(), 0..4),
+            tag in TAG,
+            added in address(),
+        ) {
+            let before = TaggedAddresses::from(old.clone());
+            let (mut after, mut new) = (before.clone(), old.clone());
+            after.insert(&tag, added.clone());
+            new.insert(tag.clone(), added);
+            for (compact, map) in [(before, old), (after, new)] {
+                prop_assert_eq!(compact.get(&tag), map.get(&tag));
+                prop_assert_eq!(compact.is_empty(), map.is_empty());
+                prop_assert_eq!(compact.0.capacity(), map.len());
+                prop_assert_eq!(format!("{compact:?}"), format!("{map:?}"));
+                let bytes = postcard::to_allocvec(&map).unwrap();
+                prop_assert_eq!(&postcard::to_allocvec(&compact).unwrap(), &bytes);
+                prop_assert_eq!(postcard::from_bytes::<TaggedAddresses>(&bytes).unwrap(), compact);
+            }
+        }
+    }
+}
