@@ -289,11 +289,11 @@ fn listener_protocols<'a>(
 /// The services whose chains an entry may change, the nearest first.
 fn affected(entries: &EntryTables, changed: &str, name: &str) -> Vec<String> {
     let routing =
-        [kind::ROUTER, kind::SPLITTER, kind::RESOLVER].map(|kind| entries.list(kind)).concat();
+        || [kind::ROUTER, kind::SPLITTER, kind::RESOLVER].map(|kind| entries.list(kind)).concat();
     let mut services = match changed {
         kind::PROXY_DEFAULTS => {
             let named =
-                routing.into_iter().chain(entries.list(kind::INTENTIONS)).map(|row| &row.name);
+                routing().into_iter().chain(entries.list(kind::INTENTIONS)).map(|row| &row.name);
             named
                 .chain(entries.list(kind::INGRESS).into_iter().flat_map(|row| &row.links))
                 .cloned()
@@ -303,7 +303,7 @@ fn affected(entries: &EntryTables, changed: &str, name: &str) -> Vec<String> {
             entries.get(changed, name).map(|row| row.links.clone()).unwrap_or_default()
         }
         kind::INTENTIONS => vec![name.to_owned()],
-        _ if kind::OF_CHAIN.contains(&changed) => with_dependants(&routing, name),
+        _ if kind::OF_CHAIN.contains(&changed) => with_dependants(&routing(), name),
         _ => Vec::new(),
     };
     let mut seen = BTreeSet::new();
