@@ -16,6 +16,7 @@ use tribune_state::query::TypedQuery;
 use tribune_state::{Caller, Query, Rights};
 
 use crate::ControlError;
+use crate::entry_waits::EntryWaits;
 use crate::leaves::Leaves;
 use crate::roster::SharedRoster;
 
@@ -27,6 +28,9 @@ const STATUS_WAIT_MAX: Duration = Duration::from_millis(300);
 pub(crate) const QUIET_TIME_MAX: Duration = Duration::from_secs(60);
 /// The pause after a read has failed, and between two looks at a token.
 pub(crate) const RETRY_PAUSE: Duration = Duration::from_secs(1);
+
+/// What a wait ends with. Without an answer, the caller must read again.
+pub(crate) type NextAnswer = Option<Arc<SharedAnswer>>;
 
 /// A clone is cheap.
 #[derive(Clone)]
@@ -57,6 +61,7 @@ pub struct MeshSettings {
 #[derive(Default)]
 pub struct MeshMemory {
     pub(crate) leaves: Leaves,
+    pub(crate) entry_waits: EntryWaits,
     pub roster: SharedRoster,
     status: Mutex<Option<(Instant, ServerStatus)>>,
 }
@@ -133,17 +138,29 @@ impl MeshControl {
 
     /// Ends when the answer to a query may have changed.
     pub fn change(&self, caller: &Caller, query: Query, known: &Arc<SharedAnswer>) -> Task {
+        let next = self.next_answer(caller, query, known);
+        boxed(async { drop(next.await) })
+    }
+
+    /// The same, with the answer if it has a higher index.
+    pub(crate) fn next_answer(
+        &self,
+        caller: &Caller,
+        query: Query,
+        known: &Arc<SharedAnswer>,
+    ) -> Task<NextAnswer> {
         let index = known.answer().index;
         let read = Read { wait: Some(Wait { index, max: QUIET_TIME_MAX }), ..Read::stale(caller) };
         let cluster = self.cluster.clone();
         let ending = self.ending.clone();
         let earliest_retry = Instant::now() + RETRY_PAUSE;
         boxed(async move {
-            let has_changed =
-                cluster.ask(query, read).await.is_ok_and(|new| new.answer().index > index);
-            if !has_changed || ending.is_cancelled() {
+            let newer =
+                cluster.ask(query, read).await.ok().filter(|new| new.answer().index > index);
+            if newer.is_none() || ending.is_cancelled() {
                 sleep_until(earliest_retry).await;
             }
+            newer
         })
     }
 

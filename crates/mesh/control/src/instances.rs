@@ -66,7 +66,7 @@ pub(crate) async fn read(
         sleep(pause).await;
         change.await;
     });
-    Ok(Watched { reading: Reading::Instances { instances, is_hidden }, change })
+    Ok(Watched::new(Reading::Instances { instances, is_hidden }, change))
 }
 
 fn health_row(instance: &Instance) -> CheckServiceNode {

@@ -7,6 +7,7 @@
 
 mod control;
 pub mod direct;
+mod entry_waits;
 mod error;
 pub mod feed;
 mod instances;

@@ -4,6 +4,7 @@ use tokio::sync::mpsc;
 use tokio::time::sleep;
 use tribune_base::task::{BoxFuture, Task, boxed};
 use tribune_cluster::ClusterError;
+use tribune_cluster::shared_answer::Rows;
 use tribune_mesh_ca::signing::trust_domain;
 use tribune_mesh_control_core::{Input, Reader, Reading, Subscription, SubscriptionId, Topic};
 use tribune_mesh_model::ProxyKind;
@@ -14,13 +15,27 @@ use tribune_state::config_entry::EntryQuery;
 use tribune_state::connect::Trust;
 use tribune_state::{Caller, NodeName, Query, query};
 
-use crate::control::{QUIET_TIME_MAX, RETRY_PAUSE};
+use crate::control::{NextAnswer, QUIET_TIME_MAX, RETRY_PAUSE};
 use crate::{ControlError, MeshControl, instances, leaves};
 
 /// A reading, and a task that ends when there may be another.
 pub(crate) struct Watched {
-    pub reading: Reading,
-    pub change: Task,
+    reading: Reading,
+    change: Task<NextAnswer>,
+}
+
+impl Watched {
+    /// For a change that brings no answer.
+    pub fn new(reading: Reading, change: Task) -> Watched {
+        Watched { reading, change: without_answer(change) }
+    }
+}
+
+fn without_answer(change: impl Future<Output = ()> + Send + 'static) -> Task<NextAnswer> {
+    boxed(async {
+        change.await;
+        None
+    })
 }
 
 /// Sends a reading whenever there may be a new one. A slow feed makes it skip the ones in between.
@@ -31,42 +46,49 @@ pub(crate) async fn follow(
     inputs: mpsc::Sender<Box<Input>>,
 ) {
     let mut earlier_nodes = Vec::new();
+    let (mut last_caller, mut next) = (Caller::Anonymous, None);
     loop {
         let caller = match reader {
             Reader::Proxy => proxy_token.clone(),
             Reader::Agent => (control.own_token)(),
         };
-        let (result, change) = match read(&control, &caller, &topic, &mut earlier_nodes).await {
+        // The agent's token may have been replaced during the wait.
+        let brought = next.filter(|_| caller == last_caller);
+        let watched = read(&control, &caller, &topic, brought, &mut earlier_nodes);
+        let (result, change) = match watched.await {
             Ok(Watched { reading, change }) => (Ok(reading), change),
-            Err(error) => (Err(error.into()), boxed(sleep(RETRY_PAUSE))),
+            Err(error) => (Err(error.into()), without_answer(sleep(RETRY_PAUSE))),
         };
         if inputs.send(Input::Read(id, result).into()).await.is_err() {
             return;
         }
-        change.await;
+        last_caller = caller;
+        next = change.await;
     }
 }
 
-/// Boxed, so that a subscription that waits needs little memory.
+/// Boxed, so that a subscription that waits needs little memory. `brought` is what the last wait
+/// has ended with.
 fn read<'a>(
     control: &'a MeshControl,
     caller: &'a Caller,
     topic: &'a Topic,
+    brought: NextAnswer,
     earlier_nodes: &'a mut Vec<NodeName>,
 ) -> BoxFuture<'a, Result<Watched, ControlError>> {
     Box::pin(async move {
         match topic {
             Topic::Rights => rights(control, caller).await,
-            Topic::Entries(which) => entries(control, caller, which).await,
+            Topic::Entries(which) => entries(control, caller, which, brought).await,
             Topic::Wildcard(gateway) => wildcard(control, caller, *gateway).await,
             Topic::DefaultPolicy => {
                 let reading = Reading::DefaultPolicy { allows: control.allows_by_default().await? };
-                Ok(Watched { reading, change: boxed(sleep(QUIET_TIME_MAX)) })
+                Ok(Watched::new(reading, boxed(sleep(QUIET_TIME_MAX))))
             }
             Topic::TrustDomain => {
                 let trust = control.read(&Caller::Anonymous, query::trust()).await?;
                 let change = control.change(&Caller::Anonymous, Query::Trust, trust.shared());
-                Ok(Watched { reading: Reading::TrustDomain(domain_of(&trust)), change })
+                Ok(Watched::new(Reading::TrustDomain(domain_of(&trust)), change))
             }
             Topic::Certificate { service, host_names } => {
                 certificate(control, caller, service, host_names).await
@@ -85,18 +107,29 @@ async fn rights(control: &MeshControl, caller: &Caller) -> Result<Watched, Contr
         return Err(ClusterError::NoLeader.into());
     }
     let change = control.rights_change(caller.clone(), rights.clone());
-    Ok(Watched { reading: Reading::Rights(rights), change })
+    Ok(Watched::new(Reading::Rights(rights), change))
 }
 
 async fn entries(
     control: &MeshControl,
     caller: &Caller,
     which: &EntryQuery,
+    brought: NextAnswer,
 ) -> Result<Watched, ControlError> {
     let typed = query::entries(which.clone());
-    let rows = control.read(caller, typed.clone()).await?;
-    let change = control.change(caller, typed.query, rows.shared());
-    Ok(Watched { reading: Reading::Entries(rows.to_vec()), change })
+    let rows = match brought {
+        Some(answer) => Rows::of(answer, typed.rows)?,
+        None => control.read(caller, typed.clone()).await?,
+    };
+    let reading = Reading::Entries(rows.to_vec());
+    let (control, caller, which) = (control.clone(), caller.clone(), which.clone());
+    // It joins a wait only once the feed has taken the reading, so no answer waits for a slow feed.
+    let change = boxed(async move {
+        let waits = &control.memory.entry_waits;
+        let key = (caller.clone(), which);
+        waits.next(key, rows, |known| control.next_answer(&caller, typed.query, known)).await
+    });
+    Ok(Watched { reading, change })
 }
 
 async fn wildcard(
@@ -110,7 +143,7 @@ async fn wildcard(
         control.read(caller, query::services()).await?.shared(),
     );
     let catalog = control.read(caller, query::all_instances()).await?;
-    Ok(Watched { reading: Reading::Wildcard(wildcard_services(gateway, &catalog)), change })
+    Ok(Watched::new(Reading::Wildcard(wildcard_services(gateway, &catalog)), change))
 }
 
 /// Ends after a pause at the earliest, since a busy catalog changes all the time.
@@ -138,7 +171,7 @@ async fn certificate(
         trust_domain: domain_of(&trust),
         roots: trust.roots.iter().map(|root| &*root.root_cert).collect(),
     };
-    Ok(Watched { reading: Reading::Certificate { certificate, end_s: leaf.end_s() }, change })
+    Ok(Watched::new(Reading::Certificate { certificate, end_s: leaf.end_s() }, change))
 }
 
 fn domain_of(trust: &Trust) -> String {

@@ -1,0 +1,253 @@
+//! Lets the proxies of an agent share their waits for a change of configuration entries.
+//!
+//! All entries have one index, but a write wakes only the queries that it concerns. So proxies with
+//! the same rows know them under different indexes, and the link to the servers would send a
+//! blocking query for each index.
+//!
+//! Invariant: a subscription joins only a wait for the same query with the same token, which began
+//! with the same rows at no later index. Any change of its rows therefore ends that wait.
+
+use std::sync::{Arc, Mutex, PoisonError, Weak};
+
+use tokio::sync::OnceCell;
+use tribune_base::task::Task;
+use tribune_cluster::shared_answer::{Rows, SharedAnswer};
+use tribune_state::cache::Cache;
+use tribune_state::codec::encoded_bytes;
+use tribune_state::config_entry::{EntryQuery, EntryRow};
+use tribune_state::{Caller, Index};
+
+use crate::control::NextAnswer;
+
+/// Room for the queries of about 10,000 services. A wait that is forgotten goes on, but is no
+/// longer joined.
+const WAITS_BYTES_MAX: usize = 8 << 20;
+/// The memory of a wait besides its token and the names in its query.
+const WAIT_FIXED_BYTES: usize = 320;
+
+type EntryRows = Rows<Vec<Arc<EntryRow>>>;
+type WaitKey = (Caller, EntryQuery);
+
+#[derive(Default)]
+pub(crate) struct EntryWaits(Mutex<Cache<WaitKey, Weak<SharedWait>, WAITS_BYTES_MAX>>);
+
+struct SharedWait {
+    known: EntryRows,
+    /// One subscription asks for it. If that one ends, another takes over.
+    next: OnceCell<NextAnswer>,
+}
+
+impl EntryWaits {
+    /// Ends when the `known` rows may have changed. `ask` waits for an index above theirs, and runs
+    /// only if no other subscription does that for them. The answer is never older than they are.
+    pub async fn next(
+        &self,
+        key: WaitKey,
+        known: EntryRows,
+        ask: impl FnOnce(&Arc<SharedAnswer>) -> Task<NextAnswer>,
+    ) -> NextAnswer {
+        let wait = self.join(key, &known);
+        let next = wait.next.get_or_init(|| ask(known.shared())).await;
+        next.clone().filter(|next| next.answer().index >= index(&known))
+    }
+
+    fn join(&self, key: WaitKey, known: &EntryRows) -> Arc<SharedWait> {
+        let new = || Arc::new(SharedWait { known: known.share(), next: OnceCell::new() });
+        let mut waits = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let running = waits.find(&key, |wait| wait.upgrade());
+        match running.filter(|wait| !wait.next.initialized()) {
+            // The servers answer this subscription at once. The others should find the newer wait.
+            Some(wait) if index(&wait.known) > index(known) => new(),
+            Some(wait) if *wait.known == **known => wait,
+            _ => {
+                let (wait, bytes) = (new(), WAIT_FIXED_BYTES + encoded_bytes(&key));
+                waits.insert(key, Arc::downgrade(&wait), bytes);
+                wait
+            }
+        }
+    }
+}
+
+fn index(rows: &EntryRows) -> Index {
+    rows.shared().answer().index
+}
+
+#[cfg(test)]
+mod tests {
+    use std::future::poll_fn;
+    use std::task::{Context, Poll, Waker};
+
+    use proptest::collection::vec;
+    use proptest::prelude::*;
+    use tribune_base::task::boxed;
+    use tribune_cluster::Contact;
+    use tribune_state::{Answer, Body, LogIndex, Secret, query};
+
+    use super::*;
+
+    const PROXIES: usize = 4;
+
+    /// A server with one entry that the proxies read, and others that move only the index.
+    #[derive(Default)]
+    struct Server {
+        index: u64,
+        /// Zero if the entry does not exist.
+        content: u8,
+        /// The answers to the blocking queries so far; none while one waits.
+        answers: Vec<NextAnswer>,
+    }
+
+    impl Server {
+        /// Rows may differ in nothing but their content, as after a restore.
+        fn answer(&self) -> Arc<SharedAnswer> {
+            let row = EntryRow {
+                kind: "service-intentions".into(),
+                name: "web".into(),
+                json: Secret::new(self.content.to_string()),
+                links: Vec::new(),
+                addresses: Vec::new(),
+                create_index: Index(1),
+                modify_index: Index(1),
+            };
+            let body = Body::Entries(Vec::from_iter((self.content > 0).then(|| Arc::new(row))));
+            let (index, at) = (Index(self.index), LogIndex(self.index));
+            let answer = Answer { index, index_without_wait: index, at, body, is_filtered: false };
+            Arc::new(SharedAnswer::of_server(answer, Contact::default()))
+        }
+
+        fn write(&mut self, content: u8) {
+            (self.index, self.content) = (self.index + 1, content);
+            let answer = self.answer();
+            for waiting in self.answers.iter_mut().filter(|answer| answer.is_none()) {
+                *waiting = Some(answer.clone());
+            }
+        }
+    }
+
+    fn which() -> EntryQuery {
+        EntryQuery::Related { chains: Vec::new(), destinations: vec!["web".into()] }
+    }
+
+    fn rows(answer: Arc<SharedAnswer>) -> EntryRows {
+        Rows::of(answer, query::entries(which()).rows).unwrap()
+    }
+
+    #[derive(Clone, Default)]
+    struct World {
+        server: Arc<Mutex<Server>>,
+        waits: Arc<EntryWaits>,
+    }
+
+    struct Proxy {
+        known: EntryRows,
+        next: Task<NextAnswer>,
+    }
+
+    impl World {
+        fn current(&self) -> EntryRows {
+            rows(self.server.lock().unwrap().answer())
+        }
+
+        fn ask(&self, known: &Arc<SharedAnswer>) -> Task<NextAnswer> {
+            let mut locked = self.server.lock().unwrap();
+            let at_once = (locked.index > known.answer().index.0).then(|| locked.answer());
+            let (server, number) = (self.server.clone(), locked.answers.len());
+            locked.answers.push(at_once);
+            boxed(poll_fn(move |_| match server.lock().unwrap().answers[number].clone() {
+                None => Poll::Pending,
+                answer => Poll::Ready(answer),
+            }))
+        }
+
+        fn subscribe(&self, caller: Caller, known: EntryRows) -> Proxy {
+            let (world, shared) = (self.clone(), known.share());
+            let next = boxed(async move {
+                world.waits.next((caller, which()), shared, |known| world.ask(known)).await
+            });
+            Proxy { known, next }
+        }
+
+        /// Lets a proxy take its next rows. False if it still waits.
+        fn run(&self, proxy: &mut Proxy) -> bool {
+            let context = &mut Context::from_waker(Waker::noop());
+            let Poll::Ready(next) = proxy.next.as_mut().poll(context) else { return false };
+            let new = next.map_or_else(|| self.current(), rows);
+            assert!(index(&new) >= index(&proxy.known), "a proxy went back in time");
+            *proxy = self.subscribe(Caller::Anonymous, new);
+            true
+        }
+
+        fn requests(&self) -> usize {
+            self.server.lock().unwrap().answers.len()
+        }
+    }
+
+    #[test]
+    fn proxies_with_the_same_rows_and_token_share_one_request_and_its_answer() {
+        let (world, mut proxies) = (World::default(), Vec::new());
+        for (caller, requests) in
+            [(Caller::Anonymous, 1), (Caller::Anonymous, 1), (Caller::Server, 2)]
+        {
+            world.server.lock().unwrap().index += 1;
+            let mut proxy = world.subscribe(caller, world.current());
+            assert!(!world.run(&mut proxy));
+            assert_eq!(world.requests(), requests);
+            proxies.push(proxy);
+        }
+        world.server.lock().unwrap().write(1);
+        assert!(proxies.iter_mut().all(|proxy| world.run(proxy) && proxy.known.len() == 1));
+        assert!(Arc::ptr_eq(proxies[0].known.shared(), proxies[1].known.shared()));
+    }
+
+    #[test]
+    fn a_proxy_does_not_join_a_wait_for_an_index_that_the_servers_have_not_reached() {
+        let world = World::default();
+        let ahead = rows(Server { index: 9, ..Server::default() }.answer());
+        let mut proxies =
+            [ahead, world.current()].map(|known| world.subscribe(Caller::Anonymous, known));
+        assert!(proxies.iter_mut().all(|proxy| !world.run(proxy)));
+        assert_eq!(world.requests(), 2);
+    }
+
+    #[derive(Clone, Debug)]
+    enum Step {
+        Write(u8),
+        WriteOtherEntry,
+        Run(usize),
+        Restart(usize),
+    }
+
+    fn step() -> impl Strategy<Value = Step> {
+        prop_oneof![
+            2 => (0..3_u8).prop_map(Step::Write),
+            1 => Just(Step::WriteOtherEntry),
+            6 => (0..PROXIES).prop_map(Step::Run),
+            2 => (0..PROXIES).prop_map(Step::Restart),
+        ]
+    }
+
+    proptest! {
+        #[test]
+        fn no_proxy_keeps_waiting_with_old_rows(steps in vec(step(), 0..60)) {
+            let world = World::default();
+            let start = || world.subscribe(Caller::Anonymous, world.current());
+            let mut proxies = [(); PROXIES].map(|()| start());
+            for step in steps {
+                match step {
+                    Step::Write(content) => world.server.lock().unwrap().write(content),
+                    Step::WriteOtherEntry => world.server.lock().unwrap().index += 1,
+                    Step::Run(number) => _ = world.run(&mut proxies[number]),
+                    Step::Restart(number) => proxies[number] = start(),
+                }
+            }
+            // A proxy takes an old answer, then the current one, and then waits.
+            for _ in 0..3 * PROXIES {
+                proxies.iter_mut().for_each(|proxy| _ = world.run(proxy));
+            }
+            for proxy in &mut proxies {
+                prop_assert!(!world.run(proxy), "it never comes to rest");
+                prop_assert_eq!(proxy.known.to_vec(), world.current().to_vec());
+            }
+        }
+    }
+}
