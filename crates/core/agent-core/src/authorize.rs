@@ -58,8 +58,10 @@ pub(crate) fn authorize(state: &State, request: &Request, rights: &Rights) -> Re
         Request::DeregisterService(id) | Request::ProbeNow(id) => owner(id),
         Request::DeregisterCheck(id) | Request::UpdateTtl(TtlUpdate { check: id, .. }) => check(id),
         Request::Maintain { service, .. } => owner(&service.clone().unwrap_or_default()),
-        Request::Declare(_) | Request::SyncNow | Request::Reload(_) | Request::Proxies(_) => {
-            rights.require(Resource::Agent.write(node))
-        }
+        Request::Declare(_)
+        | Request::SyncNow
+        | Request::Reload(_)
+        | Request::Proxies(_)
+        | Request::ProxyPort(..) => rights.require(Resource::Agent.write(node)),
     }
 }

@@ -136,6 +136,8 @@ pub enum Request {
     ProbeNow(ServiceId),
     /// Replace what is known of the proxies that run on this machine.
     Proxies(ProxyFacts),
+    /// Add to that the port of a proxy that has just connected.
+    ProxyPort(ServiceId, u16),
 }
 
 /// What the mesh knows of running proxies, by the ids that they have or had.

@@ -260,6 +260,10 @@ impl AgentCore {
                 state.proxies = facts;
                 Ok(())
             }
+            Request::ProxyPort(proxy, port) => {
+                state.proxies.ports.insert(proxy, port);
+                Ok(())
+            }
             Request::SyncNow => {
                 anti_entropy::compare_soon(state);
                 Ok(())

@@ -9,6 +9,7 @@
 #![deny(clippy::indexing_slicing, clippy::string_slice)]
 
 mod budget;
+mod connection_index;
 mod feed;
 mod planner;
 mod renewal;
@@ -23,5 +24,5 @@ pub use self::budget::{Budget, Holder, OverBudget, Reservation};
 pub use self::feed::{Effect, FEED_BYTES_MIN, Feed, FeedStatus, Input, Subject};
 pub use self::planner::AgentFacts;
 pub use self::renewal::Renewal;
-pub use self::roster::{Admission, Applicant, ConnectionId, Record, Refusal, Roster};
+pub use self::roster::{Admission, Applicant, ConnectionId, Record, Refusal, Roster, RosterChange};
 pub use self::subscriptions::{ReadError, Reader, Reading, Subscription, SubscriptionId, Topic};

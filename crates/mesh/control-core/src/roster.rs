@@ -14,6 +14,7 @@ use tribune_state::Rights;
 use tribune_state::acl::{Denial, Resource};
 
 use crate::FeedStatus;
+use crate::connection_index::{ConnectionIndex, IndexKeys};
 
 /// More proxies than one machine runs. Beyond that, the ones that have been away longest go.
 const MEMBERS_MAX: usize = 8192;
@@ -41,6 +42,8 @@ pub struct Roster {
     /// The registered proxies whose tokens were refused, each with the last time.
     refused_at_s: BTreeMap<String, u64>,
     last_connection: u64,
+    /// Has exactly the connections of the members.
+    pub(crate) index: ConnectionIndex,
 }
 
 /// What the agent keeps of a proxy through its own restart.
@@ -73,6 +76,11 @@ struct Member {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct ConnectionId(u64);
+
+impl ConnectionId {
+    pub(crate) const MIN: ConnectionId = ConnectionId(u64::MIN);
+    pub(crate) const MAX: ConnectionId = ConnectionId(u64::MAX);
+}
 
 #[derive(Debug)]
 struct Connection {
@@ -109,6 +117,16 @@ pub struct Admission {
     pub registration: Registration,
     /// The state in which its feed begins.
     pub status: FeedStatus,
+}
+
+/// What a step of a feed has changed in the roster.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum RosterChange {
+    Nothing,
+    /// Only that a plan was sent. That shows nowhere, unless its confirmation becomes overdue.
+    Plan,
+    /// Possibly the records, the ports or the faults.
+    Facts,
 }
 
 #[derive(Debug, PartialEq, thiserror::Error)]
@@ -189,7 +207,7 @@ impl Roster {
         };
         self.last_connection += 1;
         let connection = ConnectionId(self.last_connection);
-        let member = self.members.entry(id).or_insert_with(|| Member {
+        let member = self.members.entry(id.clone()).or_insert_with(|| Member {
             record: Record { registration: registration.clone(), tokens: Vec::new() },
             connections: BTreeMap::new(),
             left_s: now_s,
@@ -205,60 +223,69 @@ impl Roster {
             alive_at_s: None,
             confirmed_version: None,
         };
+        self.index.insert(new.index_keys(connection), &id);
         member.connections.insert(connection, new);
         Ok(Admission { connection, registration, status })
     }
 
-    /// Takes the state of a feed after a step. False if that is nothing new.
+    /// Takes the state of a feed after a step.
     pub fn update(
         &mut self,
         id: ConnectionId,
         proxy: &Registration,
         status: &FeedStatus,
         now_s: u64,
-    ) -> bool {
+    ) -> RosterChange {
         let Some(Member { record, connections, .. }) = self.members.get_mut(&proxy.id) else {
-            return false;
+            return RosterChange::Nothing;
         };
-        let Some(connection) = connections.get_mut(&id) else { return false };
+        let Some(connection) = connections.get_mut(&id) else { return RosterChange::Nothing };
         if connection.status == *status && record.registration == *proxy {
-            return false;
+            return RosterChange::Nothing;
         }
+        self.index.remove(connection.index_keys(id));
         if connection.confirms_plans && status.version != connection.status.version {
             connection.unconfirmed_since_s.get_or_insert(now_s);
         }
-        connection.status = status.clone();
-        if !status.is_revoked {
-            record.renew(proxy, connection.token, status);
-        }
-        true
+        let before = std::mem::replace(&mut connection.status, status.clone());
+        self.index.insert(connection.index_keys(id), &proxy.id);
+        let has_new_record = !status.is_revoked && record.renew(proxy, connection.token, status);
+        let is_only_plan = FeedStatus { version: status.version, ..before } == *status;
+        if is_only_plan && !has_new_record { RosterChange::Plan } else { RosterChange::Facts }
     }
 
-    /// A proxy says that the plan with this version is in effect, except for a `fault`.
-    pub fn confirm(&mut self, version: u64, fault: Option<&str>) {
-        let shown = |fault: &str| {
-            fault
-                .chars()
-                .filter(|character| !character.is_control())
-                .take(FAULT_CHARS_MAX)
-                .collect()
-        };
-        let connections =
-            self.members.values_mut().flat_map(|member| member.connections.values_mut());
-        for connection in connections.filter(|connection| connection.status.version == version) {
-            connection.unconfirmed_since_s = None;
-            connection.confirmed_version = Some(version);
-            connection.fault = fault.map(shown);
+    /// A proxy says that the plan with this version is in effect, except for a `fault`. False if
+    /// that changes none of the faults.
+    pub fn confirm(&mut self, version: u64, fault: Option<&str>, now_s: u64) -> bool {
+        let fault: Option<String> = fault.map(|fault| {
+            let visible = fault.chars().filter(|character| !character.is_control());
+            visible.take(FAULT_CHARS_MAX).collect()
+        });
+        let mut is_news = false;
+        for (id, proxy) in self.index.with_version(version) {
+            let found = find_connection(&mut self.members, &proxy, id);
+            if let Some(connection) = found.filter(|found| found.status.version == version) {
+                is_news |= connection.fault != fault || connection.is_overdue(now_s);
+                self.index.remove(connection.index_keys(id));
+                connection.unconfirmed_since_s = None;
+                connection.confirmed_version = Some(version);
+                connection.fault.clone_from(&fault);
+                self.index.insert(connection.index_keys(id), &proxy);
+            }
         }
+        is_news
+    }
+
+    /// The first time after this one at which a plan is overdue, unless it is confirmed before.
+    pub fn next_overdue_s(&self, after_s: u64) -> Option<u64> {
+        self.index.next_due_s(after_s)
     }
 
     /// The proxy with this version of a plan runs. False if it was known to.
     pub fn note_alive(&mut self, version: u64, now_s: u64) -> bool {
-        let mut connections =
-            self.members.values_mut().flat_map(|member| member.connections.values_mut());
-        let Some(connection) = connections.find(|own| own.may_run(version)) else {
-            return false;
-        };
+        let found = self.index.with_version(version).into_iter().next();
+        let found = found.and_then(|(id, proxy)| find_connection(&mut self.members, &proxy, id));
+        let Some(connection) = found else { return false };
         let is_news = connection.alive_at_s.is_none() || connection.silent_since_s(now_s).is_some();
         connection.alive_at_s = Some(now_s);
         is_news
@@ -274,6 +301,9 @@ impl Roster {
     pub fn disconnect(&mut self, proxy: &str, id: ConnectionId, now_s: u64) {
         if let Some(member) = self.members.get_mut(proxy) {
             let ended = member.connections.remove(&id);
+            if let Some(ended) = &ended {
+                self.index.remove(ended.index_keys(id));
+            }
             member.has_left_behind = ended.is_some_and(|ended| ended.why_outdated(now_s).is_some());
             member.left_s = now_s;
             member.expected_until_s = now_s + RETURN_S_MAX;
@@ -295,6 +325,11 @@ impl Roster {
         for (_, id) in absent.iter().take(self.members.len().saturating_sub(MEMBERS_MAX)) {
             self.members.remove(id);
         }
+    }
+
+    /// The port on which this proxy may be listening.
+    pub fn port(&self, proxy: &str) -> Option<u16> {
+        self.members.get(proxy).map(|member| member.record.registration.port)
     }
 
     /// The ports on which a proxy may be listening, whether or not it is registered, with its id.
@@ -328,17 +363,11 @@ impl Roster {
         faults
     }
 
-    /// False if the passing of a few seconds alone may change the ports or the faults.
+    /// False if the passing of a few seconds alone may change the ports or the faults, besides
+    /// [`Roster::next_overdue_s`] and [`Roster::next_silence_s`].
     pub fn is_settled(&self, now_s: u64) -> bool {
         self.refused_at_s.is_empty()
-            && self.members.values().all(|member| {
-                let mut waits = member
-                    .connections
-                    .values()
-                    .filter_map(|connection| connection.unconfirmed_since_s);
-                member.expected_until_s <= now_s
-                    && waits.all(|since_s| since_s + CONFIRMATION_S_MAX <= now_s)
-            })
+            && self.members.values().all(|member| member.expected_until_s <= now_s)
     }
 }
 
@@ -370,8 +399,17 @@ impl Member {
 }
 
 impl Connection {
-    fn may_run(&self, version: u64) -> bool {
-        self.status.version == version || self.confirmed_version == Some(version)
+    fn index_keys(&self, id: ConnectionId) -> IndexKeys {
+        let Connection { confirmed_version, .. } = *self;
+        IndexKeys { id, sent_version: self.status.version, confirmed_version, due_s: self.due_s() }
+    }
+
+    fn due_s(&self) -> Option<u64> {
+        self.unconfirmed_since_s.map(|since_s| since_s + CONFIRMATION_S_MAX)
+    }
+
+    fn is_overdue(&self, now_s: u64) -> bool {
+        self.due_s().is_some_and(|due_s| due_s <= now_s)
     }
 
     fn silent_since_s(&self, now_s: u64) -> Option<u64> {
@@ -391,8 +429,7 @@ impl Connection {
         if let Some(why) = &self.fault {
             return Some(format!("it cannot use a part of the current one: {why}"));
         }
-        let since_s =
-            self.unconfirmed_since_s.filter(|since_s| since_s + CONFIRMATION_S_MAX <= now_s)?;
+        let since_s = self.unconfirmed_since_s.filter(|_| self.is_overdue(now_s))?;
         Some(format!("it has not accepted the one of {}", shown(since_s)))
     }
 }
@@ -402,8 +439,15 @@ impl Record {
         self.tokens.iter().find(|token| token.digest == *digest)
     }
 
-    fn renew(&mut self, registration: &Registration, digest: [u8; 32], status: &FeedStatus) {
-        if self.registration != *registration {
+    /// False if the record stays as it is.
+    fn renew(
+        &mut self,
+        registration: &Registration,
+        digest: [u8; 32],
+        status: &FeedStatus,
+    ) -> bool {
+        let has_new_registration = self.registration != *registration;
+        if has_new_registration {
             if self.registration.service != registration.service {
                 self.tokens.clear();
             }
@@ -412,12 +456,22 @@ impl Record {
         let known_end_s = self.find(&digest).map_or(0, |token| token.certificate_end_s);
         let certificate_end_s = status.certificate_end_s.max(known_end_s);
         let used = UsedToken { digest, certificate_end_s, services: status.services.clone() };
-        if certificate_end_s > 0 && self.find(&digest) != Some(&used) {
+        let has_new_token = certificate_end_s > 0 && self.find(&digest) != Some(&used);
+        if has_new_token {
             self.tokens.retain(|token| token.digest != digest);
             self.tokens.insert(0, used);
             self.tokens.truncate(TOKENS_MAX);
         }
+        has_new_registration || has_new_token
     }
+}
+
+fn find_connection<'a>(
+    members: &'a mut BTreeMap<String, Member>,
+    proxy: &str,
+    id: ConnectionId,
+) -> Option<&'a mut Connection> {
+    members.get_mut(proxy)?.connections.get_mut(&id)
 }
 
 fn shown(time_s: u64) -> GoTime {

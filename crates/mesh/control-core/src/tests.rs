@@ -7,6 +7,7 @@ use tribune_state::Rights;
 use tribune_state::acl::Denial;
 
 use super::*;
+use crate::connection_index::ConnectionIndex;
 
 const END_S: u64 = 5000;
 
@@ -67,6 +68,7 @@ fn only_a_running_proxy_connects_without_its_registration() {
 #[test]
 fn a_port_is_held_until_its_proxy_has_stayed_away() {
     let (mut roster, connection, _) = with_proxy();
+    assert_eq!((roster.port("proxy"), roster.port("other")), (Some(21000), None));
     roster.disconnect("proxy", connection, 100);
     assert_eq!(roster.held_ports(109), [(21000, "proxy".to_owned())]);
     assert_eq!((roster.is_settled(109), roster.is_settled(110)), (false, true));
@@ -82,11 +84,11 @@ fn a_proxy_that_is_silent_or_away_has_an_old_configuration() {
     let (mut roster, connection, status) = with_proxy();
     let why = |roster: &Roster, now_s| roster.faults(now_s).remove("proxy")?.outdated;
     assert_eq!(why(&roster, 4), None);
-    roster.confirm(status.version - 1, None);
+    roster.confirm(status.version - 1, None, 4);
     assert_eq!(why(&roster, 5).unwrap(), "it has not accepted the one of 1970-01-01T00:00:00Z");
-    roster.confirm(status.version, Some("db:\n no file"));
+    roster.confirm(status.version, Some("db:\n no file"), 5);
     assert!(why(&roster, 5).unwrap().ends_with("of the current one: db: no file"));
-    roster.confirm(status.version, None);
+    roster.confirm(status.version, None, 5);
     assert_eq!(why(&roster, 5), None);
     roster.disconnect("proxy", connection, 60);
     assert!(why(&roster, 70).unwrap().ends_with("to its agent since 1970-01-01T00:01:00Z"));
@@ -115,7 +117,7 @@ fn a_proxy_that_leaves_with_an_old_configuration_stays_named() {
 #[test]
 fn only_a_proxy_that_has_given_a_sign_of_life_can_hang() {
     let (mut roster, _, status) = with_proxy();
-    roster.confirm(status.version, None);
+    roster.confirm(status.version, None, 0);
     assert!(roster.faults(100).is_empty() && roster.next_silence_s(100).is_none());
     assert!(roster.note_alive(status.version, 100) && !roster.note_alive(status.version, 103));
     assert!(!roster.note_alive(status.version - 1, 110));
@@ -131,7 +133,7 @@ fn a_proxy_that_hangs_still_does_after_a_new_plan() {
     for changed_s in [101, 120] {
         let (mut roster, connection, mut status) = with_proxy();
         let confirmed = status.version;
-        roster.confirm(confirmed, None);
+        roster.confirm(confirmed, None, 0);
         roster.note_alive(confirmed, 100);
         status.version += 1;
         roster.update(connection, &sidecar_of("web"), &status, changed_s);
@@ -140,4 +142,58 @@ fn a_proxy_that_hangs_still_does_after_a_new_plan() {
         roster.note_alive(confirmed, 130);
         assert!(roster.faults(131)["proxy"].to_string().contains("has not accepted"));
     }
+}
+
+#[test]
+fn a_plan_that_is_confirmed_in_time_changes_no_facts() {
+    let (mut roster, connection, mut status) = with_proxy();
+    let proxy = sidecar_of("db");
+    assert!(!roster.confirm(status.version, None, 4));
+    assert_eq!(roster.update(connection, &proxy, &status, 9), RosterChange::Nothing);
+    for now_s in [10, 12] {
+        status.version += 1;
+        assert_eq!(roster.update(connection, &proxy, &status, now_s), RosterChange::Plan);
+    }
+    assert_eq!((roster.next_overdue_s(14), roster.next_overdue_s(15)), (Some(15), None));
+    assert!(roster.faults(14).is_empty() && roster.faults(15).len() == 1);
+    assert!(roster.confirm(status.version, None, 15), "a late confirmation ends a fault");
+    assert_eq!(roster.next_overdue_s(0), None);
+    for (fault, is_news) in [(Some("no file"), true), (Some("no file"), false), (None, true)] {
+        assert_eq!(roster.confirm(status.version, fault, 16), is_news);
+    }
+}
+
+#[test]
+fn a_plan_that_comes_with_anything_else_changes_the_facts() {
+    let plan = FeedStatus { version: 99, ..with_proxy().2 };
+    for (proxy, status) in [
+        (Registration { port: 21001, ..sidecar_of("db") }, plan.clone()),
+        (sidecar_of("db"), FeedStatus { is_revoked: true, ..plan.clone() }),
+        (sidecar_of("db"), FeedStatus { forbidden: vec!["bank".into()], ..plan.clone() }),
+        (sidecar_of("db"), FeedStatus { certificate_end_s: END_S + 1, ..plan.clone() }),
+    ] {
+        let (mut roster, connection, _) = with_proxy();
+        assert_eq!(roster.update(connection, &proxy, &status, 1), RosterChange::Facts);
+    }
+}
+
+#[test]
+fn connections_with_equal_versions_are_found_until_each_has_ended() {
+    let (mut roster, first, mut status) = with_proxy();
+    let second = roster.admit(applicant(), 0, 14).unwrap().connection;
+    for now_s in [10, 20, 30] {
+        status.version += 1;
+        for connection in [first, second] {
+            roster.update(connection, &sidecar_of("db"), &status, now_s);
+        }
+        roster.confirm(status.version, None, now_s);
+        assert!(roster.faults(now_s + 9).is_empty());
+    }
+    assert!(!roster.note_alive(status.version - 1, 40));
+    roster.disconnect("proxy", first, 40);
+    assert!(roster.note_alive(status.version, 40));
+    status.version += 1;
+    roster.update(second, &sidecar_of("db"), &status, 40);
+    roster.disconnect("proxy", second, 41);
+    assert_eq!(roster.index, ConnectionIndex::default());
 }

@@ -7,7 +7,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use tokio::sync::Notify;
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, sleep_until};
 use tribune_agent_core::{ProxyFacts, Request};
 use tribune_base::clock::wall_ms;
 use tribune_base::entropy::random_u64;
@@ -15,7 +15,7 @@ use tribune_base::task::spawn_blocking;
 use tribune_disk::private_file;
 use tribune_local_services::Local;
 use tribune_mesh_control_core::{
-    Admission, Applicant, ConnectionId, FeedStatus, Record, Refusal, Roster,
+    Admission, Applicant, ConnectionId, FeedStatus, Record, Refusal, Roster, RosterChange,
 };
 use tribune_mesh_model::Registration;
 use tribune_mesh_model::stream::{NOTE_START, ProxyState};
@@ -35,7 +35,10 @@ const WRITE_RETRY_PAUSE: Duration = Duration::from_secs(30);
 #[derive(Default)]
 pub struct SharedRoster {
     roster: Mutex<Roster>,
+    /// The records, ports or faults may have changed, which takes a pass over all proxies.
     changed: Notify,
+    /// A plan was sent or confirmed, which moves only the next deadline.
+    plans_changed: Notify,
     /// What the agent's own services know. The lock keeps the requests in order.
     published: tokio::sync::Mutex<ProxyFacts>,
 }
@@ -54,8 +57,11 @@ impl SharedRoster {
 
     /// A proxy says that the plan with this version is in effect, except for a `fault`.
     pub fn confirm(&self, version: u64, fault: Option<&str>) {
-        self.lock().confirm(version, fault);
-        self.changed.notify_one();
+        if self.lock().confirm(version, fault, now_s()) {
+            self.changed.notify_one();
+        } else {
+            self.plans_changed.notify_one();
+        }
     }
 
     /// The proxy with this version of a plan says that it runs.
@@ -93,6 +99,36 @@ impl SharedRoster {
             *published = facts;
         }
     }
+
+    /// Publishes the port of one proxy, ahead of the next pass.
+    async fn publish_port(&self, local: &Local, proxy: &str) {
+        let mut published = self.published.lock().await;
+        let Some(port) = self.lock().port(proxy) else { return };
+        if published.ports.get(proxy) != Some(&port)
+            && local.request(Request::ProxyPort(proxy.into(), port)).await.is_ok()
+        {
+            published.ports.insert(proxy.into(), port);
+        }
+    }
+
+    /// Ends after the pause, on a change, or once a plan is overdue that was not at `passed_s`.
+    async fn await_next_pass(&self, passed_s: u64, pause: Duration) {
+        let end = Instant::now() + pause;
+        // A clock that was set back makes the last pass outdated too.
+        while Instant::now() < end && passed_s <= now_s() {
+            let overdue_s = self.lock().next_overdue_s(passed_s);
+            let next_look = match overdue_s {
+                Some(overdue_s) if overdue_s <= now_s() => return,
+                Some(_) => end.min(Instant::now() + SHORT_PAUSE),
+                None => end,
+            };
+            tokio::select! {
+                () = self.changed.notified() => return,
+                () = self.plans_changed.notified() => {}
+                () = sleep_until(next_look) => {}
+            }
+        }
+    }
 }
 
 /// Reads the file of an earlier run. To be called before the agent takes requests. The task that
@@ -109,6 +145,7 @@ pub async fn restore(
     async move {
         let shared = &memory.roster;
         loop {
+            let passed_s = now_s();
             shared.lock().prune(&|id| local.service(id).is_some(), now_s());
             let is_settled = shared.lock().is_settled(now_s());
             let mut pause = if is_settled { LONG_PAUSE } else { SHORT_PAUSE };
@@ -124,7 +161,7 @@ pub async fn restore(
                     pause = pause.min(WRITE_RETRY_PAUSE);
                 }
             }
-            let _ = timeout(pause, shared.changed.notified()).await;
+            shared.await_next_pass(passed_s, pause).await;
             sleep(BATCH_TIME).await;
         }
     }
@@ -166,15 +203,18 @@ impl Attendance {
         let admission = admission?;
         let attendance = Attendance { memory, proxy, connection: admission.connection };
         if let Some(local) = &control.local {
-            attendance.memory.roster.publish(local).await;
+            attendance.memory.roster.publish_port(local, &attendance.proxy).await;
         }
         Ok((admission, attendance))
     }
 
     pub fn update(&self, proxy: &Registration, status: &FeedStatus) {
         let shared = &self.memory.roster;
-        if shared.lock().update(self.connection, proxy, status, now_s()) {
-            shared.changed.notify_one();
+        let change = shared.lock().update(self.connection, proxy, status, now_s());
+        match change {
+            RosterChange::Nothing => {}
+            RosterChange::Plan => shared.plans_changed.notify_one(),
+            RosterChange::Facts => shared.changed.notify_one(),
         }
     }
 }

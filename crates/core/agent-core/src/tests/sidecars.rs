@@ -28,6 +28,16 @@ fn the_port_of_a_deregistered_proxy_goes_to_no_other_while_it_runs() {
 }
 
 #[test]
+fn the_port_of_a_proxy_that_connects_is_held_with_those_of_the_others() {
+    let mut world = World::new();
+    let port = sidecar(&mut world, WEB).port;
+    world.request(Request::ProxyPort(PROXY.into(), port.try_into().unwrap())).unwrap();
+    world.request(Request::ProxyPort("other".into(), (port + 1).try_into().unwrap())).unwrap();
+    world.deregister("web").unwrap();
+    assert_eq!(sidecar(&mut world, &WEB.replace("web", "db")).port, port + 2);
+}
+
+#[test]
 fn the_check_of_a_proxy_ends_with_its_note_and_still_passes() {
     let mut world = World::new();
     world.target.listens.push(secs(0.0)..secs(1e9));

@@ -151,11 +151,12 @@ fn carry_out(world: &mut World, id: StreamId, effect: Effect) -> RuleResult {
 
 /// Lets a proxy take its updates, and confirm its plan.
 pub fn deliver(world: &mut World, place: usize) {
-    if world.now() >= world.proxies[place].stalled_until
+    let now = world.now();
+    if now >= world.proxies[place].stalled_until
         && let Some(version) = world.proxies[place].process.read_updates()
         && let Some(agent) = &mut world.agent
     {
-        agent.roster.confirm(version, None);
+        agent.roster.confirm(version, None, now.as_secs());
     }
 }
 

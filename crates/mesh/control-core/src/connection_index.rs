@@ -1,0 +1,56 @@
+//! Finds the connections that a report or a deadline concerns, without a walk through the roster.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use crate::roster::ConnectionId;
+
+#[derive(Debug, Default, PartialEq)]
+pub(crate) struct ConnectionIndex {
+    /// The id of each connection's proxy. Versions are random, so two proxies may have the same.
+    by_version: BTreeMap<(u64, ConnectionId), String>,
+    by_due_s: BTreeSet<(u64, ConnectionId)>,
+}
+
+/// What a connection is found by.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct IndexKeys {
+    pub id: ConnectionId,
+    pub sent_version: u64,
+    pub confirmed_version: Option<u64>,
+    /// When the plan that waits for its confirmation becomes overdue.
+    pub due_s: Option<u64>,
+}
+
+impl ConnectionIndex {
+    pub fn insert(&mut self, keys: IndexKeys, proxy: &str) {
+        for version in keys.versions() {
+            self.by_version.insert((version, keys.id), proxy.to_owned());
+        }
+        self.by_due_s.extend(keys.due_s.map(|due_s| (due_s, keys.id)));
+    }
+
+    pub fn remove(&mut self, keys: IndexKeys) {
+        for version in keys.versions() {
+            self.by_version.remove(&(version, keys.id));
+        }
+        if let Some(due_s) = keys.due_s {
+            self.by_due_s.remove(&(due_s, keys.id));
+        }
+    }
+
+    /// The connections whose newest or last confirmed plan has this version, with their proxies.
+    pub fn with_version(&self, version: u64) -> Vec<(ConnectionId, String)> {
+        let range = (version, ConnectionId::MIN)..=(version, ConnectionId::MAX);
+        self.by_version.range(range).map(|((_, id), proxy)| (*id, proxy.clone())).collect()
+    }
+
+    pub fn next_due_s(&self, after_s: u64) -> Option<u64> {
+        self.by_due_s.range((after_s + 1, ConnectionId::MIN)..).next().map(|(due_s, _)| *due_s)
+    }
+}
+
+impl IndexKeys {
+    fn versions(self) -> impl Iterator<Item = u64> {
+        self.confirmed_version.into_iter().chain([self.sent_version])
+    }
+}
