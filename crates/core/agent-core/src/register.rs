@@ -25,7 +25,7 @@ use crate::check::probe::{ProbeSpec, TcpProbe};
 use crate::check::{Check, PersistedCheck, Stage, run};
 use crate::effect::{Effect, Effects, Note};
 use crate::error::RequestError;
-use crate::journal::{Line, PersistedState};
+use crate::journal::{Line, PersistedState, RegistrationLine};
 use crate::schedule::timer_queue::Timer;
 use crate::service::{Service, sidecar, validate};
 use crate::settings::Scripts;
@@ -209,17 +209,19 @@ pub(crate) fn put_service(state: &mut State, mut service: Service, origin: Origi
         Origin::Disk => true,
     };
     if !is_kept {
-        state.journal.put(&Line::Service(service.persisted.clone()));
+        let line = RegistrationLine::Service(&service.persisted);
+        state.journal.put_registration(&line, old.is_none());
     }
     if service.leaves_tags() {
         state.sync.reads_first = true;
     }
-    let target = service.target(&state.settings);
+    let checks = state.checks.of_service(&id);
+    let target = if checks.is_empty() { None } else { service.target(&state.settings) };
     state.services.insert(id.clone(), service);
     state.service_changed(&id);
     let Some(address) = target else { return };
     let spec = Arc::new(ProbeSpec::Tcp(TcpProbe { address, tls: None }));
-    for id in state.checks.of_service(&id) {
+    for id in checks {
         // A check without a target uses the address of its service.
         if let Some(check) = state.checks.get_mut(&id)
             && let Run::Probe(probe) = &mut check.plan.run
@@ -255,7 +257,8 @@ pub(crate) fn put_check(state: &mut State, ready: ReadyCheck, origin: Origin) {
     }
     match origin {
         Origin::Request => {
-            state.journal.put(&Line::Check(id.clone(), Box::new(ready.persisted.clone())));
+            let line = RegistrationLine::Check(&id, &ready.persisted);
+            state.journal.put_registration(&line, old.is_none());
         }
         Origin::File if old.is_some() && !was_declared => {
             state.journal.put(&Line::CheckGone(id.clone()));
@@ -306,6 +309,9 @@ fn replace_check(state: &mut State, ready: ReadyCheck, restored: Option<&Persist
         state.effects.push(Effect::Note(note));
     }
     let past = state.checks.get(&id).map(|old| (old.row.status.clone(), old.row.output.clone()));
+    if past.is_some() {
+        state.remove_check(&id);
+    }
     let past = past.or(restored.map(|saved| (saved.status.clone(), saved.output.clone())));
     let first = || match CheckStatus::from(&*persisted.definition.status.to_lowercase()) {
         CheckStatus::Other(_) => CheckStatus::Critical,
@@ -313,20 +319,19 @@ fn replace_check(state: &mut State, ready: ReadyCheck, restored: Option<&Persist
     };
     let (status, output) = past.unwrap_or_else(|| (first(), String::new()));
     let generation = state.checks.next_generation();
-    state.remove_check(&id);
     let row = CheckRow {
         node: state.settings.node.node.clone(),
         id: id.clone(),
-        name: plan.name.clone(),
+        name: plan.name.as_str().into(),
         status: status.clone(),
-        notes: plan.notes.clone(),
+        notes: plan.notes.as_str().into(),
         output,
         service_id: persisted.service.clone(),
         service_tags: Some(Tags::default()),
         changes: Default::default(),
-        kind: plan.kind.to_owned(),
-        interval: plan.interval.clone(),
-        timeout: plan.timeout.clone(),
+        kind: plan.kind.into(),
+        interval: plan.interval.as_str().into(),
+        timeout: plan.timeout.as_str().into(),
         ..CheckRow::default()
     };
     state.checks.insert(Check {

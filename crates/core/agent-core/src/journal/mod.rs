@@ -40,6 +40,13 @@ pub(crate) enum Line {
     InheritsStatuses(bool),
 }
 
+/// Encodes as the [`Line`] of the same name, but borrows what it writes.
+#[derive(Serialize)]
+pub(crate) enum RegistrationLine<'a> {
+    Service(&'a PersistedService),
+    Check(&'a CheckId, &'a PersistedCheck),
+}
+
 /// The state of a check.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct PersistedState {
@@ -68,6 +75,9 @@ pub(crate) struct Journal {
     file_bytes: usize,
     /// The length of the file when it was last written as a whole.
     whole_bytes: usize,
+    /// The bytes of services and checks that are new since then, and since the last removal. They
+    /// do not count as growth, because a rewrite would keep them.
+    added_bytes: usize,
     /// False until the file is written as a whole, at the start and after a failure.
     can_append: bool,
 }
@@ -126,6 +136,22 @@ const GROWTH_BYTES: usize = 1024 * 1024;
 impl Journal {
     /// Adds a line. It is saved at the end of this step.
     pub fn put(&mut self, line: &Line) {
+        if matches!(line, Line::ServiceGone(_) | Line::CheckGone(_)) {
+            self.added_bytes = 0;
+        }
+        self.append(line);
+    }
+
+    /// Adds the line of a service or check. `is_new` is false if it replaces one.
+    pub fn put_registration(&mut self, line: &RegistrationLine<'_>, is_new: bool) {
+        let bytes_before = self.lines.len();
+        self.append(line);
+        if is_new {
+            self.added_bytes += self.lines.len() - bytes_before;
+        }
+    }
+
+    fn append(&mut self, line: &impl Serialize) {
         if self.is_on {
             write_line(line, &mut self.lines);
             self.put += 1;
@@ -244,8 +270,8 @@ pub(crate) fn save(state: &mut State) {
     }
     state.journal.put += u64::from(!states.is_empty());
     let journal = &state.journal;
-    let is_grown =
-        journal.file_bytes + bytes.len() > journal.whole_bytes * GROWTH_FACTOR + GROWTH_BYTES;
+    let live_bytes = journal.whole_bytes + journal.added_bytes;
+    let is_grown = journal.file_bytes + bytes.len() > live_bytes * GROWTH_FACTOR + GROWTH_BYTES;
     let whole = (is_grown || !journal.can_append).then(|| whole(state));
     let journal = &mut state.journal;
     journal.can_append = true;
@@ -253,6 +279,7 @@ pub(crate) fn save(state: &mut State) {
     let save = match whole {
         Some(whole) => {
             (journal.file_bytes, journal.whole_bytes) = (whole.len(), whole.len());
+            journal.added_bytes = 0;
             Save::Replace(whole)
         }
         None => {
@@ -293,11 +320,11 @@ fn whole(state: &State) -> Vec<u8> {
         write_line(&Line::InheritsStatuses(true), &mut bytes);
     }
     for service in state.services.values() {
-        write_line(&Line::Service(service.persisted.clone()), &mut bytes);
+        write_line(&RegistrationLine::Service(&service.persisted), &mut bytes);
     }
     for (id, check) in state.checks.by_id() {
         if !check.is_declared {
-            write_line(&Line::Check(id.clone(), Box::new(check.persisted.clone())), &mut bytes);
+            write_line(&RegistrationLine::Check(id, &check.persisted), &mut bytes);
         }
         if let Some(line) = state_line(state, id) {
             write_line(&line, &mut bytes);
@@ -323,7 +350,7 @@ fn state_line(state: &State, id: &CheckId) -> Option<Line> {
     }))
 }
 
-fn write_line(line: &Line, out: &mut Vec<u8>) {
+fn write_line(line: &impl Serialize, out: &mut Vec<u8>) {
     let written = serde_json::to_writer(&mut *out, line);
     assert!(written.is_ok(), "a line encodes: its types have no failing serialiser");
 

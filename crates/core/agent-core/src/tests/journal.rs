@@ -166,6 +166,39 @@ fn a_file_that_has_grown_is_rewritten() {
     assert_eq!(World::with(settings(1), world.file.clone()).services["s"].port, 20_000);
 }
 
+/// A service of about 16 kB, with a check of the same size.
+fn large_service(number: usize) -> String {
+    let padding = "x".repeat(500);
+    let meta = Vec::from_iter((0..32).map(|key| format!(r#""k{key}":"{padding}""#))).join(",");
+    let check = format!(r#"{{"TTL":"1h","Notes":"{}"}}"#, padding.repeat(32));
+    format!(r#"{{"Name":"s{number}","Meta":{{{meta}}},"Check":{check}}}"#)
+}
+
+#[test]
+fn a_file_that_only_gains_registrations_is_not_rewritten() {
+    let mut world = World::new();
+    world.register(r#"{"Name":"first"}"#).unwrap();
+    // A rewrite would drop this line.
+    world.deregister("first").unwrap();
+    let before = world.file.clone();
+    for number in 0..50 {
+        world.register(&large_service(number)).unwrap();
+    }
+    assert!(world.file.len() > 1_500_000, "{}", world.file.len());
+    assert!(world.file.starts_with(&before));
+    assert_eq!(again(&world, 0).services.len(), 50);
+}
+
+#[test]
+fn a_file_stays_small_while_registrations_come_and_go() {
+    let mut world = World::new();
+    for number in 0..50 {
+        world.register(&large_service(number)).unwrap();
+        world.deregister(&format!("s{number}")).unwrap();
+        assert!(world.file.len() < 1_250_000, "{}", world.file.len());
+    }
+}
+
 #[test]
 fn unsaved_changes_can_be_saved_at_shutdown() {
     let mut world = World::new();
