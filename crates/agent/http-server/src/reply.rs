@@ -97,7 +97,7 @@ impl Reply {
     ///
     /// Source: transcripts/agent/service.txt.
     pub fn done() -> Reply {
-        Reply::bytes(StatusCode::OK, TYPE_JSON_UTF8, Bytes::new())
+        Reply::default().with(CONTENT_TYPE, TYPE_JSON_UTF8)
     }
 
     pub fn bytes(status: StatusCode, content_type: HeaderValue, body: Bytes) -> Reply {

@@ -19,6 +19,9 @@ const LINES_MAX: usize = 20;
 
 /// Logs the changes of a step. `published` is the state before it.
 pub(super) fn changes(published: &LocalRows, changes: &[Change]) {
+    if !tracing::enabled!(tracing::Level::INFO) {
+        return;
+    }
     // A step may change a service or check more than once: the log has the result, services first.
     let last: BTreeMap<_, _> = changes.iter().map(|change| (subject(change), change)).collect();
     let lines: Vec<_> = last.into_values().filter_map(|change| line(published, change)).collect();
