@@ -152,6 +152,10 @@ pub enum MessageError {
     Invalid,
 }
 
+/// The room for a message of consensus without its entries, and for an entry without its data.
+const HEAD_BYTES: usize = 96;
+const ENTRY_HEAD_BYTES: usize = 24;
+
 impl ServerMessage {
     /// To be called if the message has waited for this time since it arrived.
     pub fn waited(&mut self, time: Duration) {
@@ -166,8 +170,13 @@ impl ServerMessage {
 
     /// The bytes of this message.
     pub fn encode(&self) -> Vec<u8> {
-        // Heartbeats and their responses fit, so most messages need one allocation.
-        let mut bytes = Vec::with_capacity(96);
+        // Heartbeats, appends and their responses fit, so most messages need one allocation.
+        let entries = match &self.body {
+            MessageBody::Raft(raft) => raft.entries.as_slice(),
+            _ => &[],
+        };
+        let entry_bytes = entries.iter().map(|entry| ENTRY_HEAD_BYTES + entry.data.len());
+        let mut bytes = Vec::with_capacity(HEAD_BYTES + entry_bytes.sum::<usize>());
         bytes.push(FORMAT);
         tribune_state::codec::append(self, bytes)
     }

@@ -47,13 +47,14 @@ struct Shared {
 #[derive(Debug)]
 struct OpenFile {
     file: Arc<File>,
+    path: PathBuf,
     /// If the file is shorter, somebody else has truncated it.
     len_min: u64,
 }
 
 impl OpenFile {
-    fn is_at(&mut self, path: &Path) -> bool {
-        let statuses = statuses(path, &self.file);
+    fn is_in_place(&mut self) -> bool {
+        let statuses = statuses(&self.path, &self.file);
         if statuses[1].as_ref().is_ok_and(|opened| opened.len < self.len_min) {
             // For good: a copy that somebody puts back would lack the last writes.
             self.len_min = u64::MAX;
@@ -104,7 +105,7 @@ impl FileDisk {
         // Nothing is renamed or removed meanwhile.
         let mut files = self.files();
         let mut with_data = files.iter_mut().filter(|(name, _)| *name != ballast::NAME);
-        with_data.find_map(|(name, open)| Some(self.path(name)).filter(|path| !open.is_at(path)))
+        with_data.find_map(|(_, open)| (!open.is_in_place()).then(|| open.path.clone()))
     }
 
     /// False if somebody else removed or replaced the directory.
@@ -133,9 +134,10 @@ impl FileDisk {
         }
         flat(name)?;
         let failed = |error| translate("open", name, &error);
-        let file = OpenOptions::new().read(true).write(true).open(self.path(name));
+        let path = self.path(name);
+        let file = OpenOptions::new().read(true).write(true).open(&path);
         let file = Arc::new(file.map_err(failed)?);
-        let open = OpenFile { len_min: file.metadata().map_err(failed)?.len(), file };
+        let open = OpenFile { len_min: file.metadata().map_err(failed)?.len(), file, path };
         Ok(call(files.entry(name.to_owned()).or_insert(open)))
     }
 
@@ -168,7 +170,8 @@ impl FileDisk {
         })?;
         // Insert the file before the prefill, which takes long and must not hold the lock.
         let file = Arc::new(file);
-        files.insert(name.to_owned(), OpenFile { file: Arc::clone(&file), len_min: 0 });
+        let open = OpenFile { file: Arc::clone(&file), path: path.clone(), len_min: 0 };
+        files.insert(name.to_owned(), open);
         drop(files);
         FileDisk::prefill(&file, len, page).map_err(|error| {
             self.files().remove(name);
@@ -278,7 +281,7 @@ impl Disk for FileDisk {
         let renamed = fs::rename(self.path(from), self.path(to));
         renamed.map_err(|error| translate("rename", from, &error))?;
         match files.remove(from) {
-            Some(file) => files.insert(to.to_owned(), file),
+            Some(open) => files.insert(to.to_owned(), OpenFile { path: self.path(to), ..open }),
             None => files.remove(to),
         };
         Ok(())
@@ -303,8 +306,8 @@ impl Disk for FileDisk {
     }
 
     fn is_in_place(&self, name: &str) -> bool {
-        let is_at = self.with_file(name, |open| open.is_at(&self.path(name)));
-        is_at.unwrap_or_else(|error| !matches!(error, DiskError::NotFound { .. }))
+        let is_in_place = self.with_file(name, OpenFile::is_in_place);
+        is_in_place.unwrap_or_else(|error| !matches!(error, DiskError::NotFound { .. }))
     }
 }
 

@@ -205,6 +205,19 @@ fn a_file_that_somebody_else_has_truncated_is_named() {
 }
 
 #[test]
+fn a_renamed_file_is_expected_at_its_new_name() {
+    let scratch = Scratch::new();
+    let mut disk = FileDisk::open(&scratch.0).unwrap();
+    disk.create("a", 10).unwrap();
+    disk.rename("a", "b").unwrap();
+    assert!(disk.is_in_place("b"));
+    assert_eq!(disk.removed(), None);
+    fs::remove_file(disk.path("b")).unwrap();
+    assert!(!disk.is_in_place("b"));
+    assert_eq!(disk.removed(), Some(disk.path("b")));
+}
+
+#[test]
 fn a_second_lock_of_a_directory_names_the_holder() {
     let scratch = Scratch::new();
     let held = DirLock::acquire(&scratch.0).unwrap();

@@ -215,6 +215,7 @@ pub fn start(
         clock,
         shared: shared.clone(),
         jobs,
+        inputs: Vec::new(),
         sender: sender.clone(),
         notifier,
         requests: Requests::default(),

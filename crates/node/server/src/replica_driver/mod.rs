@@ -31,6 +31,9 @@ use crate::replica_driver::meter::Meter;
 use crate::replica_driver::turns::Drive;
 use crate::shared_state::Shared;
 
+/// The number of inputs for which the driver keeps memory between turns. Most turns have fewer.
+const INPUTS_KEPT: usize = 64;
+
 /// The replica, and what its effects need.
 pub(crate) struct Driver<D> {
     pub replica: Replica,
@@ -40,6 +43,8 @@ pub(crate) struct Driver<D> {
     pub clock: Clock,
     pub shared: Arc<Shared>,
     pub jobs: JobQueue,
+    /// The inputs of the next step. Empty between turns.
+    pub inputs: Vec<Input>,
     /// For the threads that write snapshots. As long as it exists, the queue stays open.
     pub sender: JobSender,
     /// Wakes the thread that notifies waiting queries of changes.
@@ -98,15 +103,16 @@ impl<D> Drop for Driver<D> {
 
 impl<D: Disk + Clone + 'static> Drive for Driver<D> {
     fn turn(&mut self) -> Result<Option<Duration>, ServerFailure> {
-        let (began, mut inputs) = (self.clock.now(), Vec::new());
-        while inputs.len() < INPUTS_PER_STEP_MAX
+        let began = self.clock.now();
+        while self.inputs.len() < INPUTS_PER_STEP_MAX
             && let Some(job) = self.jobs.try_recv()
         {
             let Some(input) = self.take(job)? else { return Ok(None) };
-            inputs.push(input);
+            self.inputs.push(input);
         }
-        let has_more = inputs.len() == INPUTS_PER_STEP_MAX;
-        self.step(inputs)?;
+        let has_more = self.inputs.len() == INPUTS_PER_STEP_MAX;
+        self.step()?;
+        self.inputs.shrink_to(INPUTS_KEPT);
         let now = self.clock.now();
         self.meter.worked(began, now);
         Ok(Some(if has_more { Duration::ZERO } else { self.replica.wait_max(now) }))
@@ -146,16 +152,17 @@ impl<D: Disk + Clone + 'static> Driver<D> {
         }))
     }
 
-    fn step(&mut self, mut inputs: Vec<Input>) -> Result<(), ServerFailure> {
+    fn step(&mut self) -> Result<(), ServerFailure> {
         loop {
             let now = self.clock.now();
-            let effects = self.replica.step(now, wall_ms(), std::mem::take(&mut inputs));
+            let effects = self.replica.step(now, wall_ms(), self.inputs.drain(..));
             self.meter.stepped(self.clock.now().saturating_sub(now));
             for effect in effects {
-                inputs.extend(self.carry_out(effect)?);
+                let input = self.carry_out(effect)?;
+                self.inputs.extend(input);
             }
             self.requests.answer_writes(&self.runtime);
-            if inputs.is_empty() {
+            if self.inputs.is_empty() {
                 return Ok(());
             }
         }
