@@ -1,6 +1,6 @@
 //! Compares a running program with the baseline of this machine: a bare hyper server that answers
-//! with bodies of the same size, with the same client, in the same run. It prints figures and does
-//! not judge them. Not shipped. docs/benchmarks.md shows its results.
+//! with bodies of the same size, or syncs them to disk, with the same client, in the same run. It
+//! prints figures and does not judge them. Not shipped. docs/benchmarks.md shows its results.
 
 #![allow(clippy::print_stdout, clippy::print_stderr, reason = "a tool tells its user")]
 
@@ -8,6 +8,7 @@ mod bare;
 mod cases;
 mod counts;
 mod fleet;
+mod floor;
 mod load;
 mod report;
 mod server;
@@ -43,6 +44,22 @@ enum What {
         #[arg(long, default_value_t = 480)]
         bytes: usize,
     },
+    /// Run as the floor, the baseline for durable writes
+    Floor {
+        /// The address to listen on
+        address: std::net::SocketAddr,
+        /// The file to create and append to
+        file: PathBuf,
+        /// The addresses of its followers
+        followers: Vec<std::net::SocketAddr>,
+    },
+    /// Run as a follower of the floor
+    Follower {
+        /// The address to listen on
+        address: std::net::SocketAddr,
+        /// The file to create and append to
+        file: PathBuf,
+    },
     /// Run as the target of HTTP checks
     Target {
         /// The address to listen on
@@ -59,7 +76,8 @@ struct Options {
     /// Only cases whose name contains one of these; with --counts, only these paths
     #[arg(long, value_delimiter = ',')]
     only: Vec<String>,
-    /// Rounds; the cases alternate, and medians are printed; "fleet" and "growth" run once
+    /// Rounds; the cases alternate, and medians are printed;
+    /// "fleet", "growth" and "scale" run once
     #[arg(long, default_value_t = 5)]
     rounds: usize,
     /// Seconds that a throughput case loads the server in each round
@@ -95,6 +113,8 @@ fn main() -> ExitCode {
     let done = match Bench::parse().what {
         What::Run(options) => run(options),
         What::Bare { address, bytes } => bare::serve(address, bytes),
+        What::Floor { address, file, followers } => floor::lead(address, &file, &followers),
+        What::Follower { address, file } => floor::follow(address, &file),
         What::Target { address } => target::serve(address),
     };
     match done {

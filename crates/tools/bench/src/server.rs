@@ -76,6 +76,18 @@ impl Server {
         Self::own("bare", "127.0.0.1", &["--bytes", &bytes.to_string()])
     }
 
+    /// Starts this program as the floor for writes, in `count` processes. The first one leads.
+    pub fn floor(data: &Path, count: usize) -> Result<Vec<Self>> {
+        let file = |number: usize| data.join(format!("floor{number}")).display().to_string();
+        let follower = |number| Self::own("follower", "127.0.0.1", &[&file(number)]);
+        let mut servers = (1..count).map(follower).collect::<Result<Vec<_>>>()?;
+        let mut arguments = vec![file(0)];
+        arguments.extend(servers.iter().map(|follower| follower.http.to_string()));
+        let arguments = Vec::from_iter(arguments.iter().map(String::as_str));
+        servers.insert(0, Self::own("floor", "127.0.0.1", &arguments)?);
+        Ok(servers)
+    }
+
     /// Starts this program as a target that answers as the path says, for example for HTTP checks.
     /// At 0.0.0.0, it has every loopback address.
     pub fn target(address: &str) -> Result<Self> {

@@ -8,7 +8,7 @@ use super::run::{SETTLE, millis};
 use crate::Options;
 use crate::load::{self, Load, Request, Until};
 use crate::report::Report;
-use crate::server::{Mode, Server};
+use crate::server::{Mode, Server, data_directory};
 use crate::wire::Connection;
 
 /// The value size of other benchmarks.
@@ -17,15 +17,30 @@ const KEYS: usize = 10_000;
 const LISTED: usize = 1_000;
 
 pub async fn put(options: &Options, report: &mut Report) -> Result<()> {
-    let server = Server::agent(&options.program, Mode::Durable)?;
     for connections in [1, 64] {
-        let load = measured(&server, connections, options, put_request("k")).await?;
+        let server = Server::agent(&options.program, Mode::Durable)?;
+        tokio::time::sleep(SETTLE).await;
+        let tribune = measured(&server, connections, options, put_request("k")).await?;
+        // A snapshot that it still writes would slow the floor down.
+        drop(server);
+        let floor = puts_of_floor(connections, options).await?;
         let name = format!("durable put, {connections} clients");
-        report.note(&name, "/s", load.load.rate);
-        report.note(format!("{name}, p50"), "µs", load.load.quantile_us(0.5));
-        report.note(format!("{name}, server CPU each"), "µs", load.cpu_us_each);
+        let floor_name = format!("{name}: floor");
+        for (name, Measured { load, cpu_us_each }) in [(&name, tribune), (&floor_name, floor)] {
+            report.note(name, "/s", load.rate);
+            report.note(format!("{name}, p50"), "µs", load.quantile_us(0.5));
+            report.note(format!("{name}, server CPU each"), "µs", cpu_us_each);
+        }
+        report.note_ratio(&format!("{name}: share of the floor"), &name, &floor_name);
     }
     Ok(())
+}
+
+/// Measures the floor for writes with one process.
+pub async fn puts_of_floor(connections: usize, options: &Options) -> Result<Measured> {
+    let data = data_directory()?;
+    let floor = Server::floor(data.path(), 1)?.remove(0);
+    measured(&floor, connections, options, put_request("k")).await
 }
 
 pub async fn get(options: &Options, report: &mut Report) -> Result<()> {

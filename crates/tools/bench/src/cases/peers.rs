@@ -1,5 +1,6 @@
 //! The same key/value loads on durable servers of Tribune, Consul and etcd. `consul` and
 //! `etcd` must be in the PATH. The clients of etcd share one gRPC connection, as its library does.
+//! The floor for writes takes its turn directly after Tribune's puts.
 
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::Path;
@@ -14,17 +15,17 @@ use tokio::net::TcpStream;
 use tokio::time::interval;
 use tribune_testkit::{AgentCommand, command, free_port, http, wait_until};
 
-use super::kv::{get_request, put_request};
+use super::kv::{get_request, put_request, puts_of_floor};
 use super::run::{SETTLE, millis};
 use crate::Options;
 use crate::load::{self, Client, Request, Until};
 use crate::report::Report;
 use crate::server::{Mode, Server, data_directory};
-use crate::wire::Connection;
 
 const KEYS: usize = 50_000;
 const QUIET_INTERVAL: Duration = Duration::from_millis(5);
 const QUIET_CPU: &str = "three servers, CPU per write at 200 a second";
+const PUTS: &str = "put, 64 clients";
 const CLUSTER_PUTS: &str = "three servers, put, 64 clients";
 
 pub async fn compare(options: &Options, report: &mut Report) -> Result<()> {
@@ -32,11 +33,13 @@ pub async fn compare(options: &Options, report: &mut Report) -> Result<()> {
     let sizes = (keys, Until::Elapsed(options.span()));
     let server = Server::agent(&options.program, Mode::Durable)?;
     measure("Tribune", server, Server::connect, sizes, report).await?;
+    report.note(format!("floor: {PUTS}"), "/s", puts_of_floor(64, options).await?.load.rate);
     measure("Consul", consul(&data.path().join("consul"))?, Server::connect, sizes, report).await?;
     let server = etcd(data.path(), 1)?.remove(0);
     let client = EtcdClient::open(server.http).await?;
     measure("etcd", server, async |_: &Server| Ok(client.clone()), sizes, report).await?;
-    note_ratio("put, 64 clients", report);
+    note_ratios(PUTS, report);
+    note_share(PUTS, report);
     Ok(())
 }
 
@@ -50,33 +53,39 @@ pub async fn clusters(options: &Options, report: &mut Report) -> Result<()> {
         .iter()
         .find(|it| format!("\"{}\"", it.rpc()).as_bytes() == leader)
         .context("Tribune has no leader")?;
-    write_to("Tribune", servers, async || Connection::open(leader.http()).await, options, report)
-        .await?;
+    let mut clients = load::connect(leader.http(), 64).await?;
+    write_quietly("Tribune", &servers, &mut clients[0], options, report).await?;
+    write_at_full_load("Tribune", clients, options, report).await?;
+    drop(servers);
+
+    let servers = Server::floor(data.path(), 3)?;
+    write_at_full_load("floor", load::connect(servers[0].http, 64).await?, options, report).await?;
+    write_quietly("floor", &servers, &mut servers[0].connect().await?, options, report).await?;
+    drop(servers);
+
     let servers = etcd(data.path(), 3)?;
     let leads = |server: &&Server| {
         http::request(server.http, "GET", "/metrics", &[], None)
             .and_then(|it| it.good())
             .is_ok_and(|it| it.contains("etcd_server_is_leader 1"))
     };
-    let client =
+    let mut client =
         EtcdClient::open(servers.iter().find(leads).context("etcd has no leader")?.http).await?;
-    write_to("etcd", servers, async || Ok(client.clone()), options, report).await?;
-    note_ratio(QUIET_CPU, report);
-    note_ratio(CLUSTER_PUTS, report);
+    write_quietly("etcd", &servers, &mut client, options, report).await?;
+    write_at_full_load("etcd", vec![client; 64], options, report).await?;
+    note_ratios(QUIET_CPU, report);
+    note_ratios(CLUSTER_PUTS, report);
+    note_share(CLUSTER_PUTS, report);
     Ok(())
 }
 
-async fn write_to<C: Client>(
+async fn write_quietly(
     name: &str,
-    servers: Vec<Server>,
-    connect: impl AsyncFn() -> Result<C>,
+    servers: &[Server],
+    client: &mut impl Client,
     options: &Options,
     report: &mut Report,
 ) -> Result<()> {
-    let mut clients = Vec::new();
-    for _ in 0..64 {
-        clients.push(connect().await?);
-    }
     tokio::time::sleep(SETTLE).await;
     let cpu = || servers.iter().map(Server::cpu).sum::<Result<Duration>>();
     let (before, mut ticks, writes) = (cpu()?, interval(QUIET_INTERVAL), options.size(600));
@@ -84,24 +93,37 @@ async fn write_to<C: Client>(
     let woken_before = wake_ups()?;
     for request in (0..writes).map(put_request("a")) {
         ticks.tick().await;
-        clients[0].call(request).await?;
+        client.call(request).await?;
     }
     let each = cpu()?.saturating_sub(before) / u32::try_from(writes)?;
     report.note(format!("{name}: {QUIET_CPU}"), "ms", millis(each));
     let woken =
         f64::from(wake_ups()?.saturating_sub(woken_before)) / f64::from(u32::try_from(writes)?);
     report.note(format!("{name}: three servers, wake-ups per write"), "x", woken);
+    Ok(())
+}
+
+async fn write_at_full_load(
+    name: &str,
+    clients: Vec<impl Client>,
+    options: &Options,
+    report: &mut Report,
+) -> Result<()> {
     let load = load::run_on(clients, Until::Elapsed(options.span()), put_request("b")).await?;
     report.note(format!("{name}: {CLUSTER_PUTS}"), "/s", load.rate);
     Ok(())
 }
 
-fn note_ratio(what: &str, report: &mut Report) {
-    report.note_ratio(
-        &format!("{what}: ratio to etcd"),
-        &format!("Tribune: {what}"),
-        &format!("etcd: {what}"),
-    );
+/// Compares Tribune with etcd, and the floor too: its ratio is the best that this machine allows.
+fn note_ratios(what: &str, report: &mut Report) {
+    let [tribune, floor, etcd] = ["Tribune", "floor", "etcd"].map(|name| format!("{name}: {what}"));
+    report.note_ratio(&format!("{what}: ratio to etcd"), &tribune, &etcd);
+    report.note_ratio(&format!("{what}: ratio of the floor to etcd"), &floor, &etcd);
+}
+
+fn note_share(what: &str, report: &mut Report) {
+    let [tribune, floor] = ["Tribune", "floor"].map(|name| format!("{name}: {what}"));
+    report.note_ratio(&format!("{what}: share of the floor"), &tribune, &floor);
 }
 
 async fn measure<C: Client>(
@@ -128,7 +150,7 @@ async fn measure<C: Client>(
     let load = load::run_on(clients(1).await?, until, put_request("a")).await?;
     report.note(format!("{name}: put, 1 client, p50"), "µs", load.quantile_us(0.5));
     let load = load::run_on(clients(64).await?, until, put_request("b")).await?;
-    report.note(format!("{name}: put, 64 clients"), "/s", load.rate);
+    report.note(format!("{name}: {PUTS}"), "/s", load.rate);
     Ok(())
 }
 
