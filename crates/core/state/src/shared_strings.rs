@@ -149,7 +149,10 @@ mod tests {
 
     proptest! {
         #[test]
-        fn it_reads_and_is_encoded_as_a_map(map: BTreeMap<String, String>, key: String) {
+        fn it_reads_and_is_encoded_as_a_map(
+            map in prop::collection::btree_map("[aBé😀]{0,4}", "[ -~é]{0,32}", 0..40),
+            key in "[aBé😀]{0,4}",
+        ) {
             let compact = TextMap::from(map.clone());
             prop_assert_eq!(BTreeMap::from(&compact), map.clone());
             prop_assert_eq!(compact.get(&key), map.get(&key).map(String::as_str));

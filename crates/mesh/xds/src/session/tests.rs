@@ -190,7 +190,10 @@ proptest! {
     })]
 
     #[test]
-    fn requests_are_read_whatever_parts_they_arrive_in(nonces: Vec<String>, size in 1..40_usize) {
+    fn requests_are_read_whatever_parts_they_arrive_in(
+        nonces in proptest::collection::vec("[ -~é]{0,150}", 0..8),
+        size in 1..40_usize,
+    ) {
         let request = |nonce: &String| message!(DeltaRequest { response_nonce: nonce });
         let frame = |nonce| crate::wire::frame(&prost::Message::encode_to_vec(&request(nonce)));
         let (mut received, mut read) = (BytesMut::new(), Vec::new());

@@ -181,7 +181,7 @@ mod tests {
         attempt.assert_sent(0, "grant_type=refresh_token");
         attempt.assert_sent(2, "/projects/named/");
         machine.search(&[TOKEN, "own", FOUND]).await.assert_found("ignores GOOGLE_CLOUD_PROJECT");
-        let error = machine.search(&[TOKEN, "own", "{}"]).await.result;
+        let error = machine.search(&[TOKEN, "own", "{}", "404"]).await.result;
         assert!(error.starts_with("in the project own: no running machine"), "{error}");
     }
 
