@@ -3,8 +3,8 @@
 //! A snapshot costs as much as the whole state, and saves the next start the log before it. So one
 //! is due when the log has grown by half the size of the last one, within limits. A start replays
 //! the write of a key about as fast as it loads one, but other changes take much longer. After the
-//! configured number of those, a snapshot is due whatever the sizes are. On a full disk it is due
-//! at once, because it allows to drop the log before it.
+//! configured number of those, or more if the state is large, a snapshot is due however short the
+//! log is. On a full disk it is due at once, because it allows to drop the log before it.
 
 use std::time::Duration;
 
@@ -39,6 +39,10 @@ pub(crate) struct Compaction {
 /// The log may always grow by this much, however small the state is. To write snapshots more often
 /// would cost more than to read this much log at the next start.
 pub const LOG_BYTES_MIN: u64 = 16 << 20;
+
+/// A large state waits for one change of other rows than keys per this many bytes of its snapshot.
+/// With a fixed number of changes, the cost of each would grow with the state.
+const SLOW_CHANGE_BYTES: u64 = 2 << 10;
 
 /// During a restore, the log may be so many times longer, and as long as the last snapshot. With a
 /// fixed length, the time for snapshots would grow with the square of the archive's size.
@@ -91,8 +95,9 @@ impl Compaction {
             true => config.snapshot_bytes.saturating_mul(RESTORE_FACTOR).max(self.snapshot_bytes),
             false => (self.snapshot_bytes / 2).max(LOG_BYTES_MIN).min(config.snapshot_bytes),
         };
+        let slow_changes_max = config.snapshot_entries.max(self.snapshot_bytes / SLOW_CHANGE_BYTES);
         let saves_time =
-            self.bytes >= self.snapshot_bytes / 2 || self.slow_changes >= config.snapshot_entries;
+            self.bytes >= self.snapshot_bytes / 2 || self.slow_changes >= slow_changes_max;
         let is_due = is_wanted
             || disk.is_short()
             || (grown >= config.snapshot_entries && saves_time)
@@ -218,6 +223,21 @@ mod tests {
         assert!(grown(&mut compaction, 0));
         assert_eq!(compaction.failed(NOW, true), None);
         assert!(!grown(&mut compaction, 0));
+    }
+
+    #[test]
+    fn a_larger_state_waits_for_more_changes_of_other_rows() {
+        let config = ReplicaConfig { snapshot_entries: 16_384, ..ReplicaConfig::default() };
+        for (snapshot_mib, changes) in [(0, 16_384), (32, 16_384), (40, 20_480), (400, 204_800)] {
+            let mut compaction = Compaction::new(0, snapshot_mib << 20);
+            let mut applied = 0;
+            for (entries, expected) in [(changes - 1, false), (1, true)] {
+                compaction.changed(entries, &[]);
+                applied += entries as u64;
+                let is_due = compaction.due(NOW, applied, &config, DiskSpace::Ample, false);
+                assert_eq!(is_due, expected, "{snapshot_mib} MiB of state, {applied} changes");
+            }
+        }
     }
 
     #[test]
