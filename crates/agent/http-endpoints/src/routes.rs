@@ -269,7 +269,7 @@ routes! {
         PUT: Needs(Acl, Write) => acl::write::update(Token),
         DELETE: Needs(Acl, Write) => acl::write::delete(Token)
     ],
-    "/v1/acl/policies" Quick [GET: Needs(Acl, Read) => acl::read::list(Policy)],
+    "/v1/acl/policies" Long [GET: Needs(Acl, Read) => acl::read::list(Policy)],
     "/v1/acl/policy" Long [PUT: Needs(Acl, Write) => acl::write::create(Policy)],
     "/v1/acl/policy/" Long [
         GET: Needs(Acl, Read) => acl::read::one(Policy),
@@ -277,7 +277,7 @@ routes! {
         DELETE: Needs(Acl, Write) => acl::write::delete(Policy)
     ],
     "/v1/acl/policy/name/" Quick [GET: Needs(Acl, Read) => acl::read::named(Policy)],
-    "/v1/acl/roles" Quick [GET: Needs(Acl, Read) => acl::read::list(Role)],
+    "/v1/acl/roles" Long [GET: Needs(Acl, Read) => acl::read::list(Role)],
     "/v1/acl/role" Quick [PUT: Needs(Acl, Write) => acl::write::create(Role)],
     "/v1/acl/role/" Quick [
         GET: Needs(Acl, Read) => acl::read::one(Role),

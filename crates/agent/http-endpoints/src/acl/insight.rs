@@ -13,12 +13,13 @@ use tribune_gossip::MemberStatus;
 use tribune_http_api::{Api, Call, HttpError, json_body, options};
 use tribune_http_server::Reply;
 use tribune_state::acl::{
-    ANONYMOUS_ID, Access, AclKind, AclQuery, Authorizer, Denial, Need, Resource, Rights,
+    ANONYMOUS_ID, Access, AclKind, AclQuery, Authorizer, Denial, Grant, Need, Resource, Rights,
     TokenRules, UsageReport,
 };
 use tribune_state::{Caller, query};
 
-use super::{find, linked_rows, not_found, rows};
+use super::read::unexpired;
+use super::{find, linked_rows, not_found};
 
 /// Source: Consul 2.1 documentation, "ACL HTTP API".
 const QUESTIONS_MAX: usize = 64;
@@ -57,11 +58,13 @@ pub async fn who_can(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     let need = asked(&api, &call)?;
     let allows = own_rules(&api, &call.caller).await?.allows_by_default;
     let tables = linked_rows(&api, &call.caller).await?.with_rules_for(need);
-    let tokens = rows(&api, &call.caller, AclQuery::List(AclKind::Token)).await?;
-    // Most tokens share their grants with many others.
+    let all = query::acl(AclQuery::List(AclKind::Token));
+    let tokens = api.cluster.read(all, Read::of(&call.caller)).await?;
+    // Most tokens share their relevant grants with many others.
     let mut by_grants = BTreeMap::new();
-    let allowed = tokens.iter().filter_map(|token| {
-        let reason = by_grants.entry(token.grants()).or_insert_with(|| {
+    let allowed = unexpired(&tokens).filter_map(|token| {
+        let grants = token.grants().iter().map(|grant| RelevantGrant::of(grant, need));
+        let reason = by_grants.entry(Vec::from_iter(grants)).or_insert_with(|| {
             let rules = tables.rules_of(token, &api.config.node.datacenter, allows);
             let authorizer = Authorizer::new(&rules.policies, allows);
             authorizer.allows(need).then(|| authorizer.reason(need))
@@ -74,6 +77,29 @@ pub async fn who_can(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
         })
     });
     Ok(Reply::json(&Vec::from_iter(allowed), api.layout(&call.params)))
+}
+
+/// What can matter of a grant for one question. Tokens that agree in this get the same decision,
+/// for the same reason.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+enum RelevantGrant<'a> {
+    Whole(&'a Grant),
+    /// An identity or a templated policy, of which only the rules with fixed names can decide.
+    WithoutName {
+        template: &'a str,
+        datacenters: &'a [String],
+    },
+}
+
+impl<'a> RelevantGrant<'a> {
+    fn of(grant: &'a Grant, need: Need<'_>) -> Self {
+        match grant.template() {
+            Some((template, name, datacenters)) if !need.depends_on(name) => {
+                RelevantGrant::WithoutName { template, datacenters }
+            }
+            _ => RelevantGrant::Whole(grant),
+        }
+    }
 }
 
 /// For the token of `accessor`, or for requests without a token.

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use serde::{Serialize, Serializer};
 use serde_json::{Value, json};
 use tribune_api::flags::parse_bool;
 use tribune_base::clock::wall_ms;
@@ -10,7 +11,7 @@ use tribune_http_api::options::Options;
 use tribune_http_api::{Api, Call, HttpError};
 use tribune_http_server::Reply;
 use tribune_state::acl::templates::{SERVICE, Template};
-use tribune_state::acl::{AclKind, AclQuery, AclRow, AclTables, Denial, Grant};
+use tribune_state::acl::{AclKind, AclQuery, AclRow, AclTables, Denial, Grant, wire_token};
 use tribune_state::query;
 
 use super::{id_of, linked_rows, merged, not_found};
@@ -93,8 +94,21 @@ pub async fn list(api: Arc<Api>, call: Call, kind: AclKind) -> Result<Reply, Htt
     let rows = api.read(query::acl(AclQuery::List(kind)), &options).await?;
     let wanted = unexpired(&rows)
         .filter(|row| given.iter().all(|name| has(row, name, call.params.get(name))));
-    let shown: Vec<_> = wanted.map(summary).collect();
-    Ok(api.meta(rows.shared(), &options).put(Reply::json(&shown, api.layout(&call.params))))
+    let layout = api.layout(&call.params);
+    let reply = match kind {
+        AclKind::Token => Reply::json(&TokenList(wanted.collect()), layout),
+        _ => Reply::json(&Vec::from_iter(wanted.map(summary)), layout),
+    };
+    Ok(api.meta(rows.shared(), &options).put(reply))
+}
+
+/// Converts and encodes one token at a time, so that only the text of the list takes memory.
+struct TokenList<'a>(Vec<&'a AclRow>);
+
+impl Serialize for TokenList<'_> {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.collect_seq(self.0.iter().copied().filter_map(wire_token))
+    }
 }
 
 fn has(row: &AclRow, parameter: &str, wanted: &str) -> bool {

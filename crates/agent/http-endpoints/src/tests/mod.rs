@@ -1,6 +1,7 @@
 //! The rules of all routes, and a short test of each noun, with a cluster in memory. The recordings
 //! check the exact answers.
 
+mod acl;
 mod bodies;
 mod feed;
 mod fields;

@@ -158,6 +158,28 @@ fn content_hash(row: &AclRow) -> Base64 {
     ))))
 }
 
+/// A token as the API has it. None for other rows.
+pub fn wire_token(row: &AclRow) -> Option<wire::Token> {
+    row.token().map(|token| with_details(row, token.clone(), content_hash(row)))
+}
+
+fn with_details(row: &AclRow, token: TokenDetails, hash: Base64) -> wire::Token {
+    wire::Token {
+        accessor_id: row.id.clone(),
+        secret_id: token.secret,
+        name: row.name.clone(),
+        description: row.description.clone(),
+        local: token.is_local,
+        auth_method: token.method,
+        expiration_time: token.expires_ms.map(GoTime::from_unix_ms).unwrap_or_default(),
+        create_time: GoTime::from_unix_ms(token.created_ms),
+        hash,
+        create_index: row.create_index.0,
+        modify_index: row.modify_index.0,
+        ..with_grants(token.grants)
+    }
+}
+
 impl From<&AclRow> for Value {
     fn from(row: &AclRow) -> Value {
         let (create_index, modify_index, hash) =
@@ -188,20 +210,7 @@ impl From<&AclRow> for Value {
                     ..given
                 })
             }
-            Details::Token(token) => json!(wire::Token {
-                accessor_id: id,
-                secret_id: token.secret,
-                name,
-                description,
-                local: token.is_local,
-                auth_method: token.method,
-                expiration_time: token.expires_ms.map(GoTime::from_unix_ms).unwrap_or_default(),
-                create_time: GoTime::from_unix_ms(token.created_ms),
-                hash,
-                create_index,
-                modify_index,
-                ..with_grants(token.grants)
-            }),
+            Details::Token(token) => json!(with_details(row, token, hash)),
             Details::Method(method) => json!(wire::AuthMethod {
                 max_token_ttl: GoDuration(method.token_ttl_ns),
                 name,

@@ -31,6 +31,7 @@ pub use tribune_api::acl::Credential;
 pub(crate) use self::admit::refused_ops;
 pub use self::admit::{admit, may_write_service, op_denials};
 pub use self::admit_read::may_ask;
+pub use self::api::wire_token;
 pub use self::authorizer::{Authorizer, NamedRules};
 pub use self::caller::{AgentTokens, Caller};
 pub use self::read::AclQuery;

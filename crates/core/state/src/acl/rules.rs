@@ -120,6 +120,12 @@ impl Need<'_> {
         Need { is_prefix: self.resource.has_names(), ..self }
     }
 
+    /// False if no rule with this name can change the decision, nor any whose name begins with it.
+    pub fn depends_on(self, name: &str) -> bool {
+        let name = name.as_bytes();
+        self.name.starts_with(name) || self.is_prefix && name.starts_with(self.name)
+    }
+
     /// The rule that grants it.
     pub fn rule(self) -> Rule {
         let Need { resource, access, is_prefix, .. } = self;

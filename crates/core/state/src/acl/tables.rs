@@ -136,16 +136,13 @@ impl AclTables {
     /// The same rows, whose policies have only the rules with a name that matters for `need`.
     #[must_use]
     pub fn with_rules_for(&self, need: Need<'_>) -> AclTables {
-        let matters = |name: &[u8]| {
-            need.name.starts_with(name) || need.is_prefix && name.starts_with(need.name)
-        };
         let mut narrowed = self.clone();
         for mut row in self.list(AclKind::Policy).map(|row| AclRow::clone(row)) {
             if let Details::Policy(policy) = &mut row.details {
                 policy.rules = policy
                     .rules
                     .iter()
-                    .filter(|rule| matters(rule.name.as_bytes()))
+                    .filter(|rule| need.depends_on(&rule.name))
                     .cloned()
                     .collect();
             }

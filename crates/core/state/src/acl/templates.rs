@@ -17,6 +17,7 @@ pub struct Template {
     number: u8,
     pub needs_name: bool,
     pub description: &'static str,
+    /// The name in each rule is fixed, or begins with the given one. `who-can` relies on that.
     pub rules: fn(&str) -> Vec<Rule>,
 }
 
