@@ -9,6 +9,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Instant;
 
 use tribune_api::connect::ENTRY_KINDS;
+use tribune_api::operator::CatalogUsage;
 use tribune_certificates::AgentTls;
 use tribune_certificates::expiry::UsedCertificate;
 use tribune_cluster::Cluster;
@@ -21,7 +22,7 @@ use tribune_metrics::{ComputedGauge, INTERVAL, Labels, Registry, count_as_f64};
 use tribune_os::clock::unix_time;
 use tribune_os::machine::CpuShares;
 use tribune_replica::agents::is_server;
-use tribune_state::View;
+use tribune_state::{Index, View};
 
 /// Adds the gauges of the whole state to a registry. Only a server has that: `state` returns its
 /// newest one.
@@ -30,9 +31,10 @@ pub fn register_state(
     config: Arc<RuntimeConfig>,
     state: impl Fn() -> View + Send + Sync + 'static,
 ) {
-    let recent = Mutex::new(None);
+    let kept = Mutex::new(StateGauges::default());
     registry.compute(move |gauges| {
-        gauges.extend(recent_of_state(&recent, &state(), &config.node.datacenter));
+        let mut kept = kept.lock().unwrap_or_else(PoisonError::into_inner);
+        gauges.extend(kept.recent(&state(), &config.node.datacenter));
     });
 }
 
@@ -141,25 +143,40 @@ fn of_runtime(put: &mut Put<'_>) {
     put.plain("runtime.total_gc_runs", 0.0);
 }
 
-/// The last gauges of the state if they are recent: a large catalog takes milliseconds to count.
-fn recent_of_state(
-    recent: &Mutex<Option<(Instant, Vec<ComputedGauge>)>>,
-    view: &View,
-    datacenter: &str,
-) -> Vec<ComputedGauge> {
-    let mut recent = recent.lock().unwrap_or_else(PoisonError::into_inner);
-    if recent.as_ref().is_none_or(|(computed, _)| computed.elapsed() >= INTERVAL / 2) {
-        let mut gauges = Vec::new();
-        of_state(&mut Put { gauges: &mut gauges, datacenter }, view);
-        *recent = Some((Instant::now(), gauges));
-    }
-    recent.iter().flat_map(|(_, gauges)| gauges.clone()).collect()
+/// Keeps the gauges of the state: a large catalog takes milliseconds to count.
+#[derive(Default)]
+struct StateGauges {
+    last: Option<(Instant, Vec<ComputedGauge>)>,
+    /// The index at which `usage` was counted.
+    catalog_index: Option<Index>,
+    usage: CatalogUsage,
 }
 
-fn of_state(put: &mut Put<'_>, view: &View) {
-    let catalog = view.catalog();
-    let usage = usage::count(catalog.all_services().map(|row| &**row));
-    put.local("state.nodes", None, count(catalog.all_nodes().count()));
+impl StateGauges {
+    /// The last gauges if they are recent, or else new ones.
+    fn recent(&mut self, view: &View, datacenter: &str) -> Vec<ComputedGauge> {
+        if self.last.as_ref().is_none_or(|(computed, _)| computed.elapsed() >= INTERVAL / 2) {
+            let mut gauges = Vec::new();
+            of_state(&mut Put { gauges: &mut gauges, datacenter }, view, self.usage(view));
+            self.last = Some((Instant::now(), gauges));
+        }
+        self.last.iter().flat_map(|(_, gauges)| gauges.clone()).collect()
+    }
+
+    /// Counts the catalog only if it has changed.
+    fn usage(&mut self, view: &View) -> &CatalogUsage {
+        let (catalog, index) = (view.catalog(), Some(view.catalog_index()));
+        if self.catalog_index != index {
+            self.usage = usage::count(catalog.all_services().map(|row| &**row));
+            self.usage.nodes = catalog.all_nodes().count();
+            self.catalog_index = index;
+        }
+        &self.usage
+    }
+}
+
+fn of_state(put: &mut Put<'_>, view: &View, usage: &CatalogUsage) {
+    put.local("state.nodes", None, count(usage.nodes));
     put.local("state.services", None, count(usage.services));
     put.local("state.service_instances", None, count(usage.service_instances));
     put.local("state.kv_entries", None, count(view.kv().len()));
@@ -225,9 +242,31 @@ fn count<T: TryInto<u64>>(number: T) -> f64 {
 mod tests {
     use tribune_fixtures::MemoryCluster;
     use tribune_server::Identity;
+    use tribune_state::catalog::{CatalogCommand, NodeRow, Register};
+    use tribune_state::{Command, Entry, LogIndex, Stamp, Store};
     use tribune_telemetry::Telemetry;
 
     use super::*;
+
+    #[test]
+    fn the_catalog_is_counted_again_only_after_it_changes() {
+        let (mut store, mut gauges) = (Store::default(), StateGauges::default());
+        let mut apply = |at, command| {
+            store.apply(&Entry { at: LogIndex(at), stamp: Stamp::default(), command });
+            store.view()
+        };
+        let register = |name: &str| {
+            let node = NodeRow { node: name.into(), address: "::1".into(), ..NodeRow::default() };
+            let register =
+                Register { node, skip_node_update: false, service: None, checks: Vec::new() };
+            Command::Catalog(CatalogCommand::Register(register.into()))
+        };
+        assert_eq!(gauges.usage(&apply(10, register("a"))).nodes, 1);
+        // A new count would replace this.
+        gauges.usage.nodes = 7;
+        assert_eq!(gauges.usage(&apply(11, tribune_fixtures::kv::put("k", "v"))).nodes, 7);
+        assert_eq!(gauges.usage(&apply(12, register("b"))).nodes, 2);
+    }
 
     #[test]
     fn metrics_of_missing_features_are_zero() {
@@ -238,7 +277,7 @@ mod tests {
         );
         let pool = LanPool::start(&config, &Identity::fresh(None), None).unwrap().into();
         register(&registry, config.clone(), cluster, pool, Arc::default());
-        register_state(&registry, config.clone(), || tribune_state::Store::default().view());
+        register_state(&registry, config.clone(), || Store::default().view());
         let text = Telemetry::new(registry, &config.telemetry, "machine").prometheus().unwrap();
         for line in [
             "consul_state_peerings{datacenter=\"dc1\"} 0",
