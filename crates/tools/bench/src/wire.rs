@@ -81,6 +81,16 @@ impl Connection {
         Ok(())
     }
 
+    /// The next line of a stream, with its end.
+    pub async fn line(&mut self) -> Result<Vec<u8>> {
+        loop {
+            if let Some(end) = self.buffer.iter().position(|byte| *byte == b'\n') {
+                return Ok(self.buffer.drain(..=end).collect());
+            }
+            self.more().await?;
+        }
+    }
+
     async fn body_after(&mut self, head: usize) -> Result<Answer> {
         let text = String::from_utf8_lossy(self.buffer.get(..head).unwrap_or_default());
         let header = |name: &str| {

@@ -99,7 +99,7 @@ impl Source {
 }
 
 /// The server writes a snapshot of its own after the load, which takes longer with more data.
-async fn await_idle(server: &Agent) -> Result<()> {
+pub(super) async fn await_idle(server: &Agent) -> Result<()> {
     for _ in 0..60 {
         let before = server.process.cpu()?;
         tokio::time::sleep(2 * SETTLE).await;
@@ -117,12 +117,16 @@ fn cluster(program: &Path, folder: &Path) -> Result<Vec<Agent>> {
     Ok(servers)
 }
 
-/// 256 hexadecimal digits, which compress no better than usual settings.
 fn put(number: usize) -> Request {
+    let path = format!("/v1/kv/{}/{number}", number % 100);
+    Request { method: "PUT", path, body: value(number) }
+}
+
+/// 256 hexadecimal digits, which compress no better than usual settings.
+pub(super) fn value(number: usize) -> Vec<u8> {
     let word =
         |at: usize| format!("{:016x}", (16 * number + at).wrapping_mul(0x9e37_79b9_7f4a_7c15));
-    let body = (0..16).map(word).collect::<String>().into_bytes();
-    Request { method: "PUT", path: format!("/v1/kv/{}/{number}", number % 100), body }
+    (0..16).map(word).collect::<String>().into_bytes()
 }
 
 fn register(number: usize) -> Request {

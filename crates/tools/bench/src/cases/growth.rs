@@ -1,50 +1,60 @@
 //! Time and memory at a usual size and at ten times that. A lookup should take about as long at
 //! both, and a list at most ten times as long.
 
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
-use anyhow::{Result, ensure};
+use anyhow::{Context, Result, ensure};
+use tribune_state::acl::ANONYMOUS_ID;
 use tribune_testkit::{Agent, AgentCommand, wait_until};
 
 use super::acl::{ACL, create_token};
 use super::catalog::instance;
-use super::run::{SETTLE, mib};
+use super::run::mib;
 use crate::Options;
 use crate::counts::paths::Workload;
 use crate::load::{self, Request, Until};
 use crate::report::Report;
 use crate::server::data_directory;
+use crate::wire::Connection;
 
 struct DataKind {
     name: &'static str,
     usual: usize,
     create: fn(usize) -> Request,
+    /// Changes the answers of `reads`, so that the cache of answers does not have them.
+    change: fn(usize) -> Request,
     reads: &'static [&'static str],
 }
+
+const READ_SAMPLES: usize = 51;
 
 const KINDS: [DataKind; 6] = [
     DataKind {
         name: "keys",
         usual: 20_000,
         create: |it| request("PUT", &format!("kv/{it}"), format!("{it:256}")),
+        change: |number| request("PUT", "kv/7", format!("{number:256}")),
         reads: &["kv/7"],
     },
     DataKind {
         name: "instances",
         usual: 5_000,
         create: |it| request("PUT", "catalog/register", instance(it / 10, it % 10, "passing")),
+        change: |number| change_instance(7, number),
         reads: &["health/service/s7?passing", "catalog/services"],
     },
     DataKind {
         name: "instances of one service",
         usual: 200,
         create: |it| request("PUT", "catalog/register", instance(0, it, "passing")),
+        change: |number| change_instance(0, number),
         reads: &["health/service/s0?passing"],
     },
     DataKind {
         name: "tokens",
         usual: 1_000,
         create: token,
+        change: change_token,
         reads: &[
             "acl/token/self",
             "acl/tokens",
@@ -55,6 +65,10 @@ const KINDS: [DataKind; 6] = [
         name: "intentions",
         usual: 500,
         create: intention,
+        change: |number| {
+            let body = format!(r#"{{"Action":"allow","Description":"{number}"}}"#);
+            Request { body: body.into(), ..intention(7) }
+        },
         reads: &[
             "connect/intentions/check?source=web&destination=s7",
             "connect/intentions/match?by=destination&name=s7",
@@ -71,6 +85,7 @@ const KINDS: [DataKind; 6] = [
                 format!(r#"{{"Name":"q{it}","Service":{{"Service":"consul"}}}}"#),
             )
         },
+        change: |_| request("POST", "query", r#"{"Service":{"Service":"consul"}}"#),
         reads: &["query/q7/execute"],
     },
 ];
@@ -103,9 +118,9 @@ pub async fn compare(options: &Options, report: &mut Report) -> Result<()> {
 }
 
 /// Names, units and values.
-type Figures = Vec<(&'static str, &'static str, f64)>;
+pub(super) type Figures = Vec<(&'static str, &'static str, f64)>;
 
-fn note(name: &str, [usual, tenfold]: [Figures; 2], report: &mut Report) {
+pub(super) fn note(name: &str, [usual, tenfold]: [Figures; 2], report: &mut Report) {
     for ((what, unit, usual), (.., tenfold)) in usual.into_iter().zip(tenfold) {
         report.note(format!("{name}: {what}"), unit, usual);
         report.note(format!("{name}: {what}, with ten times as many"), "x", tenfold / usual);
@@ -120,7 +135,7 @@ async fn measure(kind: &DataKind, count: usize, options: &Options) -> Result<Fig
     load::run(server.http, 32, Until::Sent(count), kind.create).await?;
     let mut figures = vec![("creating all", "s", began.elapsed().as_secs_f64())];
     figures.push(("memory", "MiB", mib(&server, "RssAnon")? - before));
-    figures.extend(time_reads(&server, kind.reads).await?);
+    figures.extend(time_reads(&server, kind.reads, Some(kind.change)).await?);
     Ok(figures)
 }
 
@@ -154,21 +169,59 @@ async fn datacenters(count: usize, options: &Options) -> Result<Figures> {
         ensure!(nodes.matches("serfHealth").count() == count);
         Ok(())
     })?;
-    let mut figures =
-        time_reads(&servers[0], &["health/service/consul?dc=dc2", "health/service/consul?dc=*"])
-            .await?;
+    let reads = ["health/service/consul?dc=dc2", "health/service/consul?dc=*"];
+    let mut figures = time_reads(&servers[0], &reads, None).await?;
     figures.push(("memory", "MiB", mib(&servers[0], "RssAnon")?));
     Ok(figures)
 }
 
-async fn time_reads(server: &Agent, paths: &[&'static str]) -> Result<Figures> {
-    let mut figures = Vec::new();
+/// The median time of each read. `change` comes before each, and is not timed.
+async fn time_reads(
+    server: &Agent,
+    paths: &[&'static str],
+    change: Option<fn(usize) -> Request>,
+) -> Result<Figures> {
+    let (mut connection, mut figures) = (Connection::open(server.http).await?, Vec::new());
     for &path in paths {
-        let read = move |_| request("GET", path, "");
-        let load = load::run(server.http, 1, Until::Elapsed(SETTLE / 5), read).await?;
-        figures.push((path, "µs", load.quantile_us(0.5)));
+        let mut times = Vec::new();
+        for number in 0..READ_SAMPLES {
+            if let Some(change) = change {
+                time(&mut connection, change(number)).await?;
+            }
+            times.push(time(&mut connection, request("GET", path, "")).await?);
+        }
+        figures.push((path, "µs", median(times).as_secs_f64() * 1e6));
     }
     Ok(figures)
+}
+
+/// How long a request takes. It must succeed.
+pub(super) async fn time(connection: &mut Connection, request: Request) -> Result<Duration> {
+    let (Request { method, path, body }, began) = (request, Instant::now());
+    connection
+        .ask(method, &path, &body)
+        .await?
+        .good()
+        .with_context(|| format!("{method} {path}"))?;
+    Ok(began.elapsed())
+}
+
+pub(super) fn median(mut times: Vec<Duration>) -> Duration {
+    times.sort();
+    times.get(times.len() / 2).copied().unwrap_or_default()
+}
+
+/// Changes one more instance of a service.
+pub(super) fn change_instance(service: usize, number: usize) -> Request {
+    let body = format!(
+        r#"{{"Node":"changing","Address":"127.0.0.9",
+            "Service":{{"Service":"s{service}","Meta":{{"change":"{number}"}}}}}}"#
+    );
+    request("PUT", "catalog/register", body)
+}
+
+pub(super) fn change_token(number: usize) -> Request {
+    request("PUT", &format!("acl/token/{ANONYMOUS_ID}"), format!(r#"{{"Description":"{number}"}}"#))
 }
 
 fn token(number: usize) -> Request {
@@ -189,7 +242,7 @@ fn intention(number: usize) -> Request {
     )
 }
 
-fn request(method: &'static str, path: &str, body: impl Into<Vec<u8>>) -> Request {
+pub(super) fn request(method: &'static str, path: &str, body: impl Into<Vec<u8>>) -> Request {
     let separator = if path.contains('?') { '&' } else { '?' };
     Request { method, path: format!("/v1/{path}{separator}token=root"), body: body.into() }
 }

@@ -12,10 +12,12 @@ pub mod dns;
 mod growth;
 mod history;
 mod kv;
+mod mesh;
 mod mixed;
 mod peers;
 mod push;
 mod run;
+mod scale;
 mod tls;
 mod views;
 mod watch;
@@ -69,6 +71,8 @@ cases! { NAMED_CASES:
     "peers" => peers::compare,
     "three-servers" => peers::clusters,
     "growth" => growth::compare,
+    "scale" => scale::compare,
+    "mesh" => mesh::changes,
     "acl" => acl::cost,
     "copies" => copies::one_token,
     "backup" => backup::usual,
@@ -93,4 +97,4 @@ cases! { NAMED_CASES:
 }
 
 /// One round of these takes minutes.
-pub const SINGLE_ROUND: [&str; 2] = ["fleet", "growth"];
+pub const SINGLE_ROUND: [&str; 4] = ["fleet", "growth", "scale", "mesh"];
