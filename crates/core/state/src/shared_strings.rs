@@ -11,7 +11,7 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use serde_json::{Map, Value};
 
-/// A text that is usually short. Up to 15 bytes need no allocation, and clones share longer ones.
+/// A short string. It is stored inline up to 15 bytes, and shared by its clones above that.
 /// The encoding is that of a `String`.
 pub type Text = ecow::EcoString;
 

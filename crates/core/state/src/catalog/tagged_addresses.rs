@@ -27,7 +27,7 @@ impl TaggedAddresses {
         self.0.iter().map(|(tag, address)| (tag.as_str(), address))
     }
 
-    /// True if there is no address.
+    /// True if the instance has no tagged address.
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }

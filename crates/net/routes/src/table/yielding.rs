@@ -82,14 +82,16 @@ fn find_again<'a>(
         return Some(first);
     }
     let Some(healthy) = chosen(&|entry| !entry.standing.is_down) else { return Some(first) };
-    if !is_twin(healthy, &first.route, request.host) && !protects_like(healthy, &first.route) {
+    if !has_same_rule(healthy, &first.route, request.host) && !protects_like(healthy, &first.route)
+    {
         return Some(first);
     }
-    let has_twin = |down: &Route| placed(&|entry| is_twin(entry, down, request.host)).is_some();
+    let is_replaced =
+        |down: &Route| placed(&|entry| has_same_rule(entry, down, request.host)).is_some();
     let stays = |Entry { route, standing, .. }: &Entry| {
         standing.is_down
             && !(healthy.route.origin.service().is_some()
-                && (has_twin(route) || stands_in_for(healthy, route)))
+                && (is_replaced(route) || stands_in_for(healthy, route)))
     };
     let is_blocked =
         stays(first) || placed(&stays).is_some_and(|down| down.rank() < healthy.rank());
@@ -136,13 +138,13 @@ impl TlsRouters {
 }
 
 /// True for a healthy route from tags with the same rule.
-fn is_twin(entry: &Entry, down: &Route, host: &str) -> bool {
+fn has_same_rule(entry: &Entry, down: &Route, host: &str) -> bool {
     !entry.standing.is_down
         && entry.route.origin.service().is_some()
         && is_same_for(host, &entry.route.condition, &down.condition)
 }
 
-/// Without a twin, a service must share a less specific route, and protect that as well.
+/// Without the same rule, a service must share a less specific route, and protect that as well.
 fn stands_in_for(healthy: &Entry, down: &Route) -> bool {
     let is_owner = |service: &String| down.origin.service() == Some(service);
     healthy.standing.replaced.iter().any(is_owner) && protects_like(healthy, down)

@@ -239,7 +239,7 @@ fn a_failing_colour_with_a_higher_priority_hides_no_healthy_path() {
 }
 
 #[test]
-fn a_twin_with_a_low_priority_does_not_open_a_path_at_a_third_service() {
+fn the_same_rule_with_a_low_priority_opens_no_path_at_a_third_service() {
     let admin = "traefik.http.routers.r.rule=Host(`a`) && PathPrefix(`/admin`)";
     let priority = |value: u8| format!("traefik.http.routers.r.priority={value}");
     let mut table = table(json!({}));
