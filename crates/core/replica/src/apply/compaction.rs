@@ -227,7 +227,8 @@ mod tests {
 
     #[test]
     fn a_larger_state_waits_for_more_changes_of_other_rows() {
-        let config = ReplicaConfig { snapshot_entries: 16_384, ..ReplicaConfig::default() };
+        let (snapshot_entries, snapshot_bytes) = (16_384, 256 << 20);
+        let config = ReplicaConfig { snapshot_entries, snapshot_bytes, ..ReplicaConfig::default() };
         for (snapshot_mib, changes) in [(0, 16_384), (32, 16_384), (40, 20_480), (400, 204_800)] {
             let mut compaction = Compaction::new(0, snapshot_mib << 20);
             let mut applied = 0;
