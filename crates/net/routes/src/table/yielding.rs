@@ -81,21 +81,28 @@ fn find_again<'a>(
     if !first.standing.is_down {
         return Some(first);
     }
-    let Some(healthy) = chosen(&|entry| !entry.standing.is_down) else { return Some(first) };
-    if !has_same_rule(healthy, &first.route, request.host) && !protects_like(healthy, &first.route)
-    {
-        return Some(first);
+    let healthy = chosen(&|entry| !entry.standing.is_down);
+    healthy.filter(|healthy| may_take_over(healthy, first, request.host, placed)).or(Some(first))
+}
+
+/// Whether a healthy route gets a request whose first route is down. `find` returns the best of the
+/// request's routes that pass a test.
+fn may_take_over<'a>(
+    healthy: &Entry,
+    first: &Entry,
+    host: &str,
+    find: impl Fn(Test<'_>) -> Option<&'a Arc<Entry>>,
+) -> bool {
+    let is_alike =
+        has_same_rule(healthy, &first.route, host) || protects_like(healthy, &first.route);
+    if !is_alike || healthy.route.origin.service().is_none() {
+        return false;
     }
-    let is_replaced =
-        |down: &Route| placed(&|entry| has_same_rule(entry, down, request.host)).is_some();
+    let is_replaced = |down: &Route| find(&|entry| has_same_rule(entry, down, host)).is_some();
     let stays = |Entry { route, standing, .. }: &Entry| {
-        standing.is_down
-            && !(healthy.route.origin.service().is_some()
-                && (is_replaced(route) || stands_in_for(healthy, route)))
+        standing.is_down && !is_replaced(route) && !stands_in_for(healthy, route)
     };
-    let is_blocked =
-        stays(first) || placed(&stays).is_some_and(|down| down.rank() < healthy.rank());
-    Some(if is_blocked { first } else { healthy })
+    !stays(first) && find(&stays).is_none_or(|down| down.rank() >= healthy.rank())
 }
 
 impl TlsRouters {
