@@ -27,7 +27,7 @@ use crate::txn::{KvOp, TxnCommand, TxnOp, Verb};
 use crate::watch::{Topic, touched};
 use crate::{
     Command, Entry, Origin, Outcome, Query, Refusal, Restore, RestoreError, Rights, Stamp, Store,
-    TextMap,
+    TextMap, View,
 };
 
 const KEYS: [&str; 5] = ["", "a", "a/b", "a/c", "b"];
@@ -328,9 +328,14 @@ pub(crate) fn fresh() -> Store {
     store
 }
 
-fn answer(store: &Store, query: &Query) -> (Index, String) {
-    let answer = store.view().answer(query, &Rights::All);
+fn answer(view: &View, query: &Query) -> (Index, String) {
+    let answer = view.answer(query, &Rights::All);
     (answer.index, format!("{:?}", answer.body))
+}
+
+fn answers(store: &Store, queries: &[Query]) -> Vec<(Index, String)> {
+    let view = store.view();
+    queries.iter().map(|query| answer(&view, query)).collect()
 }
 
 pub(crate) fn apply(store: &mut Store, command: Command) -> Vec<Event> {
@@ -400,19 +405,18 @@ proptest! {
         let queries = queries();
         let mut store = fresh();
         let recovered_before = recovered_before.index(60);
-        let answers = |store: &Store| queries.iter().map(|query| answer(store, query)).collect();
-        let mut newest: Vec<_> = answers(&store);
+        let mut newest = answers(&store, &queries);
         for (number, command) in commands.into_iter().enumerate() {
             if number == recovered_before {
                 // Its clients may have seen the indexes of a server that was far ahead.
                 let shown = store.at().0 + RECOVERY_GAP - 1;
                 store.recover(uuid::Uuid::from_u128(1)).expect("a position is left");
-                newest = answers(&store);
+                newest = answers(&store, &queries);
                 prop_assert!(newest.iter().all(|(index, _)| index.0 > shown));
             }
             let view = store.view();
             let events = apply(&mut store, command.clone());
-            let before = std::mem::replace(&mut newest, answers(&store));
+            let before = std::mem::replace(&mut newest, answers(&store, &queries));
             for ((query, (index, body)), new) in queries.iter().zip(before).zip(&newest) {
                 let (new_index, new_body) = (new.0, &new.1);
                 prop_assert!(new_index >= index, "{query:?} fell after {command:?}");
@@ -446,6 +450,7 @@ proptest! {
         let txn = Command::Txn(TxnCommand { ops: vec![TxnOp::Kv(op)] });
         let Outcome::Txn(txn) = outcome(&mut within, txn) else { panic!("not a transaction") };
         prop_assert_eq!(txn.errors.is_empty(), done);
+        let (within, alone) = (within.view(), alone.view());
         for query in queries() {
             prop_assert_eq!(answer(&within, &query), answer(&alone, &query));
         }
@@ -473,14 +478,15 @@ proptest! {
         for command in commands {
             apply(&mut store, command);
         }
-        let mut copy = restored(&store);
+        let (mut copy, queries) = (restored(&store), queries());
         for command in after {
             prop_assert_eq!(copy.at(), store.at());
             prop_assert_eq!(copy.chain(), store.chain());
             prop_assert!(copy.view().servers().eq(store.view().servers()));
             prop_assert!(copy.view().left_servers().eq(store.view().left_servers()));
-            for query in queries() {
-                prop_assert_eq!(answer(&copy, &query), answer(&store, &query));
+            let (copied, original) = (copy.view(), store.view());
+            for query in &queries {
+                prop_assert_eq!(answer(&copied, query), answer(&original, query));
             }
             prop_assert_eq!(apply(&mut copy, command.clone()), apply(&mut store, command));
         }
@@ -574,9 +580,7 @@ proptest! {
         let at = at.index(bytes.len());
         bytes[at] ^= 1 << bit;
         if let Ok(damaged) = restore(&bytes) {
-            for query in queries() {
-                answer(&damaged, &query);
-            }
+            answers(&damaged, &queries());
         }
         bytes.truncate(at);
         prop_assert!(restore(&bytes).is_err());

@@ -5,6 +5,8 @@
 #[path = "../../../../core/api/src/schema/tests/parts.rs"]
 mod parts;
 
+use std::sync::LazyLock;
+
 use serde_json::{Value, json};
 use tribune_api::agent::{CheckRegistration, CheckUpdate, ServiceDefinition};
 use tribune_api::catalog::{CatalogDeregistration, CatalogRegistration};
@@ -12,9 +14,10 @@ use tribune_api::coordinate::CoordinateEntry;
 use tribune_api::messages;
 use tribune_api::schema::Type;
 use tribune_api::txn::TxnOp;
+use tribune_http_api::route::{Cost, Route};
 
 use self::parts::{Part, Way, put};
-use super::memory::{Agent, ask};
+use super::memory::{self, Agent, ask};
 
 /// A request whose body is modified, and the routes that return its contents.
 struct Endpoint {
@@ -187,7 +190,7 @@ const UPDATE: &str = "PUT /v1/coordinate/update";
 fn transactions() -> Vec<Endpoint> {
     let node = json!({"Node": "n", "Address": "127.0.0.1"});
     let first = json!({"Node": {"Verb": "set", "Node": node.clone()}});
-    let mut endpoints = Vec::new();
+    let (all_parts, mut endpoints) = (parts::parts::<Vec<TxnOp>>(), Vec::new());
     for verb in ["set", "cas", "delete", "delete-cas", "get"] {
         let nouns = [
             ("KV", json!({"Verb": verb, "Key": "a", "Value": "MQ=="})),
@@ -196,14 +199,14 @@ fn transactions() -> Vec<Endpoint> {
             ("Check", json!({"Verb": verb, "Check": {"Node": "n", "Name": "c"}})),
         ];
         for (noun, op) in nouns {
-            let is_of_noun = |part: &Part| match part.way.as_slice() {
+            let is_of_noun = |part: &&Part| match part.way.as_slice() {
                 [Way::Item, Way::Field(name, _), ..] => *name == noun,
                 _ => false,
             };
             endpoints.push(Endpoint {
                 request: "PUT /v1/txn",
                 body: json!([{noun: op}, first.clone()]),
-                parts: parts::parts::<Vec<TxnOp>>().into_iter().filter(is_of_noun).collect(),
+                parts: all_parts.iter().filter(is_of_noun).cloned().collect(),
                 below: Vec::new(),
                 reads: CATALOG,
                 hidden: if noun == "KV" { &HIDDEN_IN_KEYS } else { &HIDDEN_IN_CATALOG },
@@ -350,12 +353,24 @@ async fn wrong_types_are_refused(endpoints: Vec<Endpoint>) {
     }
 }
 
+/// Each value gets a new agent, whose start would spend most of its time on the other routes.
+async fn small_agent() -> Agent {
+    const USED: [&str; 6] =
+        ["agent/service", "agent/check", "catalog/", "coordinate/", "health/node", "txn"];
+    static ROUTES: LazyLock<Vec<Route>> = LazyLock::new(|| {
+        let is_used = |route: &&Route| USED.iter().any(|part| route.pattern.contains(part));
+        let used = crate::ROUTES.iter().filter(is_used);
+        used.map(|route| Route { cost: Cost::Quick, ..*route }).collect()
+    });
+    Agent::serving(&ROUTES, memory::parts()).await
+}
+
 async fn odd_values_are_refused_or_kept(endpoints: Vec<Endpoint>) {
     let mut lost = Vec::new();
     for endpoint in endpoints {
         for part in &endpoint.parts {
             for (value, shown) in odd(&part.kind) {
-                let agent = Agent::start().await;
+                let agent = small_agent().await;
                 let body = endpoint.modified(part, &value);
                 let (status, text) = ask(&agent.api, endpoint.request, &body).await;
                 let about = format!("{} {:.300}: {status} {text:.300}", endpoint.request, body);
@@ -382,7 +397,7 @@ async fn odd_values_are_refused_or_kept(endpoints: Vec<Endpoint>) {
 async fn null_equals_an_absent_field(endpoints: Vec<Endpoint>) {
     for endpoint in endpoints {
         for part in &endpoint.parts {
-            let agent = Agent::start().await;
+            let agent = small_agent().await;
             let body = endpoint.modified(part, &Value::Null);
             let (status, text) = ask(&agent.api, endpoint.request, &body).await;
             let about = format!("{} {body}: {status} {text}", endpoint.request);

@@ -14,6 +14,7 @@ use tribune_config::RuntimeConfig;
 pub use tribune_fixtures::{MemoryCluster, config};
 use tribune_http_api::api::lifecycle::{Lifecycle, LongWork, ReloadRequest};
 use tribune_http_api::api::parts::{AgentParts, Membership, Monitoring, Security};
+use tribune_http_api::route::Route;
 use tribune_http_api::{Api, Call};
 use tribune_http_server::Reply;
 use tribune_local_services::{CatalogAccess, Local, Prober};
@@ -74,6 +75,10 @@ impl Agent {
     }
 
     pub async fn start_with(parts: AgentParts) -> Agent {
+        Agent::serving(crate::ROUTES, parts).await
+    }
+
+    pub async fn serving(routes: &'static [Route], parts: AgentParts) -> Agent {
         let node = NodeRow {
             node: "node1".into(),
             address: "127.0.0.1".into(),
@@ -93,7 +98,7 @@ impl Agent {
             stop,
             &mut tasks,
         );
-        let api = Api::new(crate::ROUTES, DEFAULT_CONFIG.clone(), cluster, local.ok(), parts);
+        let api = Api::new(routes, DEFAULT_CONFIG.clone(), cluster, local.ok(), parts);
         let agent = Agent { api: Arc::new(api), shutdown, tasks };
         let check = r#"{"ID":"t","Name":"t","TTL":"10s"}"#;
         assert_eq!(ask(&agent.api, "PUT /v1/agent/check/register", check).await.0, 200);

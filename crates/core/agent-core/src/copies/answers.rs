@@ -54,7 +54,7 @@ mod tests {
 
     #[test]
     fn the_answers_in_use_stay_and_their_size_with_the_queries_is_bounded() {
-        let query = |number: usize| Bytes::from(format!("{number:16384}"));
+        let query = |number: usize| Bytes::from(format!("{number:4}").repeat(4096));
         let answer = |bytes| RememberedAnswer {
             rows: vec![0; bytes].into(),
             confirmed: Confirmation::default(),

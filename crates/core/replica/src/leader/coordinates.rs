@@ -105,7 +105,7 @@ mod tests {
         let mut coordinates = Coordinates::default();
         for n in 0..BATCH_MAX {
             coordinates.put(&update(&format!("{n:0NAMES_BYTES_MAX$}"), 1.0));
-            coordinates.put(&update(&format!("{n:060000}"), 1.0));
+            coordinates.put(&update(&format!("{n}{}", "x".repeat(60_000)), 1.0));
         }
         let written = coordinates.tick(PERIOD);
         assert_eq!(sizes(&written), [BATCH_MAX]);

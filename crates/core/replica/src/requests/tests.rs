@@ -337,7 +337,7 @@ fn the_size_of_the_cache_includes_the_queries() {
     let server = TestServer::default();
     let name_bytes = 60_000;
     for n in 0..2 * ANSWERS_BYTES_MAX / name_bytes {
-        server.ask(&of(&format!("{n:0name_bytes$}")));
+        server.ask(&of(&format!("{n}{}", "x".repeat(name_bytes))));
     }
     let kept = server.cached_answers();
     assert!(kept * name_bytes <= ANSWERS_BYTES_MAX + name_bytes, "{kept} names are held");

@@ -157,12 +157,13 @@ fn views_and_clones_of_a_store_have_only_their_own_changes() {
     let (mut store, topic) = (with_cluster(), FeedTopic::Prefix("".into()));
     let start = read(&store, &feed(&topic, None, false)).1.end;
     let keys = |store: &Store| {
-        let changes = read(store, &feed(&topic, Some(start), false)).1.changes;
+        let answer = store.view().answer(&feed(&topic, Some(start), false), &Rights::All);
+        let Body::Feed(batch) = answer.body else { panic!("{answer:?}") };
         let key = |change: &Change| match &change.after {
             Some(Row::Key(row)) => row.key_owned().to_string(),
             other => panic!("{other:?}"),
         };
-        Vec::from_iter(changes.iter().map(key))
+        Vec::from_iter(batch.changes.iter().map(key))
     };
     let mut expected = Vec::new();
     for number in 0..600 {
