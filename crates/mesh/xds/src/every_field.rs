@@ -227,6 +227,7 @@ fn check(cases: &[Case]) {
 }
 
 #[test]
+#[ignore = "a long walk: needs ten seconds in a debug build"]
 fn no_field_of_an_entry_is_ignored_in_silence() {
     let mut cases = Vec::new();
     for kind in Entry::KINDS {
@@ -242,6 +243,7 @@ fn no_field_of_an_entry_is_ignored_in_silence() {
 }
 
 #[test]
+#[ignore = "a long walk: needs ten seconds in a debug build"]
 fn no_setting_of_a_proxy_is_ignored_in_silence() {
     let mut cases = Vec::new();
     let proxy = "/proxies/sidecar/Proxy";

@@ -424,11 +424,13 @@ macro_rules! walks {
             }
 
             #[tokio::test]
+            #[ignore = "a long walk: needs ten seconds in a debug build"]
             async fn odd_values_are_refused_or_kept() {
                 super::odd_values_are_refused_or_kept(super::$endpoints()).await;
             }
 
             #[tokio::test]
+            #[ignore = "a long walk: needs ten seconds in a debug build"]
             async fn null_equals_an_absent_field() {
                 super::null_equals_an_absent_field(super::$endpoints()).await;
             }

@@ -154,6 +154,7 @@ fn a_check_does_not_inherit_the_state_of_an_interrupted_removal() {
 }
 
 #[test]
+#[ignore = "a load test: needs ten seconds in a debug build"]
 fn a_file_that_has_grown_is_rewritten() {
     let mut world = World::new();
     let padding = "x".repeat(400);

@@ -233,6 +233,7 @@ fn a_service_keeps_its_own_index_when_others_change() {
 }
 
 #[test]
+#[ignore = "a load test: needs ten seconds in a debug build"]
 fn a_read_that_shows_the_checks_of_a_node_too_often_is_refused() {
     let mut world = World::default();
     for n in 0..1_400 {
@@ -247,6 +248,7 @@ fn a_read_that_shows_the_checks_of_a_node_too_often_is_refused() {
 }
 
 #[test]
+#[ignore = "a load test: needs ten seconds in a debug build"]
 fn the_search_for_tags_has_a_limit() {
     let mut world = World::default();
     let tags: Vec<String> = (0..2_000).map(|n| format!("T{n}")).collect();

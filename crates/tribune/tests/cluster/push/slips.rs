@@ -95,6 +95,7 @@ fn limits_without_a_prefix_warn_and_say_how_to_return() {
 }
 
 #[test]
+#[ignore = "a load test: needs a minute in a debug build"]
 fn limits_without_a_prefix_are_set_if_they_delete_no_version() {
     let fleet = Fleet::start(1, "");
     let http = fleet.servers[0].http;

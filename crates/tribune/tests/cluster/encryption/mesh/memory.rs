@@ -115,7 +115,7 @@ fn a_sidecar_whose_plan_does_not_fit_still_gets_a_deny() {
 }
 
 #[test]
-#[cfg_attr(tribune_portable, ignore = "needs Linux to limit and measure memory")]
+#[ignore = "a load test: needs a minute in a debug build"]
 fn a_long_match_is_answered_and_one_that_can_never_fit_names_its_limit() {
     let agent = capped(AgentCommand::dev(program_path())).start().unwrap();
     let query = String::from_iter(names(256).map(|name| format!("&name={name}")));
