@@ -146,11 +146,11 @@ pub async fn restore(
         let shared = &memory.roster;
         loop {
             let passed_s = now_s();
-            shared.lock().prune(&|id| local.service(id).is_some(), now_s());
-            let is_settled = shared.lock().is_settled(now_s());
+            shared.lock().prune(&|id| local.service(id).is_some(), passed_s);
+            let is_settled = shared.lock().is_settled(passed_s);
             let mut pause = if is_settled { LONG_PAUSE } else { SHORT_PAUSE };
-            if let Some(silence_s) = shared.lock().next_silence_s(now_s()) {
-                pause = pause.min(Duration::from_secs(silence_s.saturating_sub(now_s())));
+            if let Some(silence_s) = shared.lock().next_silence_s(passed_s) {
+                pause = pause.min(Duration::from_secs(silence_s.saturating_sub(passed_s)));
             }
             shared.publish(&local).await;
             let records = shared.lock().records();

@@ -70,13 +70,13 @@ impl Group {
     }
 
     pub fn oldest(&self) -> Option<Age<'_>> {
-        let changed = self.changed.first().map(|it| it.0.age());
+        let changed = self.changed.first().map(|list| list.0.age());
         changed.into_iter().chain(self.created.first().map(Created::age)).min()
     }
 
     /// The row of the oldest key, if that was written only once.
     pub fn oldest_created(&self) -> Option<Arc<KvRow>> {
-        self.created.first().filter(|it| Some(it.age()) == self.oldest()).map(|it| it.0.clone())
+        self.created.first().filter(|row| Some(row.age()) == self.oldest()).map(|row| row.0.clone())
     }
 
     pub fn put(&mut self, new: Arc<ChangeList>, old: Option<Arc<ChangeList>>) {
@@ -96,7 +96,7 @@ impl Group {
 
     /// The rows of the keys that were written only once.
     pub fn created(&self) -> impl Iterator<Item = &Arc<KvRow>> {
-        self.created.iter().map(|it| &it.0)
+        self.created.iter().map(|row| &row.0)
     }
 
     pub fn created_count(&self) -> usize {

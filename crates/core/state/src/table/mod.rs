@@ -62,7 +62,7 @@ impl<O: Order> RowSet<O> {
     }
 
     pub fn get(&self, key: O::Key<'_>) -> Option<&Arc<O::Row>> {
-        self.0.get(&Lookup(key)).map(|it| &it.0)
+        self.0.get(&Lookup(key)).map(|OrderedRow(row)| row)
     }
 
     /// The first row from a key on.
@@ -72,7 +72,7 @@ impl<O: Order> RowSet<O> {
 
     /// Returns the replaced row.
     pub fn insert(&mut self, row: &Arc<O::Row>) -> Option<Arc<O::Row>> {
-        self.0.insert(OrderedRow(row.clone())).map(|it| it.0)
+        self.0.insert(OrderedRow(row.clone())).map(|OrderedRow(row)| row)
     }
 
     pub fn remove(&mut self, row: &O::Row) {
@@ -80,14 +80,14 @@ impl<O: Order> RowSet<O> {
     }
 
     pub fn iter(&self) -> impl Iterator<Item = &Arc<O::Row>> {
-        self.0.iter().map(|it| &it.0)
+        self.0.iter().map(|OrderedRow(row)| row)
     }
 
     pub fn starting_at<'a>(
         &'a self,
         key: O::Key<'_>,
     ) -> impl Iterator<Item = &'a Arc<O::Row>> + use<'a, O> {
-        self.0.starting_at(&Lookup(key)).map(|it| &it.0)
+        self.0.starting_at(&Lookup(key)).map(|OrderedRow(row)| row)
     }
 }
 
