@@ -451,7 +451,7 @@ fn the_level_rises_no_further_than_this_program_knows() {
     let Outcome::Refused(why) = rig.write(raise(LEVEL_MAX.0 + 1)) else { panic!("refused") };
     assert_eq!(
         why.to_string(),
-        "the level cannot rise: level 17 is above 16, the highest that this program knows"
+        "the level cannot rise: level 18 is above 17, the highest that this program knows"
     );
     assert_eq!(rig.log.len(), last, "nothing is written");
     assert_eq!(rig.replica.view().system().level, LEVEL_FIRST);
@@ -479,7 +479,7 @@ fn a_log_that_a_later_program_has_written_stops_this_one() {
     assert_eq!(
         why.as_deref(),
         Some(
-            "committed entry 2 raises the level: level 17 is above 16, the highest that this \
+            "committed entry 2 raises the level: level 18 is above 17, the highest that this \
              program knows: run the later version that wrote it"
         )
     );

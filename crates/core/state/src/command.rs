@@ -255,7 +255,7 @@ mod tests {
         let refused = may_write(LEVEL_FIRST, &raise(Level(LEVEL_MAX.0 + 1))).expect_err("refused");
         assert_eq!(
             refused.to_string(),
-            "the level cannot rise: level 17 is above 16, the highest that this program knows"
+            "the level cannot rise: level 18 is above 17, the highest that this program knows"
         );
     }
 }

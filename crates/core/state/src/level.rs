@@ -65,8 +65,12 @@ pub const LEVEL_CALLS: Level = Level(15);
 /// At this level, a cluster can be in standby.
 pub const LEVEL_STANDBY: Level = Level(16);
 
+/// At this level, a service keeps its virtual address while any configuration entry names it, also
+/// with capitals beyond ASCII.
+pub const LEVEL_ADDRESSES: Level = Level(17);
+
 /// The highest level that this program can apply.
-pub const LEVEL_MAX: Level = LEVEL_STANDBY;
+pub const LEVEL_MAX: Level = LEVEL_ADDRESSES;
 
 /// State of a level that this program does not know: a later program wrote it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize, thiserror::Error)]

@@ -167,7 +167,9 @@ pub fn plan(
 /// The entries after a command. Those that are beyond a limit already may do anything but grow.
 fn applied(entries: &EntryTables, command: &EntryCommand) -> Result<EntryTables, WriteError> {
     let mut after = entries.clone();
-    command.delete.iter().for_each(|key| after.remove(key));
+    for key in &command.delete {
+        after.remove(key);
+    }
     command.put.iter().for_each(|row| after.put(row.clone()));
     if after.count() > ENTRIES_MAX.max(entries.count()) {
         Err(WriteError::TooManyEntries)

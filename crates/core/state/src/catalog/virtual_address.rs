@@ -26,7 +26,7 @@ pub(crate) struct VirtualAddresses {
     of: Table<ServiceName, u32>,
     /// The numbers in use as runs, from the first to the last of each.
     runs: Table<u32, u32>,
-    /// The services that keep their number without an endpoint.
+    /// The services that keep their number without an endpoint, and how often entries name each.
     pinned: Table<ServiceName, u32>,
 }
 
@@ -61,11 +61,20 @@ impl VirtualAddresses {
         }
         let Some(number) = self.number_for(service) else { return 0 };
         self.take(service, number);
-        self.pinned.insert(service.clone(), number);
+        let count = self.pinned.entry(service.clone()).or_default();
+        *count = count.saturating_add(1);
         number
     }
 
+    /// Undoes one call of [`VirtualAddresses::pin`].
     pub fn unpin(&mut self, service: &ServiceName) {
+        match self.pinned.get_mut(service) {
+            Some(count @ 2..) => *count -= 1,
+            _ => self.clear_pins(service),
+        }
+    }
+
+    pub fn clear_pins(&mut self, service: &ServiceName) {
         self.pinned.remove(service);
     }
 

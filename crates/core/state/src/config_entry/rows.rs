@@ -117,7 +117,7 @@ impl EntryTables {
         self.bytes -= self.rows.insert(row.key(), row).map_or(0, |old| old.bytes());
     }
 
-    pub fn remove(&mut self, key: &EntryKey) {
-        self.bytes -= self.rows.remove(key).map_or(0, |old| old.bytes());
+    pub fn remove(&mut self, key: &EntryKey) -> Option<Arc<EntryRow>> {
+        self.rows.remove(key).inspect(|old| self.bytes -= old.bytes())
     }
 }

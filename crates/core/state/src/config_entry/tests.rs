@@ -1,4 +1,5 @@
-//! Which writes of entries wake a waiting query: all that change its rows, and few others.
+//! Which writes of entries wake a waiting query: all that change its rows, and few others. And which
+//! virtual addresses the entries reserve.
 
 use proptest::collection::vec;
 use proptest::prelude::*;
@@ -6,7 +7,8 @@ use proptest::sample::select;
 
 use super::read::TOPICS_MAX;
 use super::*;
-use crate::tests::{apply, fresh, wakes};
+use crate::system::SystemCommand;
+use crate::tests::{apply, fresh, restored, wakes};
 use crate::{Body, Command, Query, Rights, Secret, Store, Topic};
 
 const NAMES: [&str; 8] = ["web", "Web", "db", "API", "Ärger", WILDCARD, kind::GLOBAL, kind::MESH];
@@ -47,6 +49,14 @@ fn related(chains: &[&str], destinations: &[&str]) -> EntryQuery {
 fn write(store: &mut Store, put: Vec<EntryRow>, delete: Vec<EntryKey>) -> Vec<Event> {
     let checked_at = store.view().entries().indexes.all;
     apply(store, Command::Entries(EntryCommand { checked_at, put, delete }.into()))
+}
+
+fn raise_level(store: &mut Store) -> Vec<Event> {
+    apply(store, Command::System(SystemCommand::Level(LEVEL_ADDRESSES)))
+}
+
+fn address_of(store: &Store, service: &str) -> Option<std::net::Ipv4Addr> {
+    store.view().catalog().virtuals.address(&service.into())
 }
 
 fn topics_of(store: &Store, query: &EntryQuery) -> Vec<Topic> {
@@ -115,12 +125,52 @@ proptest! {
         service in select(NAMES.to_vec()),
     ) {
         let mut store = fresh();
-        let address = |store: &Store| store.view().catalog().virtuals.address(&service.into());
+        let address = |store: &Store| address_of(store, service);
         for (put, delete) in changes {
             let (topics, before) = (topics_of(&store, &related(&[service], &[])), address(&store));
             let events = write(&mut store, put, delete);
             prop_assert!(address(&store) == before || wakes(&events, &topics), "{events:?}");
         }
+    }
+
+    #[test]
+    fn a_restart_changes_no_virtual_address(
+        before_upgrade in vec(change(), 0..10),
+        changes in vec(change(), 0..10),
+    ) {
+        let mut store = fresh();
+        for (put, delete) in before_upgrade {
+            write(&mut store, put, delete);
+        }
+        raise_level(&mut store);
+        let mut restarted = restored(&store);
+        for (put, delete) in changes {
+            write(&mut restarted, put.clone(), delete.clone());
+            write(&mut store, put, delete);
+        }
+        let addresses = |store: &Store| NAMES.map(|service| address_of(store, service));
+        prop_assert_eq!(addresses(&restarted), addresses(&store));
+        prop_assert_eq!(addresses(&restored(&store)), addresses(&store));
+    }
+}
+
+#[test]
+fn a_name_beyond_ascii_keeps_its_address_once_all_servers_are_upgraded() {
+    let mut store = fresh();
+    let put = |store: &mut Store, name| {
+        write(store, vec![row(kind::RESOLVER, name, &[])], Vec::new());
+        address_of(store, name)
+    };
+    let address = put(&mut store, "Ärger");
+    assert!(address.is_some());
+    assert_eq!(put(&mut store, "Ärger"), None, "as on a server that is not upgraded");
+    let topics = topics_of(&store, &related(&["Ärger"], &[]));
+    assert!(wakes(&raise_level(&mut store), &topics));
+    assert_eq!(address_of(&store, "Ärger"), address);
+    assert_eq!([put(&mut store, "Ärger"), put(&mut store, "ärger")], [address; 2]);
+    for (name, left) in [("ärger", address), ("Ärger", None)] {
+        write(&mut store, Vec::new(), vec![EntryKey::new(kind::RESOLVER, name)]);
+        assert_eq!(address_of(&store, name), left);
     }
 }
 

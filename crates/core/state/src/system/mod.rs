@@ -17,9 +17,10 @@ pub use self::left::{LEFT_SERVERS_MAX, LeaveReason, LeftServer};
 pub use self::mode::{Mode, ModeRow};
 pub(crate) use self::rows::Servers;
 pub use self::rows::{Recovery, ServerRow, System};
+use crate::config_entry;
 use crate::event::Event;
 use crate::ids::Index;
-use crate::level::Level;
+use crate::level::{LEVEL_ADDRESSES, Level};
 use crate::outcome::Outcome;
 use crate::store::{Members, Tables, Writer};
 
@@ -90,7 +91,10 @@ pub(crate) fn apply(writer: &mut Writer<'_>, command: &SystemCommand) -> Outcome
             true
         }
         SystemCommand::Level(level) if *level > system.level => {
-            system.level = *level;
+            let earlier = std::mem::replace(&mut system.level, *level);
+            if earlier < LEVEL_ADDRESSES && *level >= LEVEL_ADDRESSES {
+                config_entry::reserve_addresses_again(writer);
+            }
             true
         }
         SystemCommand::ClusterId(_) | SystemCommand::Level(_) => false,
