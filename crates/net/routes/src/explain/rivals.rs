@@ -50,8 +50,12 @@ pub(super) fn of(
             "it has no healthy instance".to_owned()
         } else if standing.is_unplaced && winner.is_some_and(|winner| has_passed(winner, entry)) {
             "it is for an unknown listener, and another route names this one".to_owned()
-        } else if winner.is_some_and(|winner| has_passed(winner, entry)) {
-            "over HTTPS, a router with tls comes first".to_owned()
+        } else if let Some(winner) = winner.filter(|winner| has_passed(winner, entry)) {
+            let reason = "over HTTPS, a router with tls comes first";
+            match winner.route.transport.accepts(false) {
+                true => format!("{reason}, and a closed or protected route before that"),
+                false => reason.to_owned(),
+            }
         } else {
             precedence(route, winner.map(|winner| &winner.route))
         },

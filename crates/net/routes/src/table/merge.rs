@@ -56,7 +56,7 @@ pub(super) fn merge(candidates: &[&Candidate]) -> Option<(Candidate, BTreeSet<Wa
         _ => {
             let leader =
                 candidates.iter().copied().find(|one| !one.standing.is_down).unwrap_or(first);
-            (router(leader, candidates, &mut warnings), leader.standing.clone())
+            (router(leader, candidates, &mut warnings), router_standing(leader, candidates))
         }
     };
     standing.is_unplaced = candidates.iter().all(|candidate| candidate.standing.is_unplaced);
@@ -110,7 +110,7 @@ fn pool(first: &Route, routes: &[&Route], warnings: &mut BTreeSet<Warning>) -> R
 }
 
 /// Of routers with different names, the leader keeps the requests. It also gets the protections of
-/// its service's other routers, which may be versions of it and lead to the same instances.
+/// its services' other routers, which may be versions of it and lead to the same instances.
 fn router(leader: &Candidate, all: &[&Candidate], warnings: &mut BTreeSet<Warning>) -> Route {
     let first = &leader.route;
     let mut merged = first.clone();
@@ -143,10 +143,29 @@ fn router(leader: &Candidate, all: &[&Candidate], warnings: &mut BTreeSet<Warnin
         let problem = conflict(first, route, Effect::Closed).problem;
         return Route { steps: Vec::new(), action: Action::Closed(problem), ..merged };
     }
-    for own in all.iter().filter(|one| is_own(&one.route)) {
+    let members = BTreeSet::from_iter(pooled(leader, all).map(|one| one.route.origin.service()));
+    for own in all.iter().filter(|one| members.contains(&one.route.origin.service())) {
         guards::inherit(&mut merged, &own.route);
     }
     merged
+}
+
+fn router_standing(leader: &Candidate, all: &[&Candidate]) -> Standing {
+    let peers = all.iter().filter(|one| one.standing.is_down == leader.standing.is_down);
+    let routes = peers.map(|peer| &peer.route);
+    let others = routes.filter(|route| route.origin.service() != leader.route.origin.service());
+    Standing {
+        hides_tls_router: pooled(leader, all).any(|one| one.standing.hides_tls_router),
+        peers: others.cloned().collect(),
+        ..leader.standing.clone()
+    }
+}
+
+/// The routers that add their instances to the leader's route.
+fn pooled<'a>(leader: &Candidate, all: &[&'a Candidate]) -> impl Iterator<Item = &'a Candidate> {
+    all.iter().copied().filter(move |Candidate { route, standing }| {
+        standing.is_down == leader.standing.is_down && subject(route) == subject(&leader.route)
+    })
 }
 
 /// Adds the backends of one action to another. False unless both share requests by instance.

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use tribune_balancer::matcher::host;
 
 use super::Entry;
-use super::guards::{has_guards_of, is_guarded_like};
+use super::guards::{has_guards_of, is_guarded, is_guarded_like};
 use super::index::Index;
 use crate::model::{Condition, Origin, Priority, Request, Route, Transport};
 use crate::settings::Settings;
@@ -26,6 +26,8 @@ pub(crate) struct Standing {
     pub is_unplaced: bool,
     /// The services that declare the same route, but have no healthy instance for it.
     pub replaced: Vec<String>,
+    /// The routers that other services declare for the same requests, unless they are replaced.
+    pub peers: Vec<Route>,
 }
 
 /// The lowest priorities among the routers with `tls` of one service.
@@ -70,19 +72,46 @@ fn find_again<'a>(
         if !(request.is_tls && first.standing.hides_tls_router) {
             return Some(first);
         }
-        let is_secure = |entry: &Entry| test(entry) && is_tls_router(&entry.route);
-        let is_own = |entry: &Entry| entry.route.origin.service() == first.route.origin.service();
-        // Where it hides none of its own service, no other service gets its requests.
-        let hidden = placed(&|entry| is_secure(entry) && is_own(entry));
-        let secure = hidden.and_then(|_| placed(&is_secure));
-        secure.filter(|secure| comes_before(&secure.route, &first.route)).or(Some(first))
+        for_https(|more| placed(&|entry| test(entry) && more(entry)))
     };
     let first = chosen(&|_| true)?;
+    // A route that is down can keep a request, but has no say in which healthy one gets it.
+    let healthy = chosen(&|entry| !entry.standing.is_down);
     if !first.standing.is_down {
+        return healthy;
+    }
+    healthy.filter(|healthy| may_take_over(healthy, first, request.host, placed)).or(Some(first))
+}
+
+/// The route of a request with TLS. `find` returns the best of its routes that pass a test.
+fn for_https<'a>(find: impl Fn(Test<'_>) -> Option<&'a Arc<Entry>>) -> Option<&'a Arc<Entry>> {
+    let winner = tls_first(&find)?;
+    // Other services have a say in which service gets it, but must not weaken its protection.
+    let alone = |service: &str| {
+        tls_first(|test| find(&|entry| test(entry) && services(entry).any(|own| own == service)))
+    };
+    let pooled = winner.route.action.backends().map(|key| key.service.as_str());
+    let mut choices = winner.route.origin.service().into_iter().chain(pooled).filter_map(alone);
+    choices
+        .find(|own| !winner.route.is_closed() && !protects_like(winner, &own.route))
+        .or(Some(winner))
+}
+
+/// Lets a `tls` router come before one without. Where the first route hides none of its own
+/// services, no other service gets its requests.
+fn tls_first<'a>(find: impl Fn(Test<'_>) -> Option<&'a Arc<Entry>>) -> Option<&'a Arc<Entry>> {
+    let first = find(&|_| true)?;
+    let is_own = |service: &str| services(first).any(|own| own == service);
+    let is_hidden = |entry: &Entry| is_tls_router(&entry.route) && services(entry).any(is_own);
+    if !first.standing.hides_tls_router || find(&is_hidden).is_none() {
         return Some(first);
     }
-    let healthy = chosen(&|entry| !entry.standing.is_down);
-    healthy.filter(|healthy| may_take_over(healthy, first, request.host, placed)).or(Some(first))
+    let secure = find(&|entry| is_tls_router(&entry.route))?;
+    find(&|Entry { id, route, standing, .. }| {
+        let own = declared(secure).find(|own| own.origin.service() == route.origin.service());
+        let yields = standing.hides_tls_router && comes_before(own.unwrap_or(&secure.route), route);
+        *id == secure.id || route.is_closed() || is_guarded(route) && !yields
+    })
 }
 
 /// Whether a healthy route gets a request whose first route is down. `find` returns the best of the
@@ -94,15 +123,20 @@ fn may_take_over<'a>(
     find: impl Fn(Test<'_>) -> Option<&'a Arc<Entry>>,
 ) -> bool {
     let is_alike =
-        has_same_rule(healthy, &first.route, host) || protects_like(healthy, &first.route);
-    if !is_alike || healthy.route.origin.service().is_none() {
+        |down: &Route| has_same_rule(healthy, down, host) || protects_like(healthy, down);
+    if !is_alike(&first.route) || healthy.route.origin.service().is_none() {
         return false;
     }
     let is_replaced = |down: &Route| find(&|entry| has_same_rule(entry, down, host)).is_some();
-    let stays = |Entry { route, standing, .. }: &Entry| {
-        standing.is_down && !is_replaced(route) && !stands_in_for(healthy, route)
+    let has_successor = |down: &Route| is_replaced(down) || stands_in_for(healthy, down);
+    let has_first_rule = has_same_rule(healthy, &first.route, host);
+    let yields = |down: &Route| match down.origin.service() == first.route.origin.service() {
+        // Its own service would not have given it this request either.
+        true => has_first_rule && !is_guarded(down) || has_successor(down),
+        false => is_alike(down) && has_successor(down),
     };
-    !stays(first) && find(&stays).is_none_or(|down| down.rank() >= healthy.rank())
+    let staying = find(&|entry| entry.standing.is_down && !yields(&entry.route));
+    yields(&first.route) && staying.is_none_or(|down| down.rank() >= healthy.rank())
 }
 
 impl TlsRouters {
@@ -144,6 +178,14 @@ impl TlsRouters {
     }
 }
 
+fn services(entry: &Entry) -> impl Iterator<Item = &str> {
+    declared(entry).filter_map(|route| route.origin.service())
+}
+
+fn declared(entry: &Entry) -> impl Iterator<Item = &Route> {
+    [&entry.route].into_iter().chain(&entry.standing.peers)
+}
+
 /// True for a healthy route from tags with the same rule.
 fn has_same_rule(entry: &Entry, down: &Route, host: &str) -> bool {
     !entry.standing.is_down
@@ -157,8 +199,8 @@ fn stands_in_for(healthy: &Entry, down: &Route) -> bool {
     healthy.standing.replaced.iter().any(is_owner) && protects_like(healthy, down)
 }
 
-fn protects_like(healthy: &Entry, down: &Route) -> bool {
-    !down.is_closed() && is_guarded_like(&healthy.route, down)
+fn protects_like(entry: &Entry, other: &Route) -> bool {
+    !other.is_closed() && is_guarded_like(&entry.route, other)
 }
 
 /// Traefik gives HTTPS to a router without `tls` only if the entry point has `http.tls`. Tags do

@@ -1,5 +1,6 @@
 //! Builds tables from settings and tags, as the agent does.
 
+mod colours;
 mod health;
 mod precedence;
 mod properties;

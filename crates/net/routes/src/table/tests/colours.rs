@@ -1,0 +1,170 @@
+//! Several services with several routers for one host: none of them opens another's login.
+
+use proptest::collection::vec;
+use proptest::prelude::*;
+use proptest::sample::select;
+use serde_json::json;
+
+use super::{destination, register_with_health, request, table};
+use crate::explain::{Question, explain};
+use crate::model::{Request, Route, Step};
+use crate::table::Table;
+
+const ROOT: &str = "root.rule=Host(`a`)";
+const ADMIN: &str = "admin.rule=Host(`a`) && PathPrefix(`/admin`)";
+const WIDER: &str = "plain.rule=Host(`a`) || Host(`www.a`)";
+
+/// The options belong to routers. All services share one Traefik service, and the middlewares.
+fn set(table: &mut Table, service: &str, is_healthy: bool, options: &[&str]) {
+    let common = [
+        "traefik.enable=true",
+        "traefik.http.middlewares.login.basicauth.users=ann:{SHA}x",
+        "traefik.http.middlewares.lan.ipallowlist.sourcerange=10.0.0.0/8",
+        "traefik.http.services.s.loadbalancer.server.port=80",
+    ];
+    let routers = Vec::from_iter(options.iter().map(|tag| format!("traefik.http.routers.{tag}")));
+    let tags = Vec::from_iter(routers.iter().map(String::as_str).chain(common));
+    register_with_health(table, service, &[(&tags, is_healthy)]);
+}
+
+fn https(path: &str) -> Request<'_> {
+    Request { listener: "https", is_tls: true, ..request("a", path) }
+}
+
+fn has_login(route: &Route) -> bool {
+    route.steps.iter().any(|step| matches!(step, Step::BasicAuth(_)))
+}
+
+fn https_needs_login(table: &Table, path: &str) -> bool {
+    has_login(&table.lookup(&https(path)).unwrap().entry.route)
+}
+
+/// The options of one service's routers. All of them match `a/admin`.
+fn routers() -> impl Strategy<Value = Vec<String>> {
+    let router = (
+        select(&["rule=Host(`a`)", "rule=Host(`a`) && PathPrefix(`/admin`)"]),
+        select(&["priority=1", "priority=2", "priority=3", "priority=4"]),
+        select(&["", "", "tls=true", "tls=true", "entrypoints=websecure"]),
+        select(&["", "", "middlewares=login", "middlewares=lan", "middlewares=lan,login"]),
+    );
+    (select(&["r", "s"]), vec(router, 1..4)).prop_map(|(name, routers)| {
+        let options = routers.into_iter().enumerate().flat_map(|(number, options)| {
+            let options = <[&str; 4]>::from(options).into_iter().filter(|text| !text.is_empty());
+            options.map(move |option| format!("{name}{number}.{option}"))
+        });
+        options.collect()
+    })
+}
+
+proptest! {
+    /// One that is down loses its routers to the healthy services that have the same.
+    #[test]
+    fn a_healthy_service_that_asks_for_a_login_alone_does_so_among_others(
+        services in vec((routers(), any::<bool>()), 2..4),
+    ) {
+        let (mut together, mut apart) = (table(json!({})), Vec::new());
+        for (name, (options, is_healthy)) in ["blue", "green", "site"].into_iter().zip(&services) {
+            let options = Vec::from_iter(options.iter().map(String::as_str));
+            let mut alone = table(json!({}));
+            set(&mut alone, name, *is_healthy, &options);
+            set(&mut together, name, *is_healthy, &options);
+            apart.extend(is_healthy.then_some((name, alone)));
+        }
+        for request in [request("a", "/admin"), https("/admin")] {
+            let Ok(found) = together.lookup(&request) else { continue };
+            let route = &found.entry.route;
+            for (name, alone) in &apart {
+                let is_reached = route.action.backends().any(|key| key.service == *name);
+                let asks = alone.lookup(&request).is_ok_and(|own| has_login(&own.entry.route));
+                prop_assert!(!is_reached || !asks || has_login(route), "{name}: {}", route.origin);
+            }
+        }
+    }
+}
+
+#[test]
+fn a_router_that_two_colours_share_keeps_the_login_of_https() {
+    let both = [ROOT, "root.tls=true", "root.middlewares=login", WIDER];
+    let renamed = ["other.rule=Host(`a`)", "other.tls=true", "other.middlewares=login"];
+    for shared in [&both[..3], &renamed, &[WIDER]] {
+        for [one, other] in [["blue", "green"], ["green", "blue"]] {
+            let mut table = table(json!({}));
+            set(&mut table, one, true, &both);
+            set(&mut table, other, true, shared);
+            assert!(https_needs_login(&table, "/"), "{other} has {shared:?}");
+        }
+    }
+}
+
+#[test]
+fn the_way_to_a_tls_router_skips_no_login() {
+    let secure = [ROOT, "root.tls=true"];
+    let (plain, admin) = ([WIDER, "plain.priority=1000"], [ADMIN, "admin.middlewares=login"]);
+    let mut table = table(json!({}));
+    set(&mut table, "blue", true, &[secure, plain, admin].concat());
+    assert_eq!(["/", "/admin"].map(|path| https_needs_login(&table, path)), [false, true]);
+    set(&mut table, "blue", true, &[&secure[..], &admin, &["root.entrypoints=websecure"]].concat());
+    set(&mut table, "green", false, &[secure, plain].concat());
+    assert_eq!(["/", "/admin"].map(|path| https_needs_login(&table, path)), [false, true]);
+}
+
+#[test]
+fn a_login_that_is_meant_for_https_keeps_its_priority() {
+    let secure = [ROOT, "root.tls=true", "root.middlewares=lan", WIDER, "plain.priority=1000"];
+    let admin = [ADMIN, "admin.middlewares=login", "admin.entrypoints=websecure"];
+    let mut table = table(json!({}));
+    set(&mut table, "blue", true, &[&secure[..], &admin].concat());
+    assert_eq!(["/", "/admin"].map(|path| https_needs_login(&table, path)), [false, true]);
+    let found = explain(&table, &Question { url: "https://a/admin".into(), ..Question::default() });
+    assert!(found.unwrap().rivals.iter().any(|rival| rival.reason.contains("protected route")));
+}
+
+#[test]
+fn an_open_tls_router_of_another_service_removes_no_login() {
+    let secure = [ROOT, "root.tls=true", "root.middlewares=lan,login", WIDER, "plain.priority=999"];
+    for listed in [&["plain.middlewares=lan"][..], &[ADMIN, "admin.middlewares=lan"]] {
+        for is_healthy in [false, true] {
+            let mut table = table(json!({}));
+            set(&mut table, "blue", true, &[&secure, listed].concat());
+            set(&mut table, "green", is_healthy, &[ROOT, "root.tls=true", "root.priority=20"]);
+            assert!(https_needs_login(&table, "/admin"), "{listed:?} {is_healthy}");
+        }
+    }
+}
+
+#[test]
+fn a_router_yields_to_its_own_tls_router_even_if_another_service_serves_that() {
+    let own = ["own.rule=Host(`a`)", "own.tls=true", "own.middlewares=login"];
+    let mut table = table(json!({}));
+    set(&mut table, "blue", true, &[ROOT, "root.tls=true"]);
+    set(&mut table, "green", true, &[&own[..], &[WIDER, "plain.middlewares=lan"]].concat());
+    assert_eq!(table.lookup(&https("/")).unwrap().entry.route.origin.service(), Some("blue"));
+}
+
+#[test]
+fn a_shared_router_has_the_protections_of_each_of_its_services() {
+    for [open, guarded] in [["blue", "green"], ["green", "blue"]] {
+        let mut table = table(json!({}));
+        set(&mut table, open, true, &[ROOT]);
+        set(&mut table, guarded, true, &[ROOT, "v2.rule=Host(`a`)", "v2.middlewares=login"]);
+        assert!(https_needs_login(&table, "/"), "{guarded}");
+    }
+}
+
+#[test]
+fn a_second_failing_service_opens_no_path_of_the_first() {
+    let mut table = table(json!({}));
+    set(&mut table, "green", false, &[ADMIN, "admin.priority=110", "admin.middlewares=login"]);
+    set(&mut table, "blue", true, &[ADMIN, "admin.priority=20", "admin.middlewares=login"]);
+    set(&mut table, "site", true, &[ROOT, "root.priority=50"]);
+    set(&mut table, "next", false, &[ROOT, "root.priority=200"]);
+    assert_eq!(["/", "/admin"].map(|path| destination(&table, "a", path)), ["site", "next"]);
+}
+
+#[test]
+fn a_new_root_of_a_failing_colour_blocks_no_shared_route() {
+    let mut table = table(json!({}));
+    set(&mut table, "blue", true, &[ADMIN]);
+    set(&mut table, "green", false, &[ADMIN, "admin.priority=120", ROOT, "root.priority=100"]);
+    assert_eq!(["/", "/admin"].map(|path| destination(&table, "a", path)), ["green", "blue"]);
+}
