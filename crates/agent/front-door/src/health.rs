@@ -49,7 +49,7 @@ impl Examiner {
         Health {
             is_failing: !failures.is_empty(),
             is_outdated: !delays.is_empty(),
-            closed_routes: table.entries().filter(|entry| entry.route.is_closed()).count(),
+            closed_routes: table.summary().closed_routes,
             refused_tags: refusals(&table).len(),
         }
     }
@@ -97,8 +97,7 @@ impl Examiner {
     fn unread_services(&self, lacks_identity: bool) -> impl Iterator<Item = String> {
         let (table, mut hidden, mut unknown) =
             (self.edge.table(), BTreeSet::new(), BTreeSet::new());
-        let of_settings = table.entries().filter(|entry| entry.route.origin.service().is_none());
-        for key in of_settings.flat_map(|entry| entry.route.action.backends()) {
+        for key in &table.summary().operator_backends {
             let Some(selection) = self.edge.selection(key) else { continue };
             if selection.is_hidden {
                 hidden.insert(key.service.as_str());
@@ -137,12 +136,12 @@ fn report(table: &Table, Obstacles { failures, delays }: Obstacles) -> Option<Ro
 }
 
 /// Only those about tags. A service to which `allowed_hosts` gives no host is left out on purpose.
-fn refusals(table: &Table) -> Vec<Warning> {
+fn refusals(table: &Table) -> Vec<&Warning> {
     let allowed = table.settings().tags.allowed_hosts.as_ref();
     let is_wanted = |service: &str| {
         !service.is_empty() && allowed.is_none_or(|hosts| hosts.condition(service).is_some())
     };
-    let mut warnings = table.warnings();
+    let mut warnings = Vec::from_iter(&table.summary().warnings);
     warnings.retain(|warning| warning.effect != Effect::Served && is_wanted(&warning.service));
     warnings
 }

@@ -14,6 +14,7 @@ mod merge;
 mod names;
 mod resolve;
 mod service;
+mod summary;
 #[cfg(test)]
 pub(crate) mod tests;
 mod usage;
@@ -22,7 +23,7 @@ mod yielding;
 
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use tribune_balancer::matcher::{host, path};
 
@@ -35,6 +36,7 @@ use self::names::Names;
 use self::resolve::Resolved;
 pub use self::service::Registration;
 use self::service::Service;
+pub use self::summary::Summary;
 use self::usage::{Usage, is_unplaced_tls};
 use crate::model::{BackendKey, Connection, Redirect, Request, Warning, challenge_token};
 use crate::settings::Settings;
@@ -50,6 +52,7 @@ pub struct Table {
     http: Index,
     tcp: Index,
     usage: Usage,
+    summary: Arc<OnceLock<Summary>>,
     last_id: u64,
 }
 
@@ -100,6 +103,7 @@ impl Table {
             http: Index::default(),
             tcp: Index::default(),
             usage: Usage::default(),
+            summary: Arc::default(),
             last_id: 0,
         };
         let changes = table.set_settings(settings);
@@ -238,14 +242,14 @@ impl Table {
         self.groups.values().filter_map(|group| group.entry.as_ref())
     }
 
-    /// Sorted by service. It takes time in proportion to the size of the table.
+    /// The first call after a change takes time in proportion to the size of the table.
+    pub fn summary(&self) -> &Summary {
+        self.summary.get_or_init(|| Summary::of(self))
+    }
+
+    /// Sorted by service.
     pub fn warnings(&self) -> Vec<Warning> {
-        let of_services = self.resolved.values().flat_map(|resolved| &resolved.warnings);
-        let of_groups = self.groups.values().flat_map(|group| group.warnings.iter());
-        let all = of_services.chain(of_groups).cloned().chain(self.names.warnings());
-        let serving = self.entries().filter(|entry| !entry.standing.is_down);
-        let of_cookies = cookies::warnings(serving.map(|entry| &entry.route));
-        BTreeSet::from_iter(all.chain(of_cookies)).into_iter().collect()
+        self.summary().warnings.clone()
     }
 
     /// True if a TCP route leaves a connection to the routes for requests.
@@ -295,6 +299,9 @@ impl Table {
         mut keys: BTreeSet<Arc<MatchKey>>,
         mut changes: Changes,
     ) -> Changes {
+        if !stale.is_empty() {
+            self.summary = Arc::default();
+        }
         for name in stale {
             self.resolve(name, &mut keys, &mut changes.warnings);
         }

@@ -117,6 +117,8 @@ proptest! {
         let mut stepwise = table(block.clone());
         let (mut backends, mut hosts) = (BTreeSet::new(), BTreeSet::new());
         for (service, instances) in &changes {
+            // An outdated summary would show in the listing.
+            stepwise.summary();
             let report = set(&mut stepwise, service, instances);
             prop_assert!(report.backends_removed.iter().all(|key| backends.remove(key)));
             let added = report.routes_added.iter().flat_map(|entry| entry.route.action.backends());

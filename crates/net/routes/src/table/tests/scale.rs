@@ -42,3 +42,15 @@ fn a_change_in_health_replaces_only_the_routes_that_it_decides() {
     assert_eq!((changes.routes_added.len(), changes.routes_removed.len()), (2, 2));
     assert!(changes.backends_removed.is_empty() && changes.tls_hosts_set.is_empty());
 }
+
+#[test]
+fn the_table_is_walked_again_only_after_its_routes_change() {
+    let mut table = with_services(3);
+    let earlier = table.clone();
+    let tags: &[&str] = &["urlprefix-h1.org/", "urlprefix-all.org/p1/"];
+    register(&mut table, "s1", &[tags, tags]);
+    assert!(std::ptr::eq(table.summary(), earlier.summary()));
+    register(&mut table, "s1", &[&["urlprefix-h1.org/ auth=unknown"]]);
+    let counts = |table: &Table| (table.summary().closed_routes, table.summary().warnings.len());
+    assert_eq!([counts(&earlier), counts(&table)], [(0, 0), (1, 1)]);
+}
