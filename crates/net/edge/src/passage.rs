@@ -265,8 +265,10 @@ impl<'a> Passage<'a> {
         if plan.sticky.is_some() {
             self.exchange(entry).stick(position, sent);
         }
-        for wanted in &forward.splits.get(position).ok_or_else(closed)?.rewrites {
-            rewrite(wanted, head)?;
+        if plan.has_split_rewrites {
+            for wanted in &forward.splits.get(position).ok_or_else(closed)?.rewrites {
+                rewrite(wanted, head)?;
+            }
         }
         Ok((position, sent.map(|sent| sent.pin)))
     }

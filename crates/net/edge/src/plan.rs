@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use hyper::StatusCode;
 use hyper::header::HeaderValue;
+use smallvec::SmallVec;
 use tribune_balancer::proxy::Refusal;
 use tribune_balancer::proxy::router::now;
 use tribune_routes::model::{Action, HostHeader, Origin, Route};
@@ -22,7 +23,9 @@ pub(crate) struct Plan {
     pub name: Box<str>,
     pub steps: Vec<PlannedStep>,
     /// One for each split of the route, if it forwards.
-    pub splits: Vec<PlannedSplit>,
+    pub splits: SmallVec<[PlannedSplit; 1]>,
+    /// False if no split rewrites the path, so that requests need not read the route's splits.
+    pub has_split_rewrites: bool,
     pub sticky: Option<Box<Sticky>>,
 }
 
@@ -50,9 +53,12 @@ impl Plan {
                 action.backends().map(|key| backends.slot(key, route.transport.is_tcp())).collect()
             }
         };
-        let sticky = match &route.action {
-            Action::Forward(forward) => Sticky::new(forward).map(Box::new),
-            _ => None,
+        let (sticky, has_split_rewrites) = match &route.action {
+            Action::Forward(forward) => (
+                Sticky::new(forward).map(Box::new),
+                forward.splits.iter().any(|split| !split.rewrites.is_empty()),
+            ),
+            _ => (None, false),
         };
         let name = match &route.origin {
             Origin::Settings { position } => format!("routes[{position}]").into(),
@@ -61,7 +67,8 @@ impl Plan {
             }
             Origin::Fallback => "service".into(),
         };
-        Plan { name, steps, splits: slots.into_iter().map(PlannedSplit::new).collect(), sticky }
+        let splits = slots.into_iter().map(PlannedSplit::new).collect();
+        Plan { name, steps, splits, has_split_rewrites, sticky }
     }
 
     /// # Errors

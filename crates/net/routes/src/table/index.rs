@@ -6,6 +6,7 @@ use std::collections::BTreeSet;
 use std::hash::Hasher;
 use std::sync::Arc;
 
+use smallvec::SmallVec;
 use tribune_balancer::matcher::host;
 
 use super::Entry;
@@ -14,9 +15,10 @@ use crate::model::{Condition, PathMatch};
 
 #[derive(Clone, Default)]
 pub(super) struct Index {
-    hosts: ByHash<Arc<HostRoutes>>,
+    /// Inline, because each pointer on the way to a rarely used route misses the cache.
+    hosts: ByHash<HostRoutes>,
     /// By the hash of a host and a path prefix that is not empty.
-    buckets: ByHash<Arc<Bucket>>,
+    buckets: ByHash<Bucket>,
     /// Without any, the ends of a host need no look.
     suffix_keys: usize,
 }
@@ -32,7 +34,7 @@ struct HostRoutes {
 
 /// The routes of one key, in the order of rank.
 #[derive(Clone, Default)]
-struct Bucket(Vec<Arc<Entry>>);
+struct Bucket(SmallVec<[Arc<Entry>; 1]>);
 
 #[derive(Clone, Copy)]
 struct PrefixCount {
@@ -100,7 +102,7 @@ impl Index {
     pub fn insert(&mut self, entry: &Arc<Entry>) {
         for key in keys(&entry.route.condition) {
             self.suffix_keys += usize::from(matches!(key.host, HostKey::Suffix(_)));
-            let routes = Arc::make_mut(self.hosts.entry(key.host.hash()).or_default());
+            let routes = self.hosts.entry(key.host.hash()).or_default();
             routes.path_tests += usize::from(entry.route.condition.tests_path());
             let bytes = key.prefix.len();
             if bytes == 0 {
@@ -114,7 +116,7 @@ impl Index {
                     routes.prefixes.sort_by_key(|count| count.bytes);
                 }
             }
-            Arc::make_mut(self.buckets.entry(key.hash()).or_default()).insert(entry);
+            self.buckets.entry(key.hash()).or_default().insert(entry);
         }
     }
 
@@ -122,7 +124,7 @@ impl Index {
     pub fn remove(&mut self, entry: &Entry) {
         for key in keys(&entry.route.condition) {
             self.suffix_keys -= usize::from(matches!(key.host, HostKey::Suffix(_)));
-            if let Some(routes) = self.hosts.get_mut(&key.host.hash()).map(Arc::make_mut) {
+            if let Some(routes) = self.hosts.get_mut(&key.host.hash()) {
                 routes.path_tests -= usize::from(entry.route.condition.tests_path());
                 if key.prefix.is_empty() {
                     routes.without_prefix.remove(entry);
@@ -135,7 +137,7 @@ impl Index {
                     self.hosts.remove(&key.host.hash());
                 }
             }
-            if let Some(bucket) = self.buckets.get_mut(&key.hash()).map(Arc::make_mut) {
+            if let Some(bucket) = self.buckets.get_mut(&key.hash()) {
                 bucket.remove(entry);
                 if bucket.is_empty() {
                     self.buckets.remove(&key.hash());

@@ -216,7 +216,7 @@ const CORE_LIBRARIES: &[(&str, &[&str])] = &[
         &["serde", "serde_json", "derive_more", "percent-encoding", "sha2", "thiserror"],
     ),
     ("mesh/rules", &["serde", "derive_more", "sha2", "thiserror"]),
-    ("net/routes", &["imbl", "ipnet", "regex", "serde", "serde_json", "thiserror"]),
+    ("net/routes", &["imbl", "ipnet", "regex", "serde", "serde_json", "smallvec", "thiserror"]),
     ("mesh/control-core", &["serde", "thiserror"]),
     ("core/diagnosis", &["serde", "serde_json"]),
     ("core/federation", &["serde", "thiserror"]),
