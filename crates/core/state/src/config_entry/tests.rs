@@ -1,5 +1,5 @@
-//! Which writes of entries wake a waiting query: all that change its rows, and few others. And which
-//! virtual addresses the entries reserve.
+//! Which writes of entries wake a waiting query: all that change its rows, and few others.
+//! And which virtual addresses the entries reserve.
 
 use proptest::collection::vec;
 use proptest::prelude::*;
