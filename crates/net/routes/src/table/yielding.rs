@@ -12,7 +12,7 @@ use tribune_balancer::matcher::host;
 use super::Entry;
 use super::guards::{has_guards_of, is_guarded, is_guarded_like};
 use super::index::Index;
-use crate::model::{Condition, Origin, Priority, Request, Route, Transport};
+use crate::model::{Condition, Origin, Priority, Request, Route, Step, Transport};
 use crate::settings::Settings;
 
 /// Why a route may have to yield, and to which it need not.
@@ -110,7 +110,8 @@ fn tls_first<'a>(find: impl Fn(Test<'_>) -> Option<&'a Arc<Entry>>) -> Option<&'
     find(&|Entry { id, route, standing, .. }| {
         let own = declared(secure).find(|own| own.origin.service() == route.origin.service());
         let yields = standing.hides_tls_router && comes_before(own.unwrap_or(&secure.route), route);
-        *id == secure.id || route.is_closed() || is_guarded(route) && !yields
+        let is_excepted = *id != first.id && is_exception(&first.route);
+        *id == secure.id || !is_excepted && (route.is_closed() || is_guarded(route) && !yields)
     })
 }
 
@@ -133,7 +134,10 @@ fn may_take_over<'a>(
     let yields = |down: &Route| match down.origin.service() == first.route.origin.service() {
         // Its own service would not have given it this request either.
         true => has_first_rule && !is_guarded(down) || has_successor(down),
-        false => is_alike(down) && has_successor(down),
+        false => {
+            let own_first = find(&|entry| entry.route.origin.service() == down.origin.service());
+            own_first.is_some_and(|own| is_alike(&own.route)) && has_successor(down)
+        }
     };
     let staying = find(&|entry| entry.standing.is_down && !yields(&entry.route));
     yields(&first.route) && staying.is_none_or(|down| down.rank() >= healthy.rank())
@@ -176,6 +180,12 @@ impl TlsRouters {
             && (route.listeners.is_empty() || is_on(false))
             && lowest().is_some_and(|lowest| route.priority < lowest)
     }
+}
+
+/// True for a router that takes a path from later ones on purpose, such as an open webhook.
+fn is_exception(route: &Route) -> bool {
+    route.condition.tests_path()
+        && !route.steps.iter().any(|step| matches!(step, Step::Redirect(_)))
 }
 
 fn services(entry: &Entry) -> impl Iterator<Item = &str> {

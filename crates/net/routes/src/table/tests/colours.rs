@@ -7,7 +7,7 @@ use serde_json::json;
 
 use super::{destination, register_with_health, request, table};
 use crate::explain::{Question, explain};
-use crate::model::{Request, Route, Step};
+use crate::model::{Effect, Request, Route, Step, Warning};
 use crate::table::Table;
 
 const ROOT: &str = "root.rule=Host(`a`)";
@@ -20,6 +20,7 @@ fn set(table: &mut Table, service: &str, is_healthy: bool, options: &[&str]) {
         "traefik.enable=true",
         "traefik.http.middlewares.login.basicauth.users=ann:{SHA}x",
         "traefik.http.middlewares.lan.ipallowlist.sourcerange=10.0.0.0/8",
+        "traefik.http.middlewares.https.redirectscheme.scheme=https",
         "traefik.http.services.s.loadbalancer.server.port=80",
     ];
     let routers = Vec::from_iter(options.iter().map(|tag| format!("traefik.http.routers.{tag}")));
@@ -74,6 +75,13 @@ proptest! {
             let Ok(found) = together.lookup(&request) else { continue };
             let route = &found.entry.route;
             for (name, alone) in &apart {
+                // The manual names this limit: a pool need not have the login of a dropped router.
+                let has_lost = |warning: &Warning| {
+                    warning.service == *name && warning.effect == Effect::Dropped
+                };
+                if route.action.backends().count() > 1 && together.warnings().iter().any(has_lost) {
+                    continue;
+                }
                 let is_reached = route.action.backends().any(|key| key.service == *name);
                 let asks = alone.lookup(&request).is_ok_and(|own| has_login(&own.entry.route));
                 prop_assert!(!is_reached || !asks || has_login(route), "{name}: {}", route.origin);
@@ -149,6 +157,32 @@ fn a_shared_router_has_the_protections_of_each_of_its_services() {
         set(&mut table, guarded, true, &[ROOT, "v2.rule=Host(`a`)", "v2.middlewares=login"]);
         assert!(https_needs_login(&table, "/"), "{guarded}");
     }
+}
+
+#[test]
+fn an_open_path_below_a_login_stays_open_unless_it_only_redirects() {
+    let site = [ROOT, "root.tls=true", ADMIN, "admin.middlewares=login"];
+    let hook = ["hook.rule=Host(`a`) && PathPrefix(`/admin/hook`)", "hook.middlewares=https"];
+    for (hook, expected) in [(&hook[..1], false), (&hook, true)] {
+        let mut table = table(json!({}));
+        set(&mut table, "blue", true, &[&site, hook].concat());
+        assert_eq!(https_needs_login(&table, "/admin/hook"), expected);
+    }
+}
+
+#[test]
+fn two_failing_colours_close_no_path_that_all_leave_open() {
+    let mut table = table(json!({}));
+    for (tens, service) in (1..).zip(["blue", "green", "next"]) {
+        let (root, admin) = (format!("root.priority={tens}0"), format!("admin.priority={tens}1"));
+        set(
+            &mut table,
+            service,
+            tens == 1,
+            &[ROOT, "root.middlewares=login", &root, ADMIN, &admin],
+        );
+    }
+    assert_eq!(destination(&table, "a", "/admin"), "blue");
 }
 
 #[test]
