@@ -141,7 +141,7 @@ fn refusals(table: &Table) -> Vec<&Warning> {
     let is_wanted = |service: &str| {
         !service.is_empty() && allowed.is_none_or(|hosts| hosts.condition(service).is_some())
     };
-    let mut warnings = Vec::from_iter(&table.summary().warnings);
+    let mut warnings = Vec::from_iter(table.warnings());
     warnings.retain(|warning| warning.effect != Effect::Served && is_wanted(&warning.service));
     warnings
 }

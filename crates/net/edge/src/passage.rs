@@ -214,7 +214,7 @@ impl<'a> Passage<'a> {
     fn act(&mut self, entry: &Arc<Entry>, head: &mut Parts) -> Result<Forwarding, Refusal> {
         let plan = Plan::of(entry)?;
         let (position, pin) = match &entry.route.action {
-            Action::Forward(forward) => self.choose_split(entry, (forward, plan), head)?,
+            Action::Forward(forward) => self.choose_split(entry, (forward, plan), head),
             Action::ForwardByHost(_) => (0, None),
             Action::Redirect(redirect) => {
                 return self.redirect(redirect, head).and(Err(not_found()));
@@ -226,6 +226,7 @@ impl<'a> Passage<'a> {
             Action::Closed(_) => return Err(closed()),
         };
         let split = plan.splits.get(position).ok_or_else(closed)?;
+        split.rewrites.iter().try_for_each(|wanted| rewrite(wanted, head))?;
         self.exchange.iter().for_each(|exchange| exchange.set_split(position));
         if split.slot.key().is_mesh
             && let Some(refusal) = &self.session.port.shared.routing.load().config.mesh_refusal
@@ -252,8 +253,8 @@ impl<'a> Passage<'a> {
         &mut self,
         entry: &Arc<Entry>,
         (forward, plan): (&Forward, &Plan),
-        head: &mut Parts,
-    ) -> Result<(usize, Option<u64>), Refusal> {
+        head: &Parts,
+    ) -> (usize, Option<u64>) {
         let sent = plan.sticky.as_ref().and_then(|sticky| sticky.read(&head.headers));
         let position = match plan.splits.len() {
             1 => 0,
@@ -265,12 +266,7 @@ impl<'a> Passage<'a> {
         if plan.sticky.is_some() {
             self.exchange(entry).stick(position, sent);
         }
-        if plan.has_split_rewrites {
-            for wanted in &forward.splits.get(position).ok_or_else(closed)?.rewrites {
-                rewrite(wanted, head)?;
-            }
-        }
-        Ok((position, sent.map(|sent| sent.pin)))
+        (position, sent.map(|sent| sent.pin))
     }
 
     /// The redirect is the error.

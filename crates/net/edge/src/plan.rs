@@ -9,7 +9,7 @@ use hyper::header::HeaderValue;
 use smallvec::SmallVec;
 use tribune_balancer::proxy::Refusal;
 use tribune_balancer::proxy::router::now;
-use tribune_routes::model::{Action, HostHeader, Origin, Route};
+use tribune_routes::model::{Action, HostHeader, Origin, Rewrite, Route};
 use tribune_routes::table::Entry;
 
 use crate::backends::{Backends, Slot};
@@ -24,8 +24,6 @@ pub(crate) struct Plan {
     pub steps: Vec<PlannedStep>,
     /// One for each split of the route, if it forwards.
     pub splits: SmallVec<[PlannedSplit; 1]>,
-    /// False if no split rewrites the path, so that requests need not read the route's splits.
-    pub has_split_rewrites: bool,
     pub sticky: Option<Box<Sticky>>,
 }
 
@@ -33,6 +31,7 @@ pub(crate) struct PlannedSplit {
     pub slot: Arc<Slot>,
     /// What replaces the request's `Host`.
     pub host: Option<HeaderValue>,
+    pub rewrites: Box<[Rewrite]>,
     pub planned_at: Duration,
 }
 
@@ -47,18 +46,17 @@ impl Plan {
             PlannedStep::new(step, (route, position), backends, user_files, counters)
         });
         let steps = steps.collect();
-        let slots = match &route.action {
-            Action::ForwardByHost(_) => vec![backends.by_host()],
-            action => {
-                action.backends().map(|key| backends.slot(key, route.transport.is_tcp())).collect()
-            }
+        let splits = match &route.action {
+            Action::ForwardByHost(_) => [PlannedSplit::new(backends.by_host(), &[])].into(),
+            Action::Forward(forward) => SmallVec::from_iter(forward.splits.iter().map(|split| {
+                let slot = backends.slot(&split.backend, route.transport.is_tcp());
+                PlannedSplit::new(slot, &split.rewrites)
+            })),
+            Action::Redirect(_) | Action::Respond { .. } | Action::Closed(_) => SmallVec::new(),
         };
-        let (sticky, has_split_rewrites) = match &route.action {
-            Action::Forward(forward) => (
-                Sticky::new(forward).map(Box::new),
-                forward.splits.iter().any(|split| !split.rewrites.is_empty()),
-            ),
-            _ => (None, false),
+        let sticky = match &route.action {
+            Action::Forward(forward) => Sticky::new(forward).map(Box::new),
+            _ => None,
         };
         let name = match &route.origin {
             Origin::Settings { position } => format!("routes[{position}]").into(),
@@ -67,8 +65,7 @@ impl Plan {
             }
             Origin::Fallback => "service".into(),
         };
-        let splits = slots.into_iter().map(PlannedSplit::new).collect();
-        Plan { name, steps, splits, has_split_rewrites, sticky }
+        Plan { name, steps, splits, sticky }
     }
 
     /// # Errors
@@ -79,12 +76,12 @@ impl Plan {
 }
 
 impl PlannedSplit {
-    fn new(slot: Arc<Slot>) -> PlannedSplit {
+    fn new(slot: Arc<Slot>, rewrites: &[Rewrite]) -> PlannedSplit {
         let host = match &slot.key().host {
             HostHeader::Fixed(host) => HeaderValue::from_str(host).ok(),
             HostHeader::Client | HostHeader::Instance => None,
         };
-        PlannedSplit { slot, host, planned_at: now() }
+        PlannedSplit { slot, host, rewrites: rewrites.into(), planned_at: now() }
     }
 }
 

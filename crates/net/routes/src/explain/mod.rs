@@ -265,10 +265,10 @@ fn warnings(table: &Table, request: &Request<'_>, entry: Option<&Entry>) -> Vec<
                 && !matches!(warning.problem, Problem::NotAllowed { .. })
         }
     };
-    let mut all = table.warnings();
+    let mut all = Vec::from_iter(table.warnings());
     all.retain(|warning| names_host(warning) || concerns(warning));
     all.sort_by_key(|warning| !names_host(warning));
-    all.iter().take(ROWS_MAX).map(WarningRow::of).collect()
+    all.into_iter().take(ROWS_MAX).map(WarningRow::of).collect()
 }
 
 /// Of rivals and of warnings. The listing has all.

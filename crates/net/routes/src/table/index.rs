@@ -73,23 +73,27 @@ impl Index {
         accepts: impl Fn(&Entry) -> bool,
     ) -> Option<&'a Arc<Entry>> {
         let mut best: Option<&'a Arc<Entry>> = None;
-        let mut search = |Bucket(entries): &'a Bucket| {
+        self.each_bucket(host, path, |Bucket(entries)| {
             let is_better =
                 |entry: &&Arc<Entry>| best.is_none_or(|best| entry.rank() < best.rank());
             best = entries.iter().take_while(is_better).find(|entry| accepts(entry)).or(best);
-        };
-        self.each_host(host, |mut hash, routes| {
-            search(&routes.without_prefix);
-            let mut hashed_bytes = 0;
-            for prefix in &routes.prefixes {
-                let Some(more) = path.as_bytes().get(hashed_bytes..prefix.bytes) else { break };
-                (hash, hashed_bytes) = (more.iter().copied().fold(hash, extended), prefix.bytes);
-                if let Some(bucket) = self.buckets.get(&hash) {
-                    search(bucket);
-                }
-            }
         });
         best
+    }
+
+    /// All routes that the test accepts, in the order of rank. Some may appear twice.
+    pub fn find_all(
+        &self,
+        host: &str,
+        path: &str,
+        accepts: impl Fn(&Entry) -> bool,
+    ) -> SmallVec<[&Arc<Entry>; 8]> {
+        let mut all = SmallVec::<[&Arc<Entry>; 8]>::new();
+        self.each_bucket(host, path, |Bucket(entries)| {
+            all.extend(entries.iter().filter(|entry| accepts(entry)));
+        });
+        all.sort_by(|one, other| one.rank().cmp(&other.rank()));
+        all
     }
 
     /// False if the spelling of a path cannot change the route for this host.
@@ -149,6 +153,20 @@ impl Index {
     #[cfg(test)]
     pub fn is_empty(&self) -> bool {
         self.hosts.is_empty() && self.buckets.is_empty() && self.suffix_keys == 0
+    }
+
+    fn each_bucket<'a>(&'a self, host: &str, path: &str, mut visit: impl FnMut(&'a Bucket)) {
+        self.each_host(host, |mut hash, routes| {
+            visit(&routes.without_prefix);
+            let mut hashed_bytes = 0;
+            for prefix in &routes.prefixes {
+                let Some(more) = path.as_bytes().get(hashed_bytes..prefix.bytes) else { break };
+                (hash, hashed_bytes) = (more.iter().copied().fold(hash, extended), prefix.bytes);
+                if let Some(bucket) = self.buckets.get(&hash) {
+                    visit(bucket);
+                }
+            }
+        });
     }
 
     /// A name is hashed from its end, so that the hash of each suffix is found on the way.

@@ -116,10 +116,7 @@ fn router(leader: &Candidate, all: &[&Candidate], warnings: &mut BTreeSet<Warnin
     let mut merged = first.clone();
     let pool_name = |route: &Route| route.action.backends().next().map(|key| key.subset.clone());
     let is_own = |route: &Route| route.origin.service() == first.origin.service();
-    for Candidate { route, standing } in all.iter().copied() {
-        if standing.is_down && !leader.standing.is_down {
-            continue;
-        }
+    for Candidate { route, .. } in peers(leader, all) {
         // Its instances may still get requests, as they do while their agent restarts.
         let is_older = leader.standing.is_down && is_own(route);
         if subject(route) != subject(first) {
@@ -151,8 +148,7 @@ fn router(leader: &Candidate, all: &[&Candidate], warnings: &mut BTreeSet<Warnin
 }
 
 fn router_standing(leader: &Candidate, all: &[&Candidate]) -> Standing {
-    let peers = all.iter().filter(|one| one.standing.is_down == leader.standing.is_down);
-    let routes = peers.map(|peer| &peer.route);
+    let routes = peers(leader, all).map(|peer| &peer.route);
     let others = routes.filter(|route| route.origin.service() != leader.route.origin.service());
     Standing {
         hides_tls_router: pooled(leader, all).any(|one| one.standing.hides_tls_router),
@@ -161,11 +157,14 @@ fn router_standing(leader: &Candidate, all: &[&Candidate]) -> Standing {
     }
 }
 
+/// The healthy routers, or all if none is healthy.
+fn peers<'a>(leader: &Candidate, all: &[&'a Candidate]) -> impl Iterator<Item = &'a Candidate> {
+    all.iter().copied().filter(move |one| one.standing.is_down == leader.standing.is_down)
+}
+
 /// The routers that add their instances to the leader's route.
 fn pooled<'a>(leader: &Candidate, all: &[&'a Candidate]) -> impl Iterator<Item = &'a Candidate> {
-    all.iter().copied().filter(move |Candidate { route, standing }| {
-        standing.is_down == leader.standing.is_down && subject(route) == subject(&leader.route)
-    })
+    peers(leader, all).filter(move |peer| subject(&peer.route) == subject(&leader.route))
 }
 
 /// Adds the backends of one action to another. False unless both share requests by instance.

@@ -248,8 +248,8 @@ impl Table {
     }
 
     /// Sorted by service.
-    pub fn warnings(&self) -> Vec<Warning> {
-        self.summary().warnings.clone()
+    pub fn warnings(&self) -> &[Warning] {
+        &self.summary().warnings
     }
 
     /// True if a TCP route leaves a connection to the routes for requests.

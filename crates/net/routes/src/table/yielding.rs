@@ -3,7 +3,6 @@
 //! that the balancer lacks. Any other route pays only for a look at its [`Standing`].
 //! Invariant: a protected path of a service that is down does not become open at another service.
 
-use std::cell::LazyCell;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -60,41 +59,45 @@ fn find_again<'a>(
     request: &Request<'_>,
     accepts: Test<'_>,
 ) -> Option<&'a Arc<Entry>> {
-    let best = |test: Test<'_>| {
-        index.find(request.host, request.path, |entry| accepts(entry) && test(entry))
-    };
+    let mut matching = index.find_all(request.host, request.path, accepts);
     // If a route names this listener, the unknown name stands for another one.
-    let is_named = LazyCell::new(|| best(&|entry| !entry.route.listeners.is_empty()).is_some());
-    let placed =
-        |test: Test<'_>| best(&|entry| test(entry) && !(entry.standing.is_unplaced && *is_named));
+    if matching.iter().any(|entry| !entry.route.listeners.is_empty()) {
+        matching.retain(|entry| !entry.standing.is_unplaced);
+    }
+    let best = |test: Test<'_>| matching.iter().copied().find(|entry| test(entry));
     let chosen = |test: Test<'_>| {
-        let first = placed(test)?;
+        let first = best(test)?;
         if !(request.is_tls && first.standing.hides_tls_router) {
             return Some(first);
         }
-        for_https(|more| placed(&|entry| test(entry) && more(entry)))
+        for_https(|more| best(&|entry| test(entry) && more(entry)))
     };
     let first = chosen(&|_| true)?;
+    if !matching.iter().any(|entry| entry.standing.is_down) {
+        return Some(first);
+    }
     // A route that is down can keep a request, but has no say in which healthy one gets it.
     let healthy = chosen(&|entry| !entry.standing.is_down);
     if !first.standing.is_down {
         return healthy;
     }
-    healthy.filter(|healthy| may_take_over(healthy, first, request.host, placed)).or(Some(first))
+    healthy.filter(|healthy| may_take_over(healthy, first, request.host, best)).or(Some(first))
 }
 
 /// The route of a request with TLS. `find` returns the best of its routes that pass a test.
 fn for_https<'a>(find: impl Fn(Test<'_>) -> Option<&'a Arc<Entry>>) -> Option<&'a Arc<Entry>> {
     let winner = tls_first(&find)?;
+    if winner.route.is_closed() {
+        return Some(winner);
+    }
     // Other services have a say in which service gets it, but must not weaken its protection.
     let alone = |service: &str| {
         tls_first(|test| find(&|entry| test(entry) && services(entry).any(|own| own == service)))
     };
+    let origin = winner.route.origin.service();
     let pooled = winner.route.action.backends().map(|key| key.service.as_str());
-    let mut choices = winner.route.origin.service().into_iter().chain(pooled).filter_map(alone);
-    choices
-        .find(|own| !winner.route.is_closed() && !protects_like(winner, &own.route))
-        .or(Some(winner))
+    let owners = origin.into_iter().chain(pooled.filter(|service| Some(*service) != origin));
+    owners.filter_map(alone).find(|own| !protects_like(winner, &own.route)).or(Some(winner))
 }
 
 /// Lets a `tls` router come before one without. Where the first route hides none of its own
@@ -107,10 +110,11 @@ fn tls_first<'a>(find: impl Fn(Test<'_>) -> Option<&'a Arc<Entry>>) -> Option<&'
         return Some(first);
     }
     let secure = find(&|entry| is_tls_router(&entry.route))?;
+    let excepts_others = is_exception(&first.route);
     find(&|Entry { id, route, standing, .. }| {
         let own = declared(secure).find(|own| own.origin.service() == route.origin.service());
         let yields = standing.hides_tls_router && comes_before(own.unwrap_or(&secure.route), route);
-        let is_excepted = *id != first.id && is_exception(&first.route);
+        let is_excepted = excepts_others && *id != first.id;
         *id == secure.id || !is_excepted && (route.is_closed() || is_guarded(route) && !yields)
     })
 }

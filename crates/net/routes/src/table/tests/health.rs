@@ -144,7 +144,7 @@ fn the_fabio_tags_of_an_unhealthy_instance_take_nothing_from_a_healthy_one() {
     let new: &[&str] = &["urlprefix-a/ auth=unknown", "urlprefix-a/api"];
     register_with_health(&mut table, "web", &[(&["urlprefix-a/"], true), (new, false)]);
     assert_eq!(["/", "/api/x"].map(|path| outcome(&table, "a", path)), ["web", "web"]);
-    let effects = Vec::from_iter(table.warnings().into_iter().map(|warning| warning.effect));
+    let effects = Vec::from_iter(table.warnings().iter().map(|warning| warning.effect));
     assert_eq!(effects, [Effect::Dropped]);
     register_with_health(&mut table, "next", &[(&["urlprefix-a/ auth=unknown"], false)]);
     assert_eq!(outcome(&table, "a", "/"), "web");
@@ -264,7 +264,7 @@ fn a_router_of_an_unhealthy_service_does_not_close_its_namesake() {
         let mut table = table(json!({}));
         register(&mut table, healthy, &[&[ENABLE, RULE]]);
         register_with_health(&mut table, down, &[(&[ENABLE, RULE], false)]);
-        assert_eq!((outcome(&table, "a", "/").as_str(), table.warnings()), (healthy, Vec::new()));
+        assert_eq!((outcome(&table, "a", "/").as_str(), table.warnings()), (healthy, &[][..]));
     }
 }
 

@@ -122,7 +122,7 @@ fn one_traefik_router_in_two_services_is_a_pool_or_a_conflict() {
     assert_eq!(destination(&table, "a", "/"), "closed");
     assert!(has_warning(&table, &Problem::Conflict("blue".into()), Effect::Closed));
     register(&mut table, "green", &[]);
-    assert_eq!((destination(&table, "a", "/").as_str(), table.warnings()), ("blue", Vec::new()));
+    assert_eq!((destination(&table, "a", "/").as_str(), table.warnings()), ("blue", &[][..]));
 }
 
 #[test]
