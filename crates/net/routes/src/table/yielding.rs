@@ -110,7 +110,7 @@ fn tls_first<'a>(find: impl Fn(Test<'_>) -> Option<&'a Arc<Entry>>) -> Option<&'
         return Some(first);
     }
     let secure = find(&|entry| is_tls_router(&entry.route))?;
-    let excepts_others = is_exception(&first.route);
+    let excepts_others = is_exception(&first.route) && is_guarded_like(&secure.route, &first.route);
     find(&|Entry { id, route, standing, .. }| {
         let own = declared(secure).find(|own| own.origin.service() == route.origin.service());
         let yields = standing.hides_tls_router && comes_before(own.unwrap_or(&secure.route), route);
@@ -188,8 +188,18 @@ impl TlsRouters {
 
 /// True for a router that takes a path from later ones on purpose, such as an open webhook.
 fn is_exception(route: &Route) -> bool {
-    route.condition.tests_path()
+    needs_path(&route.condition)
         && !route.steps.iter().any(|step| matches!(step, Step::Redirect(_)))
+}
+
+/// True if it matches only paths that it names.
+fn needs_path(condition: &Condition) -> bool {
+    match condition {
+        Condition::Path(_) => true,
+        Condition::All(parts) => parts.iter().any(needs_path),
+        Condition::Any(parts) => parts.iter().all(needs_path),
+        _ => false,
+    }
 }
 
 fn services(entry: &Entry) -> impl Iterator<Item = &str> {

@@ -171,6 +171,21 @@ fn an_open_path_below_a_login_stays_open_unless_it_only_redirects() {
 }
 
 #[test]
+fn a_router_with_a_login_or_for_a_whole_host_is_no_exception_to_a_login() {
+    let root = [ROOT, "root.tls=true", "root.middlewares=lan"];
+    let others = [ADMIN, "admin.middlewares=lan,login", "top.priority=999"];
+    for top in [
+        &["top.rule=Host(`a`) && PathPrefix(`/admin/api`)", "top.middlewares=login"][..],
+        &["top.rule=Host(`a`) && !PathPrefix(`/metrics`)"],
+        &["top.rule=Host(`a`) || (Host(`b`) && PathPrefix(`/app`))"],
+    ] {
+        let mut table = table(json!({}));
+        set(&mut table, "blue", true, &[&root, &others, top].concat());
+        assert!(https_needs_login(&table, "/admin/api"), "{top:?}");
+    }
+}
+
+#[test]
 fn two_failing_colours_close_no_path_that_all_leave_open() {
     let mut table = table(json!({}));
     for (tens, service) in (1..).zip(["blue", "green", "next"]) {
