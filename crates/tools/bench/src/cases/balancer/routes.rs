@@ -1,17 +1,20 @@
 //! A front door with a route for each of many services, compared with one that has a single route
 //! for all their hosts. Both get the same requests: for one host, which shows what the size of the
 //! table costs, and for all hosts in turn, which adds the cache misses. They have neither TLS nor a
-//! log, whose cost would hide that of the routes.
+//! log, whose cost would hide that of the routes. nginx takes the same test.
 
 use std::net::SocketAddr;
+use std::path::Path;
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, ensure};
 use serde_json::json;
+use tempfile::tempdir;
 use tokio::time::sleep;
 
 use super::{
-    ANSWER_BYTES, CLIENTS, TURNS, Tagged, apart, free_address, get, register_tagged, tribune,
+    ANSWER_BYTES, CLIENTS, TURNS, Tagged, apart, free_address, get, register_tagged, start_nginx,
+    tribune,
 };
 use crate::Options;
 use crate::cases::kv::measured_on;
@@ -33,29 +36,20 @@ pub async fn many(options: &Options, report: &mut Report) -> Result<()> {
     apart(async {
         let (origin, routes) = (Server::bare(ANSWER_BYTES)?, options.size(ROUTES));
         let agent_of_one = Server::agent(&options.program, Mode::Dev)?;
-        let all_hosts = Tagged { service: "web", host: "*.example.org" };
-        register_tagged(&agent_of_one, all_hosts, origin.http).await?;
+        let all_hosts = "*.example.org";
+        register_tagged(&agent_of_one, Tagged { service: "web", host: all_hosts }, origin.http)
+            .await?;
         let agent_of_many = Server::agent(&options.program, Mode::Dev)?;
         fill_catalog(&agent_of_many, routes, origin.http).await?;
         let start = |agent: &Server| {
             tribune(&options.program, agent.http, free_address(), &["-routes-from-tags"])
         };
         let (with_one, with_many) = (start(&agent_of_one)?, start(&agent_of_many)?);
-        for balancer in [&with_one, &with_many] {
-            load::run(balancer.http, CLIENTS, Until::Sent(routes), scattered(routes)).await?;
-        }
-        for _ in 0..TURNS {
-            for (asked, hosts) in [("one host", 1), ("all hosts", routes)] {
-                let one_us = cpu_us_each(&with_one, VISITS * routes, hosts).await?;
-                let many_us = cpu_us_each(&with_many, VISITS * routes, hosts).await?;
-                let name = format!("{asked}, {routes} routes");
-                report.note(format!("{asked}, one route: core time per request"), "µs", one_us);
-                report.note(format!("{name}: core time per request"), "µs", many_us);
-                report.note(format!("{name}: ratio to one route"), "x", many_us / one_us);
-            }
-        }
-        report.note("one route: memory", "MB", with_one.rss()? / 1e6);
-        report.note(format!("{routes} routes: memory"), "MB", with_many.rss()? / 1e6);
+        let folders = [tempdir()?, tempdir()?];
+        let nginx_with_one = nginx([all_hosts.to_owned()], &origin, folders[0].path())?;
+        let nginx_with_many = nginx((0..routes).map(host), &origin, folders[1].path())?;
+        compare("Tribune", [&with_one, &with_many], routes, report).await?;
+        compare("nginx", [&nginx_with_one, &nginx_with_many], routes, report).await?;
         let mut delays = Vec::new();
         for number in routes..routes + options.size(CHANGES) {
             sleep(CHANGE_PAUSE).await;
@@ -70,6 +64,50 @@ pub async fn many(options: &Options, report: &mut Report) -> Result<()> {
         Ok(())
     })
     .await
+}
+
+async fn compare(
+    name: &str,
+    [with_one, with_many]: [&Server; 2],
+    routes: usize,
+    report: &mut Report,
+) -> Result<()> {
+    for balancer in [with_one, with_many] {
+        load::run(balancer.http, CLIENTS, Until::Sent(routes), scattered(routes)).await?;
+    }
+    let (one, many) = (format!("{name}, one route"), format!("{name}, {routes} routes"));
+    for _ in 0..TURNS {
+        for (asked, hosts) in [("one host", 1), ("all hosts", routes)] {
+            let one_us = cpu_us_each(with_one, VISITS * routes, hosts).await?;
+            let many_us = cpu_us_each(with_many, VISITS * routes, hosts).await?;
+            report.note(format!("{one}, {asked}: core time per request"), "µs", one_us);
+            report.note(format!("{many}, {asked}: core time per request"), "µs", many_us);
+            report.note(format!("{many}, {asked}: ratio to one route"), "x", many_us / one_us);
+        }
+    }
+    report.note(format!("{one}: memory"), "MB", with_one.rss()? / 1e6);
+    report.note(format!("{many}: memory"), "MB", with_many.rss()? / 1e6);
+    Ok(())
+}
+
+/// All hosts share one upstream, because each further one would have its own connections.
+fn nginx(
+    hosts: impl IntoIterator<Item = String>,
+    origin: &Server,
+    folder: &Path,
+) -> Result<Server> {
+    let listen = free_address();
+    let mut servers = String::from(
+        r#"server_names_hash_max_size 65536; server_names_hash_bucket_size 128;
+           proxy_http_version 1.1;
+           proxy_set_header Connection "";
+           proxy_set_header X-Forwarded-For $proxy_add_x_forwarded_for;
+           proxy_set_header X-Forwarded-Proto $scheme;"#,
+    );
+    let location = "location / { proxy_pass http://web; }";
+    let server = |host| format!("server {{ listen {listen}; server_name {host}; {location} }}\n");
+    servers.extend(hosts.into_iter().map(server));
+    start_nginx(&servers, listen, origin, folder)
 }
 
 /// Each service has one instance and one host.
