@@ -162,7 +162,7 @@ fn every_used_key_has_a_reader_outside_of_this_crate() {
 
 #[test]
 fn a_key_without_effect_changes_nothing_that_the_agent_reads() {
-    let sources = agent_sources();
+    let (sources, defaults) = (agent_sources(), fields(""));
     let mut effective = BTreeMap::new();
     for row in rows().filter(|row| !row.used && row.alias_of.is_none()) {
         let accepts_few =
@@ -172,7 +172,7 @@ fn a_key_without_effect_changes_nothing_that_the_agent_reads() {
         }
         // Nor is there anything to compare if the value is refused.
         let Some(changed) = try_fields(&fragment(row)) else { continue };
-        let read = difference(&fields(""), &changed);
+        let read = difference(&defaults, &changed);
         let read =
             read.into_iter().find(|field| sources.iter().any(|source| field.is_read_in(source)));
         effective.extend(read.map(|field| (row.key, field)));
@@ -212,9 +212,9 @@ impl Field {
 
     /// Whether a file that knows the struct reads a field of this name.
     fn is_read_in(&self, source: &str) -> bool {
-        let knows_it = has_word(source, &format!(".{}", self.parent), &[])
-            || has_word(source, &self.parent_type, &[]);
-        knows_it && has_word(source, &format!(".{}", self.name), &['('])
+        has_word(source, &format!(".{}", self.name), &['('])
+            && (has_word(source, &format!(".{}", self.parent), &[])
+                || has_word(source, &self.parent_type, &[]))
     }
 }
 

@@ -54,14 +54,19 @@ const PASSES_MAX: usize = 2000;
 
 impl Types {
     fn add<T: de::DeserializeOwned>(&mut self) {
-        let (mut passes, mut before) = (0, self.text());
+        let (mut passes, mut before) = (0, self.part_count());
         while passes < PASSES_MAX {
             let read = T::deserialize(Walk { types: self, found: &RefCell::default() });
             assert!(read.is_ok(), "{:?}", read.err());
-            let after = self.text();
+            let after = self.part_count();
             passes = if after == before { passes + 1 } else { 0 };
             before = after;
         }
+    }
+
+    /// Of types and of their parts. Neither is ever removed or changed.
+    fn part_count(&self) -> usize {
+        self.parts.borrow().values().map(|parts| 1 + parts.len()).sum()
     }
 
     fn text(&self) -> String {

@@ -64,14 +64,16 @@ fn with_commas(number: u64) -> String {
     shown
 }
 
-/// The sources of every crate.
+/// The sources of every crate, with only the statements that define constants.
 fn sources(folder: &Path, found: &mut Vec<String>) {
     for entry in std::fs::read_dir(folder).expect("a folder") {
         let path = entry.expect("an entry").path();
         if path.is_dir() {
             sources(&path, found);
         } else if path.extension().is_some_and(|ending| ending == "rs") {
-            found.push(read(&path));
+            let source = read(&path);
+            found
+                .push(source.split_inclusive(';').filter(|text| text.contains("const ")).collect());
         }
     }
 }
