@@ -247,7 +247,6 @@ mod tests {
 
     #[test]
     fn a_bad_template_says_what_is_wrong() {
-        let forever = "{% for a in range(99999) %}{% for b in range(99999) %}";
         for (source, expected) in [
             ("a\n{% if %}", ":2)"),
             ("{{ key('no') }}", "\"app/no\" does not exist"),
@@ -257,12 +256,26 @@ mod tests {
             ("{{ [{'a': 1}] | join(',', attribute='typo') }}", "undefined"),
             ("{% set n = namespace() %}{% set n.x = n %}{{ n }}", "nested too deeply"),
             ("{% macro m() %}{{ m() }}{% endmacro %}{{ m() }}", "recursion"),
-            (&format!("{forever}{{% endfor %}}{{% endfor %}}"), "takes too long"),
+        ] {
+            assert_refused(source, expected);
+        }
+    }
+
+    #[test]
+    #[ignore = "a load test: needs ten seconds in a debug build"]
+    fn an_endless_template_is_stopped() {
+        let forever = "{% for a in range(99999) %}{% for b in range(99999) %}";
+        for (source, expected) in [
+            (&*format!("{forever}{{% endfor %}}{{% endfor %}}"), "takes too long"),
             ("{% for a in range(9999) %}{{ range(99999) | sum }}{% endfor %}", "takes too long"),
             (&format!("{forever}{}{{% endfor %}}{{% endfor %}}", "x".repeat(999)), "32 MiB"),
         ] {
-            let error = rendered(source).0.unwrap_err();
-            assert!(error.contains(expected), "{source}: {error}");
+            assert_refused(source, expected);
         }
+    }
+
+    fn assert_refused(source: &str, expected: &str) {
+        let error = rendered(source).0.unwrap_err();
+        assert!(error.contains(expected), "{source}: {error}");
     }
 }

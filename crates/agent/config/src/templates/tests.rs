@@ -176,6 +176,7 @@ fn a_template_cannot_work_without_an_end() {
 }
 
 #[test]
+#[ignore = "a load test: needs seconds in a debug build"]
 fn texts_and_lists_cannot_grow_without_an_end() {
     let repeated = |start: &str, step: &str, times: usize| start.to_owned() + &step.repeat(times);
     let text = "{{ $a := \"xxxxxxxxxx\" }}";

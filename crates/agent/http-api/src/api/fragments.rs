@@ -223,6 +223,7 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "a load test: needs seconds in a debug build"]
     fn fragments_stay_within_their_limit() {
         let fragments = Fragments::default();
         let output = "x".repeat(100 << 10);

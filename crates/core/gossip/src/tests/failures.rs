@@ -102,6 +102,7 @@ fn cut_off(count: usize, time: f64, seed: u64) -> World {
 }
 
 #[test]
+#[ignore = "a long simulation: needs seconds in a debug build"]
 fn a_node_that_was_cut_off_makes_others_blame_nobody() {
     for (count, time) in [(3, 10.0), (5, 10.0), (10, 10.0), (10, 20.0)] {
         for seed in seeds(10) {

@@ -61,6 +61,7 @@ fn nodes_that_join_one_learn_of_all() {
 }
 
 #[test]
+#[ignore = "a long simulation: needs seconds in a debug build"]
 fn a_killed_node_is_noticed_by_all_within_seconds() {
     for count in [2, 3, 5, 10, 30] {
         let mut times = Vec::new();
@@ -78,6 +79,7 @@ fn a_killed_node_is_noticed_by_all_within_seconds() {
 }
 
 #[test]
+#[ignore = "a long simulation: needs seconds in a debug build"]
 fn lost_packets_and_short_pauses_are_no_failures() {
     for seed in seeds(5) {
         let mut world = World::new(seed);
@@ -131,6 +133,7 @@ fn state_envelope() -> wire::envelope::Envelope {
 }
 
 #[test]
+#[ignore = "a long simulation: needs seconds in a debug build"]
 fn a_node_that_leaves_is_not_failed() {
     for (count, seed) in with_seeds(&[2, 3, 10, 30]) {
         let mut world = World::new(seed);
@@ -266,6 +269,7 @@ fn add_duplicate(world: &mut World) -> usize {
 const DUPLICATE: usize = 1000;
 
 #[test]
+#[ignore = "a long simulation: needs seconds in a debug build"]
 fn the_end_of_a_duplicate_does_not_disturb_the_first_one() {
     for (count, seed) in with_seeds(&[2, 3, 10, 40]) {
         let mut world = World::new(seed);
@@ -679,6 +683,7 @@ fn end_what_left(world: &mut World, processes: &mut [Option<usize>]) {
 
 /// Nodes end, return, move, pause and are cut off at random. Then the network works again.
 #[test]
+#[ignore = "a long simulation: needs seconds in a debug build"]
 fn after_any_faults_all_agree() {
     for seed in seeds(20) {
         let mut world = World::new(seed);

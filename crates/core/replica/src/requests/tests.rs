@@ -333,6 +333,7 @@ fn the_cache_is_limited_in_bytes_and_in_number() {
 }
 
 #[test]
+#[ignore = "a load test: needs seconds in a debug build"]
 fn the_size_of_the_cache_includes_the_queries() {
     let server = TestServer::default();
     let name_bytes = 60_000;

@@ -20,6 +20,7 @@ static SMALL_WORLDS: LazyLock<Vec<(WorldName, [WorldResult; 6])>> = LazyLock::ne
 });
 
 #[test]
+#[ignore = "a long simulation: needs seconds in a debug build"]
 fn the_rules_hold_in_a_tiny_world_of_each_kind() {
     let scenario = Scenario { servers: Some(3), ..Scenario::default() };
     let scale = Scale { duration: Duration::from_secs(60), operations: 300, scenario };

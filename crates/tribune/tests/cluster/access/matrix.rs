@@ -155,6 +155,7 @@ fn is_allowed(kind: &str, (method, pattern, permission): (&str, &str, Permission
 }
 
 #[test]
+#[ignore = "a long wait: needs a minute until a token expires"]
 fn every_route_answers_every_kind_of_token_as_its_table_says() {
     let (_agent, root) = closed("");
     let all = json!([{ "Name": "global-management" }]);

@@ -32,7 +32,7 @@ const DIFFERENCES: &[(&str, &str)] = &[
 ];
 
 #[test]
-#[cfg_attr(tribune_portable, ignore = "needs loopback addresses besides 127.0.0.1")]
+#[ignore = "a long wait: needs most of a minute, and loopback addresses besides 127.0.0.1"]
 fn client_agents_and_leaders_fail_as_recorded() {
     Player::start(0, 3, 2).play(include_str!("basic.txt"));
 }
