@@ -15,15 +15,22 @@ pub(super) fn is_guarded(route: &Route) -> bool {
 }
 
 /// True if a route has each kind of guard that the other has. The users and the networks may
-/// differ, as they do between two versions of a service. `allow` can stand in for `deny`.
+/// differ, as they do between two versions of a service.
 pub(super) fn is_guarded_like(route: &Route, other: &Route) -> bool {
-    guards(other)
-        .all(|(kind, _)| has(route, kind) || kind == Guard::Deny && has(route, Guard::Allow))
+    guards(other).all(|(kind, _)| covers(route, kind))
 }
 
 /// True if a route has the very logins and lists of addresses that the other has.
 pub(super) fn has_guards_of(route: &Route, other: &Route) -> bool {
     guards(other).all(|(_, step)| route.steps.contains(step))
+}
+
+/// True if a route has each kind of guard that both others have. A closed one has all kinds.
+pub(super) fn has_shared_guards(route: &Route, others: [&Route; 2]) -> bool {
+    let is_shared =
+        |kind: &Guard| others.iter().all(|other| other.is_closed() || has(other, *kind));
+    let kinds = others.into_iter().flat_map(guards).map(|(kind, _)| kind);
+    kinds.filter(is_shared).all(|kind| covers(route, kind))
 }
 
 /// Gives a route the kinds of guard that only the other has, or closes it like the other.
@@ -37,6 +44,11 @@ pub(super) fn inherit(route: &mut Route, other: &Route) {
     let missing = guards(other).filter(|(kind, _)| !has(route, *kind));
     let missing = Vec::from_iter(missing.map(|(_, step)| step.clone()));
     route.steps.splice(..0, missing);
+}
+
+/// `allow` can stand in for `deny`.
+fn covers(route: &Route, kind: Guard) -> bool {
+    has(route, kind) || kind == Guard::Deny && has(route, Guard::Allow)
 }
 
 fn has(route: &Route, kind: Guard) -> bool {

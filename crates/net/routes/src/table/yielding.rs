@@ -9,7 +9,7 @@ use std::sync::Arc;
 use tribune_balancer::matcher::host;
 
 use super::Entry;
-use super::guards::{has_guards_of, is_guarded, is_guarded_like};
+use super::guards::{has_guards_of, has_shared_guards, is_guarded, is_guarded_like};
 use super::index::Index;
 use crate::model::{Condition, Origin, Priority, Request, Route, Step, Transport};
 use crate::settings::Settings;
@@ -115,7 +115,9 @@ fn tls_first<'a>(find: impl Fn(Test<'_>) -> Option<&'a Arc<Entry>>) -> Option<&'
         let own = declared(secure).find(|own| own.origin.service() == route.origin.service());
         let yields = standing.hides_tls_router && comes_before(own.unwrap_or(&secure.route), route);
         let is_excepted = excepts_others && *id != first.id;
-        *id == secure.id || !is_excepted && (route.is_closed() || is_guarded(route) && !yields)
+        // Traefik would choose one of these two.
+        let protects = is_guarded(route) && has_shared_guards(route, [&first.route, &secure.route]);
+        *id == secure.id || !is_excepted && (route.is_closed() || protects && !yields)
     })
 }
 

@@ -7,7 +7,7 @@ use serde_json::json;
 
 use super::{destination, register_with_health, request, table};
 use crate::explain::{Question, explain};
-use crate::model::{Effect, Request, Route, Step, Warning};
+use crate::model::{Effect, Request, Route, Step, Transport, Warning};
 use crate::table::Table;
 
 const ROOT: &str = "root.rule=Host(`a`)";
@@ -58,6 +58,18 @@ fn routers() -> impl Strategy<Value = Vec<String>> {
 }
 
 proptest! {
+    /// Traefik gives HTTPS to the first router or to the first with `tls`, as its entry point says.
+    #[test]
+    fn https_has_a_login_that_traefik_would_always_ask_for(options in routers()) {
+        let mut table = table(json!({}));
+        set(&mut table, "blue", true, &Vec::from_iter(options.iter().map(String::as_str)));
+        let first = table.entries().min_by_key(|entry| entry.rank());
+        let with_tls = table.entries().filter(|entry| entry.route.transport == Transport::Https);
+        let mut choices = first.into_iter().chain(with_tls.min_by_key(|entry| entry.rank()));
+        let always_asks = choices.all(|entry| has_login(&entry.route));
+        prop_assert!(!always_asks || https_needs_login(&table, "/admin"));
+    }
+
     /// One that is down loses its routers to the healthy services that have the same.
     #[test]
     fn a_healthy_service_that_asks_for_a_login_alone_does_so_among_others(
@@ -182,6 +194,23 @@ fn a_router_with_a_login_or_for_a_whole_host_is_no_exception_to_a_login() {
         let mut table = table(json!({}));
         set(&mut table, "blue", true, &[&root, &others, top].concat());
         assert!(https_needs_login(&table, "/admin/api"), "{top:?}");
+    }
+}
+
+#[test]
+fn a_route_between_two_routers_removes_no_protection_that_both_have() {
+    for (outer, root, inner) in
+        [("login", "login", "lan"), ("lan", "lan", "login"), ("login", "unknown", "lan")]
+    {
+        let lists = [("plain", outer), ("root", root), ("admin", inner)]
+            .map(|(router, list)| format!("{router}.middlewares={list}"));
+        let mut options = vec![WIDER, "plain.priority=999", ROOT, "root.tls=true"];
+        options.extend([ADMIN, "admin.entrypoints=websecure"]);
+        options.extend(lists.iter().map(String::as_str));
+        let mut table = table(json!({}));
+        set(&mut table, "blue", true, &options);
+        let origin = table.lookup(&https("/admin")).unwrap().entry.route.origin.to_string();
+        assert!(origin.contains("root"), "{lists:?}: {origin}");
     }
 }
 
