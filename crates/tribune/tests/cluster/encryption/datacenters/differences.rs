@@ -310,9 +310,10 @@ fn a_copy_of_keys_is_not_kept_as_a_whole_if_another_is_newer_or_silent() {
     assert_has(&keep(""), "dc2 has seen changes that this copy has missed");
     sites.far.process.kill();
     assert_has(&keep(""), "dc2 does not answer");
-    let far = sites.far_command.start().unwrap();
+    let mut far = sites.far_command.start().unwrap();
     eventually(third.http, "root", "GET", "/v1/catalog/nodes?dc=dc2", "");
     send(far.http, "root", "PUT", "/v1/agent/leave", "").unwrap().good().unwrap();
+    far.process.wait().unwrap();
     await_text(third.http, "root", "/v1/catalog/datacenters", r#"["dc3","dc1"]"#);
     assert_has(&keep(""), "dc2 does not answer");
     assert_has(&keep(r#""*""#), r#""Count":1"#);
