@@ -90,37 +90,25 @@ pub fn ui(program: Option<&Path>) -> Result<()> {
 }
 
 /// Builds the program and runs the benchmarks: a smoke run with the profile of the tests, which is
-/// built already, and real measurements with the profile `dist`.
+/// built already, and real measurements with the profile `release`.
 pub fn bench(args: &[String]) -> Result<()> {
     let is_smoke = args.iter().any(|arg| arg == "--smoke");
     // Counts do not depend on the speed of the client.
     let counts = args.iter().any(|arg| arg == "--counts");
-    let bench =
-        if is_smoke || counts { workspace::program("tribune-bench")? } else { optimised()? };
-    let mut run = Command::new(&bench);
+    let build = |name, is_debug| if is_debug { workspace::program(name) } else { release(name) };
+    let mut run = Command::new(build("tribune-bench", is_smoke || counts)?);
     run.arg("run").args(args);
     if !args.iter().any(|arg| arg.starts_with("--program")) {
-        let built = || if counts { release() } else { Ok(bench.with_file_name("tribune")) };
-        run.arg("--program").arg(if is_smoke { workspace::program("tribune") } else { built() }?);
+        run.arg("--program").arg(build("tribune", is_smoke)?);
     }
     workspace::step("bench", &mut run)
 }
 
-/// Builds the program as `cargo install` does. The recorded counts are for this build.
-fn release() -> Result<PathBuf> {
-    workspace::step(
-        "build",
-        workspace::cargo().args(["build", "--quiet", "--release", "--package", "tribune"]),
-    )?;
-    Ok(workspace::target().join("release").join("tribune"))
-}
-
-/// Builds the program and the benchmarks with the profile `dist`.
-fn optimised() -> Result<PathBuf> {
+/// Builds a package's program as `cargo install` does. The recorded counts are for this build.
+fn release(package: &str) -> Result<PathBuf> {
     let mut build = workspace::cargo();
-    build.args(["build", "--quiet", "--profile", "dist", "--package", "tribune-bench"]);
-    workspace::step("build", build.args(["--package", "tribune"]))?;
-    Ok(workspace::target().join("dist").join("tribune-bench"))
+    workspace::step("build", build.args(["build", "--quiet", "--release", "--package", package]))?;
+    Ok(workspace::target().join("release").join(package))
 }
 
 /// Git's status of the working tree; empty without git.

@@ -12,9 +12,6 @@ use crate::{parallel, workspace};
 /// The first glibc that resolves names without loading a module.
 const GLIBC_MIN: (u32, u32) = (2, 34);
 
-/// The link-time optimisation for a release. Without training there is none: it takes too long.
-const FULL: &str = "fat";
-
 /// The runs of the benchmarks that fill the counters. Code that they do not reach is made small
 /// instead of fast. Cases with long loops are small, or their counts would hide the others.
 const TRAINING: [&[&str]; 2] = [
@@ -26,16 +23,16 @@ const TRAINING: [&[&str]; 2] = [
     &["--smoke", "--only=startup,memory,feed-readers,checks,backup,views,mixed"],
 ];
 
-/// The programs in the order of the architectures. The link-time optimisation of one uses a single
-/// core, so the others are built meanwhile. They give way to the training.
+/// The programs in the order of the architectures. They are built side by side, and the others
+/// give way to the one that is trained.
 pub fn build_all(architectures: &[Architecture], trains: bool) -> Result<Vec<PathBuf>> {
     ensure!(glibc_version()? >= GLIBC_MIN, "the build needs glibc 2.34 or later, as in Debian 12");
     let build = |architecture: &Architecture| {
         let folder = workspace::target().join(format!("dist-{}", architecture.name));
         match (trains, architecture.is_native()) {
-            (false, _) => compile(*architecture, &folder, "off", &[]),
+            (false, _) => compile(*architecture, &folder, &[]),
             (true, true) => with_profile(*architecture, &folder),
-            (true, false) => parallel::in_background(|| compile(*architecture, &folder, FULL, &[])),
+            (true, false) => parallel::in_background(|| compile(*architecture, &folder, &[])),
         }
     };
     parallel::map(architectures, architectures.len(), build).into_iter().collect()
@@ -45,8 +42,8 @@ fn with_profile(architecture: Architecture, folder: &Path) -> Result<PathBuf> {
     // The counters are added before the link-time optimisation, so this build does without it.
     // Another profile would not do: it gives the functions other names.
     let counting = ["profile-generate", "lto=off", "linker-plugin-lto=no"];
-    let profile = train(&compile(architecture, folder, FULL, &counting)?, &folder.join("counts"))?;
-    compile(architecture, folder, FULL, &[&format!("profile-use={}", profile.display())])
+    let profile = train(&compile(architecture, folder, &counting)?, &folder.join("counts"))?;
+    compile(architecture, folder, &[&format!("profile-use={}", profile.display())])
 }
 
 /// The tool that merges the counts. It must have the version of the compiler's LLVM.
@@ -64,16 +61,10 @@ pub fn glibc_version() -> Result<(u32, u32)> {
     numbers.next().zip(numbers.next()).context("cannot read the version of glibc")
 }
 
-fn compile(
-    architecture: Architecture,
-    folder: &Path,
-    lto: &str,
-    options: &[&str],
-) -> Result<PathBuf> {
+fn compile(architecture: Architecture, folder: &Path, options: &[&str]) -> Result<PathBuf> {
     let (target, mut build) = (architecture.target(), workspace::cargo());
-    build.args(["build", "--quiet", "--locked", "--profile", "dist", "--target", &target]);
+    build.args(["build", "--quiet", "--locked", "--release", "--target", &target]);
     build.args(["--package=tribune", "--target-dir"]).arg(folder);
-    build.env("CARGO_PROFILE_DIST_LTO", lto);
     // This form of the flags allows a space in a path.
     let options = ["target-feature=+crt-static"].iter().chain(options);
     let flags: Vec<&str> = options.flat_map(|option| ["-C", option]).collect();
@@ -82,7 +73,7 @@ fn compile(
         build.arg(format!("--config=target.{target}.linker='{}'", architecture.compiler()));
     }
     workspace::step(&format!("build for {}", architecture.name), &mut build)?;
-    Ok(folder.join(target).join("dist/tribune"))
+    Ok(folder.join(target).join("release/tribune"))
 }
 
 /// Runs the benchmarks against a program with counters, and returns the file with the counts.
