@@ -18,6 +18,8 @@ pub mod proxy;
 pub mod request_lines;
 pub mod retry_budget;
 #[cfg(feature = "proxy")]
+pub mod rounds;
+#[cfg(feature = "proxy")]
 pub mod route;
 pub mod selection;
 #[cfg(feature = "proxy")]

@@ -6,6 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
+use futures_util::TryFutureExt as _;
 use tokio::sync::{oneshot, watch};
 use tribune_base::clock::whole_ms;
 use tribune_base::entropy::random_u64;
@@ -291,17 +292,13 @@ impl Server {
         outcome
     }
 
-    /// Counts a request, and its error if it fails.
-    pub(super) async fn count<T>(
+    /// Counts a request, and its error if it fails. An `async fn` would hold the request twice.
+    pub(super) fn count<T>(
         &self,
         request: impl Future<Output = Result<T, ClusterError>>,
-    ) -> Result<T, ClusterError> {
+    ) -> impl Future<Output = Result<T, ClusterError>> {
         self.metrics.request.incr();
-        let result = request.await;
-        if result.is_err() {
-            self.metrics.request_error.incr();
-        }
-        result
+        request.inspect_err(|_| self.metrics.request_error.incr())
     }
 
     /// Ends all blocking queries, which then return the current answer, and lets no other wait. To

@@ -9,7 +9,8 @@ use hyper::body::{Body as _, Incoming};
 use hyper::header::{
     ACCEPT, ACCEPT_ENCODING, CACHE_CONTROL, CONNECTION, EXPECT, HeaderMap, HeaderName, HeaderValue,
 };
-use hyper::{Request, Response};
+use hyper::{Method, Request, Response};
+use tribune_balancer::rounds;
 use tribune_http_server::body::{IncomingBody, RequestBody};
 use tribune_http_server::memory::{MemoryBudget, Reservation, Transfer};
 use tribune_http_server::params::Params;
@@ -47,6 +48,9 @@ async fn respond(
 ) -> Result<Response<ReplyBody>, HangUp> {
     let client = transfer.client;
     let (head, body) = request.into_parts();
+    // Writes and blocking queries are answered in batches anyway.
+    let is_plain_read =
+        head.method == Method::GET && body.is_end_stream() && !crate::options::may_block(&params);
     let awaits_continue = head.headers.contains_key(EXPECT);
     let incoming = (!body.is_end_stream()).then(|| {
         IncomingBody::new(body, awaits_continue, api.budgets.bodies.clone(), transfer.clone())
@@ -95,7 +99,11 @@ async fn respond(
     {
         reply.headers.insert(CONNECTION, HeaderValue::from_static("close"));
     }
-    Ok(reply.into_response())
+    let response = reply.into_response();
+    if is_plain_read {
+        rounds::before_write().await;
+    }
+    Ok(response)
 }
 
 /// Reserves the memory of a long target. A short one needs none.

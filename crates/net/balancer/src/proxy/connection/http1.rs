@@ -28,6 +28,7 @@ use crate::proxy::refusal::Failure;
 use crate::proxy::router::Exchange;
 use crate::proxy::tls::ClientStream;
 use crate::proxy::upload::{RequestBody, Source};
+use crate::rounds;
 
 /// The body of an answer, with what lasts until its end.
 struct ClientBody {
@@ -74,6 +75,7 @@ async fn answer(
     request: Request<Incoming>,
 ) -> Result<Response<ClientBody>, Infallible> {
     let (client, link) = (&open.counted.0, &open.link);
+    let is_complete = request.body().is_end_stream();
     let is_old = request.version() == Version::HTTP_10;
     let request =
         request.map(|body| RequestBody::new(Source::Http1(body), &client.limits, &client.last_at));
@@ -100,7 +102,12 @@ async fn answer(
             client.cut.notify_one();
         }))
     });
-    Ok(response.map(|body| ClientBody { body, request: open, exchange, _timer: timer }))
+    let response = response.map(|body| ClientBody { body, request: open, exchange, _timer: timer });
+    // hyper drops a response that waits, if the client gives up the rest of its request meanwhile.
+    if is_complete {
+        rounds::before_write().await;
+    }
+    Ok(response)
 }
 
 impl Drop for OpenRequest {

@@ -15,6 +15,7 @@ use super::upstream::{Connection, InstanceBody, Upstreams};
 use crate::proxy::connection::Interim;
 use crate::proxy::refusal::Failure;
 use crate::proxy::upload::RequestBody;
+use crate::rounds;
 use crate::settings::LoadBalancer;
 use crate::target::RequestResult;
 
@@ -72,9 +73,13 @@ impl Attempt<'_> {
                 // Boxed, so that requests do not carry the memory of a TLS handshake.
                 None => Box::pin(self.upstreams.connect(self.address, wants_http2)).await?,
             };
-            // The instance may have closed it just now, and the request could not be repeated.
-            if was_open && !is_safe && !wants_http2 {
-                yield_now().await;
+            if was_open && !wants_http2 {
+                if is_safe {
+                    rounds::before_write().await;
+                } else {
+                    // The instance may have closed it just now, and the request cannot be repeated.
+                    yield_now().await;
+                }
             }
             let (body, time) = (request.body().clone(), self.settings.response_timeout.to_std());
             let error = tokio::select! {

@@ -1,0 +1,63 @@
+//! Lets a busy thread work in rounds: first it reads and handles all messages that have arrived,
+//! and then it writes for all of them. A write runs so much of the kernel's code that ours leaves
+//! the processor's caches, so alternating between the two is slower (ADR 33).
+//!
+//! Invariant: a task waits only for tasks that can run already, never for a timer or a peer.
+
+use std::cell::Cell;
+
+/// A task that was alone in its round has yielded for nothing. This many writes then do not yield.
+const SKIPPED_WRITES: u32 = 64;
+
+thread_local! {
+    /// Counts how often the tasks of this thread have joined or left a round.
+    static MOVES: Cell<u64> = const { Cell::new(0) };
+    static SKIPS_LEFT: Cell<u32> = const { Cell::new(0) };
+}
+
+/// Call this just before writing a message.
+pub async fn before_write() {
+    if let Some(left) = SKIPS_LEFT.get().checked_sub(1) {
+        return SKIPS_LEFT.set(left);
+    }
+    let joined = count_move();
+    tokio::task::yield_now().await;
+    if count_move() == joined + 1 {
+        SKIPS_LEFT.set(SKIPPED_WRITES);
+    }
+}
+
+fn count_move() -> u64 {
+    MOVES.replace(MOVES.get() + 1)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::cell::RefCell;
+
+    use futures_util::future::join_all;
+
+    use super::*;
+
+    /// The order of the reads and writes of messages that have arrived together.
+    async fn order_of(messages: u32) -> String {
+        let order = RefCell::new(String::new());
+        let handle = async |_| {
+            order.borrow_mut().push('r');
+            before_write().await;
+            order.borrow_mut().push('w');
+        };
+        join_all((0..messages).map(handle)).await;
+        order.take()
+    }
+
+    #[tokio::test]
+    async fn writes_are_grouped_only_while_several_tasks_are_ready() {
+        assert_eq!([order_of(3).await, order_of(2).await], ["rrrwww", "rrww"]);
+        assert_eq!(order_of(1).await, "rw");
+        for _ in 0..SKIPPED_WRITES / 2 {
+            assert_eq!(order_of(2).await, "rwrw");
+        }
+        assert_eq!(order_of(2).await, "rrww");
+    }
+}
