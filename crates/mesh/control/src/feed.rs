@@ -194,27 +194,23 @@ async fn follow_registration(
     inputs: mpsc::Sender<Box<Input>>,
 ) {
     let mut changes = local.changed();
-    let mut compared = None;
     loop {
         changes.mark_unchanged();
         let row = local.service(&id);
-        let exposes_checks = known.as_ref().is_some_and(|known| known.proxy.expose.checks);
-        let is_same_row =
-            row.as_ref().zip(compared.as_ref()).is_some_and(|(new, old)| Arc::ptr_eq(new, old));
-        compared = row;
-        if exposes_checks || !is_same_row {
-            let new = registration(&local, &id).await.and_then(Result::ok);
-            // An agent that stops cannot say which checks there are.
-            if changes.has_changed().is_err() {
-                return;
-            }
-            if new != known {
-                known.clone_from(&new);
-                // Without a feed, this task is about to be dropped.
-                let _ = inputs.send(Input::Registration(new.map(Box::new)).into()).await;
-            }
+        let new = registration(&local, &id).await.and_then(Result::ok);
+        // An agent that stops cannot say which checks there are.
+        if changes.has_changed().is_err() {
+            return;
         }
-        if changes.changed().await.is_err() {
+        if new != known {
+            known.clone_from(&new);
+            // Without a feed, this task is about to be dropped.
+            let _ = inputs.send(Input::Registration(new.map(Box::new)).into()).await;
+        }
+        let exposes_checks = known.as_ref().is_some_and(|known| known.proxy.expose.checks);
+        if let Some(row) = row.filter(|_| !exposes_checks) {
+            local.outdated(&row).await;
+        } else if changes.changed().await.is_err() {
             return;
         }
     }

@@ -14,7 +14,7 @@ mod tests;
 use std::collections::{BTreeMap, VecDeque};
 use std::net::SocketAddr;
 use std::path::Path;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, PoisonError};
 
 use futures_util::future::BoxFuture;
 use tokio::sync::{mpsc, oneshot, watch};
@@ -85,6 +85,8 @@ impl Default for CatalogAccess {
 pub struct LocalRows {
     services: BTreeMap<String, Arc<ServiceRow>>,
     checks: BTreeMap<String, Arc<CheckRow>>,
+    /// For the services that a task waits on. Each is cancelled by the next change of its row.
+    signals: Mutex<BTreeMap<ServiceId, CancellationToken>>,
     /// The latest removals, oldest first.
     removed: VecDeque<RemovedService>,
 }
@@ -193,6 +195,11 @@ impl Local {
         self.published.borrow().services.clone()
     }
 
+    /// The services that meet a condition, by id.
+    pub fn services_where(&self, is_wanted: impl Fn(&ServiceRow) -> bool) -> Vec<Arc<ServiceRow>> {
+        self.published.borrow().services.values().filter(|row| is_wanted(row)).cloned().collect()
+    }
+
     /// The checks by id.
     pub fn checks(&self) -> BTreeMap<String, Arc<CheckRow>> {
         self.published.borrow().checks.clone()
@@ -222,9 +229,25 @@ impl Local {
     pub fn changed(&self) -> watch::Receiver<LocalRows> {
         self.published.clone()
     }
+
+    /// Waits until this row is replaced or removed. Neither changes of other rows nor the end of
+    /// the agent wake the task.
+    pub async fn outdated(&self, row: &Arc<ServiceRow>) {
+        let signal = self.published.borrow().signal_of(row);
+        if let Some(signal) = signal {
+            signal.cancelled().await;
+        }
+    }
 }
 
 impl LocalRows {
+    /// None if the row is outdated already.
+    fn signal_of(&self, row: &Arc<ServiceRow>) -> Option<CancellationToken> {
+        self.services.get(row.id.as_str()).filter(|current| Arc::ptr_eq(current, row))?;
+        let mut signals = self.signals.lock().unwrap_or_else(PoisonError::into_inner);
+        Some(signals.entry(row.id.clone()).or_default().clone())
+    }
+
     fn remember(&mut self, removed: RemovedService) {
         self.removed.push_back(removed);
         let bytes = |service: &RemovedService| {
@@ -237,7 +260,13 @@ impl LocalRows {
     }
 
     fn apply(&mut self, changes: Vec<Change>) {
+        let signals = self.signals.get_mut().unwrap_or_else(PoisonError::into_inner);
         for change in changes {
+            if let Change::Service(id, _) = &change
+                && let Some(signal) = signals.remove(id)
+            {
+                signal.cancel();
+            }
             match change {
                 Change::Service(id, Some(row)) => _ = self.services.insert(id.to_string(), row),
                 Change::Service(id, None) => _ = self.services.remove(id.as_str()),

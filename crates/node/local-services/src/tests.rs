@@ -1,9 +1,9 @@
 //! The driver with a test cluster and a test prober, on tokio's paused clock.
 
 use std::path::Path;
-use std::sync::Mutex;
 use std::time::Duration;
 
+use futures_util::FutureExt as _;
 use tribune_agent_core::{Declarations, DeclaredService, Follow, Input, SeenIndexes, TtlUpdate};
 use tribune_cluster::shared_answer::{CountedAnswer, SharedAnswer};
 use tribune_cluster::{
@@ -152,6 +152,27 @@ async fn a_registered_service_is_in_the_catalog_and_its_check_runs() {
     assert_eq!(agent.local.checks_concerning("s").len(), 1);
     agent.local.request(Request::DeregisterService("s".into())).await.unwrap();
     assert!(agent.local.services().is_empty() && agent.local.service("s").is_none());
+    agent.stop().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn only_a_change_of_its_own_service_outdates_a_row() {
+    let agent = Agent::start(None, true);
+    agent.register(BODY).await;
+    for is_removed in [false, true] {
+        let row = agent.local.service("s").unwrap();
+        let mut waiting = std::pin::pin!(agent.local.outdated(&row));
+        assert_eq!(waiting.as_mut().now_or_never(), None);
+        agent.register(r#"{"Name":"other"}"#).await;
+        assert_eq!(waiting.as_mut().now_or_never(), None);
+        if is_removed {
+            agent.local.request(Request::DeregisterService("s".into())).await.unwrap();
+        } else {
+            agent.register(r#"{"Name":"s","Port":81}"#).await;
+        }
+        assert_eq!(waiting.now_or_never(), Some(()));
+        assert_eq!(agent.local.outdated(&row).now_or_never(), Some(()));
+    }
     agent.stop().await;
 }
 

@@ -240,7 +240,7 @@ pub async fn health_by_id(api: Arc<Api>, call: Call) -> Result<Reply, HttpError>
     let local = local(&api, &call)?;
     let id = call.rest_text();
     let rights = access::rights(&api, &call.caller).await?;
-    if let Some(service) = local.services().remove(&id) {
+    if let Some(service) = local.service(&id) {
         rights.require(Resource::Service.read(&service.service))?;
         let found = health(&api, &local.checks_concerning(&id), &service);
         return Ok(print(&api, &call, Ok(&found.aggregated_status), &found));
@@ -255,8 +255,7 @@ pub async fn health_by_id(api: Arc<Api>, call: Call) -> Result<Reply, HttpError>
 pub async fn health_by_name(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     let local = local(&api, &call)?;
     let name = call.rest_text();
-    let instances =
-        local.services().into_values().filter(|service| service.service.as_str() == name);
+    let instances = local.services_where(|service| service.service.as_str() == name).into_iter();
     let instances =
         instances.map(|service| (local.checks_concerning(service.id.as_str()), service));
     let instances: Vec<(Vec<Arc<CheckRow>>, Arc<ServiceRow>)> = instances.collect();

@@ -32,8 +32,7 @@ enum SilentProxies {
 impl SilentProxies {
     /// None for an agent without proxies.
     fn of_agent(api: &Api, local: &Local, node_id: &NodeId) -> Option<SilentProxies> {
-        let mut proxies = local.services();
-        proxies.retain(|_, row| !row.kind.is_empty());
+        let proxies = local.services_where(|row| !row.kind.is_empty());
         if proxies.is_empty() {
             return None;
         }
@@ -45,7 +44,10 @@ impl SilentProxies {
         let down = checks.values().filter(|check| shows_proxy_down(check));
         let down = BTreeSet::from_iter(down.map(|check| check.service_id.as_str()));
         let is_silent = |id: &&str| !reporting.contains(*id) && !down.contains(id);
-        Some(SilentProxies::new(node_id, proxies.keys().map(String::as_str).filter(is_silent)))
+        Some(SilentProxies::new(
+            node_id,
+            proxies.iter().map(|row| row.id.as_str()).filter(is_silent),
+        ))
     }
 
     fn new<'a>(node_id: &NodeId, ids: impl Iterator<Item = &'a str>) -> SilentProxies {
