@@ -81,7 +81,7 @@ pub(crate) fn summary(tables: &Tables, filter: &RowFilter<'_>) -> Summary {
     if !filter.shows_all(Resource::Key) {
         summary.keys.total = shown_keys().count();
     }
-    if !filter.shows_all(Resource::Node) || !filter.shows_all(Resource::Service) {
+    if !filter.shows_whole_catalog() {
         let shown = || catalog.all_services().filter(|row| filter.shows_instance(row));
         summary.instances.total = shown().count();
         summary.services = shown().map(|row| row.service.folded()).collect::<BTreeSet<_>>().len();

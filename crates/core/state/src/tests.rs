@@ -299,6 +299,9 @@ pub(crate) fn queries() -> Vec<Query> {
     for what in [Catalog::NodeInfos, Catalog::NodeInfo("n1".into()), Catalog::Dump] {
         all.push(Query::Catalog(what.into()));
     }
+    let around =
+        crate::catalog::Neighbourhood { services: ["web".into()].into(), has_callers: true };
+    all.push(Query::Catalog(Catalog::Neighbourhood(around).into()));
     all
 }
 

@@ -8,7 +8,7 @@ use tribune_http_api::api::answer_memory::AnswerMemory;
 use tribune_mesh_model::{EntryTables, ProxyKind, Registration, WILDCARD, kind};
 use tribune_mesh_rules::gateway::wildcard_services;
 use tribune_mesh_rules::plan::{self, PlanInputs};
-use tribune_state::catalog::{Instance, ServiceRow};
+use tribune_state::catalog::{Instance, Neighbourhood, ServiceRow};
 use tribune_state::listing::is_sidecar;
 
 /// The memory of a pair in all its forms, without its names.
@@ -112,7 +112,7 @@ impl Declarations<'_> {
 
     /// The sidecars that can make a call of, or to, the service.
     fn sidecars(&self, service: Option<&str>) -> impl Iterator<Item = Registration> {
-        let ways = service.map(|service| self.ways_to(service));
+        let ways = service.map(|service| ways_to(self.entries, service));
         let is_involved = move |proxy: &Registration| {
             let related = plan::related_services(&proxy.proxy);
             ways.as_ref().is_none_or(|ways| {
@@ -132,22 +132,33 @@ impl Declarations<'_> {
             Registration::try_from(NodeService { kind, service, ..NodeService::default() }).ok()
         })
     }
+}
 
-    /// A service and all whose chains may lead to it, in lower case.
-    fn ways_to(&self, service: &str) -> BTreeSet<String> {
-        let mut linked_from = BTreeMap::<String, Vec<&str>>::new();
-        for row in kind::OF_CHAIN.iter().flat_map(|kind| self.entries.list(kind)) {
-            for link in &row.links {
-                linked_from.entry(link.to_ascii_lowercase()).or_default().push(&row.name);
-            }
-        }
-        let (mut open, mut found) = (vec![service], BTreeSet::new());
-        while let Some(name) = open.pop().map(str::to_ascii_lowercase) {
-            open.extend(linked_from.remove(&name).unwrap_or_default());
-            found.insert(name);
-        }
-        found
+/// The part of the catalog from which the pairs of a service follow. None for the whole catalog,
+/// which a gateway with a wildcard needs.
+pub(super) fn needed_for(entries: &EntryTables, service: &str) -> Option<Neighbourhood> {
+    let mut gateways = entries.list(kind::INGRESS).into_iter();
+    if gateways.any(|row| row.name.eq_ignore_ascii_case(service) && row.links_to(WILDCARD)) {
+        return None;
     }
+    let services = ways_to(entries, service).into_iter().map(Into::into).collect();
+    Some(Neighbourhood { services, has_callers: true })
+}
+
+/// A service and all whose chains may lead to it, in lower case.
+fn ways_to(entries: &EntryTables, service: &str) -> BTreeSet<String> {
+    let mut linked_from = BTreeMap::<String, Vec<&str>>::new();
+    for row in kind::OF_CHAIN.iter().flat_map(|kind| entries.list(kind)) {
+        for link in &row.links {
+            linked_from.entry(link.to_ascii_lowercase()).or_default().push(&row.name);
+        }
+    }
+    let (mut open, mut found) = (vec![service], BTreeSet::new());
+    while let Some(name) = open.pop().map(str::to_ascii_lowercase) {
+        open.extend(linked_from.remove(&name).unwrap_or_default());
+        found.insert(name);
+    }
+    found
 }
 
 /// True unless all upstreams of a proxy for this service name another datacenter.

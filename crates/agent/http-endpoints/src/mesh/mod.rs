@@ -7,6 +7,7 @@ mod declared;
 pub mod dry_run;
 pub mod gateway;
 pub mod intention;
+mod neighbourhood;
 pub mod proxy;
 pub mod reporting;
 pub mod resource;

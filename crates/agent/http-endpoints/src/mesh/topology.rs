@@ -11,15 +11,17 @@ use tribune_api::internal::{ServiceSummary, ServiceTopology};
 use tribune_api::messages;
 use tribune_http_api::api::answer_memory::AnswerMemory;
 use tribune_http_api::options::Options;
-use tribune_http_api::{Api, Call, HttpError};
+use tribune_http_api::{Api, Call, HttpError, access};
 use tribune_http_server::Reply;
 use tribune_mesh_model::EntryTables;
 use tribune_mesh_model::entry::{ServiceDefaults, StoredEntries as _};
+use tribune_state::acl::{Resource, RowFilter};
 use tribune_state::catalog::Instance;
 use tribune_state::config_entry::EntryQuery;
-use tribune_state::query;
+use tribune_state::{NodeName, query};
 
-use super::declared::Declarations;
+use super::declared::{Declarations, needed_for};
+use super::neighbourhood::CatalogPart;
 use crate::internal_ui::summaries;
 use crate::read_both::{Both, read_both};
 
@@ -35,15 +37,33 @@ pub async fn service_topology(api: Arc<Api>, call: Call) -> Result<Reply, HttpEr
     }
     let options = Options::parse(&call, &api.config)?;
     let all_entries = query::entries(EntryQuery::List(String::new()));
-    let Both { first: catalog, second: rows, meta } =
-        read_both(&api, query::all_instances(), all_entries, &options).await?;
+    // No node has the empty name, so this reads only the index of the whole catalog.
+    let Both { first: whole, second: rows, mut meta } =
+        read_both(&api, query::node_info(NodeName::default()), all_entries, &options).await?;
     let (entries, datacenter) = (&EntryTables::of(&rows), &api.config.node.datacenter);
+    let callers = CatalogPart::read(&api, needed_for(entries, &name), &options).await?;
     let mut memory = AnswerMemory::new(&api, &call);
-    let declarations = Declarations { entries, catalog: &catalog, datacenter };
+    let declarations = Declarations { entries, catalog: &callers.instances, datacenter };
     let pairs = declarations.pairs(Some(&name), &mut memory)?.pairs;
+    let mut ends = vec![&*name];
+    ends.extend(pairs.iter().flat_map(|pair| [&*pair.source, &*pair.destination]));
+    let neighbours = callers.with_services(&api, ends, &options).await?;
+    // Without servers, a client agent answers from copies of different ages.
+    for part in [&callers, &neighbours] {
+        let own = api.meta(part.instances.shared(), &options);
+        meta.last_contact_ms = meta.last_contact_ms.max(own.last_contact_ms);
+        if own.index < whole.shared().answer().index.0 {
+            meta.index = meta.index.min(own.index);
+        }
+    }
+    // The flag must not tell whether a hidden service exists.
+    let rights = access::rights(&api, &call.caller).await?;
+    let filter = RowFilter::new(&rights);
+    let is_hidden = !filter.shows(Resource::Service, &name) && filter.is_filtered();
+    meta.is_filtered = is_hidden || callers.is_filtered() || neighbours.is_filtered();
     let outgoing = pairs.iter().filter(|pair| pair.is_from(&name) && pair.datacenter.is_empty());
     let incoming = pairs.iter().filter(|pair| pair.leads_to(&name));
-    let summarize = |names: Vec<&str>| summaries_of(&names, &catalog, datacenter);
+    let summarize = |names: Vec<&str>| summaries_of(&names, &neighbours.instances, datacenter);
     let own_protocol = entries.find_or_empty::<ServiceDefaults>(&name).protocol;
     let protocol = own_protocol.or(entries.proxy_defaults().protocol()).known();
     let topology = ServiceTopology {

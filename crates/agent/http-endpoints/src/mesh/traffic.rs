@@ -6,9 +6,10 @@ use std::sync::Arc;
 
 use tribune_api::listing::HealthCounts;
 use tribune_api::time::GoTime;
-use tribune_cluster::{ClusterError, Signal, SignalOutcome};
+use tribune_cluster::{ClusterError, Read, Signal, SignalOutcome};
 use tribune_http_api::meta::mark_filtered;
-use tribune_http_api::{Api, Call, HttpError, access, lookup};
+use tribune_http_api::options::Options;
+use tribune_http_api::{Api, Call, HttpError, access};
 use tribune_http_server::Reply;
 use tribune_mesh_model::intention::Verdict;
 use tribune_mesh_model::traffic::{
@@ -23,10 +24,11 @@ use tribune_state::catalog::{Instance, ServiceRow};
 use tribune_state::config_entry::EntryQuery;
 use tribune_state::connect::{CallHistory, CallSummary, Calls, PairCalls, PairList, PairSelection};
 use tribune_state::listing::is_sidecar;
-use tribune_state::{Caller, ServiceName, query};
+use tribune_state::{Caller, ServiceName};
 
 use super::Entries;
-use super::declared::{Declarations, PAIR_BYTES, Pair};
+use super::declared::{Declarations, PAIR_BYTES, Pair, needed_for};
+use super::neighbourhood::CatalogPart;
 use super::reporting::Announcements;
 use crate::folded_health::FoldedHealth;
 
@@ -48,9 +50,11 @@ pub async fn list(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     let rights = access::rights(&api, &call.caller).await?;
     service.map_or(Ok(()), |name| rights.require(Resource::Service.read(name)))?;
     let mut all = Entries::read(&api, &call, EntryQuery::List(String::new())).await?;
-    let catalog = lookup::ask(&api, &call.caller, query::all_instances()).await?;
     let (entries, datacenter) = (&EntryTables::of(&all.rows), &api.config.node.datacenter);
-    let declarations = Declarations { entries, catalog: &catalog, datacenter };
+    let stale = Options { read: Read::stale(&call.caller), ..Options::default() };
+    let needed = service.and_then(|service| needed_for(entries, service));
+    let callers = CatalogPart::read(&api, needed, &stale).await?;
+    let declarations = Declarations { entries, catalog: &callers.instances, datacenter };
     let mut pairs = BTreeMap::<Pair, Evidence>::new();
     let declared = declarations.pairs(service, &mut all.memory)?;
     for pair in declared.pairs {
@@ -72,7 +76,10 @@ pub async fn list(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
         destination == WILDCARD || filter.shows(Resource::Intention, destination)
     });
     let via = routed_callers(declared.via, &filter);
-    let hides_instances = catalog.shared().answer().is_filtered;
+    let ends = pairs.keys().flat_map(|pair| [&*pair.source, &*pair.destination]).collect();
+    let neighbours = callers.with_services(&api, ends, &stale).await?;
+    let hides_instances = callers.is_filtered() || neighbours.is_filtered();
+    let catalog = neighbours.instances;
     let is_filtered = filter.is_filtered() || list.is_filtered || hides_instances;
     // Proxies and the leader count under a wildcard what they have no room for.
     let uncounted =

@@ -4,10 +4,14 @@ use std::sync::Arc;
 
 use hyper::Method;
 use serde_json::{Value, json};
+use tribune_fixtures::{MemoryCluster, config};
 use tribune_http_api::Api;
 use tribune_http_api::meta::INDEX;
+use tribune_state::acl::{Resolver, TokenRules};
+use tribune_state::catalog::{Catalog, CatalogQuery};
+use tribune_state::{Caller, Query};
 
-use super::memory::{api, ask, send};
+use super::memory::{ask, parts, send};
 
 async fn register(api: &Arc<Api>, service: Value, status: &str) {
     let id = &service["ID"];
@@ -34,7 +38,11 @@ async fn register_sidecar(api: &Arc<Api>, instance: &str, upstreams: &[&str], st
 
 /// web calls db. The sidecar of db-2 is critical, and that of `gone` has lost its service.
 async fn mesh() -> Arc<Api> {
-    let api = api("");
+    mesh_in(MemoryCluster::new()).await
+}
+
+async fn mesh_in(cluster: MemoryCluster) -> Arc<Api> {
+    let api = Arc::new(Api::new(crate::ROUTES, config(""), Arc::new(cluster), None, parts()));
     let second = json!({
         "ID": "db-2", "Service": "db", "Meta": { "version": "2" },
         "Weights": { "Passing": 7, "Warning": 1 }, "Locality": { "Region": "eu", "Zone": "a" },
@@ -134,5 +142,39 @@ async fn the_topology_has_the_summaries_of_the_neighbours() {
     ] {
         let topology = get(&api, &format!("internal/ui/service-topology/{name}?kind=")).await;
         assert_eq!([&topology["Upstreams"], &topology["Downstreams"]], [&upstreams, &downstreams]);
+    }
+}
+
+#[tokio::test]
+async fn the_pages_of_a_service_need_the_whole_catalog_only_from_an_earlier_server() {
+    let (mut new, mut old) = (MemoryCluster::new(), MemoryCluster::new());
+    new.knows_query = |query| *query != Catalog::Dump.into();
+    old.knows_query = |query| {
+        !matches!(query, Query::Catalog(CatalogQuery { what: Catalog::Neighbourhood(_), .. }))
+    };
+    let (new, old) = (mesh_in(new).await, mesh_in(old).await);
+    for api in [&new, &old] {
+        register_sidecar(api, "plain", &["WEB"], "warning").await;
+    }
+    assert_eq!(
+        column(&get(&new, "connect/traffic?service=web").await["Pairs"], "Source"),
+        json!(["plain", "web"])
+    );
+    for name in ["web", "DB", "plain", "gone", "db-proxy", "absent"] {
+        let topology = format!("internal/ui/service-topology/{name}?kind=");
+        for path in [format!("connect/traffic?service={name}"), topology] {
+            assert_eq!(get(&new, &path).await, get(&old, &path).await, "{path}");
+        }
+    }
+}
+
+#[tokio::test]
+async fn the_topology_does_not_tell_whether_a_hidden_service_exists() {
+    let mut cluster = MemoryCluster::new();
+    cluster.rights = Resolver::default().compile(&Caller::from("secret"), TokenRules::none(false));
+    let api = mesh_in(cluster).await;
+    for name in ["db", "absent"] {
+        let topology = get(&api, &format!("internal/ui/service-topology/{name}?kind=")).await;
+        assert_eq!(topology["FilteredByACLs"], true, "{name}");
     }
 }

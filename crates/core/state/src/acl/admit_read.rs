@@ -48,6 +48,8 @@ pub fn may_ask(settings: &AclSettings, rights: &Rights, query: &Query) -> Result
         Query::Session(SessionQuery::List) => &[all(Session)],
         Query::Catalog(query) => match &query.what {
             Catalog::Nodes => &[all(Node)],
+            // No node has this name.
+            Catalog::NodeInfo(node) if node.is_empty() => &[],
             Catalog::Node(node) | Catalog::NodeChecks(node) | Catalog::NodeInfo(node) => {
                 &[Node.read(node), all(Service)]
             }
@@ -64,6 +66,7 @@ pub fn may_ask(settings: &AclSettings, rights: &Rights, query: &Query) -> Result
             | Catalog::State(_)
             | Catalog::NodeInfos
             | Catalog::Dump
+            | Catalog::Neighbourhood(_)
             | Catalog::Ingress(_)
             | Catalog::Address(_) => &[all(Service), all(Node)],
             Catalog::Census => return rights.require(Operator.read("")),

@@ -44,6 +44,13 @@ impl<'a> RowFilter<'a> {
         self.rights.allows(resource.read("").and_below())
     }
 
+    /// True if no node, instance or check can be hidden. Only then may a client's filter decide
+    /// which rows are visited: otherwise [`RowFilter::is_filtered`] would tell which hidden ones
+    /// exist.
+    pub fn shows_whole_catalog(&self) -> bool {
+        self.shows_all(Node) && self.shows_all(Service)
+    }
+
     /// True if no key of a target is hidden.
     pub fn shows_all_of(&self, target: &KeyOrPrefix) -> bool {
         self.allows(target.need(Access::Read))

@@ -5,6 +5,7 @@
 
 mod api;
 mod built_in;
+mod callers;
 mod eligibility;
 mod node;
 mod order;
@@ -28,7 +29,8 @@ pub use self::eligibility::{Consumer, has_tag, is_in_maintenance, panic_threshol
 pub(crate) use self::node::{put_node, remove_node};
 pub(crate) use self::order::Folded;
 pub use self::query::{
-    Catalog, CatalogBody, CatalogQuery, Instance, InstanceStatus, NodeInfo, STATE_ANY, ServiceRead,
+    Catalog, CatalogBody, CatalogQuery, Instance, InstanceStatus, Neighbourhood, NodeInfo,
+    STATE_ANY, ServiceRead,
 };
 pub(crate) use self::read::{CHECK_STEPS, body, body_of_rows, index_without_wait, indexes};
 pub use self::rows::{Address, CheckRow, CheckStatus, Locality, NodeRow, ServiceRow, Weights};

@@ -1,6 +1,6 @@
 //! Queries of the catalog with their filters and order.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::sync::Arc;
 
@@ -65,6 +65,16 @@ pub enum Catalog {
     Census,
     /// The instances of the ingress gateways of a service.
     Ingress(ServiceRead),
+    /// A part of [`Catalog::Dump`], with the index of the whole.
+    Neighbourhood(Neighbourhood),
+}
+
+/// The instances of some services, with their mesh endpoints.
+#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+pub struct Neighbourhood {
+    pub services: BTreeSet<ServiceName>,
+    /// True to add the mesh endpoints of the services that have one of these as an upstream.
+    pub has_callers: bool,
 }
 
 /// Which instances of a service catalog/service and health/service return.
@@ -193,7 +203,11 @@ impl CatalogQuery {
             Catalog::ServiceChecks(service) => vec![Topic::Service(service.folded())],
             Catalog::State(_) if self.reads_nodes() => vec![Topic::Checks, Topic::Nodes],
             Catalog::State(_) => vec![Topic::Checks],
-            Catalog::NodeInfos | Catalog::NodeInfo(_) | Catalog::Dump | Catalog::Census => {
+            Catalog::NodeInfos
+            | Catalog::NodeInfo(_)
+            | Catalog::Dump
+            | Catalog::Neighbourhood(_)
+            | Catalog::Census => {
                 vec![Topic::Nodes, Topic::Services, Topic::Checks]
             }
             Catalog::Nothing => vec![Topic::System],

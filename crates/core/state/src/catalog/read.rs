@@ -117,9 +117,11 @@ fn index_of(tables: &CatalogTables, query: &CatalogQuery) -> Index {
         }
         Catalog::ServiceChecks(_) | Catalog::NodeChecks(_) => indexes.all.checks,
         Catalog::State(_) => with_nodes(indexes.all.checks),
-        Catalog::NodeInfos | Catalog::NodeInfo(_) | Catalog::Dump | Catalog::Census => {
-            indexes.all.nodes.max(indexes.all.services).max(indexes.all.checks)
-        }
+        Catalog::NodeInfos
+        | Catalog::NodeInfo(_)
+        | Catalog::Dump
+        | Catalog::Neighbourhood(_)
+        | Catalog::Census => indexes.all.nodes.max(indexes.all.services).max(indexes.all.checks),
         Catalog::Ingress(_) | Catalog::Nothing => Index(0),
     }
 }
@@ -167,6 +169,9 @@ impl Reading<'_> {
                 CatalogBody::NodeInfos(self.infos(self.tables.node(name).into_iter()))
             }
             Catalog::Dump => CatalogBody::Instances(self.instances(self.tables.all_instances())),
+            Catalog::Neighbourhood(wanted) => CatalogBody::Instances(
+                self.instances(self.tables.neighbourhood(wanted).into_iter()),
+            ),
             Catalog::Ingress(read) if !self.rights.shows(Resource::Service, &read.service) => {
                 CatalogBody::Instances(Vec::new())
             }
@@ -340,11 +345,20 @@ impl Reading<'_> {
     /// Few checks fail, so the others are visited only if the state includes them.
     fn checks_in(&self, state: &str) -> Vec<Arc<CheckRow>> {
         let is_wanted = |row: &&Arc<CheckRow>| is_in(row, state) && self.wants_node(&row.node);
-        if state == STATE_ANY || state.eq_ignore_ascii_case(CheckStatus::Passing.as_str()) {
+        if let Some(nodes) = self.nodes_of_filter() {
+            self.checks(nodes.iter().flat_map(|node| self.tables.checks_on(node)).filter(is_wanted))
+        } else if state == STATE_ANY || state.eq_ignore_ascii_case(CheckStatus::Passing.as_str()) {
             self.checks(self.tables.all_checks().filter(is_wanted))
         } else {
             self.checks(self.tables.failing_checks().map(|(_, row)| row).filter(is_wanted))
         }
+    }
+
+    /// The only nodes whose checks can pass the filter, in lower case.
+    fn nodes_of_filter(&self) -> Option<BTreeSet<NodeName>> {
+        let filter = self.query.filter.as_ref().filter(|_| self.rights.shows_whole_catalog())?;
+        let names = filter.possible_values(&["Node"])?;
+        Some(names.into_iter().map(|name| NodeName::from(name).folded()).collect())
     }
 
     fn service_checks(&self, service: &ServiceName) -> Vec<Arc<CheckRow>> {

@@ -1,19 +1,21 @@
 //! The catalog's tables, which change together with their secondary indexes.
 
+use std::collections::BTreeSet;
 use std::net::Ipv4Addr;
 use std::sync::Arc;
 
 use smallvec::SmallVec;
 
+use super::callers::Callers;
 use super::order::{ByInstance, ByNode, ByService, ChecksByNode, Folded};
-use super::query::{Instance, InstanceStatus};
+use super::query::{Instance, InstanceStatus, Neighbourhood};
 use super::rows::{CheckRow, CheckStatus, NodeRow, ServiceRow};
 use super::virtual_address::VirtualAddresses;
 use super::watch_indexes::WatchIndexes;
 use crate::backup::BackupBytes;
 use crate::ids::{CheckId, NodeName, ServiceId, ServiceName};
 use crate::shared_strings::{OtherFields, share, share_map, share_some};
-use crate::table::{RowSet, Set, Table, seconds_of};
+use crate::table::{Order as _, RowSet, Set, Table, seconds_of};
 
 /// The catalog's tables and their secondary indexes. Names are in lower case in keys.
 #[derive(Clone, Debug, Default)]
@@ -32,6 +34,7 @@ pub struct CatalogTables {
     pub(crate) capitalised: Set<(ServiceName, InstanceKey)>,
     /// Mesh endpoints by their service.
     pub(crate) by_connect: Set<(ServiceName, InstanceKey)>,
+    pub(super) callers: Callers,
     /// The virtual addresses of the services that have mesh endpoints.
     pub(crate) virtuals: VirtualAddresses,
     /// The index that each read waits on.
@@ -99,6 +102,7 @@ impl CatalogTables {
         self.by_service.insert(&row);
         if let Some(destination) = row.connect_destination() {
             self.virtuals.add_endpoint(&row, &destination);
+            self.callers.add(&row, &destination);
             self.by_connect.insert((destination, key));
         }
         self.backup_bytes.add(&row);
@@ -166,6 +170,7 @@ impl CatalogTables {
         self.by_service.remove(&row);
         self.capitalised.remove(&(row.service.folded(), key.clone()));
         if let Some(destination) = row.connect_destination() {
+            self.callers.remove(&row, &destination);
             self.by_connect.remove(&(destination.clone(), key));
             if self.endpoints(&destination).next().is_none() {
                 self.virtuals.release(&destination);
@@ -256,6 +261,19 @@ impl CatalogTables {
     ) -> impl Iterator<Item = &Arc<ServiceRow>> + use<'_> {
         let keys = seconds_of(&self.by_connect, service.folded());
         keys.filter_map(|(node, id)| self.service(node, id))
+    }
+
+    /// The instances of a neighbourhood, by service, node and id.
+    pub(super) fn neighbourhood(&self, wanted: &Neighbourhood) -> Vec<&Arc<ServiceRow>> {
+        let mut served = BTreeSet::from_iter(&wanted.services);
+        if wanted.has_callers {
+            served.extend(wanted.services.iter().flat_map(|name| self.callers.of(name)));
+        }
+        let mut rows = Vec::from_iter(wanted.services.iter().flat_map(|name| self.instances(name)));
+        rows.extend(served.into_iter().flat_map(|name| self.endpoints(name)));
+        rows.sort_unstable_by_key(|&row| ByService::key(row));
+        rows.dedup_by(|one, other| Arc::ptr_eq(one, other));
+        rows
     }
 
     /// Instances with their nodes and checks, as in health queries. The checks of a node are found

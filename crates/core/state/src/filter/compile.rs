@@ -20,6 +20,25 @@ pub(super) enum Program {
     Test { steps: Vec<Step>, check: Check, negated: bool },
 }
 
+impl Program {
+    /// See [`super::Filter::possible_values`].
+    pub fn possible_values(&self, path: &[&str]) -> Option<Vec<String>> {
+        let of_part = |part: &Program| part.possible_values(path);
+        match self {
+            Program::Or(parts) => {
+                Some(parts.iter().map(of_part).collect::<Option<Vec<_>>>()?.concat())
+            }
+            Program::And(parts) => parts.iter().find_map(of_part),
+            Program::Test { steps, check: Check::EqualText(value), negated: false } => {
+                let is_field = |(step, name)| matches!(step, &Step::Field(own) if &own == name);
+                let is_of_path = steps.len() == path.len() && steps.iter().zip(path).all(is_field);
+                is_of_path.then(|| vec![value.clone()])
+            }
+            Program::Not(_) | Program::Test { .. } => None,
+        }
+    }
+}
+
 /// One step from a row to the tested value.
 #[derive(Debug)]
 pub(super) enum Step {

@@ -75,6 +75,12 @@ impl Filter {
         found
     }
 
+    /// Strings of which the field at this path must be one, if a row is to pass. None if the filter
+    /// does not limit the field in this way.
+    pub(crate) fn possible_values(&self, path: &[&str]) -> Option<Vec<String>> {
+        self.0.loaded()?.possible_values(path)
+    }
+
     /// Frees the memory of the compiled program, which may be a thousand times that of the text,
     /// while the filter is not used. The next row compiles it again.
     pub fn unload(&self) {

@@ -63,7 +63,7 @@ impl<'a> Listing<'a> {
                 failing.entry(node).or_default().entry(row.service_id.as_str()).or_insert(row);
             *worst = worse(worst, row);
         }
-        let shows_all = rights.shows_all(Resource::Node) && rights.shows_all(Resource::Service);
+        let shows_all = rights.shows_whole_catalog();
         let (search, budget) = (Search::new(&query.search), Budget::default());
         Listing { tables, query, rights, search, budget, failing, shows_all }
     }
@@ -76,7 +76,8 @@ impl<'a> Listing<'a> {
     /// their own only if their service has none.
     pub fn folded_services(mut self) -> Option<Page<(ListedService, HealthCounts)>> {
         self.add_failing_sidecars();
-        let found = self.found_services().filter(|found| !self.is_folded(found.row));
+        let has_mesh = !self.tables.by_connect.is_empty();
+        let found = self.found_services().filter(|found| !(has_mesh && self.is_folded(found.row)));
         self.page(found, |name, status| (self.service(name, status), self.count_sidecars(name)))
     }
 
@@ -278,7 +279,10 @@ impl<'a> Listing<'a> {
             row.service_id.is_empty() || service.as_ref().is_none_or(is_own)
         };
         let wants_flapping = self.query.status == Some(StatusSelection::Flapping);
-        let all = nodes.is_none().then(|| self.tables.checks.iter()).into_iter().flatten();
+        let skips_passing = nodes.is_none() && self.only_counts_passing();
+        let failing = skips_passing.then(|| self.tables.failing_checks().map(|(_, row)| row));
+        let all = (nodes.is_none() && !skips_passing).then(|| self.tables.checks.iter());
+        let all = failing.into_iter().flatten().chain(all.into_iter().flatten());
         let some = nodes.iter().flatten().flat_map(|node| self.tables.checks_on(node));
         let rows = all.chain(some).filter(|row| {
             of_service(row)
@@ -292,7 +296,19 @@ impl<'a> Listing<'a> {
             health: health(Some(row)),
             row,
         });
-        self.page(found, |row, _| self.check(row, OUTPUT_BYTES_MAX))
+        let mut page = self.page(found, |row, _| self.check(row, OUTPUT_BYTES_MAX))?;
+        if skips_passing {
+            page.counts.passing = self.tables.checks.len() - self.tables.failing.len();
+        }
+        Some(page)
+    }
+
+    /// True if every passing row is counted, and none is listed.
+    fn only_counts_passing(&self) -> bool {
+        use StatusSelection::{Failing, Only};
+        matches!(self.query.status, Some(Failing | Only(Health::Warning | Health::Critical)))
+            && self.shows_all
+            && !self.is_narrowed()
     }
 
     /// Counts the rows, and keeps the first ones of each rank.
@@ -329,7 +345,7 @@ impl<'a> Listing<'a> {
         matches: impl Fn(&ServiceRow) -> bool,
     ) -> impl Iterator<Item = &'a Arc<ServiceRow>> {
         let node = self.query.node.as_ref();
-        let all = (service.is_none() && node.is_none()).then(|| self.tables.all_instances());
+        let all = (service.is_none() && node.is_none()).then(|| self.candidates());
         let of_service = service.map(|service| self.tables.instances(service));
         let of_node = node.filter(|_| service.is_none()).map(|node| self.instances_on(node));
         let node = node.map(|node| Folded(node.as_str()));
@@ -341,6 +357,17 @@ impl<'a> Listing<'a> {
                 self.shows_all && !self.is_narrowed()
                     || self.rights.shows_instance(row) && matches(row) && self.instance_passes(row)
             })
+    }
+
+    /// All instances, or those of the only services that can pass the filter.
+    fn candidates(&self) -> Box<dyn Iterator<Item = &'a Arc<ServiceRow>> + 'a> {
+        let (tables, filter) = (self.tables, self.query.filter.as_ref().filter(|_| self.shows_all));
+        let Some(names) = filter.and_then(|filter| filter.possible_values(&["Service", "Service"]))
+        else {
+            return Box::new(tables.all_instances());
+        };
+        let names = names.into_iter().map(|name| ServiceName::from(name).folded());
+        Box::new(BTreeSet::from_iter(names).into_iter().flat_map(|name| tables.instances(&name)))
     }
 
     /// The instances on a node, by service and id.

@@ -6,8 +6,9 @@ use proptest::prelude::*;
 
 use super::*;
 use crate::catalog::{
-    Catalog, CatalogBody, CatalogCommand, CheckRow, NodeRow, Register, ServiceRow,
+    Catalog, CatalogBody, CatalogCommand, CatalogQuery, CheckRow, NodeRow, Register, ServiceRow,
 };
+use crate::filter::{CHECK, INSTANCE};
 use crate::kv::{KvRow, Lock};
 use crate::{Body, Command, Entry, LogIndex, Query, Rights, Stamp, Store, Tenancy};
 
@@ -110,6 +111,44 @@ proptest! {
             let mut expected = checks("any");
             expected.retain(|row| row.status.as_str().eq_ignore_ascii_case(state));
             prop_assert_eq!(checks(state), expected);
+        }
+    }
+
+    #[test]
+    fn shortcuts_find_what_a_walk_through_all_rows_finds(
+        instances in prop::collection::btree_map(
+            ("[aB]{1,2}", "[xY]{1,2}"),
+            ("[aAbB]", "passing|warning|critical|odd"),
+            0..12,
+        ),
+        text in "(@ == [aAbB] (or|or|and) ){0,2}(@ == [aB]|@ != a|not @ == a|# == x)",
+    ) {
+        let mut store = Store::default();
+        for ((node, id), (service, status)) in &instances {
+            register_instance(&mut store, 1, [node, id, service, status]);
+        }
+        let answer = |query: Query| format!("{:?}", store.view().body(&query, &Rights::All));
+        // No row has this id, but the filter then names no values.
+        let filters = |name, id, model| [text.clone(), format!("{text} or # == none")].map(|text| {
+            Some(Filter::new(&text.replace('@', name).replace('#', id), model).unwrap())
+        });
+        for list in [List::Services, List::FoldedServices, List::Instances] {
+            let [short, long] = filters("Service.Service", "Service.ID", &INSTANCE).map(|filter| {
+                answer(Query::List(ListQuery { filter, ..ListQuery::of(list.clone()) }.into()))
+            });
+            prop_assert_eq!(short, long);
+        }
+        let [short, long] = filters("Node", "ServiceID", &CHECK).map(|filter| {
+            answer(Query::Catalog(CatalogQuery { filter, ..Catalog::State("any".into()).into() }))
+        });
+        prop_assert_eq!(short, long);
+        for status in [StatusSelection::Failing, StatusSelection::Only(Health::Warning)] {
+            // Every check has "of" in its id.
+            let [short, long] = ["", "of"].map(String::from).map(|search| {
+                let query = ListQuery { status: Some(status), ..ListQuery::of(List::Checks) };
+                answer(Query::List(ListQuery { search, ..query }.into()))
+            });
+            prop_assert_eq!(short, long);
         }
     }
 

@@ -91,13 +91,16 @@ impl Query {
 
     /// True if the answer may have a row for each node, service or key.
     pub fn reads_many(&self) -> bool {
-        use catalog::Catalog::{Census, Dump, NodeInfos, Nodes, Services, State};
+        use catalog::Catalog::{Census, Dump, Neighbourhood, NodeInfos, Nodes, Services, State};
         match self {
             Query::Kv(query) => !matches!(query, kv::KvQuery::Get(_)),
             Query::Acl(query) => matches!(query, acl::AclQuery::List(_)),
             Query::Session(query) => matches!(query, session::SessionQuery::List),
             Query::Catalog(query) => {
-                matches!(query.what, Nodes | Services | State(_) | NodeInfos | Dump | Census)
+                matches!(
+                    query.what,
+                    Nodes | Services | State(_) | NodeInfos | Dump | Census | Neighbourhood(_)
+                )
             }
             Query::Coordinate(query) => matches!(query, coordinate::CoordinateQuery::Nodes(_)),
             Query::List(_) | Query::History(_) => true,

@@ -13,8 +13,8 @@ use super::{Body, Query};
 use crate::acl::{AclQuery, AclRow, TokenRules};
 use crate::backup::Schedule;
 use crate::catalog::{
-    Catalog, CatalogBody, CheckRow, Instance, InstanceStatus, NodeInfo, NodeRow, ServiceRead,
-    ServiceRow,
+    Catalog, CatalogBody, CheckRow, Instance, InstanceStatus, Neighbourhood, NodeInfo, NodeRow,
+    ServiceRead, ServiceRow,
 };
 use crate::config_entry::{EntryQuery, EntryRow};
 use crate::connect::{PublicCaRoot, Trust};
@@ -139,6 +139,8 @@ queries! { Catalog: Body::Catalog(body) => body;
     instances(of: ServiceRead) = Catalog::Service(of) => CatalogBody::Instances: Vec<Instance>;
     ingress(of: ServiceRead) = Catalog::Ingress(of) => CatalogBody::Instances: Vec<Instance>;
     all_instances() = Catalog::Dump => CatalogBody::Instances: Vec<Instance>;
+    neighbourhood(of: Neighbourhood) = Catalog::Neighbourhood(of)
+        => CatalogBody::Instances: Vec<Instance>;
     nothing() = Catalog::Nothing => CatalogBody::Instances: Vec<Instance>;
     statuses(of: ServiceRead) = Catalog::ServiceStatus(of)
         => CatalogBody::InstanceStatuses: Vec<InstanceStatus>;

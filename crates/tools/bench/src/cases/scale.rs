@@ -319,7 +319,7 @@ fn get(path: &str) -> Request {
 /// Makes a request from a number that never repeats.
 type Operation = fn(usize, Size) -> Request;
 
-const READS: [(&str, Operation); 5] = [
+const READS: [(&str, Operation); 7] = [
     ("read a key", |number, size| get(&format!("kv/{}", key(number % size.keys)))),
     ("health of a service", |number, size| {
         get(&format!("health/service/s{}", number % size.services()))
@@ -335,6 +335,12 @@ const READS: [(&str, Operation); 5] = [
     ("checks of a service", |number, size| {
         get(&format!("list/checks?service=s{}", number % size.services()))
     }),
+    ("calls of a service", |number, size| {
+        get(&format!("connect/traffic?service=s{}", number % size.services()))
+    }),
+    ("topology of a service", |number, size| {
+        get(&format!("internal/ui/service-topology/s{}?kind=", number % size.services()))
+    }),
 ];
 
 const WRITES: [(&str, Operation); 3] = [
@@ -346,7 +352,7 @@ const WRITES: [(&str, Operation); 3] = [
 ];
 
 /// What the command line and the UI ask for. The first two have the same rows at any size.
-const LISTS: [&str; 14] = [
+const LISTS: [&str; 13] = [
     "kv/?keys&separator=/",
     "health/state/critical",
     "acl/tokens",
@@ -360,7 +366,6 @@ const LISTS: [&str; 14] = [
     "list/services?search=777",
     "list/instances?search=777",
     "list/keys?search=777",
-    "connect/traffic?service=s7",
 ];
 
 /// As in ui/src/parts/checked.js.

@@ -1,0 +1,113 @@
+//! Which services have a sidecar with an upstream, so that the callers of one service are found
+//! without a look at every sidecar. It follows from the instances, and is in no snapshot.
+
+use serde::Deserialize;
+
+use super::rows::ServiceRow;
+use crate::ids::ServiceName;
+use crate::table::Table;
+
+/// Counts upstreams by their destination and by the service of their sidecar, both in lower case.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Callers(Table<(ServiceName, ServiceName), usize>);
+
+impl Callers {
+    /// Adds the upstreams of a mesh endpoint of `caller`.
+    pub fn add(&mut self, endpoint: &ServiceRow, caller: &ServiceName) {
+        for destination in destinations(endpoint) {
+            let pair = (destination, caller.clone());
+            let count = self.0.get(&pair).copied().unwrap_or_default();
+            self.0.insert(pair, count + 1);
+        }
+    }
+
+    pub fn remove(&mut self, endpoint: &ServiceRow, caller: &ServiceName) {
+        for destination in destinations(endpoint) {
+            let pair = (destination, caller.clone());
+            if let Some(count @ 2..) = self.0.remove(&pair) {
+                self.0.insert(pair, count - 1);
+            }
+        }
+    }
+
+    /// Includes those whose upstream means a prepared query or another datacenter by this name.
+    pub fn of(&self, service: &ServiceName) -> impl Iterator<Item = &ServiceName> + use<'_> {
+        let service = service.folded();
+        let first = (service.clone(), ServiceName::default());
+        let pairs = self.0.range::<_, (ServiceName, ServiceName)>(first..).map(|(pair, _)| pair);
+        pairs.take_while(move |(destination, _)| *destination == service).map(|(_, caller)| caller)
+    }
+}
+
+fn destinations(endpoint: &ServiceRow) -> impl Iterator<Item = ServiceName> {
+    let upstreams = endpoint.other.read::<EndpointFields>().proxy.upstreams.unwrap_or_default();
+    upstreams.into_iter().map(|upstream| ServiceName::from(upstream.destination_name).folded())
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+struct EndpointFields {
+    proxy: ProxyFields,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+struct ProxyFields {
+    upstreams: Option<Vec<UpstreamFields>>,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+struct UpstreamFields {
+    destination_name: String,
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::{BTreeMap, BTreeSet};
+
+    use proptest::prelude::*;
+    use serde_json::json;
+    use tribune_api::catalog::rules::KIND_CONNECT_PROXY;
+
+    use super::*;
+    use crate::OtherFields;
+    use crate::catalog::CatalogTables;
+
+    fn sidecar(id: &str, service: &str, upstreams: &[String]) -> ServiceRow {
+        let upstreams = upstreams.iter().map(|name| json!({ "DestinationName": name }));
+        let other = json!({ "Proxy": { "Upstreams": Vec::from_iter(upstreams) } });
+        ServiceRow {
+            id: id.into(),
+            kind: KIND_CONNECT_PROXY.into(),
+            proxy_destination: service.into(),
+            other: OtherFields(other.to_string().into()),
+            ..ServiceRow::default()
+        }
+    }
+
+    proptest! {
+        #[test]
+        fn the_callers_are_those_of_the_current_sidecars(steps in prop::collection::vec(
+            ("[1-4]", prop::option::of(("[xXy]", prop::collection::vec("[aAb]", 0..3)))),
+            0..12,
+        )) {
+            let (mut tables, mut model) = (CatalogTables::default(), BTreeMap::new());
+            for (id, new) in steps {
+                tables.unload_service(&"".into(), &id.as_str().into());
+                if let Some((service, upstreams)) = &new {
+                    tables.load_service(sidecar(&id, service, upstreams));
+                }
+                model.insert(id, new);
+            }
+            for name in ["a", "B", "c"] {
+                let callers = model.values().flatten().filter(|(_, upstreams)| {
+                    upstreams.iter().any(|upstream| upstream.eq_ignore_ascii_case(name))
+                });
+                let expected = BTreeSet::from_iter(callers.map(|(own, _)| own.to_lowercase()));
+                let found = tables.callers.of(&name.into()).map(ToString::to_string);
+                prop_assert_eq!(Vec::from_iter(found), Vec::from_iter(expected));
+            }
+        }
+    }
+}
