@@ -37,9 +37,10 @@ pub async fn compare(options: &Options, report: &mut Report) -> Result<()> {
     note("memory", "MiB", mib(&small.server, "RssAnon")?, mib(&large.server, "RssAnon")?);
 
     // A restart puts the rows in order in memory, which speeds up scans. So reads come first.
-    for _ in 0..repeats {
+    for turn in 0..repeats {
         for (what, operation) in READS.into_iter().chain(WRITES) {
-            note(what, "µs", small.single(operation).await?, large.single(operation).await?);
+            let small_us = small.single(operation, turn).await?;
+            note(what, "µs", small_us, large.single(operation, turn).await?);
         }
         for path in LISTS {
             note(path, "ms", small.list(path).await?, large.list(path).await?);
@@ -63,10 +64,11 @@ pub async fn compare(options: &Options, report: &mut Report) -> Result<()> {
         note(what, "s", small.add(name, options).await?, large.add(name, options).await?);
     }
     await_idle(&large.server).await?;
-    for _ in 0..repeats {
+    for turn in repeats..2 * repeats {
         for (what, operation) in WRITES {
             let what = format!("{what}, three servers");
-            note(&what, "µs", small.single(operation).await?, large.single(operation).await?);
+            let small_us = small.single(operation, turn).await?;
+            note(&what, "µs", small_us, large.single(operation, turn).await?);
         }
     }
     Ok(())
@@ -120,12 +122,11 @@ impl Cluster {
         Ok(Cluster { size, command, server, others: Vec::new(), sent: 0, folder })
     }
 
-    /// The median time in microseconds. Scattered numbers keep the cache from answering.
-    async fn single(&mut self, operation: Operation) -> Result<f64> {
+    /// The median time in microseconds. Each turn has other rows, so that no cache answers.
+    async fn single(&self, operation: Operation, turn: usize) -> Result<f64> {
         let (mut connection, mut times) = (Connection::open(self.server.http).await?, Vec::new());
-        for _ in 0..SINGLE_SAMPLES {
-            self.sent += 1;
-            times.push(time(&mut connection, operation(self.sent * STRIDE, self.size)).await?);
+        for number in (1 + turn * SINGLE_SAMPLES..).take(SINGLE_SAMPLES) {
+            times.push(time(&mut connection, operation(number * STRIDE, self.size)).await?);
         }
         Ok(median(times).as_secs_f64() * 1e6)
     }

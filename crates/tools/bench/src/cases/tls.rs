@@ -74,7 +74,7 @@ pub async fn cost(options: &Options, report: &mut Report) -> Result<()> {
     )?;
     create_token(&secure[0])?;
     let plain = start(program, &folder.path().join("plain"), &Default::default())?;
-    plain[0].put("/v1/kv-limits/?history=0", "")?;
+    plain[0].put("/v1/kv-limits/?all&history=0", "")?;
     for (what, method, end) in
         [("puts", "PUT", ""), ("reads", "GET", ""), ("stale reads", "GET", "&stale")]
     {
