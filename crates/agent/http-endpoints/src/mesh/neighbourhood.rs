@@ -25,8 +25,7 @@ impl CatalogPart {
         let at_once = Options { read: Read { wait: None, ..options.read.clone() }, ..*options };
         if let Some(part) = wanted.map(query::neighbourhood) {
             match api.ask(part.query.into(), &at_once).await {
-                // A server runs an earlier version.
-                Err(error) if error == ClusterError::UnknownRequest.into() => {}
+                Err(error) if may_be_earlier_server(&error) => {}
                 answer => {
                     let instances = Rows::of(answer?, part.rows)?;
                     return Ok(CatalogPart { instances, is_whole: false });
@@ -56,4 +55,10 @@ impl CatalogPart {
     pub fn is_filtered(&self) -> bool {
         self.instances.shared().answer().is_filtered
     }
+}
+
+/// To a follower with a stalled disk, a leader that cannot read a query looks like one whose answer
+/// is too long.
+fn may_be_earlier_server(error: &HttpError) -> bool {
+    [ClusterError::UnknownRequest, ClusterError::AnswerTooLong].map(HttpError::from).contains(error)
 }

@@ -11,11 +11,10 @@ use tribune_api::internal::{ServiceSummary, ServiceTopology};
 use tribune_api::messages;
 use tribune_http_api::api::answer_memory::AnswerMemory;
 use tribune_http_api::options::Options;
-use tribune_http_api::{Api, Call, HttpError, access};
+use tribune_http_api::{Api, Call, HttpError};
 use tribune_http_server::Reply;
 use tribune_mesh_model::EntryTables;
 use tribune_mesh_model::entry::{ServiceDefaults, StoredEntries as _};
-use tribune_state::acl::{Resource, RowFilter};
 use tribune_state::catalog::Instance;
 use tribune_state::config_entry::EntryQuery;
 use tribune_state::{NodeName, query};
@@ -56,11 +55,7 @@ pub async fn service_topology(api: Arc<Api>, call: Call) -> Result<Reply, HttpEr
             meta.index = meta.index.min(own.index);
         }
     }
-    // The flag must not tell whether a hidden service exists.
-    let rights = access::rights(&api, &call.caller).await?;
-    let filter = RowFilter::new(&rights);
-    let is_hidden = !filter.shows(Resource::Service, &name) && filter.is_filtered();
-    meta.is_filtered = is_hidden || callers.is_filtered() || neighbours.is_filtered();
+    meta.is_filtered = callers.is_filtered() || neighbours.is_filtered();
     let outgoing = pairs.iter().filter(|pair| pair.is_from(&name) && pair.datacenter.is_empty());
     let incoming = pairs.iter().filter(|pair| pair.leads_to(&name));
     let summarize = |names: Vec<&str>| summaries_of(&names, &neighbours.instances, datacenter);

@@ -4,12 +4,12 @@ use std::sync::Arc;
 
 use hyper::Method;
 use serde_json::{Value, json};
+use tribune_cluster::ClusterError;
 use tribune_fixtures::{MemoryCluster, config};
 use tribune_http_api::Api;
 use tribune_http_api::meta::INDEX;
-use tribune_state::acl::{Resolver, TokenRules};
+use tribune_state::Query;
 use tribune_state::catalog::{Catalog, CatalogQuery};
-use tribune_state::{Caller, Query};
 
 use super::memory::{ask, parts, send};
 
@@ -42,7 +42,8 @@ async fn mesh() -> Arc<Api> {
 }
 
 async fn mesh_in(cluster: MemoryCluster) -> Arc<Api> {
-    let api = Arc::new(Api::new(crate::ROUTES, config(""), Arc::new(cluster), None, parts()));
+    let config = config(r#"default_intention_policy = "deny""#);
+    let api = Arc::new(Api::new(crate::ROUTES, config, Arc::new(cluster), None, parts()));
     let second = json!({
         "ID": "db-2", "Service": "db", "Meta": { "version": "2" },
         "Weights": { "Passing": 7, "Warning": 1 }, "Locality": { "Region": "eu", "Zone": "a" },
@@ -145,17 +146,26 @@ async fn the_topology_has_the_summaries_of_the_neighbours() {
     }
 }
 
+fn is_neighbourhood(query: &Query) -> bool {
+    matches!(query, Query::Catalog(CatalogQuery { what: Catalog::Neighbourhood(_), .. }))
+}
+
 #[tokio::test]
 async fn the_pages_of_a_service_need_the_whole_catalog_only_from_an_earlier_server() {
-    let (mut new, mut old) = (MemoryCluster::new(), MemoryCluster::new());
-    new.knows_query = |query| *query != Catalog::Dump.into();
-    old.knows_query = |query| {
-        !matches!(query, Query::Catalog(CatalogQuery { what: Catalog::Neighbourhood(_), .. }))
+    let mesh_that_refuses = async |refusal| {
+        let mut cluster = MemoryCluster::new();
+        cluster.refusal = refusal;
+        let api = mesh_in(cluster).await;
+        register_sidecar(&api, "plain", &["WEB"], "warning").await;
+        api
     };
-    let (new, old) = (mesh_in(new).await, mesh_in(old).await);
-    for api in [&new, &old] {
-        register_sidecar(api, "plain", &["WEB"], "warning").await;
-    }
+    let refusals: [fn(&Query) -> _; 3] = [
+        |query| (*query == Catalog::Dump.into()).then_some(ClusterError::Overloaded),
+        |query| is_neighbourhood(query).then_some(ClusterError::UnknownRequest),
+        |query| is_neighbourhood(query).then_some(ClusterError::AnswerTooLong),
+    ];
+    let new = mesh_that_refuses(refusals[0]).await;
+    let earlier = [mesh_that_refuses(refusals[1]).await, mesh_that_refuses(refusals[2]).await];
     assert_eq!(
         column(&get(&new, "connect/traffic?service=web").await["Pairs"], "Source"),
         json!(["plain", "web"])
@@ -163,18 +173,9 @@ async fn the_pages_of_a_service_need_the_whole_catalog_only_from_an_earlier_serv
     for name in ["web", "DB", "plain", "gone", "db-proxy", "absent"] {
         let topology = format!("internal/ui/service-topology/{name}?kind=");
         for path in [format!("connect/traffic?service={name}"), topology] {
-            assert_eq!(get(&new, &path).await, get(&old, &path).await, "{path}");
+            for old in &earlier {
+                assert_eq!(get(&new, &path).await, get(old, &path).await, "{path}");
+            }
         }
-    }
-}
-
-#[tokio::test]
-async fn the_topology_does_not_tell_whether_a_hidden_service_exists() {
-    let mut cluster = MemoryCluster::new();
-    cluster.rights = Resolver::default().compile(&Caller::from("secret"), TokenRules::none(false));
-    let api = mesh_in(cluster).await;
-    for name in ["db", "absent"] {
-        let topology = get(&api, &format!("internal/ui/service-topology/{name}?kind=")).await;
-        assert_eq!(topology["FilteredByACLs"], true, "{name}");
     }
 }

@@ -89,6 +89,10 @@ async fn answer(
     if is_old && response.body().size_hint().exact().is_none() {
         link.reset_unless_complete();
     }
+    // hyper drops a response that waits, if the client gives up the rest of its request meanwhile.
+    if is_complete {
+        rounds::before_write().await;
+    }
     let timer = deadline.filter(|_| !response.body().is_end_stream()).map(|deadline| {
         let (client, exchange) = (client.clone(), exchange.as_ref().map(Rc::downgrade));
         AbortOnDropHandle::new(spawn_local(async move {
@@ -102,12 +106,7 @@ async fn answer(
             client.cut.notify_one();
         }))
     });
-    let response = response.map(|body| ClientBody { body, request: open, exchange, _timer: timer });
-    // hyper drops a response that waits, if the client gives up the rest of its request meanwhile.
-    if is_complete {
-        rounds::before_write().await;
-    }
-    Ok(response)
+    Ok(response.map(|body| ClientBody { body, request: open, exchange, _timer: timer }))
 }
 
 impl Drop for OpenRequest {
