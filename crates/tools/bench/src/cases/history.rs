@@ -15,7 +15,7 @@ use crate::server::{Mode, Server};
 const CLIENTS: usize = 64;
 const HOT_KEYS: usize = 8;
 const VALUE_BYTES: u32 = 256;
-const OFF: &str = "history=0";
+const OFF: &str = "history=0&all";
 /// Far more bytes than all versions take.
 const ROOMY: &str = "bytes=8000000000";
 /// The history thins out changes of a key that are less than a second apart.
