@@ -24,16 +24,12 @@ impl CatalogPart {
     ) -> Result<CatalogPart, HttpError> {
         let at_once = Options { read: Read { wait: None, ..options.read.clone() }, ..*options };
         if let Some(part) = wanted.map(query::neighbourhood) {
-            match api.ask(part.query.into(), &at_once).await {
+            match api.read(part, &at_once).await {
                 Err(error) if may_be_earlier_server(&error) => {}
-                answer => {
-                    let instances = Rows::of(answer?, part.rows)?;
-                    return Ok(CatalogPart { instances, is_whole: false });
-                }
+                answer => return Ok(CatalogPart { instances: answer?, is_whole: false }),
             }
         }
-        let whole = query::all_instances();
-        let instances = Rows::of(api.ask(whole.query.into(), &at_once).await?, whole.rows)?;
+        let instances = api.read(query::all_instances(), &at_once).await?;
         Ok(CatalogPart { instances, is_whole: true })
     }
 
@@ -57,8 +53,7 @@ impl CatalogPart {
     }
 }
 
-/// To a follower with a stalled disk, a leader that cannot read a query looks like one whose answer
-/// is too long.
+/// A follower with a stalled disk reports `AnswerTooLong` if its leader cannot decode the query.
 fn may_be_earlier_server(error: &HttpError) -> bool {
     [ClusterError::UnknownRequest, ClusterError::AnswerTooLong].map(HttpError::from).contains(error)
 }

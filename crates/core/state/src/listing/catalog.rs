@@ -359,7 +359,7 @@ impl<'a> Listing<'a> {
             })
     }
 
-    /// All instances, or those of the only services that can pass the filter.
+    /// The instances to visit. If the filter requires certain services, all others are skipped.
     fn candidates(&self) -> Box<dyn Iterator<Item = &'a Arc<ServiceRow>> + 'a> {
         let (tables, filter) = (self.tables, self.query.filter.as_ref().filter(|_| self.shows_all));
         let Some(names) = filter.and_then(|filter| filter.possible_values(&["Service", "Service"]))
