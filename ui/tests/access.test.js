@@ -137,7 +137,7 @@ test('a new policy, role and token show in "who may write this key"', async () =
   );
 });
 
-test('a token is found by its accessor, and its list is searched without secrets', async () => {
+test('the list of tokens is searched by accessor, and without secrets', async () => {
   const { AccessorID } = await agent.get('acl/token/self', secret);
   const page = await open(browser, agent, 'dc1/acls/tokens', { token: ROOT_TOKEN });
   const rows = page.locator('main tbody tr').filter({ hasText: /-.{4}-.{4}-/ });
@@ -150,13 +150,21 @@ test('a token is found by its accessor, and its list is searched without secrets
     await page.locator('main').getByLabel('Search').fill(search);
     await until(`${count} tokens are listed`, async () => (await rows.count()) === count);
   }
+  await page.context().close();
+});
 
+test('the search box finds a token by its accessor, without listing all tokens', async () => {
+  const { AccessorID } = await agent.get('acl/token/self', secret);
+  // The page of the tokens would refresh its own list.
+  const page = await open(browser, agent, 'dc1/acls/policies', { token: ROOT_TOKEN });
+  await page.getByRole('link', { name: 'global-management' }).waitFor();
   const paths = [];
   page.on('request', (sent) => paths.push(new URL(sent.url()).pathname));
   const box = page.getByRole('combobox', { name: /Search/ });
   await box.fill(AccessorID);
   await page.getByRole('option').filter({ hasText: AccessorID }).waitFor();
-  assert(paths.includes(`/v1/acl/token/${AccessorID}`) && !paths.includes('/v1/acl/tokens'));
+  assert(paths.includes(`/v1/acl/token/${AccessorID}`), paths.join());
+  assert(!paths.includes('/v1/acl/tokens'), paths.join());
   await box.fill('00000000-0000-0000-0000-00000000abcd');
   await page.getByText('Nothing matches.').waitFor();
   await page.context().close();

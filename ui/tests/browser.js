@@ -74,11 +74,13 @@ export async function open(browser, agent, path = '', { token, context, ...optio
   return page;
 }
 
-/** Effects run after a frame, and what they change is shown in the next one. */
+/** Effects run in a timer after a frame, and what they change is shown in the next one. */
 const nextFrames = (page) =>
-  page.evaluate(
-    () => new Promise((done) => requestAnimationFrame(() => requestAnimationFrame(done))),
-  );
+  page.evaluate(async () => {
+    await new Promise(requestAnimationFrame);
+    await new Promise((done) => setTimeout(done));
+    await new Promise(requestAnimationFrame);
+  });
 
 /** Returns a function that waits until the page has shown the responses to its requests, apart from
  * those that wait for a change. */

@@ -185,6 +185,7 @@ test('in a secondary, a deletion without check-and-set needs a second answer', a
   await askToDelete(page, 'a');
   await page.confirm('Delete');
   assert.deepEqual(await intentionsTo('far'), ['b allow', 'c allow']);
+  await page.row('a').waitFor({ state: 'detached' });
 
   // The response of a secondary whose entry differs from the primary's.
   await page.route('**/v1/config?cas=*', (route) => route.fulfill({ json: false }));

@@ -297,6 +297,7 @@ test('a change of somebody else is not overwritten, also in another datacenter',
   await isCopied('blue');
   const page = await tab(t, east, 'west/services/mail');
   await page.slider('mail / v2').fill('50');
+  await page.sees('No route above leads to these subsets');
   assert.deepEqual(await page.lines('.target b'), ['mail / v1', 'mail / v2', 'mail / v3']);
   assert.equal(await page.getByText('in the datacenter').count(), 0);
   await page.press('Preview the change');

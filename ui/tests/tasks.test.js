@@ -78,6 +78,7 @@ test('the main tasks work by keyboard, and the search takes what people paste', 
   await page.getByLabel('Reason').waitFor();
   await page.keyboard.type('new kernel\n');
   await page.sees('in maintenance: new kernel');
+  await page.locator('dialog').waitFor({ state: 'detached' });
 
   await find('BURST', 'app/api/limit');
   await page.sees('burst');
@@ -103,6 +104,7 @@ test('of two who edit a key, the second sees the difference, and nothing is lost
   ];
   // The second page learns of the other change only from the refusal of its write.
   await pages[1].press('Pause');
+  await pages[1].settle();
   await pages[0].getByLabel('Value').fill('a = 2\nb = 1\nc = 1');
   await pages[1].getByLabel('Value').fill('a = 1\nb = 1\nc = 3');
   for (const [page, result] of [
@@ -254,6 +256,7 @@ test('a visible tab has one waiting request, a hidden one none, and eight tabs w
   await until('one waits', () => waiting.size === 1);
   await setHidden(true);
   await until('none waits', () => waiting.size === 0);
+  await page.settle();
   await assert.rejects(page.waitForRequest(/v1/, { timeout: 4500 }));
   await setHidden(false);
   // Without a window, all of these are visible.

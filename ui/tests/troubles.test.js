@@ -101,6 +101,11 @@ async function play(t, troubles) {
     const problemOf = (id) => found.Problems.find((problem) => problem.ID === id);
     return troubles.every(({ id, hasEffects }) => hasEffects?.(problemOf(id)) ?? true) && found;
   });
+  if (troubles.some(({ hasEffects }) => hasEffects)) {
+    // The page's data may be older than the last effect. It asks again only after a response.
+    await page.waitForRequest(/status\/problems/);
+    await page.waitForRequest(/status\/problems/);
+  }
   const expected = troubles.map(({ id }) => id).sort();
   assert.deepEqual(idsOf(diagnosis).sort(), expected);
   assert.deepEqual((await idsOnPage()).sort(), expected);
