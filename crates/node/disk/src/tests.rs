@@ -290,3 +290,19 @@ fn the_written_directory_equals_the_golden_one() {
     write_golden(&scratch.0);
     assert!(contents(&scratch.0) == contents(&golden()), "the format of the log has changed");
 }
+
+#[test]
+fn several_agents_can_create_their_common_parent_at_once() {
+    let scratch = Scratch::new();
+    let paths = ["one", "two", "three"].map(|name| scratch.0.join("a/b/c/d/e/f").join(name));
+    let start = std::sync::Barrier::new(paths.len());
+    std::thread::scope(|scope| {
+        for path in &paths {
+            scope.spawn(|| {
+                start.wait();
+                make_directory(path).unwrap();
+            });
+        }
+    });
+    assert!(paths.iter().all(|path| path.is_dir()));
+}
