@@ -8,6 +8,7 @@ use std::sync::mpsc::{SyncSender, sync_channel};
 use std::time::Duration;
 
 use bytes::Bytes;
+use tokio::sync::mpsc;
 use tracing::Level;
 use tribune_base::Failure;
 use tribune_config::runtime::LogConfig;
@@ -72,7 +73,7 @@ enum Order {
 
 #[derive(Debug)]
 pub(super) struct Writer {
-    queue: SyncSender<Order>,
+    queue: mpsc::Sender<Order>,
     dropped: Dropped,
     wants_syslog: bool,
 }
@@ -81,9 +82,10 @@ impl Writer {
     #[expect(clippy::print_stderr, reason = "there is no log")]
     pub fn start(mut sinks: Sinks) -> Writer {
         let wants_syslog = sinks.syslog.is_some();
-        let (queue, orders) = sync_channel(QUEUE_LINES_MAX);
+        // The standard library's channel would fill the memory for all lines at once.
+        let (queue, mut orders) = mpsc::channel(QUEUE_LINES_MAX);
         let run = move || {
-            for order in orders {
+            while let Some(order) = orders.blocking_recv() {
                 match order {
                     Order::Write(job) => sinks.write(&job),
                     Order::Flush(done) => _ = done.try_send(()),

@@ -18,10 +18,14 @@ pub(super) fn by_family(
     for (family, is_ipv6) in [("ipv4", false), ("ipv6", true)] {
         let fits = |address: &IpAddr| address.is_ipv6() == is_ipv6 && !address.is_unspecified();
         let mut setting = |key: String| {
+            // A new reader lists the machine's interfaces, which takes time.
+            if reader.settings.get::<String>(&key).trim().is_empty() {
+                return None;
+            }
             // Nothing depends on these addresses, so a mistake does not stop the agent.
             let found = Reader::new(reader.settings, host, &mut Findings::default()).one(&key);
             let found = found.filter(fits);
-            if found.is_none() && !reader.settings.get::<String>(&key).trim().is_empty() {
+            if found.is_none() {
                 reader
                     .findings
                     .warn(format!("{key} is ignored: it is not one address of its family"));

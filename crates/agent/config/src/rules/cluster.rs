@@ -1,5 +1,6 @@
 //! Rules about the agent's cluster: bootstrap, data directory, and the agents to join.
 
+use std::cell::LazyCell;
 use std::net::IpAddr;
 
 use tribune_api::address::host_and_port;
@@ -192,7 +193,7 @@ struct Other {
 /// The first address to join that is not one of this server.
 fn other_server(config: &RuntimeConfig, settings: &Settings, host: Host) -> Option<Other> {
     let (network, environment) = (&config.network, host.environment);
-    let addresses = environment.addresses();
+    let addresses = LazyCell::new(|| environment.addresses());
     let is_own_address = |address: IpAddr| {
         address.is_loopback()
             || address.is_unspecified()
