@@ -280,14 +280,28 @@ fn node_with_instances(node: usize) -> Request {
     )];
     for id in 0..INSTANCES_PER_NODE {
         let service = node / INSTANCES_PER_SERVICE * INSTANCES_PER_NODE + id;
+        let proxy = proxy_fields(id, service);
         operations.push(format!(
             r#"{{"Service":{{"Verb":"set","Node":"m{node}",
-                "Service":{{"ID":"i{id}","Service":"s{service}","Port":80}}}}}},
+                "Service":{{"ID":"i{id}","Service":"s{service}","Port":80{proxy}}}}}}},
             {{"Check":{{"Verb":"set","Check":{{"Node":"m{node}","CheckID":"c{id}","Name":"c",
                 "ServiceID":"i{id}","Status":"passing"}}}}}}"#
         ));
     }
     transaction(&operations)
+}
+
+/// Every fourth instance is the sidecar of the one before it, and calls the one before that.
+fn proxy_fields(id: usize, service: usize) -> String {
+    if id % 4 != 3 {
+        return String::new();
+    }
+    let (instance, destination, upstream) = (id - 1, service - 1, service - 2);
+    format!(
+        r#","Kind":"connect-proxy","Proxy":{{"DestinationServiceID":"i{instance}",
+            "DestinationServiceName":"s{destination}",
+            "Upstreams":[{{"DestinationName":"s{upstream}","LocalBindPort":81}}]}}"#
+    )
 }
 
 fn batch_of_keys(batch: usize) -> Request {
