@@ -345,12 +345,12 @@ impl Reading<'_> {
     /// Few checks fail, so the others are visited only if the state includes them.
     fn checks_in(&self, state: &str) -> Vec<Arc<CheckRow>> {
         let is_wanted = |row: &&Arc<CheckRow>| is_in(row, state) && self.wants_node(&row.node);
-        if let Some(nodes) = self.nodes_of_filter() {
-            self.checks(nodes.iter().flat_map(|node| self.tables.checks_on(node)).filter(is_wanted))
-        } else if state == STATE_ANY || state.eq_ignore_ascii_case(CheckStatus::Passing.as_str()) {
-            self.checks(self.tables.all_checks().filter(is_wanted))
-        } else {
+        if state != STATE_ANY && !state.eq_ignore_ascii_case(CheckStatus::Passing.as_str()) {
             self.checks(self.tables.failing_checks().map(|(_, row)| row).filter(is_wanted))
+        } else if let Some(nodes) = self.nodes_of_filter() {
+            self.checks(nodes.iter().flat_map(|node| self.tables.checks_on(node)).filter(is_wanted))
+        } else {
+            self.checks(self.tables.all_checks().filter(is_wanted))
         }
     }
 

@@ -241,10 +241,9 @@ fn unsynced(
     let node = NodeRow { node: api.config.node.name.as_str().into(), ..NodeRow::default() };
     let is_own = |found: &Instance| found.node.node.folded() == node.node.folded();
     let mut instances = Vec::new();
-    let mut services = local.services();
-    services.retain(|_, row| rights.allows(Resource::Service.read(&row.service)));
-    let services = services.into_values();
-    for service in services.filter(|row| row.service.as_str().eq_ignore_ascii_case(name)) {
+    let mut services = local.services_where(|row| row.service.as_str().eq_ignore_ascii_case(name));
+    services.retain(|row| rights.allows(Resource::Service.read(&row.service)));
+    for service in services {
         if in_catalog.iter().any(|found| found.service.id == service.id && is_own(found)) {
             continue;
         }
