@@ -78,6 +78,18 @@ async fn a_connection_stays_open_after_a_short_unread_body() {
 }
 
 #[tokio::test]
+async fn a_read_is_answered_even_if_its_client_gives_up_the_body() {
+    let (address, shutdown) = served(api("")).await;
+    let mut stream = TcpStream::connect(address).await.unwrap();
+    let request = "GET /v1/kv/none HTTP/1.1\r\nHost: x\r\nContent-Length: 9\r\n\r\nhalf";
+    stream.write_all(request.as_bytes()).await.unwrap();
+    stream.shutdown().await.unwrap();
+    let text = all_answers(&mut stream).await;
+    assert!(text.starts_with("HTTP/1.1 404"), "{text}");
+    shutdown.cancel();
+}
+
+#[tokio::test]
 async fn an_endless_body_is_refused_with_the_reason() {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap();

@@ -4,12 +4,13 @@ use std::sync::Arc;
 
 use hyper::Method;
 use serde_json::{Value, json};
-use tribune_cluster::ClusterError;
+use tribune_cluster::shared_answer::SharedAnswer;
+use tribune_cluster::{ClusterError, Contact};
 use tribune_fixtures::{MemoryCluster, config};
 use tribune_http_api::Api;
 use tribune_http_api::meta::INDEX;
-use tribune_state::Query;
 use tribune_state::catalog::{Catalog, CatalogQuery};
+use tribune_state::{Index, Query};
 
 use super::memory::{ask, parts, send};
 
@@ -178,4 +179,20 @@ async fn the_pages_of_a_service_need_the_whole_catalog_only_from_an_earlier_serv
             }
         }
     }
+}
+
+#[tokio::test]
+async fn the_topology_is_as_old_as_its_oldest_part() {
+    let mut cluster = MemoryCluster::new();
+    cluster.delivery = |query, mut answer| {
+        let mut contact = Contact::default();
+        if is_neighbourhood(query) {
+            (answer.index, answer.index_without_wait) = (Index(3), Index(3));
+            contact.last_contact_ms = 9000;
+        }
+        SharedAnswer::of_server(answer, contact)
+    };
+    let path = "/v1/internal/ui/service-topology/web?kind=&stale";
+    let headers = send(&mesh_in(cluster).await, Method::GET, path, b"").await.headers;
+    assert_eq!([&headers[INDEX], &headers["x-consul-lastcontact"]], ["3", "9000"]);
 }

@@ -98,7 +98,7 @@ pub(crate) fn only_deregisters(command: &CatalogCommand) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use tribune_state::catalog::{Deregister, NodeRow, Register};
+    use tribune_state::catalog::{Catalog, Deregister, Neighbourhood, NodeRow, Register};
     use tribune_state::kv::{KvCommand, KvQuery, KvSet};
     use tribune_state::{Index, SessionId};
 
@@ -124,6 +124,14 @@ mod tests {
             assert!(priority.has_room(used, 400) && !priority.has_room(used + 1, 400));
         }
         assert_eq!(read(get, Consistency::Stale, None), Priority::Essential);
+    }
+
+    #[test]
+    fn a_neighbourhood_counts_as_a_list() {
+        let around = Neighbourhood { services: ["web".into()].into(), has_callers: true };
+        let stale = Read { consistency: Consistency::Stale, ..Read::default() };
+        let query = Catalog::Neighbourhood(around).into();
+        assert_eq!(Priority::of_read(&query, &stale), Priority::List);
     }
 
     #[test]

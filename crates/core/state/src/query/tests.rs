@@ -251,3 +251,10 @@ proptest! {
         }
     }
 }
+
+#[test]
+fn a_neighbourhood_keeps_its_encoding() {
+    let around = Neighbourhood { services: ["a".into()].into(), has_callers: true };
+    let bytes = encode_query(&Catalog::Neighbourhood(around).into(), &crate::Caller::Anonymous);
+    insta::assert_snapshot!(hex_lines(&bytes), @"0102100101610100000000");
+}

@@ -1,7 +1,7 @@
 //! Uploads and reused connections, through a running balancer.
 
 use std::io::{BufReader, Read as _, Write as _};
-use std::net::TcpStream;
+use std::net::{Shutdown, TcpStream};
 
 use crate::proxy::tests::{World, read_head};
 use crate::settings::LoadBalancer;
@@ -37,6 +37,16 @@ fn a_response_does_not_look_complete_if_its_upload_breaks() {
     assert!(read_head(&mut client).unwrap().contains("chunked"));
     client.get_mut().write_all(b"no chunk\r\n").unwrap();
     assert_eq!(read_head(&mut client), None);
+}
+
+#[test]
+fn a_client_that_gives_up_its_upload_still_gets_the_refusal() {
+    let world = World::start(LoadBalancer::default(), &[]);
+    let mut client = world.connect();
+    client.write_all(format!("{CHUNKED}\r\n9\r\nhalf").as_bytes()).unwrap();
+    client.shutdown(Shutdown::Write).unwrap();
+    let head = read_head(&mut BufReader::new(client)).unwrap();
+    assert!(head.starts_with("HTTP/1.1 503"), "{head}");
 }
 
 #[test]
