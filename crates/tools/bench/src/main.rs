@@ -77,7 +77,7 @@ struct Options {
     #[arg(long, value_delimiter = ',')]
     only: Vec<String>,
     /// Rounds; the cases alternate, and medians are printed;
-    /// "fleet", "growth" and "scale" run once
+    /// "fleet", "growth", "scale" and "mesh" run once
     #[arg(long, default_value_t = 5)]
     rounds: usize,
     /// Seconds that a throughput case loads the server in each round
@@ -130,6 +130,7 @@ fn run(mut options: Options) -> Result<()> {
     if options.smoke {
         options.rounds = 1;
         options.seconds = options.seconds.min(SMOKE_SECONDS);
+        options.outage /= 10;
     }
     options.program = std::path::absolute(&options.program)?;
     tribune_testkit::command(&options.program)

@@ -280,7 +280,7 @@ fn node_with_instances(node: usize) -> Request {
     )];
     for id in 0..INSTANCES_PER_NODE {
         let service = node / INSTANCES_PER_SERVICE * INSTANCES_PER_NODE + id;
-        let proxy = proxy_fields(id, service);
+        let proxy = proxy_fields(service);
         operations.push(format!(
             r#"{{"Service":{{"Verb":"set","Node":"m{node}",
                 "Service":{{"ID":"i{id}","Service":"s{service}","Port":80{proxy}}}}}}},
@@ -292,7 +292,8 @@ fn node_with_instances(node: usize) -> Request {
 }
 
 /// Every fourth instance is the sidecar of the one before it, and calls the one before that.
-fn proxy_fields(id: usize, service: usize) -> String {
+fn proxy_fields(service: usize) -> String {
+    let id = service % INSTANCES_PER_NODE;
     if id % 4 != 3 {
         return String::new();
     }

@@ -8,7 +8,7 @@ use anyhow::{Context, Result, ensure};
 use tempfile::TempDir;
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
-use tokio::time::{interval, sleep};
+use tokio::time::{interval, sleep, timeout};
 use tribune_client_agent::ClientAgent;
 use tribune_cluster::{Cluster as _, ClusterStatus as _, Read, Wait};
 use tribune_state::catalog::{Catalog, CatalogQuery, ServiceRead};
@@ -99,7 +99,11 @@ pub async fn one_change(options: &Options, report: &mut Report) -> Result<()> {
         let (mut changer, mut before) = (Connection::open(servers.http()).await?, [0.0; 2]);
         for round in 0..=CHANGES + 2 {
             for _ in &fleet.agents {
-                answers.recv().await.context("no answer")?;
+                timeout(QUIET_WAIT_MAX, answers.recv())
+                    .await
+                    .ok()
+                    .flatten()
+                    .context("no answer")?;
             }
             sleep(if round < 3 { SETTLE } else { SETTLE / 10 }).await;
             if round == 2 {
@@ -124,7 +128,11 @@ async fn watch(agent: ClientAgent, source: Source, answers: mpsc::Sender<()>) {
     let (query, mut wait) = (Query::Catalog(CatalogQuery::service("s0".into())), None);
     loop {
         let read = Read { wait, source, ..Read::stale(&Caller::Anonymous) };
-        let Ok(answer) = agent.ask(query.clone(), read).await else { continue };
+        let Ok(answer) = agent.ask(query.clone(), read).await else {
+            // Without a pause, the watchers would starve the handshakes on this thread.
+            sleep(SETTLE / 10).await;
+            continue;
+        };
         let index = answer.answer().index;
         if wait.replace(Wait { index, max: QUIET_WAIT_MAX }).is_none_or(|it| it.index < index) {
             let _ = answers.send(()).await;
