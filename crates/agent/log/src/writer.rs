@@ -82,7 +82,7 @@ impl Writer {
     #[expect(clippy::print_stderr, reason = "there is no log")]
     pub fn start(mut sinks: Sinks) -> Writer {
         let wants_syslog = sinks.syslog.is_some();
-        // The standard library's channel would fill the memory for all lines at once.
+        // The standard library's channel would allocate all its slots in advance.
         let (queue, mut orders) = mpsc::channel(QUEUE_LINES_MAX);
         let run = move || {
             while let Some(order) = orders.blocking_recv() {

@@ -326,7 +326,7 @@ fn is_same(statuses: [io::Result<FileStatus>; 2]) -> bool {
 pub(crate) fn make_directory(path: &Path) -> io::Result<()> {
     let missing: Vec<&Path> = path.ancestors().take_while(|above| !above.exists()).collect();
     for part in missing.into_iter().rev().filter(|part| !part.as_os_str().is_empty()) {
-        // With `recursive`, it is no error if another agent has just created the same parent.
+        // With `recursive`, it is not an error if another agent has just created the same parent.
         DirBuilder::new().recursive(true).mode(0o700).create(part)?;
         let parent = part.parent().filter(|parent| !parent.as_os_str().is_empty());
         sync_all(&File::open(parent.unwrap_or(Path::new(".")))?)?;

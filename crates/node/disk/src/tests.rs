@@ -305,4 +305,6 @@ fn several_agents_can_create_their_common_parent_at_once() {
         }
     });
     assert!(paths.iter().all(|path| path.is_dir()));
+    // Here a missing part always appears before its turn.
+    make_directory(&scratch.0.join("x/../x/y")).unwrap();
 }

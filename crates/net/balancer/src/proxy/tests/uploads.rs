@@ -43,7 +43,7 @@ fn a_response_does_not_look_complete_if_its_upload_breaks() {
 fn a_client_that_gives_up_its_upload_still_gets_the_refusal() {
     let world = World::start(LoadBalancer::default(), &[]);
     let mut client = world.connect();
-    client.write_all(format!("{CHUNKED}\r\n9\r\nhalf").as_bytes()).unwrap();
+    client.write_all(b"POST / HTTP/1.1\r\nHost: web\r\nContent-Length: 9\r\n\r\nhalf").unwrap();
     client.shutdown(Shutdown::Write).unwrap();
     let head = read_head(&mut BufReader::new(client)).unwrap();
     assert!(head.starts_with("HTTP/1.1 503"), "{head}");
