@@ -133,6 +133,18 @@ const toggle = (agent, path) => ({
   fix: () => agent.put(`${path}enable=false`),
 });
 
+/** Follows the plans of a proxy, and confirms none. A paused proxy would soon count as hanging. */
+function ignorePlans(id) {
+  let updates;
+  return {
+    async cause() {
+      updates = await home.send('GET', `agent/connect/updates?format=3&id=${id}`);
+      assert.equal(updates.status, 200);
+    },
+    fix: () => updates.body.cancel(),
+  };
+}
+
 test('calls, proxies, configuration, copies, backups and certificates', (t) =>
   play(t, [
     {
@@ -143,12 +155,8 @@ test('calls, proxies, configuration, copies, backups and certificates', (t) =>
     },
     {
       id: 'proxy-outdated/pay',
-      async cause() {
-        site.proxies.pay.kill('SIGSTOP');
-        await home.put('connect/intentions/exact?source=web&destination=pay', { Action: 'allow' });
-      },
       says: /pay has a proxy that is out of date[^]*has not accepted/,
-      fix: () => site.proxies.pay.kill('SIGCONT'),
+      ...ignorePlans('pay-sidecar-proxy'),
     },
     {
       id: 'configuration-refused/app/',
