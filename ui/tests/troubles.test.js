@@ -301,18 +301,15 @@ const crash = (...agents) => ({
 });
 
 test('a node, a server and a datacenter that are dead', async (t) => {
+  // A crash loses the last second's results. This check's warning could return, and make it flap.
+  await other.put('agent/check/deregister/load');
   const leader = await home.get('status/leader');
   const follower = servers.find((server) => !leader.startsWith(`${server.address}:`));
   await play(t, [
     {
       id: 'node-lost/c2',
       says: /The node c2 is lost, with 2 instances[^]*mail, search/,
-      cause: () => other.kill(),
-      async fix() {
-        await other.restart();
-        // A crash loses the results of the last second, so the check's program reports again.
-        await other.put('agent/check/pass/load');
-      },
+      ...crash(other),
     },
     {
       id: `server-unhealthy/${follower.name}`,
