@@ -345,13 +345,16 @@ impl Reading<'_> {
     /// Few checks fail, so the others are visited only if the state includes them.
     fn checks_in(&self, state: &str) -> Vec<Arc<CheckRow>> {
         let is_wanted = |row: &&Arc<CheckRow>| is_in(row, state) && self.wants_node(&row.node);
-        if state != STATE_ANY && !state.eq_ignore_ascii_case(CheckStatus::Passing.as_str()) {
-            self.checks(self.tables.failing_checks().map(|(_, row)| row).filter(is_wanted))
-        } else if let Some(nodes) = self.nodes_of_filter() {
-            self.checks(nodes.iter().flat_map(|node| self.tables.checks_on(node)).filter(is_wanted))
-        } else {
-            self.checks(self.tables.all_checks().filter(is_wanted))
-        }
+        let includes_passing =
+            state == STATE_ANY || state.eq_ignore_ascii_case(CheckStatus::Passing.as_str());
+        let (tables, nodes) = (self.tables, self.nodes_of_filter());
+        let rows: Box<dyn Iterator<Item = _>> = match (&nodes, includes_passing) {
+            (Some(nodes), true) => Box::new(nodes.iter().flat_map(|node| tables.checks_on(node))),
+            (Some(nodes), false) => Box::new(nodes.iter().flat_map(|node| tables.failing_on(node))),
+            (None, true) => Box::new(tables.all_checks()),
+            (None, false) => Box::new(tables.failing_checks().map(|(_, row)| row)),
+        };
+        self.checks(rows.filter(is_wanted))
     }
 
     /// The only nodes whose checks can pass the filter, in lower case.

@@ -202,6 +202,11 @@ impl CatalogTables {
         self.failing.iter().filter_map(|(node, id)| Some((node, self.check(node, id)?)))
     }
 
+    /// The checks on a node that do not pass, by id.
+    pub(super) fn failing_on(&self, node: &NodeName) -> impl Iterator<Item = &Arc<CheckRow>> {
+        seconds_of(&self.failing, node.folded()).filter_map(|id| self.check(node, id))
+    }
+
     /// Every instance, by node and id.
     pub fn all_services(&self) -> impl Iterator<Item = &Arc<ServiceRow>> {
         self.services.iter()

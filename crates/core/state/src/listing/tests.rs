@@ -138,10 +138,13 @@ proptest! {
             });
             prop_assert_eq!(short, long);
         }
-        let [short, long] = filters("Node", "ServiceID", &CHECK).map(|filter| {
-            answer(Query::Catalog(CatalogQuery { filter, ..Catalog::State("any".into()).into() }))
-        });
-        prop_assert_eq!(short, long);
+        for state in ["any", "passing", "critical"] {
+            let [short, long] = filters("Node", "ServiceID", &CHECK).map(|filter| {
+                let query = Catalog::State(state.into()).into();
+                answer(Query::Catalog(CatalogQuery { filter, ..query }))
+            });
+            prop_assert_eq!(short, long);
+        }
         for status in [StatusSelection::Failing, StatusSelection::Only(Health::Warning)] {
             // Every check has "of" in its id.
             let [short, long] = ["", "of"].map(String::from).map(|search| {
