@@ -70,7 +70,7 @@ pub(crate) fn summary(tables: &Tables, filter: &RowFilter<'_>) -> Summary {
     .take(INSTANCES_MAX);
     let instances = catalog.with_checks(instances);
     let shown_keys =
-        || kv.under(&Key::default()).filter(|row| filter.shows(Resource::Key, row.key()));
+        || kv.scan(&Key::default()).filter(|row| filter.shows(Resource::Key, row.key()));
     let keys = shown_keys().take(KEYS_MAX).map(|row| Key::from(row.key()));
     let mut summary = Summary {
         services: catalog.indexes.service_count(),

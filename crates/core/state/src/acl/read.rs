@@ -6,6 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{AclKind, AclRow, AclTables, Details, Grant, Resource, Rights};
 use crate::secret::HIDDEN;
+use crate::table::read_ahead;
 use crate::{Body, Index};
 
 /// One read. Variants are appended, never reordered.
@@ -33,13 +34,27 @@ pub(crate) fn answer(tables: &AclTables, query: &AclQuery, rights: &Rights) -> (
         AclQuery::List(kind) => (kind, tables.list(*kind).collect()),
     };
     let shows_secrets = *query == AclQuery::OwnToken || rights.allows(Resource::Acl.write(""));
-    let mut rows: Vec<AclRow> = rows.into_iter().map(|row| with_names(tables, row)).collect();
-    for row in &mut rows {
+    let mut shown = Vec::with_capacity(rows.len());
+    for row in read_ahead(rows.into_iter(), |row| first_bytes(row)) {
+        let mut row = with_names(tables, row);
         if let (Details::Token(token), false) = (&mut row.details, shows_secrets) {
             token.secret = HIDDEN.into();
         }
+        shown.push(row);
     }
-    (tables.indexes.changed.get(kind).copied().unwrap_or_default(), Body::Acl(rows))
+    (tables.indexes.changed.get(kind).copied().unwrap_or_default(), Body::Acl(shown))
+}
+
+/// The sum of the first bytes of the texts that most rows have, to bring these into the cache.
+fn first_bytes(row: &AclRow) -> usize {
+    let first = |text: &str| text.bytes().next().map_or(0, usize::from);
+    let grants = row.grants().iter().map(|grant| match grant {
+        Grant::Link { id, .. } => first(id),
+        Grant::Service { name, .. } | Grant::Node { name, .. } => first(name),
+        Grant::Template { template, .. } => first(template),
+    });
+    let secret = row.token().map_or(0, |token| first(token.secret.expose()));
+    first(&row.id) + first(&row.description) + secret + grants.sum::<usize>()
 }
 
 /// A row with the current names of its policies and roles, and without deleted ones.

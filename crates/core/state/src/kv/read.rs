@@ -65,7 +65,7 @@ pub(crate) fn answer(
             None => (tables.index, KvBody::Rows(Vec::new())),
         },
         KvQuery::List(prefix) => {
-            let mut rows: Vec<Arc<KvRow>> = tables.under(prefix).cloned().collect();
+            let mut rows: Vec<Arc<KvRow>> = tables.scan(prefix).cloned().collect();
             let newest = rows.iter().map(|row| row.modify_index).max();
             rows.retain(|row| filter.shows(Resource::Key, row.key()));
             (prefix_index(tables, prefix, newest), KvBody::Rows(rows))
@@ -79,7 +79,7 @@ pub(crate) fn answer(
         }
         KvQuery::Keys { prefix, separator } => {
             let mut newest = None;
-            let rows = tables.under(prefix).filter(|row| {
+            let rows = tables.scan(prefix).filter(|row| {
                 newest = newest.max(Some(row.modify_index));
                 filter.shows(Resource::Key, row.key())
             });
@@ -91,7 +91,7 @@ pub(crate) fn answer(
 
 /// The index of a list of the keys with a prefix. This visits them all.
 pub fn list_index(tables: &KvTables, prefix: &Key) -> Index {
-    prefix_index(tables, prefix, tables.under(prefix).map(|row| row.modify_index).max())
+    prefix_index(tables, prefix, tables.scan(prefix).map(|row| row.modify_index).max())
 }
 
 /// The index of the newest change under the prefix, deletions included. The empty prefix has the

@@ -9,7 +9,7 @@ use smallvec::SmallVec;
 use crate::authorship::CreationSlot;
 use crate::backup::BackupBytes;
 use crate::ids::{Index, Key, SessionId, Tenancy};
-use crate::table::{Set, Table, Tree, compare_by_key};
+use crate::table::{Set, Table, Tree, compare_by_key, read_ahead};
 
 /// One key with its value.
 ///
@@ -248,6 +248,15 @@ impl KvTables {
     pub fn under<'a>(&'a self, prefix: &Key) -> impl Iterator<Item = &'a Arc<KvRow>> + use<'a> {
         let first = full_key(prefix.as_bytes());
         let rows = self.rows.starting_at(first.as_slice()).map(|item| &item.0);
+        rows.take_while(move |row| row.full_key().starts_with(&first))
+    }
+
+    /// The same, but faster for many rows. It reads a few dozen more than the caller takes.
+    pub(crate) fn scan(&self, prefix: &Key) -> impl Iterator<Item = &Arc<KvRow>> + use<'_> {
+        let first = full_key(prefix.as_bytes());
+        let rows = self.rows.starting_at(first.as_slice()).map(|item| &item.0);
+        // This reads both allocations of a row.
+        let rows = read_ahead(rows, |row| row.key_end());
         rows.take_while(move |row| row.full_key().starts_with(&first))
     }
 

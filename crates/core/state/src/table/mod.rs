@@ -6,6 +6,7 @@
 //! imbl keeps some keys in its branches after their entries are gone. So a key must not own a row:
 //! pointers to rows belong in a [`Tree`] or a [`RowSet`], or are the values of a [`Table`].
 
+mod read_ahead;
 mod tree;
 
 use std::cmp::Ordering;
@@ -14,6 +15,7 @@ use std::sync::Arc;
 
 use equivalent::{Comparable, Equivalent};
 
+pub(crate) use self::read_ahead::read_ahead;
 pub(crate) use self::tree::Tree;
 
 /// An ordered map that clones in O(1).
