@@ -2,6 +2,7 @@
 //! understands only the answers of the measured servers.
 
 use std::net::SocketAddr;
+use std::ops::Range;
 
 use anyhow::{Context, Result, bail};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -63,10 +64,33 @@ impl Connection {
     }
 
     pub async fn receive(&mut self) -> Result<Answer> {
+        let (answer, body) = self.head().await?;
+        while self.buffer.len() < body.end {
+            self.more().await?;
+        }
+        Ok(Answer { body: self.buffer.split_off(body.start), ..answer })
+    }
+
+    /// Reads a whole answer, but keeps only the start of its body. Memory for all of a long one
+    /// would take time that is not the server's.
+    pub async fn receive_and_discard(&mut self) -> Result<Answer> {
+        let (answer, body) = self.head().await?;
+        let mut received = self.buffer.len();
+        let start = self.buffer.split_off(body.start);
+        while received < body.end {
+            self.buffer.clear();
+            self.more().await?;
+            received += self.buffer.len();
+        }
+        Ok(Answer { body: start, ..answer })
+    }
+
+    /// The next answer without its body, and where the body lies from the start of the buffer.
+    async fn head(&mut self) -> Result<(Answer, Range<usize>)> {
         self.buffer.clear();
         loop {
             if let Some(end) = find(&self.buffer, b"\r\n\r\n") {
-                return self.body_after(end + 4).await;
+                return self.parse_head(end + 4);
             }
             self.more().await?;
         }
@@ -91,7 +115,7 @@ impl Connection {
         }
     }
 
-    async fn body_after(&mut self, head: usize) -> Result<Answer> {
+    fn parse_head(&self, head: usize) -> Result<(Answer, Range<usize>)> {
         let text = String::from_utf8_lossy(self.buffer.get(..head).unwrap_or_default());
         let header = |name: &str| {
             text.lines().find_map(|line| {
@@ -103,12 +127,8 @@ impl Connection {
         let (status, index) = (status.context("no status")?, header("x-consul-index"));
         let closes = text.lines().any(|line| line.eq_ignore_ascii_case("connection: close"));
         let length = header("content-length").context("an answer without its length")?;
-        let whole = head + usize::try_from(length)?;
-        while self.buffer.len() < whole {
-            self.more().await?;
-        }
-        let body = self.buffer.split_off(head);
-        Ok(Answer { status, index: index.unwrap_or_default(), closes, body })
+        let answer = Answer { status, index: index.unwrap_or_default(), closes, body: Vec::new() };
+        Ok((answer, head..head + usize::try_from(length)?))
     }
 
     async fn more(&mut self) -> Result<()> {

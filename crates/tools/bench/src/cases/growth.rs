@@ -198,11 +198,8 @@ async fn time_reads(
 /// How long a request takes. It must succeed.
 pub(super) async fn time(connection: &mut Connection, request: Request) -> Result<Duration> {
     let (Request { method, path, body }, began) = (request, Instant::now());
-    connection
-        .ask(method, &path, &body)
-        .await?
-        .good()
-        .with_context(|| format!("{method} {path}"))?;
+    connection.send(method, &path, &body).await?;
+    connection.receive_and_discard().await?.good().with_context(|| format!("{method} {path}"))?;
     Ok(began.elapsed())
 }
 

@@ -31,6 +31,8 @@ const UPSTREAMS: usize = 3;
 const FIRST_UPDATES: usize = 2 + UPSTREAMS;
 /// The system counts CPU time in ticks of 10 ms, so a small change is made many times.
 const REPEATS: usize = 100;
+/// For a change that affects all proxies.
+const REPEATS_FOR_ALL: usize = 15;
 const PAUSE: Duration = Duration::from_millis(30);
 /// A connection for each proxy, and some to spare.
 const OPEN_FILES: u64 = 8192;
@@ -103,8 +105,8 @@ async fn measure(
         clients.push(start(AgentCommand::client(&options.program, &name, &folder, &servers))?);
     }
     clients.iter_mut().try_for_each(|client| client.first_write().map(drop))?;
-    let (tasks, updates) = (JoinSet::new(), watch::Sender::new(0));
-    let mut mesh = Mesh { tasks, updates, proxies, clients, server };
+    let (tasks, counts) = Default::default();
+    let mut mesh = Mesh { tasks, counts, proxies, clients, server };
     mesh.register().await?;
     let mut all = vec![("all connect", mesh.connect().await?)];
     sleep(SETTLE).await;
@@ -114,18 +116,25 @@ async fn measure(
     let idle = mesh.cpu_ms()?.minus(before).times(1.0 / began.elapsed().as_secs_f64());
     all.push(("an idle second", idle.figures()));
     for change in &CHANGES {
-        let repeats = if change.affected.is_some() { options.size(REPEATS) } else { 3 };
-        let figures = mesh.repeat(change, repeats, idle).await.context(change.name)?;
+        let repeats = if change.affected.is_some() { REPEATS } else { REPEATS_FOR_ALL };
+        let figures =
+            mesh.repeat(change, options.size(repeats), idle).await.context(change.name)?;
         all.push((change.name, figures));
     }
     Ok(all)
 }
 
+/// Sums over all proxies.
+#[derive(Clone, Copy, Debug, Default)]
+struct Counts {
+    updates: usize,
+    unconfirmed_plans: usize,
+}
+
 struct Mesh {
     /// The proxies, and the senders of their confirmations. They end only with an error.
     tasks: JoinSet<Result<()>>,
-    /// The number of updates that all proxies have received.
-    updates: watch::Sender<usize>,
+    counts: watch::Sender<Counts>,
     proxies: usize,
     clients: Vec<Agent>,
     server: Agent,
@@ -154,15 +163,16 @@ impl Mesh {
         let (began, before) = (Instant::now(), self.cpu_ms()?);
         for (first, client) in self.clients.iter().enumerate() {
             let (versions, received) = mpsc::channel(self.proxies);
-            self.tasks.spawn(confirm(client.http, received));
+            self.tasks.spawn(confirm(client.http, received, self.counts.clone()));
             for number in (first..self.proxies).step_by(self.clients.len()) {
                 let mut connection = Connection::open(client.http).await?;
                 let path = format!("/v1/agent/connect/updates?format=3&id=p{number}");
                 connection.send("GET", &path, b"").await?;
-                self.tasks.spawn(run_proxy(connection, versions.clone(), self.updates.clone()));
+                self.tasks.spawn(run_proxy(connection, versions.clone(), self.counts.clone()));
             }
         }
-        self.await_updates(self.proxies * FIRST_UPDATES).await?;
+        let expected = self.proxies * FIRST_UPDATES;
+        self.wait_for(|counts| counts.updates >= expected).await?;
         let mut figures = vec![("time to the last update", "ms", millis(began.elapsed()))];
         figures.extend(self.cpu_ms()?.minus(before).figures());
         Ok(figures)
@@ -178,11 +188,13 @@ impl Mesh {
             let expected = self.update_count() + change.affected.unwrap_or(self.proxies);
             let sent = Instant::now();
             connection.call((change.request)(number)).await?;
-            self.await_updates(expected).await?;
+            self.wait_for(|counts| counts.updates >= expected).await?;
             times.push(sent.elapsed());
+            // Otherwise the next change would compete with the rest of this one.
+            self.wait_for(|counts| counts.unconfirmed_plans == 0).await?;
             sleep(PAUSE).await;
         }
-        // Confirmations and the agents' own bookkeeping come later.
+        // The agents' own bookkeeping comes later.
         sleep(SETTLE).await;
         let cpu = self.cpu_ms()?.minus(before).minus(idle.times(began.elapsed().as_secs_f64()));
         let updates = f64::from(u32::try_from(self.update_count() - updates_before)?);
@@ -197,16 +209,15 @@ impl Mesh {
     }
 
     fn update_count(&self) -> usize {
-        *self.updates.borrow()
+        self.counts.borrow().updates
     }
 
-    async fn await_updates(&mut self, expected: usize) -> Result<()> {
-        let mut updates = self.updates.subscribe();
-        while *updates.borrow_and_update() < expected {
+    async fn wait_for(&mut self, is_done: impl Fn(Counts) -> bool) -> Result<()> {
+        let mut counts = self.counts.subscribe();
+        while !is_done(*counts.borrow_and_update()) {
             tokio::select! {
-                changed = timeout(WAIT_MAX, updates.changed()) => {
-                    let count = *self.updates.borrow();
-                    ensure!(changed.is_ok(), "the proxies got {count} of {expected} updates");
+                changed = timeout(WAIT_MAX, counts.changed()) => {
+                    ensure!(changed.is_ok(), "the proxies stopped at {:?}", *self.counts.borrow());
                 }
                 Some(ended) = self.tasks.join_next() => ended??,
             }
@@ -247,7 +258,7 @@ impl CpuMs {
 async fn run_proxy(
     mut connection: Connection,
     versions: mpsc::Sender<u64>,
-    updates: watch::Sender<usize>,
+    counts: watch::Sender<Counts>,
 ) -> Result<()> {
     let status = connection.line().await?;
     ensure!(status.starts_with(b"HTTP/1.1 200"), "a proxy got {}", status.escape_ascii());
@@ -258,19 +269,27 @@ async fn run_proxy(
             continue;
         }
         match Update::from_line(&line)? {
-            Update::Plan(plan) => versions.send(plan.version).await?,
+            Update::Plan(plan) => {
+                counts.send_modify(|counts| counts.unconfirmed_plans += 1);
+                versions.send(plan.version).await?;
+            }
             Update::Certificate(_) | Update::Instances(_) => {}
             other => bail!("a proxy got {other:?}"),
         }
-        updates.send_modify(|count| *count += 1);
+        counts.send_modify(|counts| counts.updates += 1);
     }
 }
 
-async fn confirm(agent: SocketAddr, mut versions: mpsc::Receiver<u64>) -> Result<()> {
+async fn confirm(
+    agent: SocketAddr,
+    mut versions: mpsc::Receiver<u64>,
+    counts: watch::Sender<Counts>,
+) -> Result<()> {
     let mut connection = Connection::open(agent).await?;
     while let Some(version) = versions.recv().await {
         let report = serde_json::to_string(&stream::Report::Applied(version))?;
         connection.call(put("agent/connect/report", report)).await?;
+        counts.send_modify(|counts| counts.unconfirmed_plans -= 1);
     }
     Ok(())
 }
