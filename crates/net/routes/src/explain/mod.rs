@@ -169,6 +169,7 @@ impl Walk<'_> {
 
     /// None if the request goes on.
     fn step(&mut self, route: &Route, step: &Step) -> Option<End> {
+        // The caller has removed the trusted hops, so each remaining one counts like a client.
         let refuses_hop =
             |value: &[u8]| forwarded_addresses(value).any(|hop| step.refuses_client(hop));
         if route.tests_every_hop() && self.request.headers.any("x-forwarded-for", &refuses_hop) {

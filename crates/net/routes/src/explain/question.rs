@@ -14,8 +14,8 @@ pub struct Question {
     pub url: String,
     /// Empty for GET.
     pub method: String,
-    /// Without `X-Forwarded-Proto`, unless the client is a trusted proxy. `X-Forwarded-For` lists
-    /// no trusted proxies.
+    /// The caller must remove `X-Forwarded-Proto` unless the client is a trusted proxy, and must
+    /// remove the trusted proxies from `X-Forwarded-For`: a table does not know which they are.
     pub headers: Vec<(String, String)>,
     pub client: Option<IpAddr>,
     /// By default the one with the port of the URL, or else the first for its scheme.

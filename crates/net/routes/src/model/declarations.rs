@@ -10,7 +10,7 @@ use super::{
 pub struct Declarations {
     pub routes: Vec<DeclaredRoute>,
     /// Traefik's middlewares by name. Those for TCP start with `tcp:`.
-    pub middlewares: BTreeMap<String, Vec<Part>>,
+    pub middlewares: BTreeMap<String, Middleware>,
     /// Traefik's services by name. Those for TCP start with `tcp:`.
     pub services: BTreeMap<String, Action>,
     /// The regular expressions in the routes and the middlewares.
@@ -30,6 +30,14 @@ pub struct DeclaredRoute {
     pub tls: TlsNeeds,
     pub parts: Vec<Part>,
     pub target: Target,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Middleware {
+    pub parts: Vec<Part>,
+    /// Traefik's name for what it does, such as `basicauth`. None if that name may not cover all
+    /// that the tags ask for, as with a chain or an unsupported option.
+    pub kind: Option<String>,
 }
 
 /// A part of a route or of a middleware.

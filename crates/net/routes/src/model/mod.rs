@@ -18,7 +18,7 @@ pub use self::action::{
     Split, StickyCookie, Subset,
 };
 pub use self::condition::{Condition, PathMatch, ValueMatch};
-pub use self::declarations::{Declarations, DeclaredRoute, Part, Reference, Target};
+pub use self::declarations::{Declarations, DeclaredRoute, Middleware, Part, Reference, Target};
 pub use self::pattern::{Pattern, PatternError};
 pub use self::redirect::{Redirect, RedirectStatus, RedirectTarget, Redirection};
 pub use self::request::{

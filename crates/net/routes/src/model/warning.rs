@@ -60,9 +60,20 @@ pub enum Problem {
          more; add tls or entryPoints"
     )]
     HidesTlsRouter,
-    #[error("an HTTP router has {0:?} too, so this TCP route does not get it over HTTPS")]
+    #[error(
+        "an HTTP router serves the host {0:?}, so HTTPS connections for it do not reach this TCP \
+         route; remove the host from one of them"
+    )]
     HostOfHttpRouter(String),
-    #[error("its routes need more memory than one service may take, so simplify its rules")]
+    #[error(
+        "this TCP route takes the HTTPS connections for {0:?}, so they bypass the protections of \
+         an HTTP route; remove the host from one of them"
+    )]
+    BypassesProtection(String),
+    #[error(
+        "its routes need more memory than the balancer has for one service, so simplify its \
+         rules, or the rules of other large services"
+    )]
     OverBudget,
     #[error("{other} sets the cookie {name:?} too, so clients change instances; rename one cookie")]
     SharedCookie { name: String, other: String },
@@ -97,6 +108,9 @@ impl fmt::Display for Warning {
             Effect::Served => "",
             Effect::Closed => "; the route is closed",
             Effect::Dropped => "; the route is left out",
+            Effect::InstanceLeftOut if self.problem == Problem::OverBudget => {
+                "; the instances that do not fit are left out"
+            }
             Effect::InstanceLeftOut => "; the instances with these tags are left out",
         };
         write!(out, ": {}{effect}", self.problem)

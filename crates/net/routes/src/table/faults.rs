@@ -1,7 +1,8 @@
-//! Decides which instances of a service are left out because of their tags. A fault is a route, a
-//! middleware or a Traefik service that cannot be used. An instance is left out if one of its
-//! faults would take something away from an instance that has fewer faults.
-//! Invariant: the instances with the fewest faults stay, so their closed routes still answer 503.
+//! Decides which instances of a service are left out because of their tags. Instances whose tags
+//! declare the same form a *version*. A *fault* is a route, a middleware or a Traefik service that
+//! cannot be used. A version is left out if one of its faults would take something from another
+//! version. If two versions would each take something from the other, the older one stays.
+//! Invariant: at least one version stays, so a route that is bad in all of them still answers 503.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -52,42 +53,56 @@ enum Hosts {
 /// Returns the positions of the versions to leave out, each with the warnings that say why.
 pub(super) fn leave_out(
     service: &str,
-    mut versions: Vec<(usize, &Assessment)>,
+    oldest_first: &[(usize, &Assessment)],
 ) -> BTreeMap<usize, Vec<Warning>> {
-    versions.sort_by_key(|(_, version)| version.faults.len());
-    let mut left_out = BTreeMap::new();
+    let mut left_out = harmful_to_earlier(service, oldest_first.iter().copied());
+    let newest_first = oldest_first.iter().rev().copied();
+    let remaining = newest_first.filter(|(position, _)| !left_out.contains_key(position));
+    let mut harmful_to_newer = harmful_to_earlier(service, remaining);
+    left_out.append(&mut harmful_to_newer);
+    left_out
+}
+
+/// Admits the versions in the given order, and returns the ones whose faults would take something
+/// from a version that was admitted before them.
+fn harmful_to_earlier<'a>(
+    service: &str,
+    versions: impl Iterator<Item = (usize, &'a Assessment)>,
+) -> BTreeMap<usize, Vec<Warning>> {
+    let mut harmful = BTreeMap::new();
     let mut served = Coverage::default();
-    let mut accepted_faults = BTreeSet::new();
-    for peers in versions.chunk_by(|(_, one), (_, other)| one.faults.len() == other.faults.len()) {
-        let mut staying = Vec::new();
-        for (position, version) in peers {
-            // A version without a route would get requests only through the others' routes.
-            let is_useless = !version.working.has_routes() && served.has_routes();
-            let warnings: Vec<Warning> = (version.faults.iter())
-                .filter(|(fault, _)| !accepted_faults.contains(fault))
-                .filter(|(fault, _)| is_useless || served.is_hurt_by(fault))
-                .map(|(fault, problem)| fault.warning(service, problem))
-                .collect();
-            if warnings.is_empty() {
-                staying.push(version);
+    let mut admitted_faults = BTreeSet::new();
+    for (position, version) in versions {
+        // A version without a route would get requests only through the others' routes.
+        let is_useless = !version.working.has_routes() && served.has_routes();
+        let mut warnings = Vec::new();
+        for (fault, problem) in &version.faults {
+            // A fault that was already admitted is harmless, unless another version has fixed it.
+            let is_harmful = if admitted_faults.contains(fault) {
+                served.subjects.contains(&fault.subject)
             } else {
-                left_out.insert(*position, warnings);
+                is_useless || served.is_hurt_by(fault)
+            };
+            if is_harmful {
+                warnings.push(fault.warning(service, problem));
             }
         }
-        for version in staying {
-            served.add(&version.working);
-            accepted_faults.extend(version.faults.keys());
+        if warnings.is_empty() {
+            served.add(version);
+            admitted_faults.extend(version.faults.keys());
+        } else {
+            harmful.insert(position, warnings);
         }
     }
-    left_out
+    harmful
 }
 
 impl Assessment {
     /// Starts with everything but the routes, which are added once they are resolved.
     pub fn of_definitions(declarations: &Declarations, settings: &TagSettings) -> Assessment {
         let mut assessment = Assessment::default();
-        for (name, parts) in &declarations.middlewares {
-            let usability = claims::check_parts(parts, settings);
+        for (name, middleware) in &declarations.middlewares {
+            let usability = claims::check_parts(&middleware.parts, settings);
             assessment.add_name(Subject::Middleware(name.clone()), usability);
         }
         for (name, action) in &declarations.services {
@@ -133,7 +148,7 @@ impl Assessment {
                 self.working.subjects.insert(subject);
             }
             Err(problem) => {
-                let fault = Fault { subject, hosts: Hosts::default(), is_unplaced: false };
+                let fault = Fault { subject, hosts: Hosts::none(), is_unplaced: false };
                 self.faults.insert(fault, problem);
             }
         }
@@ -141,14 +156,18 @@ impl Assessment {
 }
 
 impl Coverage {
-    fn add(&mut self, other: &Coverage) {
-        self.subjects.extend(other.subjects.iter().cloned());
-        self.hosts.add(&other.hosts);
-        self.hosts_on_all_listeners.add(&other.hosts_on_all_listeners);
+    fn add(&mut self, version: &Assessment) {
+        let Assessment { working, faults } = version;
+        // Several routes can have one name, and that name works only if all of them do.
+        let faulty: BTreeSet<&Subject> = faults.keys().map(|fault| &fault.subject).collect();
+        let sound = working.subjects.iter().filter(|subject| !faulty.contains(subject));
+        self.subjects.extend(sound.cloned());
+        self.hosts.add(&working.hosts);
+        self.hosts_on_all_listeners.add(&working.hosts_on_all_listeners);
     }
 
     fn has_routes(&self) -> bool {
-        self.hosts.overlap(&Hosts::Any)
+        !self.hosts.is_empty()
     }
 
     fn is_hurt_by(&self, fault: &Fault) -> bool {
@@ -172,11 +191,19 @@ impl Fault {
 
 impl Default for Hosts {
     fn default() -> Hosts {
-        Hosts::Named(BTreeSet::new())
+        Hosts::none()
     }
 }
 
 impl Hosts {
+    fn none() -> Hosts {
+        Hosts::Named(BTreeSet::new())
+    }
+
+    fn is_empty(&self) -> bool {
+        matches!(self, Hosts::Named(names) if names.is_empty())
+    }
+
     fn of(route: &Route) -> Hosts {
         match whole_hosts(&route.condition) {
             Some(names) => Hosts::Named(names.into_iter().map(str::to_owned).collect()),
@@ -194,10 +221,7 @@ impl Hosts {
     fn overlap(&self, other: &Hosts) -> bool {
         match (self, other) {
             (Hosts::Named(names), Hosts::Named(others)) => !names.is_disjoint(others),
-            (Hosts::Named(names), Hosts::Any) | (Hosts::Any, Hosts::Named(names)) => {
-                !names.is_empty()
-            }
-            (Hosts::Any, Hosts::Any) => true,
+            _ => !self.is_empty() && !other.is_empty(),
         }
     }
 }

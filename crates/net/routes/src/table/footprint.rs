@@ -12,8 +12,9 @@ pub(super) fn of_declarations(declarations: &Declarations, backends: &[BackendKe
     let Declarations { routes, middlewares, services, .. } = declarations;
     let mut bytes = size_of::<Declarations>();
     bytes += routes.iter().map(of_declared_route).sum::<usize>();
-    for (name, parts) in middlewares {
-        bytes += of_text(name) + of_parts(parts);
+    for (name, middleware) in middlewares {
+        bytes += of_text(name) + of_parts(&middleware.parts);
+        bytes += middleware.kind.as_deref().map_or(0, of_text);
     }
     for (name, action) in services {
         bytes += of_text(name) + of_action(action);

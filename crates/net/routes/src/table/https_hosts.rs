@@ -1,5 +1,5 @@
-//! The hosts that Traefik's HTTP routers keep from the TCP routes of tags on a listener for HTTPS.
-//! A TCP route would take the whole connection, and so bypass the middlewares of such a router.
+//! The hosts that a TCP route from tags may not take on a listener for HTTPS, because a Traefik
+//! router serves them. The TCP route would get the whole connection, and so bypass the middlewares.
 //!
 //! Source: the behaviour of Traefik 3.7.1, recorded in `testdata/tags`.
 
@@ -20,7 +20,7 @@ pub(super) struct HttpsHosts(OrdMap<(String, String), isize>);
 impl HttpsHosts {
     /// `step` is 1 for a route that is added, and -1 for one that is removed.
     pub fn count(&mut self, entry: &Entry, step: isize) {
-        if !keeps_its_hosts(entry) {
+        if !reserves_its_hosts(entry) {
             return;
         }
         let listeners = entry.route.listeners.iter().map(String::as_str).collect();
@@ -31,9 +31,9 @@ impl HttpsHosts {
         }
     }
 
-    /// True if a router keeps this name, which is in lower case, from a TCP route. A router that
-    /// names no host comes only before a TCP route that takes every name.
-    pub fn are_kept_from(&self, tcp: &Route, listener: &str, name: &str) -> bool {
+    /// True if a TCP route may not take this name, which is in lower case. A router that names no
+    /// host comes only before a TCP route that takes every name.
+    pub fn is_reserved_for_http(&self, tcp: &Route, listener: &str, name: &str) -> bool {
         let has = |pattern: &str| {
             let key = |listener: &str| (listener.to_owned(), pattern.to_owned());
             self.0.contains_key(&key(listener)) || self.0.contains_key(&key(UNNAMED))
@@ -51,21 +51,22 @@ impl HttpsHosts {
         }
         let mut names = written_hosts(route);
         if names.is_empty() {
-            names.push("*");
+            // No router names this host, so only a router without hosts can reserve it.
+            names.push(EVERY_NAME);
         }
         let lost = (settings.listeners.iter())
             .filter(|listener| !listener.is_tcp && listener.carries(route.transport))
             .filter(|listener| route.is_on(&listener.name))
             .find_map(|listener| {
-                names.iter().find(|name| self.are_kept_from(route, &listener.name, name))
+                names.iter().find(|name| self.is_reserved_for_http(route, &listener.name, name))
             })?;
         Some(warning(route, Problem::HostOfHttpRouter((*lost).to_owned()), Effect::Served))
     }
 }
 
 /// Traefik also gives HTTPS to a router without `tls` if its entry point has `http.tls`. Tags do
-/// not tell whether it has, so such a router keeps its hosts if it protects them.
-fn keeps_its_hosts(Entry { route, standing, .. }: &Entry) -> bool {
+/// not show that setting, so such a router reserves its hosts if it protects them.
+fn reserves_its_hosts(Entry { route, standing, .. }: &Entry) -> bool {
     let is_router = matches!(route.origin, Origin::Traefik { .. }) && !route.transport.is_tcp();
     if !is_router || standing.is_unplaced {
         return false;
@@ -92,4 +93,6 @@ fn or_unnamed(names: Vec<&str>) -> Vec<&str> {
     if names.is_empty() { vec![UNNAMED] } else { names }
 }
 
+/// How Traefik's `HostSNI` spells a route that takes every name.
+pub(super) const EVERY_NAME: &str = "*";
 const UNNAMED: &str = "";

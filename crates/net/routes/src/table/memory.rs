@@ -1,5 +1,7 @@
-//! Shares the memory for routes from tags among the services. All services have the same allowance,
-//! which shrinks while they need too much together, so the most expensive ones lose routes first.
+//! Shares the memory for routes from tags among the services. A service's *demand* is the memory
+//! that its routes need. The *allowance* is the most that any one service may take. It shrinks
+//! while the services need too much together, so the most expensive ones lose routes first. A
+//! *budget* spends half of the allowance on the versions of a service, which are its sets of tags.
 //! Invariant: the allowance depends on what the services need, not on the order of changes.
 
 use std::collections::BTreeMap;
@@ -56,8 +58,8 @@ impl Demands {
 
     /// Doubles the allowance if there is room for that. Returns true if it has.
     pub fn raise(&mut self) -> bool {
-        let has_room =
-            self.allowance_bytes < SERVICE_ROUTE_BYTES_MAX && self.fit(self.allowance_bytes * 2);
+        let has_room = self.allowance_bytes < SERVICE_ROUTE_BYTES_MAX
+            && self.all_fit_with(self.allowance_bytes * 2);
         if has_room {
             self.allowance_bytes *= 2;
         }
@@ -66,8 +68,8 @@ impl Demands {
 
     /// Halves the allowance if the services need too much. Returns true if it has.
     pub fn lower(&mut self) -> bool {
-        let is_full =
-            self.allowance_bytes > SERVICE_ROUTE_BYTES_MIN && !self.fit(self.allowance_bytes);
+        let is_full = self.allowance_bytes > SERVICE_ROUTE_BYTES_MIN
+            && !self.all_fit_with(self.allowance_bytes);
         if is_full {
             self.allowance_bytes /= 2;
         }
@@ -82,9 +84,11 @@ impl Demands {
         Some(self.classes.entry(bytes.next_power_of_two()).or_default())
     }
 
-    /// A service that needs more than half of an allowance counts for all of it. So the result for
-    /// a doubled allowance is known without reading the tags that were refused.
-    fn fit(&self, allowance_bytes: usize) -> bool {
+    /// True if all services together stay within the limit when each may take this allowance.
+    /// Demands are rounded up to a power of two, so a service that needs more than half of the
+    /// allowance counts for all of it. That gives the result for a doubled allowance without
+    /// reading the tags that were refused.
+    fn all_fit_with(&self, allowance_bytes: usize) -> bool {
         let mut total_bytes = 0;
         for (class_bytes, class) in &self.classes {
             total_bytes += if *class_bytes < allowance_bytes {
@@ -118,9 +122,9 @@ impl Budget {
         Ok(())
     }
 
-    /// Ends the current version, which keeps what it has taken if its outcome is a success. A
-    /// refusal halves the rest: smaller versions still fit, but little work is done in vain.
-    pub fn settle<T>(&mut self, outcome: Result<T, Problem>) -> Option<T> {
+    /// Ends the current version, which keeps what it has taken if its outcome is a success. Reading
+    /// a version costs time even if it is refused, so each refusal halves the memory that is left.
+    pub fn finish_version<T>(&mut self, outcome: Result<T, Problem>) -> Option<T> {
         let taken_bytes = std::mem::take(&mut self.pending_bytes);
         if outcome.is_ok() {
             self.left_bytes -= taken_bytes;
@@ -132,12 +136,14 @@ impl Budget {
     }
 
     /// The allowance that all versions need. After a refusal, it is only known to be larger than
-    /// the current one.
+    /// the current one, so one byte more stands for it.
     pub fn demand_bytes(&self) -> usize {
         if self.has_refused {
             return self.allowance_bytes + 1;
         }
-        self.allowance_bytes - 2 * self.left_bytes
+        // A budget is half of an allowance, so the demand is twice what the versions have used.
+        let used_bytes = self.allowance_bytes / 2 - self.left_bytes;
+        2 * used_bytes
     }
 }
 

@@ -54,7 +54,7 @@ pub(super) fn merge(candidates: &[&Candidate]) -> Option<(Candidate, BTreeSet<Wa
             (route, Standing { is_down, ..first.standing.clone() })
         }
         _ => {
-            let rivals = router_rivals(candidates, &mut warnings);
+            let rivals = eligible_routers(candidates, &mut warnings);
             let leader = rivals.iter().copied().find(|one| !one.standing.is_down).unwrap_or(first);
             (router(leader, &rivals, &mut warnings), router_standing(leader, &rivals))
         }
@@ -81,14 +81,18 @@ fn pool_members<'a>(all: &[&'a Candidate], warnings: &mut BTreeSet<Warning>) -> 
     members
 }
 
-/// A service whose router is closed leaves the requests to a healthy one whose router is not.
-fn router_rivals<'a>(
+/// Returns the routers that compete for the requests. A service whose router is closed leaves them
+/// to a healthy service whose router is open.
+fn eligible_routers<'a>(
     all: &[&'a Candidate],
     warnings: &mut BTreeSet<Warning>,
 ) -> Vec<&'a Candidate> {
     let mut exclusions = BTreeSet::new();
     let members = pool_members(all, &mut exclusions);
-    if members.iter().any(|member| member.route.is_closed() || member.standing.is_down) {
+    // A closed or unhealthy router is among the members only if there is no better one.
+    let lacks_working_router =
+        members.iter().any(|member| member.route.is_closed() || member.standing.is_down);
+    if lacks_working_router {
         return all.to_vec();
     }
     warnings.append(&mut exclusions);

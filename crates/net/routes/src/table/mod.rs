@@ -4,6 +4,7 @@
 
 #![expect(clippy::mutable_key_type, reason = "a pattern compares by its text, not by its cache")]
 
+mod bypasses;
 mod claims;
 mod cookies;
 mod entry;
@@ -38,7 +39,7 @@ use self::maps::{OrdMap, OrdSet};
 use self::memory::Demands;
 use self::merge::{Candidate, MatchKey};
 use self::names::Names;
-use self::resolve::Resolved;
+use self::resolve::{Inputs, Resolved, Trial};
 pub use self::service::Registration;
 use self::service::Service;
 pub use self::summary::Summary;
@@ -51,6 +52,8 @@ pub struct Table {
     settings: Arc<Settings>,
     services: OrdMap<String, Arc<Service>>,
     names: Names,
+    /// Only for the services whose versions define names in different ways.
+    trials: OrdMap<String, Arc<Trial>>,
     /// By service. The routes of the settings are under [`OPERATOR`].
     resolved: OrdMap<String, Arc<Resolved>>,
     groups: OrdMap<Arc<MatchKey>, Group>,
@@ -76,7 +79,7 @@ pub struct Changes {
     pub routes_added: Vec<Arc<Entry>>,
     pub routes_removed: Vec<Arc<Entry>>,
     pub backends_removed: Vec<BackendKey>,
-    /// The services whose instances may belong to other backends now.
+    /// The services that were resolved again, so that their instances may have other backends.
     pub services_resolved: BTreeSet<String>,
     /// New and changed ones.
     pub tls_hosts_set: Vec<TlsHost>,
@@ -106,6 +109,7 @@ impl Table {
             settings: settings.clone(),
             services: OrdMap::new(),
             names: Names::default(),
+            trials: OrdMap::new(),
             resolved: OrdMap::new(),
             groups: OrdMap::new(),
             http: Index::default(),
@@ -278,7 +282,7 @@ impl Table {
         let request = Request { path: "/", ..*request };
         let is_healthy = |http: &Entry| !http.standing.is_down && http.route.matches(&request);
         https.of_operator > 0
-            || self.usage.https_hosts.are_kept_from(&tcp.route, request.listener, &name)
+            || self.usage.https_hosts.is_reserved_for_http(&tcp.route, request.listener, &name)
             || https.all > 0 && !names_host()
             || https.all > 0
                 && tcp.standing.is_down
@@ -324,14 +328,15 @@ impl Table {
         if !stale.is_empty() {
             self.summary = Arc::default();
         }
-        for name in stale {
-            self.resolve(name, &mut keys, &mut changes);
-        }
+        self.resolve_all(stale, &mut keys, &mut changes);
+        // A change concerns the services that need more than the smaller of the two allowances.
         while self.demands.raise() {
-            self.read_larger_than(self.demands.allowance_bytes() / 2, &mut keys, &mut changes);
+            let old_bytes = self.demands.allowance_bytes() / 2;
+            self.reread_services_above(old_bytes, &mut keys, &mut changes);
         }
         while self.demands.lower() {
-            self.read_larger_than(self.demands.allowance_bytes(), &mut keys, &mut changes);
+            let new_bytes = self.demands.allowance_bytes();
+            self.reread_services_above(new_bytes, &mut keys, &mut changes);
         }
         for key in keys {
             self.merge(key, &mut changes);
@@ -346,8 +351,8 @@ impl Table {
         changes
     }
 
-    /// Reads the services again whose routes depend on an allowance that has changed.
-    fn read_larger_than(
+    /// Reads the tags again of each service whose demand is above this many bytes.
+    fn reread_services_above(
         &mut self,
         bytes: usize,
         keys: &mut BTreeSet<Arc<MatchKey>>,
@@ -362,20 +367,54 @@ impl Table {
             let new = self.read_service(&name, &old.registrations(), Some(&old));
             let mut stale = self.replace_service(&name, new, &mut changes.warnings);
             stale.insert(name);
-            for name in &stale {
-                self.resolve(name, keys, changes);
-            }
+            self.resolve_all(&stale, keys, changes);
             self.summary = Arc::default();
         }
     }
 
+    /// Resolves these services, and the ones that borrow a name which their trials change.
+    fn resolve_all(
+        &mut self,
+        stale: &BTreeSet<String>,
+        keys: &mut BTreeSet<Arc<MatchKey>>,
+        changes: &mut Changes,
+    ) {
+        let mut affected = stale.clone();
+        for name in stale {
+            affected.extend(self.repeat_trial(name));
+        }
+        for name in &affected {
+            self.resolve(name, keys, changes);
+        }
+    }
+
+    /// Returns the services that borrow a name whose definition has changed.
+    fn repeat_trial(&mut self, name: &str) -> BTreeSet<String> {
+        let trial = self.inputs(name).and_then(Trial::of).map(Arc::new);
+        match &trial {
+            Some(trial) => self.trials.insert(name.to_owned(), trial.clone()),
+            None => self.trials.remove(name),
+        };
+        let trial = trial.unwrap_or_default();
+        let service = self.services.get(name).cloned().unwrap_or_default();
+        self.names.leave_out(name, &service, &trial.left_out, &self.settings.tags)
+    }
+
+    fn inputs<'a>(&'a self, name: &'a str) -> Option<Inputs<'a>> {
+        Some(Inputs {
+            name,
+            service: self.services.get(name)?,
+            settings: &self.settings,
+            names: &self.names,
+            allowance_bytes: self.demands.allowance_bytes(),
+        })
+    }
+
     /// Adds the keys whose routes have changed, and the new warnings.
     fn resolve(&mut self, name: &str, keys: &mut BTreeSet<Arc<MatchKey>>, changes: &mut Changes) {
-        let allowance_bytes = self.demands.allowance_bytes();
-        let new = Arc::new(match self.services.get(name) {
-            Some(service) => {
-                Resolved::of_service(name, service, &self.settings, &self.names, allowance_bytes)
-            }
+        let trial = self.trials.get(name).cloned().unwrap_or_default();
+        let new = Arc::new(match self.inputs(name) {
+            Some(inputs) => Resolved::of_service(inputs, &trial),
             None if name == OPERATOR => Resolved::of_settings(&self.settings),
             None => Resolved::default(),
         });

@@ -1,21 +1,36 @@
 //! Traefik's names are global: a router may use a middleware or a service from the tags of another
 //! service. This keeps who defines and who uses each name, so that a change reaches only its users.
 //! Invariant: a service that may not share a name has no effect on the routes that use it.
+//! Nor has an instance that is left out.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use super::claims;
 use super::maps::{OrdMap, OrdSet};
 use super::service::Service;
-use crate::model::{Action, Condition, Effect, Origin, Part, Problem, Warning};
+use crate::model::{Action, Condition, Effect, Middleware, Origin, Problem, Warning};
 use crate::settings::TagSettings;
 
 #[derive(Clone, Default)]
 pub(super) struct Names {
-    /// For each name, by the service that defines it.
+    /// For each name, by the service that defines it. Left-out instances count here too.
     definitions: OrdMap<Name, OrdMap<String, Arc<Definition>>>,
+    /// By service: how its definitions differ without its left-out instances.
+    corrections: OrdMap<String, Arc<Corrections>>,
     /// The services that use a name without defining it.
     users: OrdMap<Name, OrdSet<String>>,
+}
+
+/// Holds None for a name that only left-out instances define.
+type Corrections = BTreeMap<Name, Option<Arc<Definition>>>;
+
+/// Which instances may supply a definition.
+#[derive(Clone, Copy)]
+pub(super) enum Suppliers {
+    /// Includes the left-out instances. These definitions only decide who is left out.
+    All,
+    Staying,
 }
 
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -27,7 +42,7 @@ pub(super) enum Name {
 
 #[derive(PartialEq, Eq)]
 pub(super) enum Definition {
-    Middleware(Vec<Part>),
+    Middleware(Middleware),
     Service(Action),
     Router(Condition),
 }
@@ -41,20 +56,41 @@ pub(super) enum Undefined {
 }
 
 impl Names {
-    /// The definition on which all services agree that may share it.
+    /// The definition on which all services agree that may share it. A bad middleware does not
+    /// count against a good one of the same kind.
     pub fn definition(
         &self,
         name: &Name,
+        suppliers: Suppliers,
         tags: &TagSettings,
     ) -> Result<&Arc<Definition>, Undefined> {
         let shares = |service: &str| match name {
             Name::Middleware(_) => tags.shares_middlewares(service),
             Name::Service(_) | Name::Router { .. } => tags.shares_services(service),
         };
-        let definers = self.definitions.get(name).ok_or(Undefined::Unknown)?.iter();
-        let mut all = definers.filter(|(service, _)| shares(service)).map(|(_, shared)| shared);
-        let first = all.next().ok_or(Undefined::NotShared)?;
-        if all.all(|other| other == first) { Ok(first) } else { Err(Undefined::Ambiguous) }
+        let mut reason = Undefined::Unknown;
+        let mut shared = Vec::new();
+        for (service, declared) in self.definitions.get(name).into_iter().flatten() {
+            let supplied = match suppliers {
+                Suppliers::All => Some(declared),
+                Suppliers::Staying => self.corrected(service, name, declared),
+            };
+            let Some(definition) = supplied else { continue };
+            if shares(service) {
+                shared.push(definition);
+            } else {
+                reason = Undefined::NotShared;
+            }
+        }
+        let first = shared.first().copied().ok_or(reason)?;
+        let good = shared.iter().copied().find(|definition| !definition.is_bad_middleware(tags));
+        let chosen = good.unwrap_or(first);
+        let agrees = |other: &Definition| other.is_like(chosen) || other.gives_way_to(chosen, tags);
+        if shared.iter().all(|other| agrees(other)) {
+            Ok(chosen)
+        } else {
+            Err(Undefined::Ambiguous)
+        }
     }
 
     /// Returns the services that use a name whose meaning has changed. `warnings` gets the names
@@ -67,8 +103,8 @@ impl Names {
         tags: &TagSettings,
         warnings: &mut Vec<Warning>,
     ) -> BTreeSet<String> {
-        let old = definitions(old, tags);
-        let mut new = definitions(new, tags);
+        let old = all_definitions(old, tags);
+        let mut new = all_definitions(new, tags);
         let mut affected = BTreeSet::new();
         for name in BTreeSet::from_iter(old.keys().chain(new.keys()).cloned()) {
             let definition = new.remove(&name);
@@ -76,11 +112,11 @@ impl Names {
                 continue;
             }
             let users = self.users.get(&name).cloned();
-            let before = users.as_ref().map(|_| self.definition(&name, tags).cloned());
+            let before = users.as_ref().map(|_| self.meanings(&name, tags));
             let mut definers = self.definitions.remove(&name).unwrap_or_default();
             // One other is enough: if the others disagree, that has been reported.
             let other = definers.iter().find(|(other, _)| other.as_str() != service);
-            if other.zip(definition.as_ref()).is_some_and(|((_, other), own)| **other != *own) {
+            if other.zip(definition.as_ref()).is_some_and(|((_, other), own)| !other.is_like(own)) {
                 warnings.extend(ambiguity(&name, service));
             }
             match definition {
@@ -90,8 +126,33 @@ impl Names {
             if !definers.is_empty() {
                 self.definitions.insert(name.clone(), definers);
             }
-            if before.is_some_and(|before| before != self.definition(&name, tags).cloned()) {
+            if before.is_some_and(|before| before != self.meanings(&name, tags)) {
                 affected.extend(users.iter().flatten().cloned());
+            }
+        }
+        affected
+    }
+
+    /// Withdraws the definitions of a service's versions at the positions in `left_out`, and
+    /// restores all others. Returns the services that use a name which this changes.
+    pub fn leave_out(
+        &mut self,
+        service_name: &str,
+        service: &Service,
+        left_out: &BTreeSet<usize>,
+        tags: &TagSettings,
+    ) -> BTreeSet<String> {
+        let new = Arc::new(corrections(service, left_out, tags));
+        let old = if new.is_empty() {
+            self.corrections.remove(service_name)
+        } else {
+            self.corrections.insert(service_name.to_owned(), new.clone())
+        };
+        let old = old.unwrap_or_default();
+        let mut affected = BTreeSet::new();
+        for name in old.keys().chain(new.keys()) {
+            if old.get(name) != new.get(name) {
+                affected.extend(self.users.get(name).into_iter().flatten().cloned());
             }
         }
         affected
@@ -115,11 +176,60 @@ impl Names {
     pub fn warnings(&self) -> Vec<Warning> {
         let mut warnings = Vec::new();
         for (name, definers) in &self.definitions {
-            if definers.values().zip(definers.values().skip(1)).any(|(one, next)| one != next) {
+            if definers
+                .values()
+                .zip(definers.values().skip(1))
+                .any(|(one, next)| !one.is_like(next))
+            {
                 warnings.extend(definers.keys().filter_map(|service| ambiguity(name, service)));
             }
         }
         warnings
+    }
+
+    /// The definition that a service supplies without its left-out instances.
+    fn corrected<'a>(
+        &'a self,
+        service: &str,
+        name: &Name,
+        declared: &'a Arc<Definition>,
+    ) -> Option<&'a Arc<Definition>> {
+        match self.corrections.get(service).and_then(|corrections| corrections.get(name)) {
+            Some(correction) => correction.as_ref(),
+            None => Some(declared),
+        }
+    }
+
+    /// Everything that the users of a name depend on.
+    fn meanings(&self, name: &Name, tags: &TagSettings) -> [Result<Arc<Definition>, Undefined>; 2] {
+        [Suppliers::All, Suppliers::Staying]
+            .map(|suppliers| self.definition(name, suppliers, tags).cloned())
+    }
+}
+
+impl Definition {
+    /// Two middlewares with the same parts are alike, whatever Traefik calls their kinds.
+    fn is_like(&self, other: &Definition) -> bool {
+        match (self, other) {
+            (Definition::Middleware(own), Definition::Middleware(other)) => {
+                own.parts == other.parts
+            }
+            _ => self == other,
+        }
+    }
+
+    fn is_bad_middleware(&self, tags: &TagSettings) -> bool {
+        let Definition::Middleware(middleware) = self else { return false };
+        claims::check_parts(&middleware.parts, tags).is_err()
+    }
+
+    /// A bad middleware gives way only to its own kind, so that a login with a typo is never
+    /// replaced by something that lets everybody in.
+    fn gives_way_to(&self, chosen: &Definition, tags: &TagSettings) -> bool {
+        let (Definition::Middleware(own), Definition::Middleware(other)) = (self, chosen) else {
+            return false;
+        };
+        own.kind.is_some() && own.kind == other.kind && self.is_bad_middleware(tags)
     }
 }
 
@@ -133,16 +243,42 @@ fn ambiguity(name: &Name, service: &str) -> Option<Warning> {
     })
 }
 
-/// The definition that counts for each name.
-fn definitions(service: &Service, tags: &TagSettings) -> BTreeMap<Name, Definition> {
-    let mut all = BTreeMap::new();
-    for (name, parts) in service.middlewares(tags) {
-        all.insert(Name::Middleware(name.to_owned()), Definition::Middleware(parts.to_vec()));
+fn corrections(service: &Service, left_out: &BTreeSet<usize>, tags: &TagSettings) -> Corrections {
+    let mut corrections = Corrections::new();
+    if left_out.is_empty() {
+        return corrections;
     }
-    for (name, action) in service.traefik_services() {
+    let mut staying = shared_definitions(service, left_out, tags);
+    for (name, declared) in shared_definitions(service, &BTreeSet::new(), tags) {
+        let corrected = staying.remove(&name);
+        if corrected.as_ref() != Some(&declared) {
+            corrections.insert(name, corrected.map(Arc::new));
+        }
+    }
+    corrections
+}
+
+/// The latest usable definition of each name that another service can borrow.
+fn shared_definitions(
+    service: &Service,
+    left_out: &BTreeSet<usize>,
+    tags: &TagSettings,
+) -> BTreeMap<Name, Definition> {
+    let mut all = BTreeMap::new();
+    for (name, middleware) in service.middlewares(left_out, tags) {
+        all.insert(Name::Middleware(name.to_owned()), Definition::Middleware(middleware.clone()));
+    }
+    for (name, action) in service.traefik_services(left_out) {
         all.insert(Name::Service(name.to_owned()), Definition::Service(action.clone()));
     }
-    for declarations in service.declarations() {
+    all
+}
+
+/// The shared definitions of all versions, and the latest rule of each router.
+fn all_definitions(service: &Service, tags: &TagSettings) -> BTreeMap<Name, Definition> {
+    let left_out = BTreeSet::new();
+    let mut all = shared_definitions(service, &left_out, tags);
+    for declarations in service.declarations(&left_out) {
         for route in &declarations.routes {
             if let Origin::Traefik { router, .. } = &route.origin {
                 let name = Name::Router { name: router.clone(), is_tcp: route.transport.is_tcp() };

@@ -7,14 +7,14 @@ use std::sync::Arc;
 use super::faults::{self, Assessment};
 use super::memory::Budget;
 use super::merge::{Candidate, MatchKey, warning};
-use super::names::{Definition, Name, Names, Undefined};
+use super::names::{Definition, Name, Names, Suppliers, Undefined};
 use super::service::Service;
 use super::versions::settle;
 use super::yielding::{Standing, TlsRouters};
 use super::{claims, footprint};
 use crate::model::{
-    Action, Declarations, DeclaredRoute, Effect, Origin, Part, Problem, Reference, Route, Step,
-    Target, Warning,
+    Action, Declarations, DeclaredRoute, Effect, Middleware, Origin, Part, Problem, Reference,
+    Route, Step, Target, Warning,
 };
 use crate::settings::{Settings, doubts};
 
@@ -32,6 +32,33 @@ pub(super) struct Resolved {
     pub demand_bytes: usize,
 }
 
+/// What the routes of one service depend on.
+#[derive(Clone, Copy)]
+pub(super) struct Inputs<'a> {
+    pub name: &'a str,
+    pub service: &'a Service,
+    pub settings: &'a Settings,
+    pub names: &'a Names,
+    pub allowance_bytes: usize,
+}
+
+/// Finds the versions of a service that may not supply definitions, because they are left out.
+/// It uses the definitions of all instances, so its result does not depend on any other trial.
+#[derive(Default)]
+pub(super) struct Trial {
+    pub left_out: BTreeSet<usize>,
+    foreign_names: BTreeSet<Name>,
+    demand_bytes: usize,
+}
+
+/// The versions of a service that are not left out, by their positions.
+struct StayingVersions<'a> {
+    deciding: BTreeMap<usize, ResolvedVersion<'a>>,
+    unhealthy: BTreeMap<usize, ResolvedVersion<'a>>,
+    /// True if no healthy version has a route. The unhealthy versions then decide too.
+    is_down: bool,
+}
+
 /// The routes of one version of a service, before its versions are merged.
 struct ResolvedVersion<'a> {
     declarations: &'a Declarations,
@@ -40,11 +67,12 @@ struct ResolvedVersion<'a> {
 }
 
 struct Resolver<'a> {
-    /// The definition that counts for each name of the service.
-    middlewares: BTreeMap<&'a str, &'a Vec<Part>>,
+    /// The latest usable definition of each of the service's own names.
+    middlewares: BTreeMap<&'a str, &'a Middleware>,
     services: BTreeMap<&'a str, &'a Action>,
     settings: &'a Settings,
     names: &'a Names,
+    suppliers: Suppliers,
     foreign_names: BTreeSet<Name>,
     /// Of the current route.
     parts_left: usize,
@@ -57,7 +85,20 @@ struct Resolver<'a> {
 #[derive(Default)]
 struct RouterGuards {
     version_count: usize,
-    bytes_max: usize,
+    largest_bytes: usize,
+}
+
+impl Trial {
+    /// None if the service needs no trial, because all its versions define the same.
+    pub fn of(inputs: Inputs<'_>) -> Option<Trial> {
+        if inputs.service.has_uniform_definitions() {
+            return None;
+        }
+        let mut resolved = Resolved::default();
+        resolved.choose_versions(inputs, Resolver::new(inputs, Suppliers::All, &BTreeSet::new()));
+        let Resolved { left_out, foreign_names, demand_bytes, .. } = resolved;
+        Some(Trial { left_out, foreign_names, demand_bytes })
+    }
 }
 
 impl Resolved {
@@ -70,56 +111,86 @@ impl Resolved {
         resolved
     }
 
-    pub fn of_service(
-        name: &str,
-        service: &Service,
-        settings: &Settings,
-        names: &Names,
-        allowance_bytes: usize,
-    ) -> Resolved {
-        let mut resolver = Resolver::new(service, settings, names, allowance_bytes);
+    pub fn of_service(inputs: Inputs<'_>, trial: &Trial) -> Resolved {
+        let settings = inputs.settings;
+        let resolver = Resolver::new(inputs, Suppliers::Staying, &trial.left_out);
         let mut resolved = Resolved::default();
+        let staying = resolved.choose_versions(inputs, resolver);
+        for version in staying.unhealthy.into_values() {
+            resolved.add_warnings_of(version, settings);
+        }
+        resolved.add_versions(staying.deciding, staying.is_down, settings);
+        resolved.mark_plain_routers(settings);
+
+        // The table repeats the trial when one of these names or the allowance changes.
+        resolved.foreign_names.extend(trial.foreign_names.iter().cloned());
+        resolved.demand_bytes = resolved.demand_bytes.max(trial.demand_bytes);
+        resolved
+    }
+
+    /// True if the table has nothing to remember about the service.
+    pub fn is_empty(&self) -> bool {
+        self.routes.is_empty()
+            && self.warnings.is_empty()
+            && self.foreign_names.is_empty()
+            && self.demand_bytes == 0
+    }
+
+    /// Resolves each version, and leaves out the ones that are too large or have harmful faults.
+    fn choose_versions<'a>(
+        &mut self,
+        inputs: Inputs<'a>,
+        resolver: Resolver<'a>,
+    ) -> StayingVersions<'a> {
+        let service = inputs.service;
+        let versions = self.resolve_within_budget(inputs, resolver);
+        let has_healthy_route = versions
+            .iter()
+            .any(|(position, version)| service.is_healthy(*position) && !version.routes.is_empty());
+        let is_down = !has_healthy_route;
+        let (mut deciding, unhealthy): (BTreeMap<_, _>, BTreeMap<_, _>) = versions
+            .into_iter()
+            .partition(|(position, _)| is_down || service.is_healthy(*position));
+
+        let oldest_first: Vec<(usize, &Assessment)> = deciding
+            .iter()
+            .rev()
+            .map(|(position, version)| (*position, &version.assessment))
+            .collect();
+        for (position, warnings) in faults::leave_out(inputs.name, &oldest_first) {
+            deciding.remove(&position);
+            self.left_out.insert(position);
+            self.warnings.extend(warnings);
+        }
+        StayingVersions { deciding, unhealthy, is_down }
+    }
+
+    /// Returns the versions that fit into the memory, by their positions.
+    fn resolve_within_budget<'a>(
+        &mut self,
+        inputs: Inputs<'a>,
+        mut resolver: Resolver<'a>,
+    ) -> BTreeMap<usize, ResolvedVersion<'a>> {
         let mut versions = BTreeMap::new();
-        for (position, declarations) in service.oldest_first() {
+        for (position, declarations) in inputs.service.in_memory_order() {
             let outcome = resolver.version(declarations);
-            if let Some(version) = resolver.budget.settle(outcome) {
+            if let Some(version) = resolver.budget.finish_version(outcome) {
                 versions.insert(position, version);
             } else {
-                resolved.left_out.insert(position);
+                self.left_out.insert(position);
             }
         }
-        resolved.demand_bytes = service.demand_bytes.max(resolver.budget.demand_bytes());
-        if resolved.demand_bytes > allowance_bytes {
-            resolved.warnings.insert(Warning {
-                service: name.to_owned(),
+        self.foreign_names = resolver.foreign_names;
+        self.demand_bytes = inputs.service.demand_bytes.max(resolver.budget.demand_bytes());
+        if self.demand_bytes > inputs.allowance_bytes {
+            self.warnings.insert(Warning {
+                service: inputs.name.to_owned(),
                 subject: String::new(),
                 problem: Problem::OverBudget,
                 effect: Effect::InstanceLeftOut,
             });
         }
-
-        // The healthy versions decide, unless none of them has a route.
-        let is_down = (versions.iter())
-            .all(|(position, version)| !service.is_healthy(*position) || version.routes.is_empty());
-        let decides = |position: usize| is_down || service.is_healthy(position);
-        let deciding = (versions.iter())
-            .filter(|(position, _)| decides(**position))
-            .map(|(position, version)| (*position, &version.assessment));
-        for (position, warnings) in faults::leave_out(name, deciding.collect()) {
-            versions.remove(&position);
-            resolved.left_out.insert(position);
-            resolved.warnings.extend(warnings);
-        }
-        let (deciding, failing): (BTreeMap<_, _>, BTreeMap<_, _>) =
-            versions.into_iter().partition(|(position, _)| decides(*position));
-        failing.into_values().for_each(|version| resolved.add_warnings_of(version, settings));
-        resolved.add_versions(deciding, is_down, settings);
-        resolved.mark_plain_routers(settings);
-        Resolved { foreign_names: resolver.foreign_names, ..resolved }
-    }
-
-    pub fn is_empty(&self) -> bool {
-        self.routes.is_empty() && self.warnings.is_empty() && self.demand_bytes == 0
+        versions
     }
 
     /// For a version whose routes do not count.
@@ -137,12 +208,12 @@ impl Resolved {
         is_down: bool,
         settings: &Settings,
     ) {
-        let mut deciding = Vec::new();
+        let mut declared = Vec::new();
         for (position, ResolvedVersion { declarations, routes, .. }) in versions {
             self.warnings.extend(declarations.warnings.iter().cloned());
-            deciding.extend(routes.into_iter().map(|route| (position, route)));
+            declared.extend(routes.into_iter().map(|route| (position, route)));
         }
-        for route in settle(deciding, is_down, &mut self.warnings) {
+        for route in settle(declared, is_down, &mut self.warnings) {
             if let Some(Candidate { route, standing }) =
                 admit(route, Effect::Closed, settings, &mut self.warnings)
             {
@@ -173,17 +244,15 @@ impl Resolved {
 }
 
 impl<'a> Resolver<'a> {
-    fn new(
-        service: &'a Service,
-        settings: &'a Settings,
-        names: &'a Names,
-        allowance_bytes: usize,
-    ) -> Resolver<'a> {
+    /// The service's own versions at the positions in `left_out` supply no definitions.
+    fn new(inputs: Inputs<'a>, suppliers: Suppliers, left_out: &BTreeSet<usize>) -> Resolver<'a> {
+        let Inputs { service, settings, names, allowance_bytes, .. } = inputs;
         Resolver {
-            middlewares: service.middlewares(&settings.tags),
-            services: service.traefik_services(),
+            middlewares: service.middlewares(left_out, &settings.tags),
+            services: service.traefik_services(left_out),
             settings,
             names,
+            suppliers,
             foreign_names: BTreeSet::new(),
             parts_left: 0,
             budget: Budget::new(allowance_bytes),
@@ -198,6 +267,8 @@ impl<'a> Resolver<'a> {
         let mut routes = Vec::new();
         for declared in &declarations.routes {
             let route = self.route(declared, declarations);
+            // This copy is only measured and assessed. The route itself is admitted later, after it
+            // has been merged with the other versions.
             let mut warnings = BTreeSet::new();
             let admitted = admit(route.clone(), Effect::Closed, self.settings, &mut warnings);
             let confined = admitted.as_ref().map_or(&route, |candidate| &candidate.route);
@@ -216,14 +287,16 @@ impl<'a> Resolver<'a> {
 
     /// Charges for the case that every version of a router gets the largest guards of any.
     fn charge_inherited_guards(&mut self, route: &Route) -> Result<(), Problem> {
-        let own_bytes = route.steps.iter().filter(|step| step.protects()).map(footprint::of_step);
-        let own_bytes: usize = own_bytes.sum();
+        let own_guards = route.steps.iter().filter(|step| step.protects());
+        let own_bytes: usize = own_guards.map(footprint::of_step).sum();
         let guards = self.guards.entry(route.origin.clone()).or_default();
-        let bytes_max = guards.bytes_max.max(own_bytes);
-        let of_others = guards.version_count * (bytes_max - guards.bytes_max);
-        self.budget.charge(of_others + bytes_max - own_bytes)?;
+        let largest_bytes = guards.largest_bytes.max(own_bytes);
+        let growth_of_earlier_versions =
+            guards.version_count * (largest_bytes - guards.largest_bytes);
+        let growth_of_this_version = largest_bytes - own_bytes;
+        self.budget.charge(growth_of_earlier_versions + growth_of_this_version)?;
         guards.version_count += 1;
-        guards.bytes_max = bytes_max;
+        guards.largest_bytes = largest_bytes;
         Ok(())
     }
 
@@ -294,11 +367,11 @@ impl<'a> Resolver<'a> {
         own: Option<&'a Declarations>,
     ) -> Result<(&'a [Part], Option<&'a Declarations>), Problem> {
         let latest = self.middlewares.get(name).copied();
-        if let Some(parts) = own.and_then(|own| own.middlewares.get(name).or(latest)) {
-            return Ok((parts, own));
+        if let Some(middleware) = own.and_then(|own| own.middlewares.get(name).or(latest)) {
+            return Ok((&middleware.parts, own));
         }
         match self.foreign(Name::Middleware(name.to_owned())) {
-            Ok(Definition::Middleware(parts)) => Ok((parts, None)),
+            Ok(Definition::Middleware(middleware)) => Ok((&middleware.parts, None)),
             Err(Undefined::Ambiguous) => Err(Problem::AmbiguousReference(name.to_owned())),
             Err(Undefined::NotShared) => Err(Problem::NotShared(name.to_owned())),
             _ => Err(Problem::UnknownMiddleware(name.to_owned())),
@@ -318,7 +391,8 @@ impl<'a> Resolver<'a> {
     }
 
     fn foreign(&mut self, name: Name) -> Result<&'a Definition, Undefined> {
-        let definition = self.names.definition(&name, &self.settings.tags).map(Arc::as_ref);
+        let definition =
+            self.names.definition(&name, self.suppliers, &self.settings.tags).map(Arc::as_ref);
         self.foreign_names.insert(name);
         definition
     }

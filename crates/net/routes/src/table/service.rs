@@ -8,7 +8,7 @@ use std::sync::Arc;
 use super::memory::Budget;
 use super::{claims, footprint};
 use crate::model::{
-    Action, BackendKey, Condition, Declarations, Origin, Part, Pattern, Problem, Target,
+    Action, BackendKey, Condition, Declarations, Middleware, Origin, Part, Pattern, Problem, Target,
 };
 use crate::settings::{Settings, TagSettings};
 use crate::tags::{self, PatternRoom};
@@ -71,7 +71,8 @@ struct VersionReader<'a> {
     compiled: BTreeSet<Pattern>,
 }
 
-/// Equal versions have the same number.
+/// Equal versions have the same number. Numbers follow the order in which versions are read, while
+/// positions follow the order of [`Service::versions`].
 #[derive(Clone)]
 struct NumberedVersion {
     number: usize,
@@ -93,7 +94,8 @@ impl Service {
         let mut seen = BTreeSet::new();
         latest_first.retain(|instance| seen.insert(instance.tags));
 
-        // The oldest get their memory first, so that a new instance cannot displace them.
+        // The healthy versions get their memory first. Among them the oldest come first, so that a
+        // new instance cannot displace them.
         let mut sets: Vec<_> = latest_first.into_iter().map(|instance| (instance, None)).collect();
         let mut reader = VersionReader::new(name, settings, allowance_bytes, old);
         for equally_healthy in
@@ -150,29 +152,47 @@ impl Service {
         position < self.healthy_count
     }
 
-    /// What the healthy instances declare, or all if none is healthy. The latest comes first.
-    pub fn declarations(&self) -> impl Iterator<Item = &Declarations> {
-        let count = if self.healthy_count == 0 { self.versions.len() } else { self.healthy_count };
-        self.versions.iter().take(count).map(|version| &version.declarations)
+    /// True if all versions define the same middlewares and Traefik services.
+    pub fn has_uniform_definitions(&self) -> bool {
+        let mut all = self.versions.iter().map(|version| &version.declarations);
+        let Some(first) = all.next() else { return true };
+        all.all(|other| other.middlewares == first.middlewares && other.services == first.services)
     }
 
-    /// All versions with their positions, in the order in which they get memory.
-    pub fn oldest_first(&self) -> Vec<(usize, &Declarations)> {
+    /// What the healthy instances declare, or all if none is healthy. The latest comes first, and
+    /// the versions at the positions in `left_out` are skipped.
+    pub fn declarations(&self, left_out: &BTreeSet<usize>) -> Vec<&Declarations> {
+        let count = if self.healthy_count == 0 { self.versions.len() } else { self.healthy_count };
+        let versions = self.versions.iter().take(count).enumerate();
+        let staying = versions.filter(|(position, _)| !left_out.contains(position));
+        staying.map(|(_, version)| &version.declarations).collect()
+    }
+
+    /// All versions with their positions: the healthy ones first, and the oldest first among
+    /// versions of equal health.
+    pub fn in_memory_order(&self) -> Vec<(usize, &Declarations)> {
         let declarations = self.versions.iter().map(|version| &version.declarations);
         let mut all: Vec<_> = declarations.enumerate().collect();
         all.sort_by_key(|(position, _)| (!self.is_healthy(*position), Reverse(*position)));
         all
     }
 
-    /// The definition that counts for each name.
-    pub fn middlewares(&self, settings: &TagSettings) -> BTreeMap<&str, &Vec<Part>> {
-        let all = self.declarations().flat_map(|version| &version.middlewares);
-        latest_usable(all, |parts| claims::check_parts(parts, settings).is_ok())
+    /// The latest usable definition of each middleware, among the versions that are not left out.
+    pub fn middlewares(
+        &self,
+        left_out: &BTreeSet<usize>,
+        settings: &TagSettings,
+    ) -> BTreeMap<&str, &Middleware> {
+        let versions = self.declarations(left_out).into_iter();
+        let all = versions.flat_map(|version| &version.middlewares);
+        latest_usable(all, |middleware| claims::check_parts(&middleware.parts, settings).is_ok())
     }
 
-    /// The definition that counts for each name.
-    pub fn traefik_services(&self) -> BTreeMap<&str, &Action> {
-        let all = self.declarations().flat_map(|version| &version.services);
+    /// The latest usable definition of each Traefik service, among the versions that are not left
+    /// out.
+    pub fn traefik_services(&self, left_out: &BTreeSet<usize>) -> BTreeMap<&str, &Action> {
+        let versions = self.declarations(left_out).into_iter();
+        let all = versions.flat_map(|version| &version.services);
         latest_usable(all, |action| claims::check_action(action).is_ok())
     }
 
@@ -210,7 +230,7 @@ impl<'a> VersionReader<'a> {
     /// None if the tags do not fit.
     fn read(&mut self, tags: &[String]) -> Option<NumberedVersion> {
         let admitted = self.version_of(tags).and_then(|version| self.admit(version));
-        self.budget.settle(admitted)
+        self.budget.finish_version(admitted)
     }
 
     fn version_of(&self, tags: &[String]) -> Result<Arc<Version>, Problem> {
@@ -258,7 +278,8 @@ impl Version {
             Target::Action(action) => Some(action),
             Target::Service(_) => None,
         });
-        let parts = routes.iter().map(|route| &route.parts).chain(middlewares.values()).flatten();
+        let middleware_parts = middlewares.values().flat_map(|middleware| &middleware.parts);
+        let parts = routes.iter().flat_map(|route| &route.parts).chain(middleware_parts);
         let of_steps = parts.filter_map(|part| match part {
             Part::Step(step) => step.backend(),
             _ => None,

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 
-use super::{Table, cookies};
+use super::{Table, bypasses, cookies};
 use crate::model::{BackendKey, Warning};
 
 pub struct Summary {
@@ -16,25 +16,37 @@ pub struct Summary {
 
 impl Summary {
     pub(super) fn of(table: &Table) -> Summary {
-        let routes = || table.entries().map(|entry| &entry.route);
-        let of_operator = routes().filter(|route| route.origin.service().is_none());
-        let backends = of_operator.flat_map(|route| route.action.backends());
-        Summary {
-            warnings: warnings(table),
-            closed_routes: routes().filter(|route| route.is_closed()).count(),
-            operator_backends: backends.cloned().collect(),
+        let mut closed_routes = 0;
+        let mut operator_backends = Vec::new();
+        for entry in table.entries() {
+            let route = &entry.route;
+            if route.is_closed() {
+                closed_routes += 1;
+            }
+            if route.origin.service().is_none() {
+                operator_backends.extend(route.action.backends().cloned());
+            }
         }
+        Summary { warnings: warnings(table), closed_routes, operator_backends }
     }
 }
 
 fn warnings(table: &Table) -> Vec<Warning> {
-    let of_services = table.resolved.values().flat_map(|resolved| &resolved.warnings);
-    let of_groups = table.groups.values().flat_map(|group| group.warnings.iter());
-    let all = of_services.chain(of_groups).cloned().chain(table.names.warnings());
+    let mut warnings = BTreeSet::new();
+    for service in table.resolved.values() {
+        warnings.extend(service.warnings.iter().cloned());
+    }
+    for group in table.groups.values() {
+        warnings.extend(group.warnings.iter().cloned());
+    }
+    warnings.extend(table.names.warnings());
+
     let serving = table.entries().filter(|entry| !entry.standing.is_down);
-    let of_cookies = cookies::warnings(serving.map(|entry| &entry.route));
-    let https_hosts = &table.usage.https_hosts;
-    let of_tcp =
-        table.entries().filter_map(|entry| https_hosts.warning(&entry.route, &table.settings));
-    BTreeSet::from_iter(all.chain(of_cookies).chain(of_tcp)).into_iter().collect()
+    warnings.extend(cookies::warnings(serving.map(|entry| &entry.route)));
+
+    for entry in table.entries() {
+        warnings.extend(table.usage.https_hosts.warning(&entry.route, &table.settings));
+    }
+    warnings.extend(bypasses::warnings(table));
+    warnings.into_iter().collect()
 }

@@ -105,3 +105,113 @@ fn a_bad_canary_with_a_service_of_its_own_does_not_close_the_router_that_it_shar
         assert_eq!(destination(&table, "a", "/"), "web", "{canary}");
     }
 }
+
+#[test]
+fn of_two_versions_that_hurt_each_other_the_older_one_stays() {
+    let admin = "traefik.http.routers.admin.rule=Host(`b`)";
+    let old: &[&str] = &[ENABLE, RULE, admin, "traefik.http.routers.admin.middlewares=unknown"];
+    for canary in [&[ENABLE, RULE, TYPO][..], &[ENABLE, RULE, TYPO, admin]] {
+        let mut table = table(json!({}));
+        register(&mut table, "web", &[old, canary]);
+        assert_eq!(["a", "b"].map(|host| destination(&table, host, "/")), ["web", "closed"]);
+        assert!(is_left_out(&table, canary) && !is_left_out(&table, old), "{canary:?}");
+    }
+}
+
+#[test]
+fn a_fixed_route_leaves_out_the_older_and_the_newer_versions_that_have_its_fault() {
+    let closed = "urlprefix-a/admin auth=unknown";
+    let old: &[&str] = &["urlprefix-a/", closed];
+    let fixed: &[&str] = &["urlprefix-a/", "urlprefix-a/admin", "urlprefix-b/ auth=unknown"];
+    let new: &[&str] = &["urlprefix-a/", "urlprefix-a/new", closed];
+    let mut table = table(json!({}));
+    register(&mut table, "web", &[old, fixed, new]);
+    assert_eq!([old, fixed, new].map(|tags| is_left_out(&table, tags)), [true, false, true]);
+    assert_eq!(destination(&table, "a", "/admin"), "web");
+}
+
+const OFFICE_ONLY: &str = "traefik.http.middlewares.m.ipallowlist.sourcerange=192.168.0.0/16";
+const EVERYBODY: &str = "traefik.http.middlewares.m.ipallowlist.sourcerange=0.0.0.0/0";
+const GATE_RULE: &str = "traefik.http.routers.gate.rule=Host(`gate`)";
+
+/// True if the host `a` has an open route whose allow list keeps the client out.
+fn refuses_client(table: &Table) -> bool {
+    let request = request("a", "/");
+    let route = &table.lookup(&request).unwrap().entry.route;
+    route.steps.iter().any(|step| step.refuses_client(request.client))
+}
+
+#[test]
+fn a_left_out_instance_supplies_no_middleware_to_other_services() {
+    let old: &[&str] = &[ENABLE, GATE_RULE, OFFICE_ONLY];
+    for typo in ["entrypoint=web", "middlewares=unknown"] {
+        let typo = format!("traefik.http.routers.gate.{typo}");
+        let canary: &[&str] = &[ENABLE, GATE_RULE, EVERYBODY, &typo];
+        let mut table = table(json!({}));
+        register(&mut table, "web", &[&[ENABLE, RULE, USES_M]]);
+        register(&mut table, "gate", &[old, canary]);
+        assert!(refuses_client(&table), "{typo}");
+
+        register(&mut table, "gate", &[&[ENABLE, GATE_RULE], canary]);
+        assert_eq!(destination(&table, "a", "/"), "closed", "{typo}");
+    }
+}
+
+#[test]
+fn an_instance_supplies_its_middleware_once_a_third_service_repairs_its_route() {
+    let uses_n = "traefik.http.routers.gate.middlewares=n";
+    let mut table = table(json!({}));
+    register(&mut table, "web", &[&[ENABLE, RULE, USES_M]]);
+    let versions: [&[&str]; 2] =
+        [&[ENABLE, GATE_RULE, EVERYBODY], &[ENABLE, GATE_RULE, OFFICE_ONLY, uses_n]];
+    register(&mut table, "gate", &versions);
+    assert!(!refuses_client(&table));
+    register(&mut table, "third", &[&[ENABLE, "traefik.http.middlewares.n.addprefix.prefix=/n"]]);
+    assert!(refuses_client(&table));
+    register(&mut table, "third", &[]);
+    assert!(!refuses_client(&table));
+}
+
+#[test]
+fn a_left_out_instance_supplies_no_middleware_to_its_own_service() {
+    let mut table = table(json!({}));
+    register(&mut table, "gate", &[&[ENABLE, GATE_RULE, OFFICE_ONLY]]);
+    let canary: &[&str] = &[ENABLE, RULE, USES_M, EVERYBODY, TYPO];
+    register(&mut table, "web", &[&[ENABLE, RULE, USES_M], canary]);
+    assert!(is_left_out(&table, canary) && refuses_client(&table));
+}
+
+#[test]
+fn a_left_out_instance_supplies_no_traefik_service() {
+    let mut table = table(json!({"traefik_shared_from": ["gate"]}));
+    register(&mut table, "web", &[&[ENABLE, RULE, "traefik.http.routers.web.service=new"]]);
+    let new_service = "traefik.http.services.new.loadbalancer.server.port=1";
+    let typo = "traefik.http.routers.gate.entrypoint=web";
+    register(&mut table, "gate", &[&[ENABLE, GATE_RULE], &[ENABLE, GATE_RULE, new_service, typo]]);
+    assert_eq!(destination(&table, "a", "/"), "closed");
+}
+
+#[test]
+fn a_bad_middleware_of_one_service_gives_way_only_to_a_good_one_of_its_kind() {
+    for (good, bad, expected) in [
+        ("basicauth.users=ann:{SHA}x", "basicAuth.user=ann:{SHA}x", "web"),
+        ("addprefix.prefix=/x", "addprefix.prefx=/x", "web"),
+        ("addprefix.prefix=/x", "basicauth.user=ann:{SHA}x", "closed"),
+        ("basicauth.users=ann:{SHA}x", "plugin.oidc.realm=staff", "closed"),
+        ("headers.framedeny=true", "headers.allowedhosts=a", "closed"),
+        ("chain.middlewares=open", "chain.middleware=open,login", "closed"),
+    ] {
+        let open = "traefik.http.middlewares.open.addprefix.prefix=/x";
+        let good_tag = format!("traefik.http.middlewares.m.{good}");
+        let bad_tag = format!("traefik.http.middlewares.m.{bad}");
+        for bad_service in ["before", "later"] {
+            let mut table = table(json!({}));
+            register(&mut table, "web", &[&[ENABLE, RULE, USES_M]]);
+            register(&mut table, "good", &[&[ENABLE, &good_tag, open]]);
+            assert_eq!(destination(&table, "a", "/"), "web", "{good}");
+            register(&mut table, bad_service, &[&[ENABLE, &bad_tag]]);
+            assert_eq!(destination(&table, "a", "/"), expected, "{bad}");
+            assert!(table.warnings().iter().any(|warning| warning.service == bad_service), "{bad}");
+        }
+    }
+}

@@ -154,6 +154,43 @@ fn an_https_router_keeps_its_hosts_from_the_tcp_routes_of_tags() {
 }
 
 #[test]
+fn a_tcp_route_that_takes_a_host_from_a_protected_route_gets_a_warning() {
+    let named = "HostSNI(`x.a.org`)";
+    let login = "traefik.http.routers.site.middlewares=m";
+    let by_regex = "traefik.http.routers.site.rule=HostRegexp(`^x`)";
+    for (http, tcp, warns) in [
+        (&["urlprefix-x.a.org/ allow=ip:10.0.0.0/8"][..], named, true),
+        (&["urlprefix-x.a.org/admin auth=unknown"], named, true),
+        (&["urlprefix-*.a.org/ allow=ip:10.0.0.0/8"], named, true),
+        (&["urlprefix-*.a.org/ allow=ip:10.0.0.0/8"], "HostSNI(`*`)", true),
+        (&["urlprefix-/ allow=ip:10.0.0.0/8"], named, true),
+        (&[by_regex, login], named, true),
+        (&[by_regex, login], "HostSNIRegexp(`^x`)", true),
+        (&[by_regex], named, false),
+        (&[by_regex, login, "traefik.http.routers.site.entrypoints=web"], named, false),
+        (&["urlprefix-x.a.org/"], named, false),
+        (&["urlprefix-y.a.org/ allow=ip:10.0.0.0/8"], named, false),
+        (&["urlprefix-x.a.org/ allow=ip:10.0.0.0/8"], "HostSNI(`*`)", false),
+        (&["traefik.http.routers.site.rule=Host(`x.a.org`)", login], named, false),
+    ] {
+        for block in [json!({}), json!({"allowed_hosts": ["*.a.org"]})] {
+            let rule = format!("traefik.tcp.routers.stream.rule={tcp}");
+            let mut tags =
+                vec!["traefik.enable=true", &rule, "traefik.tcp.routers.stream.tls=true"];
+            tags.extend(http);
+            if http.contains(&login) {
+                tags.push("traefik.http.middlewares.m.basicauth.users=a:{SHA}x");
+            }
+            let mut table = table(block.clone());
+            register(&mut table, "web", &[&tags]);
+            let mut problems = table.warnings().iter().map(|warning| &warning.problem);
+            let found = problems.any(|problem| matches!(problem, Problem::BypassesProtection(_)));
+            assert_eq!(found, warns, "{http:?} {tcp} {block}");
+        }
+    }
+}
+
+#[test]
 fn a_closed_route_of_another_service_leaves_a_fabio_pool_open() {
     let mut table = table(json!({}));
     register(&mut table, "other", &[&["urlprefix-a/ auth=unknown"]]);

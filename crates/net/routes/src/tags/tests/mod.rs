@@ -43,7 +43,7 @@ fn is_closed(route: &DeclaredRoute) -> bool {
 fn has_complaint(declared: &Declarations) -> bool {
     !declared.warnings.is_empty()
         || declared.routes.iter().any(is_closed)
-        || declared.middlewares.values().any(|parts| has_closed_part(parts))
+        || declared.middlewares.values().any(|middleware| has_closed_part(&middleware.parts))
         || declared.services.values().any(|action| matches!(action, Action::Closed(_)))
 }
 
@@ -178,7 +178,7 @@ fn what_exceeds_a_limit_never_opens_a_route() {
 fn a_user_who_is_listed_twice_has_the_last_password() {
     let users = "traefik.http.middlewares.m.basicauth.users=ann:{SHA}old,ann:{SHA}new";
     let middlewares = declared(&["traefik.enable=true", users]).middlewares;
-    let [Part::Step(Step::BasicAuth(auth))] = middlewares["m"].as_slice() else { panic!() };
+    let [Part::Step(Step::BasicAuth(auth))] = middlewares["m"].parts.as_slice() else { panic!() };
     let hashes: Vec<&str> = auth.users.iter().map(|user| user.hash.expose()).collect();
     assert_eq!(hashes, ["{SHA}new"]);
 }

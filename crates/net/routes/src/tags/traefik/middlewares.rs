@@ -6,26 +6,31 @@ use super::names::{Protocol, name_and_provider};
 use super::options::Options;
 use super::{headers, protection};
 use crate::model::{
-    Effect, Part, Problem, Redirect, RedirectStatus, RedirectTarget, Reference, Rewrite, Step,
+    Effect, Middleware, Part, Problem, Redirect, RedirectStatus, RedirectTarget, Reference,
+    Rewrite, Step,
 };
 use crate::tags::reader::{Reader, invalid, shortened};
 
-/// The parts of one middleware. They close its routes if it cannot be used.
+/// Reads one middleware. Its parts close its routes if it cannot be used.
 pub(super) fn read(
     reader: &Reader<'_>,
     protocol: Protocol,
     name: &str,
     options: Options<'_>,
-) -> Vec<Part> {
+) -> Middleware {
     let option = options.name("");
     let mut kinds = options.into_named().into_iter();
-    let parts = match (kinds.next(), kinds.next()) {
-        (Some((kind, options)), None) => {
-            of_kind(reader, protocol, name, &kind.to_ascii_lowercase(), options)
-        }
-        _ => Err(invalid(&option, "give each kind of middleware a name of its own")),
+    let (Some((kind, options)), None) = (kinds.next(), kinds.next()) else {
+        let problem = invalid(&option, "give each kind of middleware a name of its own");
+        return Middleware { parts: vec![Part::Closed(problem)], kind: None };
     };
-    parts.unwrap_or_else(|problem| vec![Part::Closed(problem)])
+    let kind = kind.to_ascii_lowercase();
+    let outcome = of_kind(reader, protocol, name, &kind, options);
+    let may_do_more = kind == "chain" || matches!(outcome, Err(Problem::Unsupported(_)));
+    Middleware {
+        parts: outcome.unwrap_or_else(|problem| vec![Part::Closed(problem)]),
+        kind: if may_do_more { None } else { Some(shortened(&kind)) },
+    }
 }
 
 pub(super) fn reference(protocol: Protocol, name: &str) -> Part {

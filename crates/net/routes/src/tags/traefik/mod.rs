@@ -69,9 +69,11 @@ pub(super) fn read(reader: &Reader<'_>, tags: &[String], declared: &mut Declarat
         }
         http.strays.extend(strays);
         for (name, problem) in all.take_unknown("rule") {
-            // A misspelled section loses its router. Tags for Traefik 1 only repeat another one.
-            let is_version1 = name.eq_ignore_ascii_case("frontend");
-            reader.warn(&name, problem, if is_version1 { Effect::Served } else { Effect::Dropped });
+            // A misspelled section loses its router. A rule for Traefik 1 next to a newer router
+            // is harmless.
+            let is_leftover = name.eq_ignore_ascii_case("frontend");
+            let effect = if is_leftover { Effect::Served } else { Effect::Dropped };
+            reader.warn(&name, problem, effect);
         }
         all.problems().for_each(|problem| reader.warn("", problem, Effect::Served));
     }
@@ -131,8 +133,8 @@ impl<'a> Section<'a> {
     fn declare(self, reader: &Reader<'_>, instance: &Instance, declared: &mut Declarations) {
         let Section { protocol, routers, middlewares, services, strays } = self;
         for (name, options) in middlewares {
-            let parts = middlewares::read(reader, protocol, &name, options);
-            declared.middlewares.insert(protocol.qualified(&name), parts);
+            let middleware = middlewares::read(reader, protocol, &name, options);
+            declared.middlewares.insert(protocol.qualified(&name), middleware);
         }
         let mut own_services = Vec::new();
         if services.is_empty() {
