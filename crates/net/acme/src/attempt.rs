@@ -21,7 +21,7 @@ use crate::cluster::{Consistency, lock, read_secret, to_json};
 use crate::error::AcmeError;
 use crate::loader;
 use crate::records::{CertificateSecret, ChallengeKind, OpenChallenge, OrderSecret, Versioned};
-use crate::schedule::{EarlyRetry, Failure, Issued, Ledger, NameRecord, OrderKind};
+use crate::schedule::{AttemptContext, EarlyRetry, Issued, Ledger, NameRecord, OrderKind};
 use crate::shared::Shared;
 use crate::snapshot::Snapshot;
 
@@ -66,7 +66,7 @@ pub(crate) async fn run(
         session,
         transport,
         record,
-        is_early: early.is_some(),
+        early,
         account_index: 0,
         is_order_spent: false,
     };
@@ -87,7 +87,7 @@ struct Attempt<'a> {
     session: &'a str,
     transport: Transport,
     record: NameRecord,
-    is_early: bool,
+    early: Option<EarlyRetry>,
     /// The index of the key from which the account was read.
     account_index: u64,
     /// True if the CA has ended the order without a certificate.
@@ -143,8 +143,7 @@ impl Attempt<'_> {
 
     async fn place(&self, account: &Account) -> Result<(Order, KeyPair), AcmeError> {
         let key = KeyPair::generate().map_err(|error| AcmeError::Outage(error.to_string()))?;
-        let kind = self.record.order_kind();
-        let kind = if self.is_early { kind.of_early_retry() } else { kind };
+        let kind = self.record.order_kind().with_early_retry(self.early);
         self.shared.change_ledger(&|ledger| ledger.add_order(kind, wall_ms())).await?;
         tracing::info!(name = self.name, "ordering a certificate");
         let replaced = self.record.certificate.as_ref().and_then(|old| old.renewal_id.as_deref());
@@ -190,8 +189,8 @@ impl Attempt<'_> {
         let (last, mut ops) = (self.transport.last_response(), Vec::new());
         let retry_after_ms = last.retry_after_ms.unwrap_or_default();
         let ports = &self.shared.config.ports;
-        let failure = Failure { ports, was_early: self.is_early, retry_after_ms };
-        self.record.fail(error, failure, wall_ms());
+        let context = AttemptContext { ports, was_early: self.early.is_some(), retry_after_ms };
+        self.record.fail(error, context, wall_ms());
         let next_attempt = GoTime::from_unix_ms(self.record.retry_ms);
         tracing::warn!(name = self.name, %error, %next_attempt, "cannot get a certificate");
         if last.status == StatusCode::SERVICE_UNAVAILABLE && retry_after_ms > 0 {

@@ -40,7 +40,8 @@ pub(crate) async fn run(shared: Arc<Shared>) {
         {
             let (now_ms, new_names_max) = (wall_ms(), shared.config.new_names_max);
             observations.ages.observe(&snapshot, whole_ms(clock.now()));
-            observations.visited = shared.store.visits.await_only(awaiting_visits(&snapshot));
+            shared.store.visits.set_watched(awaiting_visits(&snapshot));
+            observations.visited = shared.store.visits.visited();
             let situation = Situation {
                 wanted: &wanted,
                 snapshot: &snapshot,

@@ -214,7 +214,8 @@ mod tests {
     #[test]
     fn a_handshake_without_a_certificate_is_a_visit_only_for_an_awaited_name() {
         let store = Store::attach(&Arc::default());
-        let visited = || Vec::from_iter(store.visits.await_only(["a.test", "b.test"].into()));
+        store.visits.set_watched(["a.test", "b.test"].into());
+        let visited = || Vec::from_iter(store.visits.visited());
         assert!(visited().is_empty());
         assert!(store.certificate("A.test.").is_none());
         assert!(store.certificate("other.test").is_none());

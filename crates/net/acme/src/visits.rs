@@ -1,5 +1,5 @@
-//! Notes that a client has asked for a certificate that the CA could not validate. The client's
-//! connection shows that the name may lead to this balancer now.
+//! Notes that a client has asked for the certificate of a name that the CA could not validate. The
+//! client's connection shows that the name may lead to this balancer now.
 //! Invariant: only the names that the schedule waits for take memory, whatever clients ask for.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -10,32 +10,37 @@ use tokio::sync::Notify;
 #[derive(Default)]
 pub(crate) struct Visits {
     /// Each name with true once a client has asked for it.
-    awaited: Mutex<BTreeMap<String, bool>>,
+    watched: Mutex<BTreeMap<String, bool>>,
     first_visit: Notify,
 }
 
 impl Visits {
     pub fn note(&self, name: &str) {
-        if let Some(is_visited @ false) = self.awaited().get_mut(name) {
+        if let Some(is_visited @ false) = self.watched().get_mut(name) {
             *is_visited = true;
             self.first_visit.notify_one();
         }
     }
 
-    /// Waits for exactly these names from now on, and returns those that have had a visit.
-    pub fn await_only(&self, names: BTreeSet<&str>) -> BTreeSet<String> {
-        let mut awaited = self.awaited();
-        awaited.retain(|name, _| names.contains(name.as_str()));
+    /// Notes visits for exactly these names from now on.
+    pub fn set_watched(&self, names: BTreeSet<&str>) {
+        let mut watched = self.watched();
+        watched.retain(|name, _| names.contains(name.as_str()));
         for name in names {
-            awaited.entry(name.to_owned()).or_default();
+            watched.entry(name.to_owned()).or_default();
         }
-        let visited = awaited.iter().filter(|(_, is_visited)| **is_visited);
+    }
+
+    /// The watched names that a client has asked for.
+    pub fn visited(&self) -> BTreeSet<String> {
+        let watched = self.watched();
+        let visited = watched.iter().filter(|(_, is_visited)| **is_visited);
         visited.map(|(name, _)| name.clone()).collect()
     }
 
     /// An attempt answers all visits before it.
     pub fn forget(&self, name: &str) {
-        self.awaited().remove(name);
+        self.watched().remove(name);
     }
 
     /// Returns after the first visit of any name. Only one task may wait.
@@ -43,7 +48,7 @@ impl Visits {
         self.first_visit.notified().await;
     }
 
-    fn awaited(&self) -> MutexGuard<'_, BTreeMap<String, bool>> {
-        self.awaited.lock().unwrap_or_else(PoisonError::into_inner)
+    fn watched(&self) -> MutexGuard<'_, BTreeMap<String, bool>> {
+        self.watched.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -3,13 +3,18 @@
 
 use std::collections::BTreeMap;
 
-use crate::records::Versioned;
 use crate::snapshot::Snapshot;
 
 #[derive(Default)]
 pub(crate) struct Ages {
-    first_seen: BTreeMap<String, Versioned<u64>>,
+    first_seen: BTreeMap<String, FirstSeen>,
     elapsed_ms: u64,
+}
+
+/// When this balancer first saw a record with this index.
+struct FirstSeen {
+    index: u64,
+    at_ms: u64,
 }
 
 impl Ages {
@@ -21,13 +26,13 @@ impl Ages {
         });
         for (name, record) in &snapshot.names {
             if !self.first_seen.contains_key(name) {
-                let seen = Versioned { value: elapsed_ms, index: record.index };
+                let seen = FirstSeen { index: record.index, at_ms: elapsed_ms };
                 self.first_seen.insert(name.clone(), seen);
             }
         }
     }
 
     pub fn age_ms(&self, name: &str) -> u64 {
-        self.first_seen.get(name).map_or(0, |seen| self.elapsed_ms.saturating_sub(seen.value))
+        self.first_seen.get(name).map_or(0, |seen| self.elapsed_ms.saturating_sub(seen.at_ms))
     }
 }

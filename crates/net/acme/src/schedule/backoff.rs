@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::early::{FailedValidations, Failure};
+use super::early::{AttemptContext, FailedValidations};
 use super::ledger::OrderKind;
 use super::renewal::Issued;
 use super::units::{DAY_MS, HOUR_MS, MINUTE_MS, SECOND_MS};
@@ -54,12 +54,12 @@ pub(crate) struct NameRecord {
 }
 
 impl NameRecord {
-    /// When the next order is due. `age_ms` is how long the record is known to be unchanged, so a
-    /// pause ends after its length even if a clock that was ahead has recorded it.
+    /// When the next order is due. `age_ms` is how long the record is known to be unchanged. So a
+    /// pause ends after its length, even if the balancer that began it had a clock that was ahead.
     pub fn due_ms(&self, age_ms: u64, now_ms: u64) -> u64 {
-        let length_ms = self.retry_ms.saturating_sub(self.last_attempt_ms);
-        let pause_end_ms =
-            self.retry_ms.min(now_ms.saturating_add(length_ms.saturating_sub(age_ms)));
+        let pause_length_ms = self.retry_ms.saturating_sub(self.last_attempt_ms);
+        let remaining_ms = pause_length_ms.saturating_sub(age_ms);
+        let pause_end_ms = self.retry_ms.min(now_ms.saturating_add(remaining_ms));
         self.certificate.as_ref().map_or(0, |issued| issued.due_ms(now_ms)).max(pause_end_ms)
     }
 
@@ -79,8 +79,8 @@ impl NameRecord {
         self.outages = self.outages.saturating_add(1);
     }
 
-    pub fn fail(&mut self, error: &AcmeError, mut failure: Failure<'_>, now_ms: u64) {
-        failure.retry_after_ms = failure.retry_after_ms.min(RETRY_AFTER_MS_MAX);
+    pub fn fail(&mut self, error: &AcmeError, mut attempt: AttemptContext<'_>, now_ms: u64) {
+        attempt.retry_after_ms = attempt.retry_after_ms.min(RETRY_AFTER_MS_MAX);
         let own_pause_ms = match error {
             AcmeError::Refusal(_) | AcmeError::Validation { .. } => {
                 let earlier = self.refusals;
@@ -89,10 +89,10 @@ impl NameRecord {
             }
             _ => pause_ms(OUTAGE_PAUSES_MS, self.outages.saturating_sub(1)),
         };
-        let mut pause_ms = own_pause_ms.max(failure.retry_after_ms);
+        let mut pause_ms = own_pause_ms.max(attempt.retry_after_ms);
         if let AcmeError::Validation { challenge, .. } = error {
-            let allowed_ms = self.validations.add(&failure, self.refusals, now_ms);
-            pause_ms = pause_ms.max(allowed_ms - now_ms);
+            let allowed_at_ms = self.validations.add(&attempt, self.refusals, now_ms);
+            pause_ms = pause_ms.max(allowed_at_ms - now_ms);
             self.challenge = Some(match challenge {
                 ChallengeKind::Http01 => ChallengeKind::TlsAlpn01,
                 ChallengeKind::TlsAlpn01 => ChallengeKind::Http01,

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
+use super::early::EarlyRetry;
 use super::units::{DAY_MS, HOUR_MS};
 use crate::error::AcmeError;
 
@@ -12,6 +13,8 @@ use crate::error::AcmeError;
 pub(super) const ORDERS_MAX: usize = 250;
 /// Names without a certificate leave room for renewals, and refused names leave room for new ones.
 pub(super) const FIRST_ORDERS_MAX: usize = 200;
+/// Retries that clients cause leave room for the retries after a move of the ports.
+pub(super) const CLIENT_RETRY_ORDERS_MAX: usize = 150;
 pub(super) const RETRY_ORDERS_MAX: usize = 100;
 pub(super) const ORDERS_WINDOW_MS: u64 = 3 * HOUR_MS;
 pub(super) const NAMES_WINDOW_MS: u64 = 7 * DAY_MS;
@@ -25,12 +28,17 @@ pub(crate) enum OrderKind {
     First,
     /// The CA has refused every order for the name so far.
     Retry,
+    /// A retry that a client has caused by asking for the certificate.
+    RetryForClient,
 }
 
 impl OrderKind {
     /// An early retry is likely to succeed, so it does not wait behind the names that keep failing.
-    pub fn of_early_retry(self) -> OrderKind {
-        if self == OrderKind::Retry { OrderKind::First } else { self }
+    pub fn with_early_retry(self, early: Option<EarlyRetry>) -> OrderKind {
+        match early {
+            Some(early) if self == OrderKind::Retry => early.order_kind,
+            _ => self,
+        }
     }
 }
 
@@ -58,6 +66,7 @@ impl Ledger {
         let orders_max = match kind {
             OrderKind::Renewal => ORDERS_MAX,
             OrderKind::First => FIRST_ORDERS_MAX,
+            OrderKind::RetryForClient => CLIENT_RETRY_ORDERS_MAX,
             OrderKind::Retry => RETRY_ORDERS_MAX,
         };
         let until_ms = full_until(self.orders_ms.iter(), orders_max, ORDERS_WINDOW_MS, now_ms)?;

@@ -19,7 +19,7 @@ use tribune_routes::table::is_dns_name;
 pub(crate) use self::ages::Ages;
 pub(crate) use self::backoff::NameRecord;
 use self::early::Signs;
-pub(crate) use self::early::{EarlyRetry, Failure};
+pub(crate) use self::early::{AttemptContext, EarlyRetry};
 pub(crate) use self::ledger::{Hold, Ledger, OrderKind};
 pub(crate) use self::renewal::Issued;
 pub(crate) use self::units::DAY_MS;
@@ -30,7 +30,7 @@ const KEPT_DAYS: u64 = 30;
 /// No weekly limit bounds the names that never get a certificate, so their keys go sooner.
 const FAILED_KEPT_DAYS: u64 = 1;
 /// A balancer deletes only keys that it has seen unchanged for this long, whatever its clock says.
-const FORGOTTEN_AGE_MS_MIN: u64 = DAY_MS;
+const UNCHANGED_BEFORE_DELETION_MS: u64 = DAY_MS;
 
 /// What one balancer knows.
 pub(crate) struct Situation<'a> {
@@ -103,12 +103,13 @@ pub(crate) fn plan<'a>(situation: &Situation<'a>, now_ms: u64) -> Plan<'a> {
         let NameRecord { certificate, last_attempt_ms, retry_ms, .. } = &record.value;
         let has_expired =
             certificate.as_ref().is_none_or(|issued| issued.not_after_ms < ca_time_ms);
-        let is_abandoned = has_expired && observations.ages.age_ms(name) >= FORGOTTEN_AGE_MS_MIN;
+        let is_abandoned =
+            has_expired && observations.ages.age_ms(name) >= UNCHANGED_BEFORE_DELETION_MS;
         if is_abandoned && !wanted.contains(name) && is_free(name) && is_dns_name(name) {
             let end_ms = certificate.as_ref().map_or(*retry_ms, |issued| issued.not_after_ms);
             let days = match record.value.order_kind() {
                 OrderKind::Renewal => KEPT_DAYS,
-                OrderKind::First | OrderKind::Retry => FAILED_KEPT_DAYS,
+                OrderKind::First | OrderKind::Retry | OrderKind::RetryForClient => FAILED_KEPT_DAYS,
             };
             add(Step::Forget, name, end_ms.max(*last_attempt_ms).saturating_add(days * DAY_MS));
         }
@@ -141,11 +142,11 @@ pub(crate) fn next_order(
     let record = snapshot.names.get(name).map(|record| &record.value);
     let mut due_ms =
         record.map_or(0, |record| record.due_ms(observations.ages.age_ms(name), now_ms));
-    let mut kind = record.map_or(OrderKind::First, NameRecord::order_kind);
-    if let Some(early) = record.and_then(|record| observations.early_retry(name, record)) {
+    let early = record.and_then(|record| observations.early_retry(name, record));
+    if let Some(early) = early {
         due_ms = due_ms.min(early.at_ms);
-        kind = kind.of_early_retry();
     }
+    let kind = record.map_or(OrderKind::First, NameRecord::order_kind).with_early_retry(early);
     let of_name = || ledger.hold_of_new_name(name, new_names_max, now_ms);
     let is_new = kind != OrderKind::Renewal;
     let hold = || is_new.then(of_name).flatten().or_else(|| ledger.hold_of_order(kind, now_ms));

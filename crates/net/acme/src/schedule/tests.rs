@@ -1,7 +1,8 @@
 //! The decisions, over weeks of simulated time.
 
 use super::ledger::{
-    FIRST_ORDERS_MAX, NAMES_WINDOW_MS, ORDERS_MAX, ORDERS_WINDOW_MS, RETRY_ORDERS_MAX,
+    CLIENT_RETRY_ORDERS_MAX, FIRST_ORDERS_MAX, NAMES_WINDOW_MS, ORDERS_MAX, ORDERS_WINDOW_MS,
+    RETRY_ORDERS_MAX,
 };
 use super::units::{HOUR_MS, MINUTE_MS, SECOND_MS};
 use super::*;
@@ -24,9 +25,9 @@ fn with_certificate(snapshot: &mut Snapshot, name: &str, issued: Issued) {
     snapshot.names.insert(name.to_owned(), Versioned { value, index: 1 });
 }
 
-fn failure(retry_after_ms: u64) -> Failure<'static> {
+fn failure(retry_after_ms: u64) -> AttemptContext<'static> {
     const NO_PORTS: &BTreeSet<u16> = &BTreeSet::new();
-    Failure { ports: NO_PORTS, was_early: false, retry_after_ms }
+    AttemptContext { ports: NO_PORTS, was_early: false, retry_after_ms }
 }
 
 /// The balancer has been running since the start, and its clock is right.
@@ -228,7 +229,7 @@ impl Unreachable {
         let challenge = challenge.unwrap_or(ChallengeKind::Http01);
         let ports = &self.observations.ports;
         record.begin(now_ms);
-        let failure = Failure { ports, was_early: early.is_some(), retry_after_ms: 0 };
+        let failure = AttemptContext { ports, was_early: early.is_some(), retry_after_ms: 0 };
         record.fail(&invalid(challenge), failure, now_ms);
         self.failures_ms.push(now_ms);
         challenge
@@ -269,6 +270,35 @@ fn a_client_that_asks_for_the_certificate_ends_the_pause_and_both_challenges_get
         assert_eq!(name.pause_ms(), 3 * SECOND_MS);
         assert_eq!(name.fail(), challenge);
     }
+}
+
+#[test]
+fn clients_before_a_move_of_the_ports_leave_a_validation_for_it() {
+    for failures in 1..150 {
+        let mut name = Unreachable::default();
+        name.observations.ports = [8080, 8443].into();
+        name.observations.visited.insert("a".to_owned());
+        for _ in 0..failures {
+            name.fail();
+        }
+        name.observations.ports = [80, 443].into();
+        assert_eq!(name.pause_ms(), 0, "{failures}");
+    }
+}
+
+#[test]
+fn clients_before_a_move_of_the_ports_leave_orders_for_it() {
+    let mut name = Unreachable::after_failures(2);
+    name.observations.visited.insert("a".to_owned());
+    name.snapshot.ledger.orders_ms = vec![START_MS; CLIENT_RETRY_ORDERS_MAX];
+    let now_ms = START_MS + MINUTE_MS;
+    let is_held = |name: &Unreachable| {
+        next_order("a", &name.snapshot, &name.observations, 50, now_ms).hold.is_some()
+    };
+    assert!(is_held(&name));
+    name.observations.ports = [443].into();
+    assert!(!is_held(&name));
+    assert_eq!(name.pause_ms(), 0);
 }
 
 #[test]
