@@ -26,6 +26,7 @@ pub mod report;
 mod tags;
 
 pub use tribune_acme::{CertificateFile, Cluster, ClusterRequest, FileReporter};
+pub use tribune_edge::lifetime_until_expiry;
 
 pub use self::agent_api::{AgentApi, Parts, RemoteAgent};
 pub use self::certificates::CertificateWork;

@@ -32,7 +32,7 @@ pub use self::backends::{Feed, SharedRow, Source};
 pub use self::config::{Config, ConfigError, MeshTls};
 pub use self::edge::Edge;
 pub use self::shared::Challenges;
-pub use self::tls::TlsSetupError;
+pub use self::tls::{TlsSetupError, lifetime_until_expiry};
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)

@@ -4,6 +4,7 @@ use std::net::TcpListener;
 use std::path::PathBuf;
 use std::sync::Arc;
 
+use rustls::client::Resumption;
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 use tribune_balancer::proxy::{Instances, Observer, Proxy, Rules, TlsConfigs};
@@ -12,8 +13,8 @@ use tribune_base::Failure;
 use tribune_base::task::boxed;
 use tribune_client::tls::{Credentials, TlsFiles};
 use tribune_config::TlsListener;
-use tribune_front_door::AgentApi;
 use tribune_front_door::instances::{self, Source};
+use tribune_front_door::{AgentApi, lifetime_until_expiry};
 
 pub struct Plain {
     /// The content of the files for TLS.
@@ -41,7 +42,11 @@ impl Ready {
         api: Arc<dyn AgentApi>,
     ) -> Result<Ready, Failure> {
         let files = read_files(settings)?;
-        let (rules, services) = Rules::new(settings.clone(), &tls_configs(settings)?, own_place)?;
+        let (mut rules, services) =
+            Rules::new(settings.clone(), &tls_configs(settings)?, own_place)?;
+        if !settings.instance_skip_verify {
+            rules.set_instance_lifetimes(Arc::new(lifetime_until_expiry));
+        }
         let mut follower = JoinSet::new();
         follower.spawn(boxed(follow_all(settings.clone(), services, api)));
         Ok(Ready { files, rules, follower })
@@ -101,8 +106,12 @@ pub(crate) fn tls_configs(settings: &LoadBalancer) -> Result<TlsConfigs, Failure
         .transpose()?;
     let of_instances = settings.instance_tls.then(|| {
         let files = TlsFiles { ca_file: path(&settings.instance_ca_file), ..TlsFiles::default() };
-        let (config, unread) =
-            Credentials::load(&files)?.client_config(!settings.instance_skip_verify);
+        let verifies = !settings.instance_skip_verify;
+        let (mut config, unread) = Credentials::load(&files)?.client_config(verifies);
+        if verifies {
+            // A resumed session would rely on an earlier certificate, which may have expired.
+            config.resumption = Resumption::disabled();
+        }
         unread.map_or(Ok(Arc::new(config)), Err)
     });
     Ok(TlsConfigs { of_clients, of_instances: of_instances.transpose()? })

@@ -12,6 +12,7 @@ use tokio_rustls::TlsAcceptor;
 
 use super::head::headers::set_path;
 use super::instance::dialer::Dialer;
+use super::lifetime::LifetimeSource;
 use super::refusal::Refusal;
 use super::router::admission::ByRouter;
 use super::router::{Admission, Router};
@@ -68,6 +69,13 @@ impl Rules {
             router: None,
         };
         Ok((rules, followed))
+    }
+
+    /// Limits how long each TLS connection to an instance is used.
+    pub fn set_instance_lifetimes(&mut self, lifetimes: LifetimeSource) {
+        if let Some(tls) = &mut self.instance_tls {
+            tls.lifetimes = Some(lifetimes);
+        }
     }
 
     /// For a balancer that a router directs.

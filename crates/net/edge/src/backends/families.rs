@@ -6,12 +6,13 @@ use std::io;
 use std::sync::{Arc, Weak};
 
 use rustls::ClientConfig;
+use rustls::client::Resumption;
 use rustls::pki_types::ServerName;
 use tokio::sync::mpsc;
 use tribune_api::duration::GoDuration;
 use tribune_balancer::matcher::host;
 use tribune_balancer::proxy::Instances;
-use tribune_balancer::proxy::router::{Backend, Family, ServerNameSource, now};
+use tribune_balancer::proxy::router::{Backend, Family, LifetimeSource, ServerNameSource, now};
 use tribune_balancer::route::BY_HOST;
 use tribune_balancer::settings::Protocol;
 use tribune_balancer::{Instance, LoadBalancer};
@@ -19,13 +20,13 @@ use tribune_client::tls::{Credentials, TlsError, TlsFiles};
 use tribune_routes::model::{BackendKey, HostHeader, InstanceProtocol, ProxyProtocol, Subset};
 
 use crate::config::Config;
-use crate::tls::proxy_protocol;
+use crate::tls::{lifetime_until_expiry, proxy_protocol};
 
 pub(super) struct Families {
     config: Arc<Config>,
     known: BTreeMap<Way, (Weak<Family>, Option<ServerNameSource>)>,
-    /// For instances outside the mesh, by whether it verifies them. Tags can ask for any number of
-    /// families, and each configuration has a copy of all trusted roots.
+    /// The TLS configurations for instances outside the mesh: one that verifies them (true), and
+    /// one that does not. Families share these, because each has a copy of all trusted roots.
     instance_tls: BTreeMap<bool, Arc<ClientConfig>>,
 }
 
@@ -120,10 +121,13 @@ impl Families {
     pub fn by_host(&self) -> Option<(Arc<Backend>, mpsc::Receiver<Instances>)> {
         let Config { balancer, own_place, .. } = &*self.config;
         let create = || {
-            let trust = tls_of(&self.config, &Way::of(&BackendKey::of(BY_HOST), balancer))?;
+            let way = Way::of(&BackendKey::of(BY_HOST), balancer);
+            let trust = tls_of(&self.config, &way)?;
             let tls = trust.map(|trust| trust.config);
             let (family, named) = Family::new(balancer.clone(), tls, own_place.clone())?;
-            Ok((Arc::new(Backend::member(&family, BY_HOST)), named))
+            let mut backend = Backend::member(&family, BY_HOST);
+            backend.lifetimes = self.lifetimes(&way);
+            Ok((Arc::new(backend), named))
         };
         (balancer.service == BY_HOST).then(|| logged(BY_HOST, create())).flatten()
     }
@@ -138,11 +142,18 @@ impl Families {
         let mut backend = Backend::member(&family, service);
         backend.is_http2 = way.is_http2;
         backend.server_name = server_name;
-        if let Security::Mesh { .. } = way.security {
-            backend.lifetimes = self.config.mesh_lifetimes.clone();
-        }
+        backend.lifetimes = self.lifetimes(way);
         backend.preamble = way.proxy_protocol.map(proxy_protocol::writer);
         Ok(backend)
+    }
+
+    /// None if no certificate authenticates the instances.
+    fn lifetimes(&self, way: &Way) -> Option<LifetimeSource> {
+        match way.security {
+            Security::Plain | Security::Tls { verifies: false } => None,
+            Security::Tls { verifies: true } => Some(Arc::new(lifetime_until_expiry)),
+            Security::Mesh { .. } => self.config.mesh_lifetimes.clone(),
+        }
     }
 
     fn create(
@@ -235,7 +246,7 @@ fn tagged_name(key: &BackendKey) -> Option<String> {
 
 /// None without TLS.
 fn tls_of(config: &Config, way: &Way) -> Result<Option<InstanceTrust>, BackendError> {
-    let (tls, unread) = match way.security {
+    let (mut tls, unread) = match way.security {
         Security::Plain => return Ok(None),
         Security::Mesh { ref service } => {
             let mesh = config.mesh.as_ref().ok_or(BackendError::NoIdentity)?;
@@ -247,6 +258,10 @@ fn tls_of(config: &Config, way: &Way) -> Result<Option<InstanceTrust>, BackendEr
         }
         Security::Tls { verifies } => config.instance_roots.client_config(verifies),
     };
+    if way.security == (Security::Tls { verifies: true }) {
+        // A resumed session would rely on an earlier certificate, which may have expired.
+        tls.resumption = Resumption::disabled();
+    }
     match unread {
         Some(error) => Err(error.into()),
         None => Ok(Some(InstanceTrust { config: Arc::new(tls), server_name: None })),

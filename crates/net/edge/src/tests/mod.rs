@@ -4,6 +4,7 @@ mod authentication;
 mod backends;
 mod certificates;
 mod connections;
+mod expiry;
 mod instance;
 mod logs;
 mod pki;

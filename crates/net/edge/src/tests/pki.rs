@@ -4,13 +4,16 @@ use std::fs;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, DnType, IsCa, KeyPair};
+use rcgen::{
+    BasicConstraints, CertificateParams, CertifiedIssuer, DnType, IsCa, KeyPair, date_time_ymd,
+};
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use rustls::{ClientConfig, RootCertStore, ServerConfig};
 use tempfile::TempDir;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio_rustls::client::TlsStream;
 use tokio_rustls::{TlsAcceptor, TlsConnector};
+use tribune_base::clock::wall_ms;
 use tribune_client::tls::{certified, provider};
 
 use super::*;
@@ -49,6 +52,16 @@ impl Ca {
         certified(&(vec![certificate.der().clone()], key.into())).unwrap().into()
     }
 
+    /// A certificate that expires this long from now, or up to a second later.
+    pub fn short_lived_key(&self, name: &str, life: Duration) -> Arc<CertifiedKey> {
+        let mut params = CertificateParams::new([name.to_owned()]).unwrap();
+        params.distinguished_name.push(DnType::CommonName, name);
+        params.not_after = date_time_ymd(1970, 1, 1) + Duration::from_millis(wall_ms()) + life;
+        let key = KeyPair::generate().unwrap();
+        let certificate = params.signed_by(&key, &self.root).unwrap();
+        certified(&(vec![certificate.der().clone()], key.into())).unwrap().into()
+    }
+
     pub fn client(&self, own: Option<Arc<CertifiedKey>>) -> Arc<ClientConfig> {
         let mut roots = RootCertStore::empty();
         roots.add(self.root.der().clone()).unwrap();
@@ -62,10 +75,7 @@ impl Ca {
     }
 
     pub fn acceptor(&self, host: &str) -> TlsAcceptor {
-        let builder = ServerConfig::builder_with_provider(provider());
-        let builder = builder.with_safe_default_protocol_versions().unwrap().with_no_client_auth();
-        Arc::new(builder.with_cert_resolver(Arc::new(SingleCertAndKey::from(self.key(host)))))
-            .into()
+        acceptor_with(self.key(host))
     }
 
     fn sign(&self, name: &str) -> (rcgen::Certificate, KeyPair) {
@@ -74,6 +84,12 @@ impl Ca {
         let key = KeyPair::generate().unwrap();
         (params.signed_by(&key, &self.root).unwrap(), key)
     }
+}
+
+pub fn acceptor_with(key: Arc<CertifiedKey>) -> TlsAcceptor {
+    let builder = ServerConfig::builder_with_provider(provider());
+    let builder = builder.with_safe_default_protocol_versions().unwrap().with_no_client_auth();
+    Arc::new(builder.with_cert_resolver(Arc::new(SingleCertAndKey::from(key)))).into()
 }
 
 pub async fn shake(

@@ -16,11 +16,12 @@ use rustls::server::ClientHello;
 use rustls::sign::CertifiedKey;
 use tokio::io::AsyncWriteExt as _;
 use tokio::time::timeout;
-use tribune_balancer::proxy::router::{Addresses, Admission, Admitted, Arrival};
+use tribune_balancer::proxy::router::{Addresses, Admission, Admitted, Arrival, Session};
 use tribune_base::clock::now_s;
 use tribune_routes::model::{Connection, Origin, Transport};
 use tribune_routes::table::Entry;
 
+use super::expiry::lifetime_until_expiry;
 use super::handshake::{Handshake, needs_certificate};
 use super::opening::{Hello, Opening, OpeningError};
 use super::proxy_protocol::HeaderError;
@@ -238,16 +239,23 @@ impl Newcomer<'_> {
         let config = if entry.is_some() { &configs.tcp } else { &configs.http };
         let mut stream = opening.decrypt(hello, config.clone()).await?;
         let handshake = Handshake::of(stream.get_ref().1, asking.map(|(cas, _)| cas));
-        let Some(entry) = entry else {
-            let session = HttpSession::open(port.clone(), addresses, Some(handshake));
-            return Ok(Admitted::decrypted(stream, addresses, session));
+        let is_authenticated = handshake.subject(&routing).is_some();
+        let session: Rc<dyn Session> = match entry {
+            None => HttpSession::open(port.clone(), addresses, Some(handshake)),
+            Some(entry) if needs_certificate(&routing, &entry.route) && !is_authenticated => {
+                stream.shutdown().await?;
+                return Err(Rejection::NoClientCertificate);
+            }
+            Some(entry) => Rc::new(TcpSession { port: port.clone(), entry, addresses }),
         };
-        if needs_certificate(&routing, &entry.route) && handshake.subject(&routing).is_none() {
-            stream.shutdown().await?;
-            return Err(Rejection::NoClientCertificate);
+        if !is_authenticated {
+            return Ok(Admitted::decrypted(stream, addresses, session));
         }
-        let session = Rc::new(TcpSession { port: port.clone(), entry, addresses });
-        Ok(Admitted::decrypted(stream, addresses, session))
+        let client_chain = stream.get_ref().1.peer_certificates().unwrap_or_default();
+        let lifetime = lifetime_until_expiry(client_chain);
+        let mut admitted = Admitted::decrypted(stream, addresses, session);
+        admitted.set_lifetime(lifetime);
+        Ok(admitted)
     }
 }
 

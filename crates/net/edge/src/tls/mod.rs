@@ -3,6 +3,7 @@
 
 mod admission;
 mod clients;
+mod expiry;
 mod handshake;
 mod opening;
 pub(crate) mod proxy_protocol;
@@ -11,6 +12,7 @@ mod subject;
 mod tcp_session;
 
 pub(crate) use self::admission::PortAdmission;
+pub use self::expiry::lifetime_until_expiry;
 pub(crate) use self::handshake::{Handshake, check_client};
 pub use self::server::TlsSetupError;
 pub(crate) use self::server::{PreparedTls, ServerTls};

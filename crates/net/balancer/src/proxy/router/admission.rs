@@ -10,7 +10,7 @@ use tokio::time::timeout;
 use tokio_rustls::{LazyConfigAcceptor, server};
 use tokio_util::either::Either;
 
-use super::{Addresses, Router, Session};
+use super::{Addresses, Lifetime, Router, Session};
 use crate::proxy::socket::Socket;
 use crate::proxy::tls::ClientStream;
 
@@ -48,6 +48,14 @@ impl Admitted {
         session: Rc<dyn Session>,
     ) -> Admitted {
         Admitted { stream: Either::Right(stream), addresses, session }
+    }
+
+    /// Limits how long the connection is used. Without this, it may last for ever.
+    pub fn set_lifetime(&mut self, lifetime: Lifetime) {
+        match &mut self.stream {
+            Either::Left(socket) => socket.set_lifetime(lifetime),
+            Either::Right(stream) => stream.get_mut().0.set_lifetime(lifetime),
+        }
     }
 }
 

@@ -17,6 +17,7 @@ use tokio_util::sync::WaitForCancellationFutureOwned;
 use super::peers::*;
 use super::*;
 use crate::proxy::router::{Backend, Choice, Exchange, Lifetime, Router, Session};
+use crate::settings::Protocol;
 
 /// The end of the TLS connection that limits its lifetime.
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -279,6 +280,32 @@ fn a_tcp_connection_outlasts_its_retirement_and_is_reset_at_its_end() {
             assert_eq!(error.kind(), io::ErrorKind::ConnectionReset, "{side:?}");
         }
     }
+}
+
+#[test]
+fn a_balancer_without_a_router_resets_a_connection_to_an_instance_at_its_end() {
+    let (client_tls, server_tls) = tls_configs();
+    let settings = LoadBalancer { service: "web".to_owned(), protocol: Protocol::Tcp, ..quick() };
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let backend = Backend::new(settings.clone(), None).unwrap();
+    let mut inner = Hop::to(backend, listener.local_addr().unwrap(), false);
+    inner.tls = Some(server_tls.into());
+    let destination = inner.start();
+
+    let tls = TlsConfigs { of_clients: None, of_instances: Some(client_tls.into()) };
+    let (mut rules, mut services) = Rules::new(settings, &tls, Instance::default()).unwrap();
+    let connections = Connections::default();
+    let source = connections.clone();
+    rules.set_instance_lifetimes(Arc::new(move |_| source.add()));
+    let web = services.try_recv().unwrap();
+    web.set(instances(&[destination.proxy.address()]));
+    let proxy = Proxy::start(rules, &TcpListener::bind("127.0.0.1:0").unwrap(), 1).unwrap();
+    let caller = World { proxy, web, _services: services, addresses: Vec::new() };
+
+    let mut client = client_with(&caller, "first\r\n\r\n");
+    let _instance = next_request(&listener);
+    connections.first().end.cancel();
+    assert_eq!(client.read(&mut [0]).unwrap_err().kind(), io::ErrorKind::ConnectionReset);
 }
 
 #[tokio::test]
