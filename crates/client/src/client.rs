@@ -95,7 +95,7 @@ impl Client {
     /// # Errors
     /// As [`Config::from_env`] and [`Client::new`].
     pub fn from_env() -> Result<Self, Error> {
-        let proxies = Proxies::from_lookup(crate::config::process_variable);
+        let proxies = Proxies::from_lookup(crate::config::env_var_lossy);
         Client::with_proxies(Config::from_env()?, &proxies)
     }
 

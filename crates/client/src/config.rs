@@ -104,7 +104,7 @@ impl Config {
     ///
     /// Source: Consul 2.1 documentation, "Consul command-line environment variables".
     pub fn from_env() -> Result<Self, Error> {
-        Config::from_lookup(process_variable)
+        Config::from_lookup(env_var_lossy)
     }
 
     /// As [`Config::from_env`], from any source of variables. An empty one counts as absent.
@@ -147,9 +147,9 @@ impl Config {
     }
 }
 
-/// A variable that is not UTF-8 does not count as unset, which would select a default in silence.
-/// The invalid bytes are replaced, so that the value fails where it is used.
-pub(crate) fn process_variable(name: &str) -> Option<String> {
+/// Reads an environment variable. Bytes that are not UTF-8 are replaced, so that such a value fails
+/// where it is used, instead of silently selecting the default.
+pub(crate) fn env_var_lossy(name: &str) -> Option<String> {
     std::env::var_os(name).map(|value| value.to_string_lossy().into_owned())
 }
 

@@ -76,6 +76,16 @@ impl Observer {
         }
     }
 
+    /// An allow list does not test trusted proxies, and a table of routes does not know them. So
+    /// they are removed from `X-Forwarded-For` before the table explains a request.
+    fn without_trusted_hops(&self, forwarded_for: &str) -> String {
+        let untrusted: Vec<String> = forwarded_addresses(forwarded_for.as_bytes())
+            .filter(|hop| !self.edge.trusts(*hop))
+            .map(|hop| hop.to_string())
+            .collect();
+        untrusted.join(", ")
+    }
+
     /// # Errors
     /// If the URL is not valid, or no listener is for it.
     pub fn explain(&self, question: &Question) -> Result<UrlReport, QuestionError> {
@@ -84,13 +94,10 @@ impl Observer {
         if !question.client.is_some_and(|client| self.edge.trusts(client)) {
             question.headers.retain(|(name, _)| name != "x-forwarded-proto");
         }
-        for (_, value) in question.headers.iter_mut().filter(|(name, _)| name == "x-forwarded-for")
-        {
-            let untrusted: Vec<String> = forwarded_addresses(value.as_bytes())
-                .filter(|hop| !self.edge.trusts(*hop))
-                .map(|hop| hop.to_string())
-                .collect();
-            *value = untrusted.join(", ");
+        for (name, value) in &mut question.headers {
+            if name == "x-forwarded-for" {
+                *value = self.without_trusted_hops(value);
+            }
         }
         let explanation = explain::explain(&table, &question)?;
         let listener = self.listeners.iter().find(|(name, _)| *name == explanation.listener);

@@ -109,7 +109,7 @@ pub fn retry_after(headers: &hyper::HeaderMap) -> Duration {
 
 /// An environment variable, unless it is blank.
 pub fn variable(name: &str) -> Option<String> {
-    let value = crate::config::process_variable(name)?;
+    let value = crate::config::env_var_lossy(name)?;
     Some(value.trim().to_owned()).filter(|value| !value.is_empty())
 }
 

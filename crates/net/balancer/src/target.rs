@@ -130,10 +130,10 @@ pub struct Target {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum AgentState {
     /// The node has no agent, or its agent has failed.
-    Absent,
+    NoneOrFailed,
     Running,
     /// The agent has left the cluster, and has not registered the instance again.
-    Left,
+    LeftGracefully,
 }
 
 #[derive(Debug, Default)]
@@ -174,7 +174,7 @@ impl Target {
     pub fn new(instance: Instance, since: Duration) -> Target {
         let [since_ms, out_since_ms] = [to_ms(since); 2].map(AtomicU64::new);
         let outcomes = Outcomes { since_ms, out_since_ms, ..Outcomes::default() };
-        Target { instance, agent: AgentState::Absent, outcomes: Arc::new(outcomes) }
+        Target { instance, agent: AgentState::NoneOrFailed, outcomes: Arc::new(outcomes) }
     }
 
     /// The same instance with a new weight or place. If it has moved, it is a new one.

@@ -42,7 +42,7 @@ fn add_pairs(
         let too_many = || io::Error::other(format!("it has more than {ENTRIES_MAX} files"));
         *entries_left = entries_left.checked_sub(1).ok_or_else(too_many)?;
         let entry = entry?;
-        let name = as_characters(&entry.file_name());
+        let name = to_latin1(&entry.file_name());
         // Editors and Kubernetes keep their own files under hidden names. Only root may read the
         // other directory, which is at the top of many file systems.
         if name.starts_with('.') || name == "lost+found" {
@@ -56,19 +56,19 @@ fn add_pairs(
     }
     for name in &files {
         if let Some(key) = key_of(name, &files) {
-            pairs.insert(directory.join(as_file_name(name)), directory.join(as_file_name(&key)));
+            pairs.insert(directory.join(from_latin1(name)), directory.join(from_latin1(&key)));
         }
     }
     Ok(directories)
 }
 
 /// Turns each byte into a character, so that names in any encoding can be paired.
-fn as_characters(name: &OsStr) -> String {
+fn to_latin1(name: &OsStr) -> String {
     name.as_bytes().iter().copied().map(char::from).collect()
 }
 
-/// The reverse of [`as_characters`].
-fn as_file_name(characters: &str) -> OsString {
+/// The reverse of [`to_latin1`].
+fn from_latin1(characters: &str) -> OsString {
     let bytes = characters.chars().filter_map(|character| u8::try_from(character).ok());
     OsString::from_vec(bytes.collect())
 }

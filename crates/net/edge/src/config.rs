@@ -120,7 +120,7 @@ impl Config {
         Config { mesh: Some(mesh), ..self }
     }
 
-    /// With the limits that the certificates of that identity put on connections into the mesh.
+    /// Limits each connection into the mesh by the certificates that [`Config::with_mesh`] uses.
     pub fn with_mesh_lifetimes(self, lifetimes: LifetimeSource) -> Config {
         Config { mesh_lifetimes: Some(lifetimes), ..self }
     }

@@ -17,22 +17,22 @@ use tokio_util::task::AbortOnDropHandle;
 /// The two moments that limit the use of one connection.
 pub struct Lifetime {
     /// Completes when new requests should take another connection. A connection that carries no
-    /// HTTP ignores this.
+    /// HTTP ignores its retirement.
     pub retirement: Pin<Box<dyn Future<Output = ()> + Send>>,
     /// Completes when the connection must be reset, with everything that it carries.
     pub end: Pin<Box<dyn Future<Output = ()> + Send>>,
 }
 
-/// Gives the lifetime of a new connection to an instance that has shown this certificate chain.
+/// Returns the lifetime of a new connection, given the certificate chain that the instance showed.
 pub type LifetimeSource = Arc<dyn Fn(&[CertificateDer<'static>]) -> Lifetime + Send + Sync>;
 
-/// Follows the lifetime of one socket, until this is dropped.
+/// Follows the lifetime of one socket in a task, which stops when the watch is dropped.
 pub(super) struct LifetimeWatch {
     stage: Arc<Stage>,
     _task: AbortOnDropHandle<()>,
 }
 
-/// How far a connection is in its lifetime.
+/// Records whether a connection is retired, and whether it has ended.
 #[derive(Default)]
 pub(super) struct Stage {
     pub retired: CancellationToken,
@@ -40,7 +40,7 @@ pub(super) struct Stage {
     waiting: Mutex<WaitingTasks>,
 }
 
-/// Different tasks may read and write one socket.
+/// The tasks to wake at the end. One task may read a socket while another one writes to it.
 #[derive(Default)]
 struct WaitingTasks {
     reader: Option<Waker>,
@@ -48,8 +48,9 @@ struct WaitingTasks {
 }
 
 impl LifetimeWatch {
-    /// A task of its own polls the lifetime, so that a read or a write costs only a look at a flag.
-    /// It runs on the socket's thread, so the end cannot come between that look and the wait.
+    /// Starts a task that polls the lifetime, so that a read or a write only has to check a flag.
+    /// Each worker has a runtime with a single thread, so the task cannot set that flag between a
+    /// socket's check and the registration of its waker.
     pub fn start(lifetime: Lifetime) -> LifetimeWatch {
         let stage = Arc::<Stage>::default();
         let task = tokio::spawn(stage.clone().follow(lifetime));
@@ -61,7 +62,7 @@ impl LifetimeWatch {
     }
 
     /// # Errors
-    /// If the connection has ended.
+    /// Fails if the lifetime of the connection has ended.
     pub fn check(&self) -> io::Result<()> {
         if self.stage.has_ended.load(Relaxed) {
             let why = "a certificate of the connection has expired, or is no longer trusted";

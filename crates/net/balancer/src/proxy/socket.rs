@@ -71,7 +71,8 @@ impl Socket {
         }
     }
 
-    /// Makes every read and write fail after the end of this lifetime. Only later probes know it.
+    /// Makes every read and write fail after the end of this lifetime. Call this before
+    /// [`Socket::probe`], because an earlier probe never reports the retirement.
     pub(super) fn set_lifetime(&mut self, lifetime: Lifetime) {
         self.lifetime = Some(LifetimeWatch::start(lifetime));
     }

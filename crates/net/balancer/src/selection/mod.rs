@@ -5,7 +5,8 @@
 //!
 //! Nobody checks an instance while its agent restarts. If that would leave a service without any
 //! instance, the last ones stay for some time. An instance that is missing from the catalog stays
-//! only if its running agent has left the cluster: in any other case, somebody has deregistered it.
+//! only if its agent was running and has then left the cluster. In any other case, somebody has
+//! deregistered the instance.
 
 mod group;
 mod hash;
@@ -104,8 +105,9 @@ impl Selection {
             let key = (&*target.instance.node, target.instance.service_id());
             target.agent = match agents.get(&key) {
                 Some(true) => AgentState::Running,
-                Some(false) => AgentState::Absent,
-                None => AgentState::Left,
+                Some(false) => AgentState::NoneOrFailed,
+                // `select_rows` keeps an instance without a row only if its agent has left.
+                None => AgentState::LeftGracefully,
             };
         }
         next
@@ -131,10 +133,10 @@ impl Selection {
         let by_id = BTreeMap::from_iter(rows.iter().map(|row| (id_of(row), *row)));
         let is_away = |target: &&Target| match (by_id.get(&target.instance.id), target.agent) {
             (Some(row), _) => Instance::is_unchecked(row),
-            (None, AgentState::Absent) => false,
+            (None, AgentState::NoneOrFailed) => false,
             (None, AgentState::Running) => left.contains(&target.instance.node),
             // An agent that is back registers its services a moment after its node.
-            (None, AgentState::Left) => true,
+            (None, AgentState::LeftGracefully) => true,
         };
         let away: Vec<Instance> =
             self.targets().filter(is_away).map(|target| target.instance.clone()).collect();

@@ -67,9 +67,10 @@ pub async fn serve(
     }
     let connection = server.serve_connection(stream, service).with_upgrades();
     let end = UpgradeableConnection::graceful_shutdown;
-    // A retired connection ends with its next response. To close it while it is idle could cross a
-    // request that the client cannot repeat.
-    Ok(until_end(connection, end, |_| link.is_busy(), pending(), worker, client).await?)
+    // Closing an idle connection could cross a request that the client cannot repeat. So nothing
+    // waits for the retirement here: `answer` ends a retired connection with its next response.
+    let never_retired = pending();
+    Ok(until_end(connection, end, |_| link.is_busy(), never_retired, worker, client).await?)
 }
 
 async fn answer(

@@ -154,7 +154,6 @@ async fn serve_stream(
         let Some(deadline) = &deadline else { return pending().await };
         deadline.reached().await;
     };
-    // The balancer's own response may be the refusal of a revoked request, which must arrive.
     let is_from_instance = matches!(body, AnswerBody::Instance { .. });
     let on_pause = || stalled(&client.pause_limit, peer);
     let mut watched =
@@ -166,6 +165,7 @@ async fn serve_stream(
     tokio::select! {
         () = send_body(&mut stream, peer, &mut watched, on_pause) => {}
         () = overdue => end_overdue(&mut stream, &mut body, exchange.as_deref()),
+        // Only an instance's response is cut off. Our own may be the 403 for the revocation.
         () = revoked, if is_from_instance => end_early(&mut stream, body.status_of_denial()),
     }
 }
