@@ -24,7 +24,8 @@ impl Signals {
             stream.map_err(|error| Failure::text(format!("cannot handle signals: {error}")))
         };
         for signal in UNUSED_SIGNALS {
-            // The handler stays. A signal that was set to be ignored would be so in children too.
+            // Tokio keeps the handler after the stream is dropped. We use a handler and not
+            // SIG_IGN, which children would inherit.
             drop(listen(*signal)?);
         }
         let mut streams = Vec::new();
@@ -40,15 +41,15 @@ impl Signals {
     /// sends, are discarded meanwhile.
     pub async fn next(&mut self) -> Signal {
         loop {
-            let signal = self.next_to_forward().await;
+            let signal = self.next_any().await;
             if ENDING_SIGNALS.contains(&signal) {
                 return signal;
             }
         }
     }
 
-    /// Waits for any signal that a command passes on to the program that it runs.
-    pub async fn next_to_forward(&mut self) -> Signal {
+    /// Waits for any signal, including SIGUSR1 and SIGUSR2, to forward it to a program.
+    pub async fn next_any(&mut self) -> Signal {
         poll_fn(|context| {
             let mut all = self.0.iter_mut();
             let came =

@@ -10,6 +10,7 @@ use rustix::process::{Pid, Signal};
 use tokio::process::{Child, Command};
 use tokio::time::sleep;
 
+use super::adoption::Adoption;
 use super::followed_groups::FollowedGroups;
 #[cfg(linux_forms)]
 use super::process_table;
@@ -62,11 +63,21 @@ impl Processes {
         Ok((child, of(Members::Groups(groups, loan))))
     }
 
-    /// The processes of a program that another process of this session has started in a group of
-    /// its own. Needs a runtime.
+    /// Follows the process group `group`, which another process in this session has started. Needs
+    /// a runtime.
     pub fn of_group(group: Pid) -> Processes {
         let members = Members::Groups(FollowedGroups::new(group), None);
         Processes { members, has_sent_interrupt: AtomicBool::new(false) }
+    }
+
+    /// From now on, the workers that have detached themselves also get signals and are waited for.
+    /// Call it only to stop the program: a daemon must survive a signal such as SIGUSR1.
+    pub fn include_detached(&self, adoption: &Adoption) {
+        match &self.members {
+            Members::Groups(groups, _) => groups.include_detached(adoption),
+            #[cfg(linux_forms)]
+            Members::Descendants { .. } => {}
+        }
     }
 
     /// Waits until none runs. Call it after the program itself has been waited for. From then on,

@@ -3,9 +3,12 @@
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 
 use rustix::io::Errno;
-use rustix::process::{Pid, Signal, getpid, kill_process_group, test_kill_process_group};
+use rustix::process::{
+    Pid, Signal, getpid, kill_process_group, test_kill_process, test_kill_process_group,
+};
 use tokio::time::sleep;
 
+use super::adoption::Adoption;
 use super::family::POLL_INTERVAL;
 use super::groups::Groups;
 use super::process_table::{self, Table};
@@ -16,6 +19,10 @@ pub(super) struct FollowedGroups(Arc<Mutex<Groups>>);
 impl FollowedGroups {
     pub fn new(first: Pid) -> FollowedGroups {
         FollowedGroups(Arc::new(Groups::new(getpid().as_raw_pid(), first.as_raw_pid()).into()))
+    }
+
+    pub fn include_detached(&self, adoption: &Adoption) {
+        existing(&self.0).include_detached(adoption.clone());
     }
 
     pub fn send(&self, signal: Signal) {
@@ -45,7 +52,13 @@ impl FollowedGroups {
     }
 
     fn refresh(&self) -> (MutexGuard<'_, Groups>, Table) {
-        let (mut groups, table) = (existing(&self.0), process_table::all());
+        let mut groups = existing(&self.0);
+        let mut table = process_table::all();
+        if groups.includes_detached() {
+            // A daemon of another user cannot be stopped, so a wait for it would never end.
+            let session = table.get(&getpid().as_raw_pid()).map(|own| own.session);
+            table.retain(|id, entry| Some(entry.session) == session || may_signal(*id));
+        }
         let had_others = groups.has_others();
         groups.extend(&table);
         if groups.has_others() && !had_others {
@@ -67,6 +80,10 @@ fn existing(groups: &Mutex<Groups>) -> MutexGuard<'_, Groups> {
     let mut groups = groups.lock().unwrap_or_else(PoisonError::into_inner);
     groups.retain(|group| Pid::from_raw(group).is_some_and(group_exists));
     groups
+}
+
+fn may_signal(id: i32) -> bool {
+    Pid::from_raw(id).is_some_and(|id| test_kill_process(id) != Err(Errno::PERM))
 }
 
 fn send_to_group(group: i32, signal: Signal) {

@@ -1,13 +1,15 @@
 //! Decides which process groups belong to a program, and which of them get a signal.
 //!
 //! `timeout`, an interactive shell and Tribune itself start programs in new groups. A process in
-//! another session has left on purpose. This file makes no system calls.
+//! another session has left on purpose, and belongs to the program only after
+//! [`Groups::include_detached`]. This file makes no system calls.
 //! Invariant: the group of this process is never among them.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use rustix::process::Signal;
 
+use super::adoption::Adoption;
 use super::process_table::{Entry, Table, ancestors};
 
 /// No parent can pass these on: it cannot catch the first two, and may not have stopped itself.
@@ -20,11 +22,21 @@ pub(super) struct Groups {
     first: i32,
     /// Each with the request to end that its parent is expected to pass on.
     noted: BTreeMap<i32, Option<Signal>>,
+    /// Set once the workers that have detached themselves belong to the program too.
+    adoption: Option<Adoption>,
 }
 
 impl Groups {
     pub fn new(own_id: i32, first: i32) -> Groups {
-        Groups { own_id, first, noted: BTreeMap::from([(first, None)]) }
+        Groups { own_id, first, noted: BTreeMap::from([(first, None)]), adoption: None }
+    }
+
+    pub fn include_detached(&mut self, adoption: Adoption) {
+        self.adoption = Some(adoption);
+    }
+
+    pub fn includes_detached(&self) -> bool {
+        self.adoption.is_some()
     }
 
     pub fn contains(&self, group: i32) -> bool {
@@ -49,20 +61,21 @@ impl Groups {
     /// Notes the groups of all that the members of the noted groups have started.
     pub fn extend(&mut self, table: &Table) {
         let Some(own) = table.get(&self.own_id) else { return };
-        for stranger in table.values().filter(|entry| entry.session != own.session) {
+        let includes_detached = self.includes_detached();
+        let is_in_reach = |entry: &Entry| includes_detached || entry.session == own.session;
+        for stranger in table.values().filter(|entry| !is_in_reach(entry)) {
             self.noted.remove(&stranger.group);
         }
         loop {
-            let is_ours = |entry: &Entry| self.is_started_by_member(table, *entry);
-            let new = table.values().filter(|entry| {
-                entry.session == own.session
+            let new = table.iter().filter(|(id, entry)| {
+                is_in_reach(entry)
                     && entry.group != own.group
                     && !self.contains(entry.group)
-                    && is_ours(entry)
+                    && self.is_of_program(table, **id)
                     // A process may also join the group of a stranger.
-                    && table.get(&entry.group).is_none_or(is_ours)
+                    && (!table.contains_key(&entry.group) || self.is_of_program(table, entry.group))
             });
-            let new = BTreeSet::from_iter(new.map(|entry| entry.group));
+            let new: BTreeSet<i32> = new.map(|(_, entry)| entry.group).collect();
             if new.is_empty() {
                 return;
             }
@@ -93,8 +106,13 @@ impl Groups {
         orphans.filter_map(|(group, expected)| Some((*group, expected.take()?))).collect()
     }
 
-    fn is_started_by_member(&self, table: &Table, entry: Entry) -> bool {
-        ancestors(table, entry).filter_map(|id| table.get(&id)).any(|up| self.contains(up.group))
+    fn is_of_program(&self, table: &Table, id: i32) -> bool {
+        if self.adoption.as_ref().is_some_and(|adoption| adoption.includes(table, id)) {
+            return true;
+        }
+        let Some(entry) = table.get(&id) else { return false };
+        let mut parents = ancestors(table, *entry).filter_map(|parent| table.get(&parent));
+        parents.any(|parent| self.contains(parent.group))
     }
 
     /// The groups, other than the first, with a member whose parent is in another noted group.
@@ -151,6 +169,21 @@ mod tests {
         check("in our group", &[PROGRAM, [30, 20, 9, 5]], &[20]);
         check("in a stranger's group", &[PROGRAM, [30, 20, 6, 5]], &[20]);
         check("a loop of parents", &[PROGRAM, [30, 31, 30, 5], [31, 30, 30, 5]], &[20]);
+    }
+
+    #[test]
+    fn detached_workers_belong_to_a_program_that_is_being_stopped() {
+        let check = |case: &str, rows: &[Row], expected: &[i32]| {
+            let mut groups = noted(rows);
+            groups.include_detached(Adoption { adopter: 10, bystanders: [11].into() });
+            assert_eq!(killed(&mut groups, rows), expected, "{case}");
+        };
+        check("setsid", &[PROGRAM, [30, 20, 30, 30], [40, 30, 40, 30]], &[20, 30, 40]);
+        check("an adopted daemon", &[PROGRAM, [31, 10, 30, 30]], &[20, 30]);
+        check("an adopted worker", &[PROGRAM, [30, 10, 30, 5]], &[20, 30]);
+        check("a bystander", &[PROGRAM, [11, 10, 11, 11], [12, 11, 12, 11]], &[20]);
+        check("in our group", &[PROGRAM, [30, 10, 9, 5]], &[20]);
+        check("a stranger's daemon", &[PROGRAM, [30, 1, 30, 30]], &[20]);
     }
 
     #[test]

@@ -1,5 +1,6 @@
 //! This process, its program, and the processes that it starts.
 
+mod adoption;
 mod family;
 mod followed_groups;
 mod groups;
@@ -20,13 +21,15 @@ use std::sync::{Mutex, PoisonError};
 use rustix::io::{FdFlags, fcntl_setfd};
 use rustix::process::{Pid, Signal, test_kill_process};
 
+pub use self::adoption::Adoption;
 pub use self::family::{POLL_INTERVAL, Processes};
 pub use self::terminal::Interrupt;
 
 /// The program that shows a URL in the user's browser.
 pub const BROWSER_OPENER: &str = if cfg!(target_os = "macos") { "open" } else { "xdg-open" };
 
-/// The signals that end a process by default, but that programs written in Go ignore.
+/// The signals that end a process by default. Consul ignores them, as all Go programs do, so
+/// Tribune's commands ignore them too.
 pub const UNUSED_SIGNALS: &[Signal] = &[
     Signal::ALARM,
     Signal::VTALARM,

@@ -52,7 +52,7 @@ pub(super) fn is_readable() -> bool {
 }
 
 #[cfg(not(target_os = "macos"))]
-fn ids() -> Vec<i32> {
+pub(super) fn ids() -> Vec<i32> {
     if !is_readable() {
         return Vec::new();
     }
@@ -66,13 +66,14 @@ pub(super) fn entry(id: i32) -> Option<Entry> {
     parse_stat(&read_lossy(format!("/proc/{id}/stat")).ok()?)
 }
 
-/// The name, in brackets, may contain any bytes. The kernel may even cut it inside a character.
+/// Parses the file `/proc/ID/stat`. Returns `None` for a zombie.
 #[cfg(not(target_os = "macos"))]
 fn parse_stat(stat: &str) -> Option<Entry> {
+    // The name, in brackets, may contain any bytes, so only the last bracket ends it.
     let fields: Vec<&str> = stat.rsplit_once(") ")?.1.split(' ').collect();
     // The fields are numbered as in proc(5), where the state is the third.
-    let field = |number: usize| fields.get(number - 3).copied();
-    let number = |number: usize| field(number)?.parse::<i32>().ok();
+    let field = |position: usize| fields.get(position - 3).copied();
+    let number = |position: usize| field(position)?.parse::<i32>().ok();
     // A process whose first thread has exited looks like a zombie while its other threads run.
     let thread_count = number(20)?;
     if matches!(field(3)?, "Z" | "X") && thread_count <= 1 {
@@ -83,7 +84,7 @@ fn parse_stat(stat: &str) -> Option<Entry> {
 
 #[cfg(target_os = "macos")]
 #[expect(unsafe_code, reason = "no safe wrapper exists")]
-fn ids() -> Vec<i32> {
+pub(super) fn ids() -> Vec<i32> {
     // SAFETY: without a buffer, the call only returns a number that is a little too high.
     let room = unsafe { libc::proc_listallpids(std::ptr::null_mut(), 0) };
     let mut ids = vec![0; usize::try_from(room).unwrap_or(0)];

@@ -32,7 +32,7 @@ pub(crate) fn supervise() -> Option<ExitCode> {
         }
         loop {
             tokio::select! {
-                signal = signals.next_to_forward() => { _ = kill_process(child, signal) }
+                signal = signals.next_any() => { _ = kill_process(child, signal) }
                 _ = children.recv() => {}
             }
             while let Ok(Some((id, status))) = wait(WaitOptions::NOHANG) {

@@ -1,5 +1,10 @@
 //! `lock` runs no more programs than its limit, however a holder loses its place.
 
+use std::io::{self, Read as _, Write as _};
+use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream};
+use std::thread;
+use std::time::Duration;
+
 use tribune_os::posix::Pid;
 use tribune_os::process::is_running;
 use tribune_testkit::{Agent, AgentCommand, Process, Signal, command, wait_until_equal};
@@ -10,6 +15,15 @@ use crate::{program_path, start};
 /// Ignores SIGTERM, and prints its process id.
 const STUBBORN: &str = "trap '' TERM; echo job=$$ holds; for _ in $(seq 900); do sleep 0.1; done";
 
+/// A script that first waits for its watchdog, which starts after it. `lock` forwards signals only
+/// from then on.
+fn once_watched(script: &str) -> String {
+    format!(
+        "trap 'watched=yes' USR1; kill -USR1 $PPID; \
+         until [ \"$watched\" ]; do sleep 0.01; done; {script}"
+    )
+}
+
 fn spawn_lock(agent: &Agent, limit: usize, script: &str) -> Process {
     let mut lock = command(program_path());
     lock.args(["lock", &format!("-n={limit}"), &format!("-http-addr={}", agent.http)]);
@@ -19,11 +33,17 @@ fn spawn_lock(agent: &Agent, limit: usize, script: &str) -> Process {
 
 /// A holder, and the process of its program.
 fn hold(agent: &Agent, limit: usize) -> (Process, Pid) {
-    let mut holder = spawn_lock(agent, limit, STUBBORN);
+    let mut holder = spawn_lock(agent, limit, &once_watched(STUBBORN));
+    let job = job_of(&mut holder);
+    (holder, job)
+}
+
+/// Waits until [`STUBBORN`] runs under a holder, and returns its process.
+fn job_of(holder: &mut Process) -> Pid {
     holder.wait_for_log("holds").expect("the lock");
     let log = holder.log();
     let id = log.split_whitespace().find_map(|word| word.strip_prefix("job=")).expect("an id");
-    (holder, Pid::from_raw(id.parse().expect("a number")).expect("a process id"))
+    Pid::from_raw(id.parse().expect("a number")).expect("a process id")
 }
 
 fn sessions(agent: &Agent) -> Vec<String> {
@@ -38,17 +58,22 @@ fn wait_for_end(job: Pid) {
 
 #[test]
 fn the_next_program_starts_only_after_one_that_is_slow_to_stop_has_ended() {
-    for fault in ["session destroy ID", "kv delete job/ID"] {
+    for (limit, fault) in [
+        (2, "session destroy ID"),
+        (2, "kv delete job/ID"),
+        (2, "kv delete job/.lock"),
+        (1, "kv delete job/.lock"),
+    ] {
         let agent = start(&AgentCommand::dev(program_path()));
-        let (mut holder, job) = hold(&agent, 2);
+        let (mut holder, job) = hold(&agent, limit);
         let session = sessions(&agent).remove(0);
-        let _other = hold(&agent, 2);
+        let _others: Vec<_> = (1..limit).map(|_| hold(&agent, limit)).collect();
         let script = format!("kill -0 {} && echo overlaps; echo runs", job.as_raw_pid());
-        let mut next = spawn_lock(&agent, 2, &script);
-        wait_until_equal("the sessions", &3, || Ok(sessions(&agent).len())).unwrap();
+        let mut next = spawn_lock(&agent, limit, &script);
+        wait_until_equal("the sessions", &(limit + 1), || Ok(sessions(&agent).len())).unwrap();
         output(&agent, &fault.replace("ID", &session)).unwrap();
         next.wait_for_log("runs").unwrap();
-        assert!(!next.log().contains("overlaps"), "{fault}");
+        assert!(!next.log().contains("overlaps"), "-n={limit}: {fault}");
         assert_eq!(holder.wait().unwrap().code(), Some(1));
     }
 }
@@ -81,6 +106,103 @@ fn the_program_ends_when_lock_is_killed() {
     let (holder, job) = hold(&agent, 1);
     holder.kill();
     wait_for_end(job);
+}
+
+#[test]
+#[ignore = "needs root"]
+fn the_watchdog_works_without_proc() {
+    let agent = start(&AgentCommand::dev(program_path()));
+    let mut lock = command("unshare");
+    lock.args(["--mount", "sh", "-c", r#"mount -t tmpfs none /proc && exec "$@""#, "sh"]);
+    lock.arg(program_path()).args(["lock", &format!("-http-addr={}", agent.http), "job"]);
+    lock.arg(once_watched(STUBBORN));
+    let mut holder = Process::spawn("lock", lock.env("SHELL", "sh"), None).unwrap();
+    let job = job_of(&mut holder);
+    assert!(!holder.log().contains("watchdog"), "{}", holder.log());
+    holder.kill();
+    wait_for_end(job);
+}
+
+/// Runs [`STUBBORN`] in a session of its own. The parent of a daemon exits at once.
+fn with_detached_worker(agent: &Agent, is_daemon: bool) -> (Process, Pid) {
+    let option = if is_daemon { "--fork" } else { "" };
+    let worker = STUBBORN.replace('$', "\\$");
+    let script = format!(r#"setsid {option} sh -c "{worker}" & sleep 90"#);
+    let mut holder = spawn_lock(agent, 1, &once_watched(&script));
+    let worker = job_of(&mut holder);
+    (holder, worker)
+}
+
+#[test]
+#[cfg_attr(tribune_portable, ignore = "needs setsid and the adoption of orphans")]
+fn a_detached_worker_ends_with_the_lock() {
+    let agent = start(&AgentCommand::dev(program_path()));
+    let (mut holder, daemon) = with_detached_worker(&agent, true);
+    output(&agent, "kv delete job/.lock").unwrap();
+    assert_eq!(holder.wait().unwrap().code(), Some(1));
+    assert!(!is_running(daemon));
+
+    let (holder, worker) = with_detached_worker(&agent, false);
+    holder.kill();
+    wait_for_end(worker);
+}
+
+#[test]
+#[cfg_attr(tribune_portable, ignore = "needs setsid and the adoption of orphans")]
+fn orphans_are_reaped_and_a_daemon_outlives_a_program_that_ends_by_itself() {
+    let agent = start(&AgentCommand::dev(program_path()));
+    // `kill -0` also succeeds for a zombie.
+    let script = "orphan=$(sleep 0.1 & echo $!); while kill -0 $orphan; do sleep 0.05; done; \
+                  setsid sleep 90 >/dev/null 2>&1 & echo job=$! holds";
+    let mut holder = spawn_lock(&agent, 1, script);
+    let daemon = job_of(&mut holder);
+    assert!(holder.wait().unwrap().success());
+    assert!(is_running(daemon));
+    tribune_os::posix::kill_process(daemon, Signal::KILL).unwrap();
+}
+
+/// Longer than `lock` waits for a read.
+const SLOW_WRITE_TIME: Duration = Duration::from_secs(6);
+
+/// Passes a connection on to the agent, but holds back each write of `.lock`. If the client hangs
+/// up meanwhile, the write is dropped.
+fn relay_with_slow_writes(mut client: TcpStream, agent: SocketAddr) -> io::Result<()> {
+    let mut server = TcpStream::connect(agent)?;
+    let mut responses = server.try_clone()?;
+    let mut to_client = client.try_clone()?;
+    thread::spawn(move || io::copy(&mut responses, &mut to_client));
+    let mut buffer = [0; 4096];
+    while let length @ 1.. = client.read(&mut buffer)? {
+        let mut request = buffer[..length].to_vec();
+        if request.starts_with(b"PUT /v1/kv/job/.lock") {
+            client.set_read_timeout(Some(SLOW_WRITE_TIME))?;
+            let has_hung_up = client.read_to_end(&mut request).is_ok();
+            if has_hung_up {
+                break;
+            }
+            client.set_read_timeout(None)?;
+        }
+        server.write_all(&request)?;
+    }
+    server.shutdown(Shutdown::Both)
+}
+
+#[test]
+#[ignore = "waits for a slow write"]
+fn a_contender_gets_its_slot_although_writes_are_slow() {
+    let agent = start(&AgentCommand::dev(program_path()));
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let line =
+        format!("lock -n=2 -timeout=8s -http-addr={} job true", listener.local_addr().unwrap());
+    let address = agent.http;
+    thread::spawn(move || {
+        for client in listener.incoming().flatten() {
+            thread::spawn(move || relay_with_slow_writes(client, address));
+        }
+    });
+    let started = std::time::Instant::now();
+    assert!(output(&agent, &line).is_some());
+    assert!(started.elapsed() >= SLOW_WRITE_TIME, "the relay has not seen the write");
 }
 
 #[test]

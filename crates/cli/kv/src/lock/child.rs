@@ -16,9 +16,9 @@ use tribune_cli_base::{Console, Parsed};
 use tribune_client::io_text;
 use tribune_os::clock::since_boot;
 use tribune_os::posix::Signal;
-use tribune_os::process::{Interrupt, POLL_INTERVAL, Processes};
+use tribune_os::process::{Adoption, Interrupt, POLL_INTERVAL, Processes};
 
-use super::watchdog::{LOOK_INTERVAL, LOST_TIME_MAX, Watchdog};
+use super::watchdog::{LOOK_INTERVAL, STOP_TIME_AFTER_LOSS, Watchdog};
 
 /// The time for the program to end after SIGINT or SIGTERM.
 ///
@@ -35,8 +35,10 @@ pub(super) enum End {
 /// A program that has started.
 pub(super) struct Job {
     child: Child,
+    id: i32,
     processes: Processes,
-    /// A program that reads the terminal has none, because Ctrl-Z pauses it together with `lock`.
+    adoption: Adoption,
+    /// A program that reads the terminal has no watchdog, which would kill it after Ctrl-Z.
     watchdog: Option<Watchdog>,
 }
 
@@ -62,14 +64,19 @@ pub(super) fn start(
     command.stdin(if reads { Stdio::inherit() } else { Stdio::null() });
     let reads_terminal = reads && io::stdin().is_terminal();
     if !reads_terminal {
-        // Ctrl-Z would stop only this process, and the program would lose its lock.
+        // Ctrl-Z is caught and ignored: it would pause only this process, which renews the lock.
         drop(signal(SignalKind::from_raw(Signal::TSTP.as_raw()))?);
     }
+    let adoption = Adoption::begin();
     let (child, processes) = Processes::spawn(&mut command, reads_terminal)?;
-    let mut job = Job { child, processes, watchdog: None };
-    if !reads_terminal && let Some(group) = job.child.id() {
-        match Watchdog::start(console.program(), group, deadline) {
-            Ok(watchdog) => job.watchdog = Some(watchdog),
+    let id = child.id().ok_or_else(|| io::Error::other("the program has no process id"))?;
+    let mut job = Job { child, id: id.cast_signed(), processes, adoption, watchdog: None };
+    if !reads_terminal {
+        match Watchdog::start(console.program(), job.id, deadline, &job.adoption) {
+            Ok(watchdog) => {
+                job.adoption.bystanders.insert(watchdog.id());
+                job.watchdog = Some(watchdog);
+            }
             Err(error) => console.error(&format!(
                 "Warning: the program will keep running if this command is paused or killed, \
                  because its watchdog cannot start: {}",
@@ -82,17 +89,18 @@ pub(super) fn start(
 
 /// Also returns the Ctrl-C that the caller must pass on, after it has released the lock.
 pub(super) async fn run(
-    Job { mut child, processes, mut watchdog }: Job,
+    Job { mut child, id, processes, adoption, mut watchdog }: Job,
     signals: &mut Signals,
     lost: impl Future<Output = ()>,
     deadline: impl Fn() -> Duration,
 ) -> (End, Option<Interrupt>) {
-    let has_signal = Cell::new(false);
+    let was_signalled = Cell::new(false);
     let send = |signal| {
-        has_signal.set(true);
+        was_signalled.set(true);
         processes.send(signal);
     };
-    let mut ended = pin!(wait_for_end(&mut child, &processes, &has_signal));
+    let mut ended = pin!(wait_for_end(&mut child, &processes, &was_signalled));
+    let mut reaping = pin!(adoption.reap_orphans(id));
     let mut lost = pin!(lost);
     let mut is_lost = false;
     let mut kill_at = None;
@@ -103,30 +111,33 @@ pub(super) async fn run(
         };
         tokio::select! {
             biased;
-            signal = signals.next_to_forward() => {
-                send(signal);
+            signal = signals.next_any() => {
                 if [Signal::INT, Signal::TERM].contains(&signal) {
+                    processes.include_detached(&adoption);
                     kill_at.get_or_insert(Instant::now() + STOP_TIME_MAX);
                 }
+                send(signal);
             }
             end = &mut ended => break end,
             () = &mut lost, if !is_lost => {
+                processes.include_detached(&adoption);
                 send(Signal::TERM);
                 is_lost = true;
-                // After a pause, the next holder may be running already.
+                // If this process was suspended, the next holder may be running already.
                 let left = deadline().saturating_sub(since_boot());
-                kill_at = Some(Instant::now() + left.min(LOST_TIME_MAX));
+                kill_at = Some(Instant::now() + left.min(STOP_TIME_AFTER_LOSS));
             }
             () = is_overdue => {
                 send(Signal::KILL);
                 kill_at = Some(Instant::now() + POLL_INTERVAL);
             }
-            () = sleep_until(next_look), if watchdog.is_some() && !is_lost => {
+            () = sleep_until(next_look), if !is_lost => {
                 if let Some(watchdog) = &mut watchdog {
                     watchdog.postpone(deadline());
                 }
                 next_look = Instant::now() + LOOK_INTERVAL;
             }
+            never = &mut reaping => match never {},
         }
     };
     if let Some(watchdog) = watchdog {
@@ -147,7 +158,7 @@ pub(super) async fn run(
 async fn wait_for_end(
     child: &mut Child,
     processes: &Processes,
-    has_signal: &Cell<bool>,
+    was_signalled: &Cell<bool>,
 ) -> (io::Result<ExitStatus>, Option<Interrupt>) {
     let status = child.wait().await;
     if processes.shares_interrupts() {
@@ -157,11 +168,11 @@ async fn wait_for_end(
     let interrupt = status.as_ref().ok().and_then(|status| processes.interrupt(*status));
     let is_interrupted = status.as_ref().is_ok_and(|status| processes.was_interrupted(*status));
     if is_interrupted && timeout(STOP_TIME_MAX, processes.ended()).await.is_err() {
-        has_signal.set(true);
+        was_signalled.set(true);
         processes.send(Signal::KILL);
     }
     // A program may also answer Ctrl-C with an ordinary exit, while its children clean up.
-    if has_signal.get() || processes.hides_interrupts() {
+    if was_signalled.get() || processes.hides_interrupts() {
         processes.ended().await;
     }
     (status, interrupt)

@@ -4,6 +4,7 @@
 //! Source: transcripts/cli/lock.txt; Consul 2.1 documentation, `consul lock`.
 
 mod child;
+mod evicted;
 mod semaphore;
 pub mod watchdog;
 
@@ -18,8 +19,9 @@ use tribune_client::{Client, Error, LockGuard, io_text};
 use tribune_os::clock::since_boot;
 
 use self::child::End;
+use self::evicted::EvictedHolders;
 use self::semaphore::Slot;
-use self::watchdog::LOST_TIME_MAX;
+use self::watchdog::STOP_TIME_AFTER_LOSS;
 
 pub const COMMAND: Command = Command {
     name: "lock",
@@ -53,6 +55,7 @@ program gets SIGTERM, and a second later SIGKILL.
 };
 
 const EXIT_CHILD_FAILED: u8 = 2;
+const LOST_BEFORE_START: &str = "the lock was lost before the program could start";
 /// A wait that was interrupted ends its session in the background, within this time.
 const CLEANUP_TIME: Duration = Duration::from_millis(300);
 
@@ -99,7 +102,10 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     };
     if words[0].starts_with('-') {
         let flag = &words[0];
-        return Err(Failure::text(format!("{flag:?} is not read as a flag: flags come first")));
+        return Err(Failure::text(format!(
+            "{flag:?} is not read as a flag: flags come first, and a program's name cannot begin \
+             with a dash"
+        )));
     }
     let wait_max = flags.duration("timeout")?.or(flags.duration("try")?);
     let session_name = format!("Consul lock for '{}' at '{prefix}'", words.join(" "));
@@ -142,7 +148,7 @@ async fn hold_and_run(
         .map_err(|why| Failure::text(format!("Lock acquisition failed: {why}")))?
         .ok_or(Failure::text("Shutdown triggered or timeout during lock acquisition"))?;
     say(console, "Starting handler");
-    let deadline = || holding.lease_end() + LOST_TIME_MAX;
+    let deadline = || holding.lease_end() + STOP_TIME_AFTER_LOSS;
     // This process may have been paused since it got the lock.
     let (end, interrupt) = if since_boot() >= holding.lease_end() {
         (End::LockLost, None)
@@ -177,8 +183,31 @@ async fn hold_and_run(
 }
 
 impl Wanted {
-    /// None after a signal, or if the time is over.
+    /// Returns when the program may start. None after a signal, or if the time is over.
     async fn acquire(&self, signals: &mut Signals) -> Result<Option<Holding>, Error> {
+        let mut evicted = EvictedHolders::default();
+        let holding = tokio::select! {
+            biased;
+            never = evicted.follow(self) => match never {},
+            holding = self.compete(signals) => holding?,
+        };
+        let Some(holding) = holding else { return Ok(None) };
+        let may_start = tokio::select! {
+            biased;
+            _ = signals.next() => Ok(false),
+            () = evicted.stopped(self) => Ok(true),
+            () = holding.lost(self) => Err(Error::Invalid(LOST_BEFORE_START.to_owned())),
+        };
+        if matches!(may_start, Ok(true)) {
+            return Ok(Some(holding));
+        }
+        // If this fails, the session's TTL frees the lock.
+        let _ = self.release(holding).await;
+        may_start.map(|_| None)
+    }
+
+    /// Returns when this process holds the lock. None after a signal, or if the time is over.
+    async fn compete(&self, signals: &mut Signals) -> Result<Option<Holding>, Error> {
         let session = SessionCreate { name: self.session_name.clone(), ..Default::default() };
         if self.holders_max > 1 {
             return Ok(Slot::acquire(self, session, signals).await?.map(Holding::Slot));

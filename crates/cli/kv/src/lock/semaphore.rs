@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, sleep};
 use tribune_api::duration::GoDuration;
 use tribune_api::json::{Layout, to_json};
-use tribune_api::kv::SEMAPHORE_FLAGS;
+use tribune_api::kv::{KvPair, SEMAPHORE_FLAGS};
 use tribune_api::session::SessionCreate;
 use tribune_cli_base::signals::Signals;
 use tribune_client::kv::Value;
@@ -22,10 +22,10 @@ use tribune_client::{Error, KeepAlive};
 
 use super::Wanted;
 
-const CHANGE_WAIT: Duration = Duration::from_secs(5);
-const RETRY_PAUSE: Duration = Duration::from_millis(250);
+pub(super) const CHANGE_WAIT: Duration = Duration::from_secs(5);
+pub(super) const RETRY_PAUSE: Duration = Duration::from_millis(250);
 /// Longer than an election. A read that hangs is sent again, or given up.
-const REQUEST_TIME_MAX: Duration = Duration::from_secs(5);
+pub(super) const REQUEST_TIME_MAX: Duration = Duration::from_secs(5);
 /// How often a holder tries to leave a list that others keep changing. After that, its slot becomes
 /// free with the lock-delay.
 const LEAVE_ATTEMPTS_MAX: usize = 100;
@@ -48,14 +48,21 @@ struct Semaphore {
 }
 
 impl Semaphore {
-    /// Reads the semaphore after a change past an index.
+    /// Returns `None` if the key is not a semaphore.
+    fn decode(pair: &KvPair) -> Option<Semaphore> {
+        if pair.flags != SEMAPHORE_FLAGS {
+            return None;
+        }
+        serde_json::from_slice(&pair.value.0).ok()
+    }
+
+    /// Waits up to `wait` for an index above `after`, and then reads the semaphore.
     async fn read(wanted: &Wanted, after: u64, wait: Duration) -> Result<Semaphore, Error> {
         let list = wanted.client.kv().list(&wanted.prefix).consistent().timeout(REQUEST_TIME_MAX);
         let answer = list.after(after).wait(wait).answer().await?;
         let mut found = Semaphore { limit: wanted.holders_max, ..Semaphore::default() };
         if let Some(pair) = answer.value.iter().find(|pair| pair.key == wanted.key) {
-            let stored = serde_json::from_slice(&pair.value.0).ok();
-            let stored = stored.filter(|_| pair.flags == SEMAPHORE_FLAGS);
+            let stored = Semaphore::decode(pair);
             found = stored.ok_or_else(|| Error::LockConflict(wanted.key.clone()))?;
             found.modify_index = pair.modify_index;
         }
@@ -83,10 +90,12 @@ impl Semaphore {
     /// Removes the vanished holders whose programs must have stopped by now.
     async fn remove_stopped(&mut self, wanted: &Wanted, session: &str) -> Result<(), Error> {
         for holder in self.vanished.clone() {
+            // A key that was deleted by hand has no lock-delay, but its session lives until the
+            // program has stopped.
             if is_session_alive(wanted, &holder).await {
                 continue;
             }
-            if is_past_lock_delay(wanted, &contender_key(wanted, &holder), session).await? {
+            if probe_lock_delay(wanted, &contender_key(wanted, &holder), session).await? {
                 self.remove(&holder);
             }
         }
@@ -102,7 +111,7 @@ impl Semaphore {
             let value = Value::from(to_json(self, Layout::Compact)).flags(SEMAPHORE_FLAGS);
             kv.cas(&wanted.key, value, self.modify_index)
         };
-        // A write that is merely slow must not be repeated, so it gets the default timeout.
+        // Unlike a read, a write has no short timeout: on slow disks, no attempt would ever finish.
         write.await
     }
 }
@@ -160,9 +169,9 @@ impl Slot {
     /// True if the semaphore is deleted too, because nobody else holds it.
     pub async fn release(self, wanted: &Wanted) -> Result<bool, Error> {
         // If the session ended first, the next holder would wait for its lock-delay.
-        let is_deleted = leave(wanted, self.0.id()).await;
+        let left = leave(wanted, self.0.id()).await;
         self.0.destroy().await?;
-        match is_deleted {
+        match left {
             // The slot becomes free with the lock-delay, so the command has still succeeded.
             Err(error) if error.is_transient() => Ok(false),
             result => result,
@@ -186,7 +195,7 @@ async fn compete(wanted: &Wanted, session: &str) -> Result<bool, Error> {
                 // An earlier write was applied, although its response was lost.
                 return Ok(true);
             }
-            // The end of a lock-delay changes nothing that a read could wait for.
+            // The end of a lock-delay wakes no blocking query, so the contender polls.
             wait = if found.vanished.is_empty() { CHANGE_WAIT } else { RETRY_PAUSE };
             found.remove_stopped(wanted, session).await?;
             found.holders.insert(session.to_owned(), true);
@@ -207,7 +216,7 @@ async fn leave(wanted: &Wanted, session: &str) -> Result<bool, Error> {
         if !found.remove(session) {
             return Ok(found.modify_index == 0);
         }
-        // A session that has ended cannot do this, and leaves it to the next contender.
+        // This fails if our session has ended. The next contender then cleans up.
         let _ = found.remove_stopped(wanted, session).await;
         if found.store(wanted).await? {
             return Ok(found.holders.is_empty());
@@ -216,9 +225,9 @@ async fn leave(wanted: &Wanted, session: &str) -> Result<bool, Error> {
     Ok(false)
 }
 
-/// Whether the lock-delay of a vanished holder's key has passed, which is when the servers let
-/// another session lock that key. A timer here would start again with each run of the command.
-async fn is_past_lock_delay(wanted: &Wanted, key: &str, session: &str) -> Result<bool, Error> {
+/// Tests whether the lock-delay of a vanished holder's key has passed, by locking that key and
+/// deleting it again. We do not use a timer, which would start again with each run of the command.
+async fn probe_lock_delay(wanted: &Wanted, key: &str, session: &str) -> Result<bool, Error> {
     let kv = wanted.client.kv();
     let value = Value::default().flags(SEMAPHORE_FLAGS);
     let is_acquired = kv.acquire(key, value, session).await?;
@@ -228,9 +237,13 @@ async fn is_past_lock_delay(wanted: &Wanted, key: &str, session: &str) -> Result
     Ok(is_acquired)
 }
 
-/// A key that was deleted by hand has no lock-delay, but its session lives until the program has
-/// stopped. A token that may not read the session relies on the lock-delay alone.
-async fn is_session_alive(wanted: &Wanted, session: &str) -> bool {
+/// The sessions that have a slot. The list is empty if the key is not a semaphore.
+pub(super) fn holders_in(pair: &KvPair) -> Vec<String> {
+    Semaphore::decode(pair).unwrap_or_default().holders.into_keys().collect()
+}
+
+/// Also returns false after an error, or if the token may not read the session.
+pub(super) async fn is_session_alive(wanted: &Wanted, session: &str) -> bool {
     let read = wanted.client.session().info(session).consistent().timeout(REQUEST_TIME_MAX);
     matches!(read.await, Ok(Some(_)))
 }

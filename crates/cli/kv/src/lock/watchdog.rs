@@ -1,7 +1,7 @@
 //! A second process that stops the program when `lock` cannot, because it was paused or killed.
 //!
-//! `lock` sends it a deadline after each renewal of the session. The watchdog kills the program at
-//! the last deadline that it has received, and stops it at once if the connection closes.
+//! `lock` sends it a deadline after each renewal of the session. The watchdog sends SIGKILL at the
+//! last deadline. If the connection closes, it sends SIGTERM, and SIGKILL a second later.
 //! Deadlines are milliseconds since the machine's boot, so they include time spent asleep.
 
 use std::io::{self, Write as _};
@@ -17,22 +17,25 @@ use tribune_cli_base::console::runtime;
 use tribune_cli_base::signals::Signals;
 use tribune_os::clock::since_boot;
 use tribune_os::posix::{Pid, Signal};
-use tribune_os::process::{POLL_INTERVAL, Processes, program};
+use tribune_os::process::{Adoption, POLL_INTERVAL, Processes, program};
 
-/// The first argument of the watchdog. The program's process group and the first deadline follow.
+/// The first argument of the watchdog. The program's process group, the first deadline, the id of
+/// `lock` and the ids of its other children follow.
 pub const ARGUMENT: &str = "--lock-watchdog";
 
 /// The time that a program gets to stop after the loss of its lock. A holder that is cut off
 /// notices the loss 1.5 s before another may begin.
-pub(super) const LOST_TIME_MAX: Duration = Duration::from_secs(1);
+pub(super) const STOP_TIME_AFTER_LOSS: Duration = Duration::from_secs(1);
 
-/// How often both sides look at the deadline. Timers stand still while the machine sleeps.
+/// How often both sides look at the deadline. One timer would not do, because timers stand still
+/// while the machine sleeps.
 pub(super) const LOOK_INTERVAL: Duration = Duration::from_millis(250);
 
-/// A process may start another one just before it is killed. One of another user never ends.
+/// SIGKILL is repeated because a process may fork meanwhile. The repetitions are limited because
+/// another user's process cannot be killed.
 const KILL_ROUNDS_MAX: usize = 20;
 
-/// The side of `lock`.
+/// The handle by which `lock` talks to its watchdog.
 pub(super) struct Watchdog {
     process: Child,
     connection: UnixStream,
@@ -41,12 +44,19 @@ pub(super) struct Watchdog {
 
 impl Watchdog {
     /// Starts a watchdog for the program that leads the process group `group`.
-    pub fn start(program_name: &str, group: u32, deadline: Duration) -> io::Result<Watchdog> {
+    pub fn start(
+        own_name: &str,
+        group: i32,
+        deadline: Duration,
+        adoption: &Adoption,
+    ) -> io::Result<Watchdog> {
         let (connection, other_end) = UnixStream::pair()?;
         connection.set_nonblocking(true)?;
         let process = Command::new(program::running_version()?)
-            .arg0(program_name)
+            .arg0(own_name)
             .args([ARGUMENT, &group.to_string(), &milliseconds(deadline).to_string()])
+            .arg(adoption.adopter.to_string())
+            .args(adoption.bystanders.iter().map(i32::to_string))
             // A signal that stops the group of `lock` must not stop the watchdog.
             .process_group(0)
             .stdin(OwnedFd::from(other_end))
@@ -54,6 +64,10 @@ impl Watchdog {
             .stderr(Stdio::null())
             .spawn()?;
         Ok(Watchdog { process, connection, sent_deadline: deadline })
+    }
+
+    pub fn id(&self) -> i32 {
+        self.process.id().cast_signed()
     }
 
     /// Never waits. If the watchdog cannot be told, the next call tries again.
@@ -79,8 +93,11 @@ pub fn main() -> ExitCode {
     else {
         return ExitCode::FAILURE;
     };
+    let bystanders = (5..usize::MAX).map_while(argument).collect();
+    // After an upgrade, an earlier `lock` may start this watchdog without these arguments.
+    let adoption = argument(4).map(|adopter| Adoption { adopter, bystanders });
     let Ok(runtime) = runtime() else { return ExitCode::FAILURE };
-    match runtime.block_on(watch(group, Duration::from_millis(deadline_ms))) {
+    match runtime.block_on(watch(group, Duration::from_millis(deadline_ms), adoption)) {
         Ok(()) => ExitCode::SUCCESS,
         Err(_) => ExitCode::FAILURE,
     }
@@ -90,13 +107,17 @@ fn argument<T: std::str::FromStr>(position: usize) -> Option<T> {
     std::env::args_os().nth(position)?.to_str()?.parse().ok()
 }
 
-async fn watch(group: Pid, mut deadline: Duration) -> io::Result<()> {
-    // A service manager may signal all processes of a service. Only `lock` acts on that.
+async fn watch(group: Pid, mut deadline: Duration, adoption: Option<Adoption>) -> io::Result<()> {
+    // A service manager may signal all processes of a service. Only `lock` acts on that, so the
+    // watchdog listens for these signals and never reads them.
     let _signals = Signals::listen();
     let connection = UnixStream::from(io::stdin().as_fd().try_clone_to_owned()?);
     connection.set_nonblocking(true)?;
     let mut connection = tokio::net::UnixStream::from_std(connection)?;
     let processes = Processes::of_group(group);
+    if let Some(adoption) = &adoption {
+        processes.include_detached(adoption);
+    }
     loop {
         let left = deadline.saturating_sub(since_boot());
         // A deadline arrives in one piece, so the time limit never cuts one in half.
@@ -104,7 +125,7 @@ async fn watch(group: Pid, mut deadline: Duration) -> io::Result<()> {
             Ok(Ok(deadline_ms)) => deadline = Duration::from_millis(deadline_ms),
             Ok(Err(_closed)) => {
                 processes.send(Signal::TERM);
-                let _ = timeout(left.min(LOST_TIME_MAX), processes.ended()).await;
+                let _ = timeout(left.min(STOP_TIME_AFTER_LOSS), processes.ended()).await;
                 break;
             }
             Err(_elapsed) if left.is_zero() => break,

@@ -331,7 +331,7 @@ impl Runner<'_> {
 
 /// Until there is a program to pass signals on to, only those that end the command matter.
 async fn next_signal(signals: &mut Signals, has_program: bool) -> Signal {
-    if has_program { signals.next_to_forward().await } else { signals.next().await }
+    if has_program { signals.next_any().await } else { signals.next().await }
 }
 
 /// Files may begin with a byte-order mark and end with a line end. A variable should not.

@@ -107,4 +107,6 @@ const EXEMPT: &[(&str, &str)] = &[
     // The script runs in a container, which is Linux on a Mac too.
     ("crates/agent/checks/src/docker.rs", "process in /proc/"),
     ("crates/agent/checks/src/docker.rs", "${process#/proc/}"),
+    // The test shows that `lock` works without this directory.
+    ("crates/tribune/tests/cluster/semaphore.rs", "mount -t tmpfs none /proc"),
 ];
