@@ -105,6 +105,15 @@ fn a_harmless_word_changes_only_standard_error() {
 }
 
 #[test]
+fn help_warns_of_a_surplus_word() {
+    for line in ["help status", "kv help get", "help lock", "--help"] {
+        let (code, output, _) = run_as("tribune", line);
+        let warning = "Warning: the argument \"x\" is ignored\n".to_owned();
+        assert_eq!(run_as("tribune", &format!("{line} x")), (code, output, warning), "{line}");
+    }
+}
+
+#[test]
 fn bytes_that_are_not_utf8_are_used_exactly_or_refused() {
     for (line, is_refused) in [
         (&b"kv put caf\xe9 \xff"[..], false),

@@ -55,7 +55,8 @@ pub fn main() -> ExitCode {
 
 /// An argument that is not UTF-8, and that the command would therefore get wrong.
 pub(crate) fn unreadable_argument(arguments: &[OsString]) -> Option<&OsString> {
-    // Keys and values are bytes. These commands find them again by their lossy text.
+    // Keys and values are bytes. `Console::bytes_of` looks the original bytes up by the lossy text,
+    // so two different arguments with the same lossy text are refused.
     let takes_bytes = match arguments {
         [group, name, ..] if group == "kv" => {
             ["delete", "get", "import", "put"].iter().any(|known| name == known)
@@ -75,8 +76,7 @@ pub(crate) fn run(console: &mut Console, words: &[String]) -> u8 {
     if let Some(word) = words.first() {
         match word.as_str() {
             "-v" | "-version" | "--version" => {
-                let ignored = words.iter().skip(1).map(|word| warning_for_ignored(word));
-                warn_of_words(console, &ignored.collect::<Vec<_>>());
+                warn_of_ignored(console, &words[1..]);
                 version::print(console);
                 return 0;
             }
@@ -85,6 +85,7 @@ pub(crate) fn run(console: &mut Console, words: &[String]) -> u8 {
                 return run(console, &[&["connect", "proxy"].map(str::to_owned), words].concat());
             }
             "-h" | "-help" | "--help" => {
+                warn_of_ignored(console, &words[1..]);
                 console.print(&program_help(console));
                 return 0;
             }
@@ -95,13 +96,21 @@ pub(crate) fn run(console: &mut Console, words: &[String]) -> u8 {
         console.error(&unsupported::refusal(console.program(), name));
         return EXIT_LATER;
     }
-    if let Some(help) = help_words(words) {
+    if let Some(mut help) = help_words(words) {
+        // A parent answers a surplus word itself, as an unknown subcommand.
+        if let Some((command, surplus)) = find(&help)
+            && !matches!(command.run, Run::Parent)
+        {
+            warn_of_ignored(console, surplus);
+            help = command.words().map(str::to_owned).collect();
+        }
+        help.push("-help".to_owned());
         return run(console, &help);
     }
     let Some((command, rest)) = find(words) else {
         console.eprint(&program_help(console));
         if let Some(error) = suggestion::unknown_command("", words) {
-            console.eprint(&format!("{error}\n"));
+            console.error_lines(&error);
         }
         return EXIT_NO_COMMAND;
     };
@@ -111,7 +120,7 @@ pub(crate) fn run(console: &mut Console, words: &[String]) -> u8 {
     };
     // Last, so that it is visible below the usage.
     if let Some(hint) = hint(console, command, rest, code) {
-        console.eprint(&format!("{hint}\n"));
+        console.error_lines(&hint);
     }
     code
 }
@@ -139,7 +148,7 @@ fn hint(console: &Console, command: &Command, rest: &[String], code: u8) -> Opti
     }
 }
 
-/// `help kv get` and `kv help get` mean `kv get -help`.
+/// The words without `help`, if they ask for help as `help kv get` and `kv help get` do.
 fn help_words(words: &[String]) -> Option<Vec<String>> {
     let before = match find(words) {
         Some((Command { run: Run::Parent, .. }, rest)) => words.len() - rest.len(),
@@ -148,7 +157,7 @@ fn help_words(words: &[String]) -> Option<Vec<String>> {
     };
     let (parent, rest) = words.split_at_checked(before)?;
     let (_, words) = rest.split_first().filter(|(word, _)| *word == "help")?;
-    Some([parent, words, &["-help".to_owned()]].concat())
+    Some([parent, words].concat())
 }
 
 /// The command with the longest name that `words` begin with, and the words after it.
@@ -176,14 +185,19 @@ fn run_command(console: &mut Console, command: &Command, rest: &[String]) -> Res
         Run::Agent(run) => run(console, rest),
         Run::Flags(run) => {
             let line = tribune_cli_base::words::read(command, rest)?;
-            warn_of_words(console, &line.warnings);
+            warn_unless_consul(console, &line.warnings);
             run(console, &line.flags)
         }
     }
 }
 
+fn warn_of_ignored(console: &mut Console, words: &[String]) {
+    let warnings: Vec<String> = words.iter().map(|word| warning_for_ignored(word)).collect();
+    warn_unless_consul(console, &warnings);
+}
+
 /// Scripts that call the program `consul` get Consul's output, which has no such warnings.
-fn warn_of_words(console: &mut Console, warnings: &[String]) {
+fn warn_unless_consul(console: &mut Console, warnings: &[String]) {
     if !console.is_consul() {
         for warning in warnings {
             console.error(warning);
@@ -194,7 +208,7 @@ fn warn_of_words(console: &mut Console, warnings: &[String]) {
 /// An error comes first for programs, and again below a long usage for people.
 fn report(console: &mut Console, command: &Command, failure: Failure) -> u8 {
     if let Some(text) = &failure.text {
-        console.eprint(&format!("{text}\n"));
+        console.error_lines(text);
     }
     // Scripts that call it `consul` get Consul's output.
     if let Some(reason) = console.last_client.as_ref().and_then(|client| client.last_denial())
@@ -205,7 +219,7 @@ fn report(console: &mut Console, command: &Command, failure: Failure) -> u8 {
     if failure.shows_usage {
         console.eprint(&help::command(console.program(), command, COMMANDS));
         if let Some(text) = &failure.text {
-            console.eprint(&format!("\n{text}{}\n", nearest_flag(command, text)));
+            console.error_lines(&format!("\n{text}{}", nearest_flag(command, text)));
         }
     }
     failure.code

@@ -191,6 +191,13 @@ fn the_nodes_of_a_service_have_a_row_for_each_instance() {
 }
 
 #[test]
+fn a_key_has_one_line_in_a_pipe() {
+    assert_eq!(output("kv get -keys a/", r#"["a/b\nc","a/d\te"]"#), b"a/b\\nc\na/d\te\n");
+    let pairs = r#"[{"Key":"a/b\rc","Value":"MQ=="}]"#;
+    assert_eq!(output("kv get -recurse a/", pairs), b"a/b\\rc:1\n");
+}
+
+#[test]
 fn members_are_found_by_a_part_of_their_status() {
     let members = r#"[{"Name":"a","Status":1},{"Name":"b","Status":4},{"Name":"c","Status":3}]"#;
     for (status, expected) in [("liv", vec!["a"]), ("le", vec!["b", "c"]), ("^left$", vec!["c"])] {

@@ -4,20 +4,22 @@
 
 use std::fmt;
 
-/// One mistake, as a text for the user.
+use tribune_api::visible;
+
+/// One mistake, as a text for the user. Line breaks in the text that it quotes are escaped.
 #[derive(Clone, Debug, PartialEq, thiserror::Error)]
 pub enum ConfigError {
     /// A source cannot be read. No rules are checked, because its settings are missing.
-    #[error("{0}")]
+    #[error("{}", visible::line(.0))]
     Source(String),
-    /// Unknown keys or wrong types in a file.
+    /// Unknown keys or wrong types in a file. Each has a line, which is already escaped.
     #[error("{0}")]
     Keys(String),
     /// A value that is invalid by itself: a port of 70000.
-    #[error("{0}")]
+    #[error("{}", visible::line(.0))]
     Value(String),
     /// A value that a rule forbids, perhaps because of others.
-    #[error("{0}")]
+    #[error("{}", visible::line(.0))]
     Rule(String),
     /// A rule that somebody who starts an agent for the first time breaks.
     #[error("data_dir cannot be empty")]
@@ -98,12 +100,29 @@ impl fmt::Display for ConfigErrors {
 /// The list that Go programs print: a count, then a line for each.
 pub fn error_list(texts: &[String]) -> String {
     let noun = if texts.len() == 1 { "error" } else { "errors" };
-    format!("{} {noun} occurred:\n\t* {}", texts.len(), texts.join("\n\t* "))
+    let lines: Vec<_> = texts.iter().map(|text| visible::line(text)).collect();
+    format!("{} {noun} occurred:\n\t* {}", lines.len(), lines.join("\n\t* "))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn quoted_text_cannot_add_a_line() {
+        let forged = "a\nforged";
+        let mut findings = Findings::default();
+        findings.source(forged);
+        findings.value(forged);
+        findings.rule(forged);
+        for text in [r#"{"a\nforged": 1}"#, r#"{"ports": {"http": "a\nforged"}}"#] {
+            let root = crate::json::parse(text).unwrap();
+            crate::schema::read(forged, &root, &mut crate::Settings::new(false), &mut findings);
+        }
+        assert_eq!(findings.errors.len(), 5);
+        let shown = ConfigErrors(findings.errors).to_string();
+        assert!(shown.contains("a\\nforged") && !shown.contains("\nforged"), "{shown}");
+    }
 
     #[test]
     fn a_long_text_keeps_its_start_and_its_end() {

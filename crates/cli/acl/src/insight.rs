@@ -74,7 +74,7 @@ policy to deny.
 };
 
 fn explain(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
-    let (requests, mut params) = (Requests::with_words(console, flags)?, question(flags)?);
+    let (requests, mut params) = (Requests::new(console, flags)?, question(flags)?);
     let accessor =
         flags.given("accessor-id").map(|id| requests.whole_id(Noun::Token, id)).transpose()?;
     params.extend(accessor.as_deref().map(|id| ("accessor", id)));
@@ -91,7 +91,7 @@ fn explain(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
 }
 
 fn who_can(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
-    let answer = Requests::with_words(console, flags)?.get(
+    let answer = Requests::new(console, flags)?.get(
         "who-can",
         &question(flags)?,
         "Error reading the permissions",

@@ -85,7 +85,7 @@ fn bootstrap(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
         return Err(Failure::text("The secret file is empty. Leave it out for a random one"));
     }
     let body = json!({ "BootstrapSecret": secret.trim() });
-    let token = Requests::with_words(console, flags)?.send(
+    let token = Requests::new(console, flags)?.send(
         "PUT",
         "bootstrap",
         &body,

@@ -84,13 +84,7 @@ pub(super) struct Requests<'a> {
 const ROUTES: &str = "/v1/acl/";
 
 impl<'a> Requests<'a> {
-    /// Refuses words after the flags: flags that follow them would be ignored.
     pub fn new(console: &'a mut Console, flags: &'a Parsed) -> Result<Self, Failure> {
-        flags.no_words()?;
-        Self::with_words(console, flags)
-    }
-
-    pub fn with_words(console: &'a mut Console, flags: &'a Parsed) -> Result<Self, Failure> {
         // A new secret must not be lost to a mistake in the format.
         wants_json(flags)?;
         Ok(Requests { client: console.client(flags)?, console, flags })

@@ -18,7 +18,7 @@ pub(super) fn one(
     noun: Noun,
     row: &Value,
 ) -> Result<(), Failure> {
-    let escaped = with_single_lines(row);
+    let escaped = with_escaped_line_breaks(row);
     let shown = if flags.bool("expanded") {
         fields(flags, noun, &escaped) + &expanded(&escaped)
     } else {
@@ -40,25 +40,21 @@ pub(super) fn list(
         let lines: String = lines.map(|line| format!("   {line}\n")).collect();
         if noun == Noun::Token { all } else { format!("{}:\n{lines}", text(row, title)) }
     };
-    let entries: Vec<String> = items(&with_single_lines(rows)).iter().map(entry).collect();
-    let shown = entries.join(if noun == Noun::Token {
-        "
-"
-    } else {
-        ""
-    });
+    let entries: Vec<String> = items(&with_escaped_line_breaks(rows)).iter().map(entry).collect();
+    let separator = if noun == Noun::Token { "\n" } else { "" };
+    let shown = entries.join(separator);
     print(console, flags, &items(rows).iter().map(|row| in_go_order(noun, row)).collect(), &shown)
 }
 
-/// A copy in which no string can leave its line. Rules and settings are shown as they are stored.
-fn with_single_lines(value: &Value) -> Value {
+/// A copy with line breaks escaped, except in `Rules` and `Config`.
+fn with_escaped_line_breaks(value: &Value) -> Value {
     match value {
         Value::String(text) => visible::line(text).into_owned().into(),
-        Value::Array(items) => items.iter().map(with_single_lines).collect(),
+        Value::Array(items) => items.iter().map(with_escaped_line_breaks).collect(),
         Value::Object(fields) => {
             let escaped = fields.iter().map(|(name, field)| match name.as_str() {
                 "Rules" | "Config" => (name.clone(), field.clone()),
-                _ => (name.clone(), with_single_lines(field)),
+                _ => (name.clone(), with_escaped_line_breaks(field)),
             });
             Value::Object(escaped.collect())
         }

@@ -1,5 +1,7 @@
 //! Commands as data: the rows of the table. Parsing, help and dispatch all read them.
 
+use std::fmt::Display;
+
 use super::console::Console;
 use super::flags::{Flag, Parsed};
 use super::words::WordRule;
@@ -13,13 +15,14 @@ pub struct Command {
     pub synopsis: &'static str,
     /// The words after the name in the usage line. The parser takes their number from here.
     pub arguments: &'static str,
+    /// What happens to surplus words, and to flags that follow a word.
     pub word_rule: WordRule,
     /// Paragraphs of help. `{program}` is the name the program was called by.
     pub help: &'static str,
     pub flags: &'static [Flag],
     /// The flags of the HTTP API that it has besides its own.
     pub api: Api,
-    /// The exit code if its arguments cannot be read.
+    /// The exit code if a flag or a word is refused.
     pub bad_flags_code: u8,
     pub run: Run,
 }
@@ -54,6 +57,13 @@ impl Failure {
     /// A message of one line. It may quote anything, because line breaks in it are escaped.
     pub fn text(text: impl Into<String>) -> Self {
         Failure::multiline(message::single_line(&text.into()))
+    }
+
+    /// The message `context: error`. It has one line, unless the error is a list of errors.
+    pub fn of_error(context: &str, error: &dyn Display) -> Self {
+        let context = message::single_line(context);
+        let error = message::error_lines(&error.to_string());
+        Failure::multiline(format!("{context}: {error}"))
     }
 
     /// A message whose line breaks stay. The caller must escape any text that it quotes.

@@ -24,6 +24,10 @@ const INPUT_BYTES_MAX: u64 = 1 << 30;
 /// The longest answer to a question.
 const ANSWER_BYTES_MAX: u64 = 1 << 10;
 
+/// The characters at which some program ends a line. Python's `splitlines` knows all of them.
+const LINE_BREAKS: [char; 10] =
+    ['\n', '\r', '\x0b', '\x0c', '\x1c', '\x1d', '\x1e', '\u{85}', '\u{2028}', '\u{2029}'];
+
 /// The value of an environment variable.
 type Variables = dyn Fn(&str) -> Option<OsString>;
 
@@ -75,13 +79,15 @@ impl Console {
 
     /// The bytes of a word, which may not be UTF-8.
     pub fn bytes_of<'a>(&'a self, word: &'a str) -> &'a [u8] {
-        let is_word = |argument: &&OsString| argument.to_string_lossy() == word;
-        let inexact = word.contains(char::REPLACEMENT_CHARACTER);
-        let argument = self.arguments.iter().find(is_word).filter(|_| inexact);
+        if !word.contains(char::REPLACEMENT_CHARACTER) {
+            return word.as_bytes();
+        }
+        let argument = self.arguments.iter().find(|argument| argument.to_string_lossy() == word);
         argument.map_or(word.as_bytes(), |argument| argument.as_bytes())
     }
 
-    /// An environment variable. Bytes that are not UTF-8 are replaced, so it never counts as unset.
+    /// An environment variable. Bytes that are not UTF-8 are replaced, so that such a value is not
+    /// mistaken for an unset variable.
     pub fn variable(&self, name: &str) -> Option<String> {
         self.variable_os(name).map(|value| value.to_string_lossy().into_owned())
     }
@@ -100,7 +106,7 @@ impl Console {
         self.write(format!("{}\n", visible::line(text)).as_bytes());
     }
 
-    /// Lines of output. The caller must keep any text from outside on its line, as tables do.
+    /// Lines of output. The caller must escape untrusted text with [`visible::line`].
     pub fn print(&mut self, text: &str) {
         self.write(visible::text(text).as_bytes());
     }
@@ -110,9 +116,13 @@ impl Console {
         self.out_is_terminal
     }
 
-    /// A name within data: as it is for a program, and on one line for a terminal.
+    /// A name within data, on one line. A program gets it exactly, unless it has a line break.
     pub fn name<'a>(&self, text: &'a str) -> Cow<'a, str> {
-        if self.out_is_terminal { visible::line(text) } else { Cow::Borrowed(text) }
+        if self.out_is_terminal || text.contains(LINE_BREAKS) {
+            visible::line(text)
+        } else {
+            Cow::Borrowed(text)
+        }
     }
 
     /// Data as it is for a program or a file, and as text for a terminal.
@@ -137,7 +147,13 @@ impl Console {
         let _ = writeln!(self.err, "{}", message::single_line(text));
     }
 
-    /// Lines to standard error. The caller must keep any text from outside on its line.
+    /// A message of several lines to standard error. Unlike [`Console::error`], it keeps line
+    /// breaks, so the caller must escape untrusted text with [`visible::line`].
+    pub fn error_lines(&mut self, text: &str) {
+        self.eprint(&format!("{text}\n"));
+    }
+
+    /// Like [`Console::error_lines`], but adds no line break at the end.
     pub fn eprint(&mut self, text: &str) {
         let _ = self.err.write_all(visible::text(text).as_bytes());
     }
@@ -183,7 +199,7 @@ impl Console {
         failure: &str,
     ) -> Result<T, Failure> {
         let answer = runtime()?.block_on(request.into_future());
-        answer.map_err(|error| Failure::text(format!("{failure}: {error}")))
+        answer.map_err(|error| Failure::of_error(failure, &error))
     }
 
     /// A console with these streams and variables, for tests of commands.

@@ -61,9 +61,9 @@ pub fn client(console: &mut Console, flags: &Parsed) -> Result<Client, Failure> 
     let given = |name: &str| flags.given(name).map(str::to_string);
     let has_token = given("token").or_else(|| given("token-file")).is_some();
     for (variable, flag) in VARIABLES {
-        let is_replaced =
+        let is_overridden_by_flag =
             given(flag).is_some() || (has_token && variable.starts_with("CONSUL_HTTP_TOKEN"));
-        if !is_replaced && !console.is_variable_utf8(variable) {
+        if !is_overridden_by_flag && !console.is_variable_utf8(variable) {
             return Err(Failure::text(format!("the variable {variable} is not valid UTF-8")));
         }
     }

@@ -2,19 +2,48 @@
 
 use tribune_api::visible;
 
+const LIST_START: &str = " occurred:\n\t* ";
+const ITEM_START: &str = "\n\t* ";
+const STATUS_START: &str = "Unexpected response code: ";
+/// The words that an agent puts before a list of errors.
+const LIST_INTRODUCTIONS: [&str; 2] = ["Request decoding failed: ", "Validation failed: "];
+
 /// Puts an error or a warning on one line, so that text quoted in it cannot forge another.
-///
-/// Only a list of errors in Go's form keeps a line for each item, because scripts see that form.
-/// Source: transcripts/cli/event.txt.
 pub fn single_line(text: &str) -> String {
-    const LIST_START: &str = " occurred:\n\t* ";
-    const ITEM_START: &str = "\n\t* ";
-    let text = text.trim_end_matches('\n');
-    let Some((head, list)) = text.split_once(LIST_START) else {
-        return visible::line(text).into_owned();
-    };
+    visible::line(text.trim_end_matches('\n')).into_owned()
+}
+
+/// Escapes the text of an error. If the error is itself a list of errors in Go's form, each item
+/// keeps its line, because scripts see that form. A list that the error only quotes does not.
+///
+/// Source: transcripts/cli/event.txt.
+pub(crate) fn error_lines(error: &str) -> String {
+    as_list(error.trim_end_matches('\n')).unwrap_or_else(|| single_line(error))
+}
+
+fn as_list(error: &str) -> Option<String> {
+    let (head, list) = error.split_once(LIST_START)?;
+    // The body of a response stands in brackets, and may end with a line break.
+    let (list, end) = list.strip_suffix("\n)").map_or((list, ""), |list| (list, "\n)"));
     let items: Vec<_> = list.split(ITEM_START).map(visible::line).collect();
-    format!("{}{LIST_START}{}", visible::line(head), items.join(ITEM_START))
+    if items.len() > announced_count(head)? {
+        return None;
+    }
+    Some(format!("{head}{LIST_START}{}{end}", items.join(ITEM_START)))
+}
+
+/// The number in a head such as `2 errors`. Returns `None` if the head contains any other text.
+fn announced_count(head: &str) -> Option<usize> {
+    let mut rest = head;
+    if let Some(status) = head.strip_prefix(STATUS_START) {
+        rest =
+            status.trim_start_matches(|symbol: char| symbol.is_ascii_digit()).strip_prefix(" (")?;
+    }
+    for introduction in LIST_INTRODUCTIONS {
+        rest = rest.strip_prefix(introduction).unwrap_or(rest);
+    }
+    let count = rest.strip_suffix(" errors").or_else(|| rest.strip_suffix(" error"))?;
+    count.parse().ok()
 }
 
 #[cfg(test)]
@@ -22,14 +51,27 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_message_has_one_line_unless_it_is_a_list_of_errors() {
+    fn a_message_has_one_line() {
         for (text, expected) in [
             ("no key a\nSuccess!\r\n\u{1b}[2J\n", "no key a\\nSuccess!\\r\\n\\u{1b}[2J"),
             ("no key a\u{2028}b\n\t* c", "no key a\\u{2028}b\\n\\t* c"),
-            ("2 errors occurred:\n\t* a\nb\n\t* c\n", "2 errors occurred:\n\t* a\\nb\n\t* c"),
+            ("1 error occurred:\n\t* a", "1 error occurred:\\n\\t* a"),
         ] {
             assert_eq!(single_line(text), expected);
             assert_eq!(single_line(expected), expected, "a second pass changes nothing");
+        }
+    }
+
+    #[test]
+    fn only_an_error_that_is_itself_a_list_has_a_line_for_each_item() {
+        for (error, line_count) in [
+            ("2 errors occurred:\n\t* a\nb\n\t* c\n", 3),
+            ("Unexpected response code: 400 (Validation failed: 1 error occurred:\n\t* a\n)", 3),
+            ("no service named 1 error occurred:\n\t* forged", 1),
+            ("Unexpected response code: 404 (no check 1 error occurred:\n\t* forged)", 1),
+            ("1 error occurred:\n\t* no service named a\n\t* forged", 1),
+        ] {
+            assert_eq!(error_lines(error).lines().count(), line_count, "{error}");
         }
     }
 }

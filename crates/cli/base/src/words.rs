@@ -1,6 +1,7 @@
 //! Reads a command's arguments, and decides what happens to words that it does not understand.
 //! Invariant: no word is dropped in silence. A command takes as many words as its usage line names,
 //! and any other is refused, unless the command's [`WordRule`] allows a warning instead.
+//! Only under the name `consul` does the program leave these warnings out.
 
 use tribune_api::flags::{FlagError, parse_bool};
 
@@ -14,13 +15,14 @@ pub enum WordRule {
     AsInUsage,
     /// Like `AsInUsage`, but flags are also read between and after the words.
     FlagsAnywhere,
-    /// The command refuses surplus words itself, with Consul's message. Its words may be data, so
-    /// one that looks like a flag only gets a warning.
+    /// The command refuses surplus words itself, because scripts expect Consul's message. A flag
+    /// among the words only gets a warning: it may be data, such as the value in `kv put`.
     CountedByCommand,
     /// The words are the command line of another program.
     Program,
-    /// The command takes no words, but existing scripts may pass some. A word gets a warning,
-    /// unless it was meant as a flag or one of these flags is given. This is not for new commands.
+    /// The command takes no words, but existing scripts may pass some. A word gets a warning.
+    /// It is refused instead if it was meant as a flag, or if one of these flags is given. This is
+    /// not for new commands.
     Tolerated { unless_given: &'static [&'static str] },
 }
 
@@ -50,9 +52,10 @@ fn read_by_rule(command: &Command, arguments: &[String]) -> Result<CommandLine, 
     let known = command.all_flags();
     let bad_flag = |error: FlagError| Failure::with_usage(error.to_string());
     let mut flags = parse(&known, arguments).map_err(bad_flag)?;
-    let before_words = arguments.iter().rev().nth(flags.words.len()).map_or("", String::as_str);
+    // The words are the last arguments, so this is the argument right before the first word.
+    let last_flag = arguments.iter().rev().nth(flags.words.len()).map_or("", String::as_str);
     // After `--`, a word that looks like a flag is meant as a word.
-    let misplaced = if before_words == "--" { None } else { flags.misplaced(&known) };
+    let misplaced = if last_flag == "--" { None } else { flags.misplaced(&known) };
     let flag_note =
         misplaced.map(|flag| format!("{flag:?} is not read as a flag: flags come first"));
     let mut warnings = Vec::new();
@@ -67,17 +70,8 @@ fn read_by_rule(command: &Command, arguments: &[String]) -> Result<CommandLine, 
             warnings.extend(flag_note.map(|note| format!("Warning: {note}")));
         }
         WordRule::Tolerated { unless_given } => {
-            let is_harmless = match switch_value(&known, before_words, &flags.words) {
-                // `-wan true` does what it says, and `-wan false` does the opposite.
-                Some(is_on) => is_on && flags.words.len() == 1,
-                // An empty variable in a script means nothing.
-                None if flags.words.iter().all(String::is_empty) => true,
-                None => {
-                    let is_risky = unless_given.iter().any(|name| flags.text(name).is_some());
-                    !is_risky && !flags.words.iter().any(|word| is_meant_as_flag(&known, word))
-                }
-            };
-            if !is_harmless {
+            if !are_words_harmless(&known, &flags, last_flag, unless_given) {
+                // The usage line names no word, so this refuses them.
                 require_usage(command, &flags.words, flag_note)?;
             }
             let ignored = std::mem::take(&mut flags.words);
@@ -85,6 +79,25 @@ fn read_by_rule(command: &Command, arguments: &[String]) -> Result<CommandLine, 
         }
     }
     Ok(CommandLine { flags, warnings })
+}
+
+/// True if the command does what the user meant, although it ignores all words.
+fn are_words_harmless(
+    known: &[&Flag],
+    flags: &Parsed,
+    last_flag: &str,
+    risky_flags: &[&str],
+) -> bool {
+    if let Some(is_on) = intended_bool(known, last_flag, &flags.words) {
+        // In `-wan true`, the ignored word agrees with the flag. In `-wan false`, it does not.
+        return is_on && flags.words.len() == 1;
+    }
+    // An empty variable in a script means nothing.
+    if flags.words.iter().all(String::is_empty) {
+        return true;
+    }
+    let is_risky = risky_flags.iter().any(|name| flags.text(name).is_some());
+    !is_risky && !flags.words.iter().any(|word| is_meant_as_flag(known, word))
 }
 
 /// The line on standard error for a word that has no effect.
@@ -109,21 +122,22 @@ fn require_usage(
     }
     if let (Some(0), Some(word)) = (count_max, words.first()) {
         lines.push(format!(
-            "{word:?} belongs to no flag. Write -flag=value, and quote a value with spaces"
+            "{word:?} is not the value of a flag. Write -flag=value, and quote a value with spaces"
         ));
     }
     lines.extend(flag_note);
     if lines.is_empty() { Ok(()) } else { Err(Failure::multiline(lines.join("\n"))) }
 }
 
-/// The number of words that a usage line such as `[options] KEY [DATA]` allows. None means any.
+/// The number of words that a usage line such as `[options] KEY [DATA]` allows. None means any,
+/// which `...` and `--` stand for.
 pub fn words_max(usage: &str) -> Option<usize> {
     let mut count = 0_usize;
     for part in usage.split_whitespace() {
         match part.trim_matches(['[', ']']) {
             "options" => {}
             "--" => return None,
-            // The parts on both sides are alternatives for one word.
+            // The parts on both sides are one word, which the next part adds back.
             "|" => count = count.saturating_sub(1),
             flag if flag.starts_with('-') => {}
             repeated if repeated.ends_with("...") => return None,
@@ -134,8 +148,8 @@ pub fn words_max(usage: &str) -> Option<usize> {
 }
 
 /// The value that the first word was meant to give to the boolean flag before it.
-fn switch_value(known: &[&Flag], before_words: &str, words: &[String]) -> Option<bool> {
-    let name = before_words.strip_prefix('-')?.trim_start_matches('-');
+fn intended_bool(known: &[&Flag], last_flag: &str, words: &[String]) -> Option<bool> {
+    let name = last_flag.strip_prefix('-')?.trim_start_matches('-');
     known.iter().find(|flag| flag.name == name && flag.kind == Kind::Bool)?;
     parse_bool(words.first()?)
 }

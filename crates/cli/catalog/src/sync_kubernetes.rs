@@ -36,7 +36,6 @@ The instances stay when it ends, or when Kubernetes does not answer.
 };
 
 fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
-    flags.no_words()?;
     if flags.given("namespace").is_some() {
         return Err(Failure::text("To choose a namespace of Kubernetes, use -k8s-namespace"));
     }

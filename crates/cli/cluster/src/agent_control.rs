@@ -141,7 +141,8 @@ Makes the agent read its configuration files again, as SIGHUP does.
 
 fn reload(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     let client = console.client(flags)?;
-    // The agent lists the mistakes in its configuration on several lines.
+    // `Console::wait` would escape the line breaks between the mistakes in the configuration. The
+    // agent has already escaped the text that they quote.
     let reloaded = runtime()?.block_on(client.agent().reload().into_future());
     reloaded.map_err(|error| Failure::multiline(format!("Error reloading: {error}")))?;
     console.line("Configuration reload triggered");

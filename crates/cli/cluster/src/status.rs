@@ -55,7 +55,6 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
 }
 
 fn show(console: &mut Console, flags: &Parsed) -> Result<Verdict, Failure> {
-    flags.no_words()?;
     let allowed = allowed_areas(flags)?;
     let (as_json, client) = (wants_json(flags)?, console.client(flags)?);
     let request = async {

@@ -115,6 +115,7 @@ fn push(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     let is_in_steps = flags.text("to").or(flags.text("percent")).is_some();
     let (files, hidden) =
         folder::read(root).map_err(|why| nothing_written(&single_line(&why.to_string())))?;
+    // This error has a line for each file, and `values` has escaped each of them.
     let mut values = values(flags, root, files).map_err(|why| nothing_written(&why.to_string()))?;
     let requests = Requests::new(console, flags)?;
     if flags.bool("all-datacenters") {

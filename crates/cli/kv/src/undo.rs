@@ -125,6 +125,7 @@ fn introduce(
     for line in undo_note.iter().flat_map(|note| note.lines()) {
         console.line(line);
     }
+    // These notes may quote a key, so their line breaks are escaped and not split at.
     for note in burst_notes(versions, index) {
         console.line(&note);
     }

@@ -162,7 +162,6 @@ fn delete(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
         }
         None => format!("{}/{}", required(flags, "kind")?, required(flags, "name")?),
     };
-    flags.no_words()?;
     let index = cas(flags)?;
     if index.as_deref() == Some("0") {
         return Err(Failure::text("Must specify a -modify-index greater than 0 with -cas"));

@@ -28,7 +28,7 @@ pub const CONNECT: Command = Command {
 
 /// Puts these words before an error.
 fn failed<E: std::fmt::Display>(what: &str) -> impl Fn(E) -> Failure {
-    move |error| Failure::text(format!("{what}: {}", error.to_string().trim_end()))
+    move |error| Failure::of_error(what, &error.to_string().trim_end())
 }
 
 /// The text of a file, or of the standard input for `-`.

@@ -58,7 +58,6 @@ agent and the servers are down, until its certificate expires.
 const THREADS_MAX: usize = 256;
 
 fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
-    flags.no_words()?;
     let threads = usize::try_from(flags.uint("concurrency").unwrap_or(1))
         .ok()
         .filter(|count| (1..=THREADS_MAX).contains(count));

@@ -65,7 +65,6 @@ fn observed(agent: &Agent, flags: &Parsed) -> Result<Observed, Failure> {
 }
 
 fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
-    flags.no_words()?;
     let agent = Agent::new(console, flags)?;
     let Observed { pairs, incomplete } = observed(&agent, flags)?;
     let mut has_said_something = false;

@@ -58,7 +58,6 @@ configuration, or still waits for it.
 };
 
 fn write_bootstrap(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
-    flags.no_words()?;
     let is_grpc = match flags.text_or("format", "grpc") {
         "grpc" if flags.given("service").or(flags.given("admin-bind")).is_some() => {
             return Err(Failure::text("-service and -admin-bind need -format=envoy"));
@@ -97,7 +96,6 @@ fn write_bootstrap(console: &mut Console, flags: &Parsed) -> Result<(), Failure>
 }
 
 fn why(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
-    flags.no_words()?;
     let as_json = wants_json(flags)?;
     let clients: Vec<XdsClient> = Agent::new(console, flags)?
         .get("/v1/agent/xds", "", &[])

@@ -2,6 +2,7 @@
 //! status.
 
 use serde::{Deserialize, Serialize};
+use tribune_api::visible;
 
 /// Why a request failed. The HTTP API answers with the status 400, 404, 500, 503 or 403.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
@@ -24,12 +25,14 @@ pub enum RequestError {
 }
 
 impl RequestError {
-    /// The error with the name of its definition as a prefix.
+    /// The error on one line, with the name of its definition as a prefix.
     #[must_use]
     pub(crate) fn about(mut self, definition: &str) -> RequestError {
         use RequestError::{Invalid, NotFound, Refused};
         if let Invalid(why) | NotFound(why) | Refused(why) = &mut self {
-            *why = format!("{definition}: {why}");
+            // Go's list of errors has a line for each item.
+            let message = format!("{definition}: {}", why.trim_end().replace("\n\t* ", " * "));
+            *why = visible::line(&message).into_owned();
         }
         self
     }
@@ -48,5 +51,16 @@ impl RequestError {
             }
         }
         refused.map_or(Ok(all), Err)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_error_about_a_definition_has_one_line() {
+        let error = RequestError::Invalid("1 error occurred:\n\t* no service a\nb\n".to_owned());
+        assert_eq!(error.about("c\nd").to_string(), r"c\nd: 1 error occurred: * no service a\nb");
     }
 }

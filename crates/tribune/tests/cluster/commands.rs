@@ -1,5 +1,7 @@
 //! What commands tell an operator about a real server.
 
+use std::ffi::OsStr;
+use std::os::unix::ffi::OsStrExt as _;
 use std::process::Stdio;
 
 use tribune_testkit::{Agent, wait_until_equal};
@@ -27,6 +29,23 @@ fn a_feature_gate_changes_unless_its_index_is_old() {
     assert_eq!(gate(), after);
     assert!(output(&agent, "operator feature list").expect("a list").contains("localized-dns"));
     assert_eq!(output(&agent, "operator feature get unknown"), None);
+}
+
+#[test]
+fn a_variable_that_is_not_utf8_is_passed_on_exactly_or_refused() {
+    let dir = temp_dir();
+    let agent = start(&server(dir.path()));
+    let run = |variable: &str, words: &[&str]| {
+        let mut command = program(words);
+        command.env("CONSUL_HTTP_ADDR", agent.http.to_string()).env("SHELL", "sh");
+        command.env(variable, OsStr::from_bytes(b"caf\xe9"));
+        command.stderr(Stdio::piped()).output().expect("it runs")
+    };
+    let refused = run("CONSUL_HTTP_TOKEN", &["members"]);
+    assert_eq!(refused.stderr, b"the variable CONSUL_HTTP_TOKEN is not valid UTF-8\n");
+    assert_eq!(refused.status.code(), Some(1));
+    assert!(run("CONSUL_HTTP_TOKEN", &["members", "-token=other"]).status.success());
+    assert_eq!(run("PLACE", &["lock", "job", "printf %s \"$PLACE\""]).stdout, b"caf\xe9");
 }
 
 #[test]

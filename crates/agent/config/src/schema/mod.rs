@@ -6,6 +6,7 @@
 pub(crate) mod advice;
 
 use serde_json::{Value as Json, json};
+use tribune_api::visible;
 
 use super::definitions;
 use super::error::{ConfigError, Findings, TEXT_CHARS_MAX, error_list, shortened};
@@ -25,12 +26,14 @@ pub fn read(file: &str, root: &Value, settings: &mut Settings, findings: &mut Fi
     }
     let Complaints { file, earlier, unknown, wrong } = reader.complaints;
     findings.unknown_keys = earlier + unknown.len();
+    let file = visible::line(&file);
     let errors = &mut findings.errors;
     if !unknown.is_empty() {
         let keys = error_list(&unknown);
         errors.push(ConfigError::Keys(format!("failed to parse {file}: {keys}")));
     }
     if !wrong.is_empty() {
+        let wrong: Vec<_> = wrong.iter().map(|text| visible::line(text)).collect();
         errors.push(ConfigError::Keys(format!(
             "failed to parse {file}: decoding failed due to the following error(s):\n\n{}",
             wrong.join("\n")

@@ -37,7 +37,6 @@ const NO_TABLES: &str = "this address has no tables of routes: it is not the HTT
                          or the -status-listen of a balancer, or the version there is too old";
 
 fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
-    flags.no_words()?;
     let as_json = wants_json(flags)?;
     let call = Call::new("GET", ROUTES_PATH, "").with("search", flags.text_or("search", ""));
     let reports: Vec<RoutesReport> = ask(console, flags, &call, "Error reading the routes")?;

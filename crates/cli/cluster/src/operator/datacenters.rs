@@ -76,7 +76,6 @@ fn name(flags: &Parsed) -> Result<&str, Failure> {
 }
 
 fn list(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
-    flags.no_words()?;
     let as_json = wants_json(flags)?;
     let all: Vec<DatacenterStatus> =
         read(console, flags, (DATACENTERS_ROUTE, ""), "Error listing datacenters")?;

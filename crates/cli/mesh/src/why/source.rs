@@ -70,7 +70,8 @@ fn with_sidecars(
     let mut way = None;
     let mut seen = BTreeSet::new();
     for CheckServiceNode { node, service, .. } in &all {
-        // Most sidecars of a service have the same upstreams.
+        // Most sidecars of a service have the same upstreams. A set needs them as JSON, because
+        // upstreams do not implement `Ord`.
         let upstreams_as_json = serde_json::json!(service.proxy.upstreams).to_string();
         if seen.insert(upstreams_as_json) {
             way = Some(way_of_sidecar(catalog.inputs(&[]), service, &node.node, destination)?);
