@@ -4,7 +4,7 @@
 //! once, and each answer only draws some of them, in a new random order.
 //! Invariant: an answer from here is one that `lookup` and `wire` could give now.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use bytes::BufMut as _;
@@ -74,11 +74,9 @@ impl RecordSets {
             let name =
                 if let Data::Srv { target, .. } = &record.data { Some(target) } else { None };
             let host = *numbers.entry(name).or_insert_with(|| {
-                let is_first = |(at, record): &(usize, &Record)| {
-                    !additional.iter().take(*at).any(|before| before == *record)
-                };
-                let distinct = additional.iter().enumerate().filter(is_first);
-                hosts.push(distinct.map(|(_, record)| encode(record)).collect());
+                let mut seen = BTreeSet::new();
+                let distinct = additional.iter().filter(|record| seen.insert(*record));
+                hosts.push(distinct.map(&mut encode).collect());
                 hosts.len() - 1
             });
             (encode(record), host)

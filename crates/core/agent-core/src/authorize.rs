@@ -2,8 +2,6 @@
 //!
 //! Source: Consul 2.1 documentation, "Agent HTTP API".
 
-use std::collections::BTreeSet;
-
 use tribune_api::messages::{NODE_MAINTENANCE_CHECK, SERVICE_MAINTENANCE_CHECK};
 use tribune_state::acl::{Denial, Resource, Rights, may_write_service};
 use tribune_state::catalog::{SERF_HEALTH, SERVER_SERVICE};
@@ -11,6 +9,7 @@ use tribune_state::ids::{CheckId, ServiceId};
 
 use crate::input::{Request, TtlUpdate};
 use crate::register::{self, Origin, ReadyService};
+use crate::service::sidecar_ports::SidecarPorts;
 use crate::state::State;
 
 /// Checks the permissions for a request. One that is invalid, or names an unknown id, passes: it is
@@ -40,7 +39,7 @@ pub(crate) fn authorize(state: &State, request: &Request, rights: &Rights) -> Re
                 state,
                 (**definition).clone(),
                 Origin::Request,
-                &BTreeSet::new(),
+                &mut SidecarPorts::default(),
             );
             for ReadyService { service, checks } in ready.unwrap_or_default() {
                 may_write_service(rights, &service.row)?;

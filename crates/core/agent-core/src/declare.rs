@@ -13,6 +13,7 @@ use tribune_state::ids::{CheckId, ServiceId};
 use crate::error::RequestError;
 use crate::input::{Declarations, DeclaredService};
 use crate::register::{self, Origin, ReadyCheck, ReadyService};
+use crate::service::sidecar_ports::SidecarPorts;
 use crate::settings::Settings;
 use crate::state::State;
 
@@ -61,13 +62,13 @@ struct Validation {
 /// Validates every definition. Changes nothing.
 fn validate(state: &State, declared: Declarations) -> Validation {
     let mut validation = Validation::default();
-    let mut ports_taken = BTreeSet::new();
+    let mut ports = SidecarPorts::default();
     for (at, DeclaredService { definition, source }) in declared.services.into_iter().enumerate() {
         let mut label = label("service", at, [&definition.name, &definition.id]);
         if !source.is_empty() {
             label = format!("{label} at {source}");
         }
-        let ready = validation.service(state, definition, &mut ports_taken, &label);
+        let ready = validation.service(state, definition, &mut ports, &label);
         validation.refusals.extend(ready.err().map(|error| error.about(&label)));
     }
     let all_services_are_known = validation.refusals.is_empty();
@@ -92,15 +93,15 @@ impl Validation {
         &mut self,
         state: &State,
         definition: ServiceDefinition,
-        ports_taken: &mut BTreeSet<i64>,
+        ports: &mut SidecarPorts,
         label: &str,
     ) -> Result<(), RequestError> {
-        let ready = register::ready_service(state, definition, Origin::File, ports_taken)?;
+        let ready = register::ready_service(state, definition, Origin::File, ports)?;
         for one in ready {
             for check in &one.checks {
                 self.take_id(&check.id, label)?;
             }
-            ports_taken.insert(one.service.row.port);
+            ports.reserve(one.service.row.port);
             let id = one.service.row.id.clone();
             if self.services.insert(id.clone(), one).is_some() {
                 let text = format!("service ID \"{id}\" is declared twice");

@@ -27,6 +27,7 @@ use crate::effect::{Effect, Effects, Note};
 use crate::error::RequestError;
 use crate::journal::{Line, PersistedState, RegistrationLine};
 use crate::schedule::timer_queue::Timer;
+use crate::service::sidecar_ports::SidecarPorts;
 use crate::service::{Service, sidecar, validate};
 use crate::settings::Scripts;
 use crate::state::State;
@@ -62,24 +63,24 @@ pub(crate) fn service(
     definition: ServiceDefinition,
     replace_existing_checks: bool,
 ) -> Result<(), RequestError> {
-    let ready = ready_service(state, definition, Origin::Request, &BTreeSet::new())?;
+    let ready = ready_service(state, definition, Origin::Request, &mut SidecarPorts::default())?;
     for service in ready {
         put_ready(state, service, replace_existing_checks, Origin::Request);
     }
     Ok(())
 }
 
-/// Validates a definition and returns its service, and its sidecar if it has one. The sidecar's
-/// port is none of `ports_taken`. Changes nothing.
+/// Validates a definition and returns its service, and its sidecar if it has one. The state does
+/// not change.
 pub(crate) fn ready_service(
     state: &State,
     definition: ServiceDefinition,
     origin: Origin,
-    ports_taken: &BTreeSet<i64>,
+    ports: &mut SidecarPorts,
 ) -> Result<Vec<ReadyService>, RequestError> {
     validate::service(&definition)?;
     let mut ready = Vec::new();
-    for (persisted, checks) in sidecar::expand(state, definition, ports_taken)? {
+    for (persisted, checks) in sidecar::expand(state, definition, ports)? {
         let mut service = Service::new(persisted, &state.settings);
         service.persisted.is_declared = origin == Origin::File;
         size_limits::refuse_service(&service.row, checks.len())?;

@@ -3,6 +3,7 @@
 //! agent/service.txt, agent/registration.txt.
 
 pub(crate) mod sidecar;
+pub(crate) mod sidecar_ports;
 pub(crate) mod validate;
 
 use std::net::IpAddr;

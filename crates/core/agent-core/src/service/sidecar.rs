@@ -5,8 +5,6 @@
 //! Source: Consul 2.1 documentation, "Services configuration reference";
 //! transcripts/agent/registration.txt.
 
-use std::collections::BTreeSet;
-
 use tribune_api::agent::{CheckDefinition, ServiceDefinition};
 use tribune_api::catalog::rules::{KIND_CONNECT_PROXY, SIDECAR_SUFFIX};
 use tribune_api::duration::GoDuration;
@@ -14,6 +12,7 @@ use tribune_api::messages;
 use tribune_state::ids::ServiceId;
 
 use crate::error::RequestError;
+use crate::service::sidecar_ports::SidecarPorts;
 use crate::service::{PersistedService, validate};
 use crate::state::State;
 
@@ -26,19 +25,18 @@ pub(crate) fn id_of(service: &ServiceId) -> ServiceId {
     format!("{service}{SIDECAR_SUFFIX}").into()
 }
 
-/// The service, and its sidecar if it has one, each with its checks. An assigned port of the
-/// sidecar is none of `ports_taken`.
+/// The service, and its sidecar if it has one, each with its checks.
 pub(crate) fn expand(
     state: &State,
     mut definition: ServiceDefinition,
-    ports_taken: &BTreeSet<i64>,
+    ports: &mut SidecarPorts,
 ) -> Result<Vec<(PersistedService, Vec<CheckDefinition>)>, RequestError> {
     if definition.id.is_empty() {
         definition.id.clone_from(&definition.name);
     }
     let desired = definition.connect.as_mut().and_then(|connect| connect.sidecar_service.take());
     let sidecar =
-        desired.map(|desired| fill_in(state, &definition, *desired, ports_taken)).transpose()?;
+        desired.map(|desired| fill_in(state, &definition, *desired, ports)).transpose()?;
     let of = ServiceId::from(definition.id.as_str());
     let mut all = vec![split(definition, None)];
     if let Some(sidecar) = sidecar {
@@ -63,7 +61,7 @@ fn fill_in(
     state: &State,
     of: &ServiceDefinition,
     mut sidecar: ServiceDefinition,
-    ports_taken: &BTreeSet<i64>,
+    ports: &mut SidecarPorts,
 ) -> Result<ServiceDefinition, RequestError> {
     sidecar.id = format!("{}{SIDECAR_SUFFIX}", of.id);
     if sidecar.name.is_empty() {
@@ -96,31 +94,14 @@ fn fill_in(
     }
     sidecar.proxy = Some(proxy);
     if sidecar.port < 1 && sidecar.socket_path.is_empty() {
-        sidecar.port = free_port(state, &sidecar.id, ports_taken)?;
+        let refusal = || RequestError::Refused(messages::SIDECAR_PORTS_USED.to_owned());
+        sidecar.port = ports.choose(state, &sidecar.id).ok_or_else(refusal)?;
     }
     let has_checks = sidecar.check.is_some() || sidecar.checks.is_some();
     if !has_checks && sidecar.port > 0 {
         sidecar.checks = Some(default_checks(of, &sidecar));
     }
     Ok(sidecar)
-}
-
-/// The sidecar's current port, or else the first one that no service uses and no deregistered proxy
-/// still listens on. A range that starts at 0 disables the assignment.
-fn free_port(state: &State, id: &str, taken: &BTreeSet<i64>) -> Result<i64, RequestError> {
-    let range = state.settings.proxy_ports.sidecar.clone();
-    let is_on = *range.start() != 0;
-    let ports = || range.clone().map(i64::from).filter(|port| is_on && !taken.contains(port));
-    let current_port = state.services.get(id).map(|service| service.row.port);
-    if let Some(port) = ports().find(|port| Some(*port) == current_port) {
-        return Ok(port);
-    }
-    let mut in_use: BTreeSet<i64> =
-        state.services.values().map(|service| service.row.port).collect();
-    let other_proxies = state.proxies.ports.iter().filter(|(holder, _)| holder.as_str() != id);
-    in_use.extend(other_proxies.map(|(_, port)| i64::from(*port)));
-    let port = ports().find(|port| !in_use.contains(port));
-    port.ok_or_else(|| RequestError::Refused(messages::SIDECAR_PORTS_USED.to_owned()))
 }
 
 fn default_checks(of: &ServiceDefinition, sidecar: &ServiceDefinition) -> Vec<CheckDefinition> {

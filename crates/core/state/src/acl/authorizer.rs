@@ -104,17 +104,29 @@ impl Authorizer {
                     false => !place.is_prefix && place.name == outer.name,
                 }
         };
+        let mut uses_by_place: BTreeMap<_, Vec<&Rule>> = BTreeMap::new();
+        for rule in used {
+            let key = (rule.resource, &rule.name, !rule.is_prefix);
+            uses_by_place.entry(key).or_default().push(rule);
+        }
         let mut rules: Vec<Rule> = Vec::new();
-        for place in places.into_values() {
+        // The places are sorted, so a rule that does not cover one place covers no later one.
+        let mut covering_uses: Vec<&Rule> = Vec::new();
+        let mut covering_rules: Vec<Rule> = Vec::new();
+        for (key, place) in places {
+            covering_uses.retain(|rule| covers(rule, place));
+            covering_uses.extend(uses_by_place.remove(&key).unwrap_or_default());
+            covering_rules.retain(|rule| covers(rule, place));
             let is_granted = |access: &Access| {
                 let need = Need { access: *access, ..place.need() };
                 self.grants(self.matching(need), need)
             };
-            let wanted = used.iter().filter(|rule| covers(rule, place)).map(|rule| rule.access);
+            let wanted = covering_uses.iter().map(|rule| rule.access);
             let access = wanted.filter(is_granted).max().unwrap_or(Access::Deny);
-            let outer = rules.iter().rfind(|rule| covers(rule, place));
-            if access != outer.map_or(Access::Deny, |rule| rule.access) {
-                rules.push(Rule { access, ..place.clone() });
+            if access != covering_rules.last().map_or(Access::Deny, |rule| rule.access) {
+                let rule = Rule { access, ..place.clone() };
+                covering_rules.push(rule.clone());
+                rules.push(rule);
             }
         }
         rules

@@ -2,6 +2,8 @@
 //! else meanwhile, because the lock delay begins only with the end. One session too many does no
 //! harm, so all sessions of a node count.
 
+use std::collections::BTreeSet;
+
 use crate::backup::BackupCommand;
 use crate::catalog::{CatalogCommand, CheckRow, CheckStatus, NodeRow};
 use crate::txn::{TxnOp, Verb};
@@ -17,6 +19,8 @@ pub fn at_risk(view: &View, command: &Command) -> Vec<SessionId> {
         }
         _ => Vec::new(),
     };
+    // A batch may name one node in each of its commands.
+    let nodes: BTreeSet<&NodeName> = nodes.into_iter().collect();
     nodes.into_iter().flat_map(|node| view.sessions().of_node(node)).collect()
 }
 

@@ -59,6 +59,8 @@ pub(super) struct Pairs {
     received: Sightings,
     /// By source.
     unconfirmed: BTreeMap<String, Sightings>,
+    /// The number of pairs in `unconfirmed`, over all sources.
+    unconfirmed_count: usize,
 }
 
 type Sightings = BTreeMap<Arc<Pair>, Sighting>;
@@ -111,12 +113,15 @@ impl Pairs {
             return known.clone();
         }
         let own = self.unconfirmed.get(&pair.source);
-        let has_room = own.is_some_and(|own| own.contains_key(&pair))
-            || own.map_or(0, BTreeMap::len) < DESTINATIONS_MAX
-                && self.unconfirmed.values().map(BTreeMap::len).sum::<usize>()
-                    < UNCONFIRMED_PAIRS_MAX;
-        let pair = if has_room && pair.fits() { pair } else { Pair::of_wildcards() };
-        note(self.unconfirmed.entry(pair.source.clone()).or_default(), pair, now).0
+        let is_known = own.is_some_and(|own| own.contains_key(&pair));
+        let has_room = own.map_or(0, BTreeMap::len) < DESTINATIONS_MAX
+            && self.unconfirmed_count < UNCONFIRMED_PAIRS_MAX;
+        let pair = if is_known || (has_room && pair.fits()) { pair } else { Pair::of_wildcards() };
+        let own = self.unconfirmed.entry(pair.source.clone()).or_default();
+        if !own.contains_key(&pair) {
+            self.unconfirmed_count += 1;
+        }
+        note(own, pair, now).0
     }
 
     pub fn forget_silent(&mut self, now: Duration) {
@@ -125,6 +130,7 @@ impl Pairs {
             own.retain(|_, sighting| now < sighting.last + UNCONFIRMED_SILENCE_MAX);
             !own.is_empty()
         });
+        self.unconfirmed_count = self.unconfirmed.values().map(BTreeMap::len).sum();
     }
 
     /// The pairs that a reader wants.
@@ -147,4 +153,24 @@ fn note(sightings: &mut Sightings, pair: Pair, now: Duration) -> (Arc<Pair>, &mu
     let sighting = entry.or_default();
     sighting.last = now;
     (shared, sighting)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn unconfirmed_pairs_share_a_limit_until_they_are_forgotten() {
+        let mut pairs = Pairs::default();
+        for number in 0..UNCONFIRMED_PAIRS_MAX {
+            // A repeated pair takes no more room.
+            for _ in 0..2 {
+                let noted = pairs.send(Duration::ZERO, Pair::local("db", &number.to_string()));
+                assert_eq!(noted.destination, "db");
+            }
+        }
+        assert_eq!(*pairs.send(Duration::ZERO, Pair::local("db", "web")), Pair::of_wildcards());
+        pairs.forget_silent(UNCONFIRMED_SILENCE_MAX);
+        assert_eq!(pairs.send(UNCONFIRMED_SILENCE_MAX, Pair::local("db", "web")).source, "web");
+    }
 }

@@ -1,0 +1,79 @@
+//! Chooses the ports of sidecars. A reload chooses many, and visits each service and port once.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use crate::state::State;
+
+/// The choices for one registration or one reload. The state must not change meanwhile.
+#[derive(Default)]
+pub(crate) struct SidecarPorts {
+    /// The ports of the definitions that are about to be registered.
+    reserved: BTreeSet<i64>,
+    /// How many services and running proxies use each port. They are counted when first needed.
+    user_counts: Option<BTreeMap<i64, usize>>,
+    /// No port below this one is free.
+    search_start: i64,
+}
+
+impl SidecarPorts {
+    pub fn reserve(&mut self, port: i64) {
+        self.reserved.insert(port);
+    }
+
+    /// The sidecar's current port, or else the first one that no service uses and no other proxy
+    /// still listens on. A range that starts at 0 disables the assignment.
+    pub fn choose(&mut self, state: &State, sidecar_id: &str) -> Option<i64> {
+        let range = &state.settings.proxy_ports.sidecar;
+        let range = i64::from(*range.start())..=i64::from(*range.end());
+        if *range.start() == 0 {
+            return None;
+        }
+        let is_allowed = |port: &i64| range.contains(port) && !self.reserved.contains(port);
+        let current = state.services.get(sidecar_id).map(|service| service.row.port);
+        if let Some(port) = current.filter(is_allowed) {
+            return Some(port);
+        }
+        let user_counts = self.user_counts.get_or_insert_with(|| count_users(state));
+        let mut unsearched = self.search_start.max(*range.start())..=*range.end();
+        let first_free =
+            unsearched.find(|port| is_allowed(port) && !user_counts.contains_key(port));
+        self.search_start = first_free.unwrap_or(i64::MAX);
+        // A deregistered proxy with this id may still listen on a port, and may have it again.
+        let former = state.proxies.ports.get(sidecar_id).map(|port| i64::from(*port));
+        let former = former.filter(|port| is_allowed(port) && user_counts.get(port) == Some(&1));
+        first_free.into_iter().chain(former).min()
+    }
+}
+
+fn count_users(state: &State) -> BTreeMap<i64, usize> {
+    let of_services = state.services.values().map(|service| service.row.port);
+    let of_proxies = state.proxies.ports.values().map(|port| i64::from(*port));
+    let mut counts = BTreeMap::new();
+    for port in of_services.chain(of_proxies) {
+        *counts.entry(port).or_default() += 1;
+    }
+    counts
+}
+
+#[cfg(test)]
+mod tests {
+    use tribune_state::catalog::NodeRow;
+
+    use super::*;
+    use crate::settings::Settings;
+
+    #[test]
+    fn a_reload_can_hand_out_a_large_range_in_order() {
+        let mut settings = Settings::for_node(NodeRow::default(), [0; 32]);
+        settings.proxy_ports.sidecar = 10_000..=60_000;
+        let mut state = State::new(settings);
+        state.proxies.ports.insert("running".into(), 10_000);
+        let mut ports = SidecarPorts::default();
+        for expected in 10_001..=60_000 {
+            assert_eq!(ports.choose(&state, "new"), Some(expected));
+            ports.reserve(expected);
+        }
+        assert_eq!(ports.choose(&state, "new"), None);
+        assert_eq!(ports.choose(&state, "running"), Some(10_000));
+    }
+}
