@@ -3,6 +3,8 @@
 
 use std::time::Duration;
 
+use tribune_agent_core::{Downtime, Heartbeat};
+
 use super::setup::Fault;
 
 /// The wall clock at the beginning of every world, in milliseconds since 1970.
@@ -33,6 +35,39 @@ impl Mark {
     pub fn least_since(&self, now: &Mark) -> Duration {
         let lost = now.most_lost.saturating_sub(self.most_lost);
         now.clock.saturating_sub(self.clock).saturating_sub(lost)
+    }
+}
+
+/// The machine's last boot, and the heartbeat file by which an agent finds out about it.
+///
+/// Heartbeats ignore the jumps of the wall clock, which could hide a reboot or pretend one.
+#[derive(Debug)]
+pub struct Boot {
+    /// The virtual time at which the machine is up.
+    pub up_at: Duration,
+    /// True from a reboot until an agent has published its restored state.
+    pub is_fresh: bool,
+    /// The content of the file. `None` stands for a damaged one.
+    pub heartbeat: Option<Heartbeat>,
+}
+
+impl Boot {
+    pub fn first() -> Boot {
+        Boot { up_at: Duration::ZERO, is_fresh: false, heartbeat: None }
+    }
+
+    /// Writes the heartbeat file.
+    pub fn record_heartbeat(&mut self, now: Duration) {
+        self.heartbeat = Some(self.clocks(now));
+    }
+
+    /// The downtime that an agent finds if it starts now.
+    pub fn downtime(&self, now: Duration) -> Downtime {
+        self.heartbeat.map_or(Downtime::Reboot, |last| Downtime::between(last, self.clocks(now)))
+    }
+
+    fn clocks(&self, now: Duration) -> Heartbeat {
+        Heartbeat { unix_time: now, uptime: now.saturating_sub(self.up_at) }
     }
 }
 

@@ -214,6 +214,8 @@ pub fn disable(world: &mut World) {
         heal(world, fault);
     }
     world.host.waiting.clear();
+    // This ends a long stop, and has no effect on an agent that runs.
+    world.queue.after(Duration::ZERO, Event::Start);
     world.disk.state().faults.die_after_calls = None;
 }
 

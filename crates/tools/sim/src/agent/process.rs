@@ -4,11 +4,11 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use tribune_agent_core::{AgentCore, Input, Settings, read_registrations};
+use tribune_agent_core::{AgentCore, Downtime, Input, Settings, read_registrations};
 
 use super::desired::node;
-use super::invariants::{RuleResult, Violation, restart};
-use super::model::Moment;
+use super::invariants::{RuleResult, Violation, reboot, restart};
+use super::model::{Moment, Restart};
 use super::process_state::{Agent, RunningProbe};
 use super::world::{AgentEvent, Event, World};
 use super::{client, effects, judge};
@@ -27,6 +27,18 @@ pub enum End {
 /// The time until a process is restarted after it ended, and after a power loss.
 const RESTART: (Duration, Duration) = (Duration::from_millis(5), Duration::from_secs(3));
 const REBOOT: (Duration, Duration) = (Duration::from_secs(2), Duration::from_secs(25));
+
+/// The time until a process is restarted after a long stop, which is over a minute.
+const LONG_STOP: (Duration, Duration) = (Duration::from_secs(55), Duration::from_secs(90));
+
+/// The time from the start of a reboot until the machine's uptime starts to count.
+const BOOT_TIME: Duration = Duration::from_secs(1);
+
+/// The rates of stops that are long, of clean stops that are part of a reboot, and of power losses
+/// that damage the heartbeat.
+const LONG_STOPS_PER_MILLE: u32 = 100;
+const CLEAN_REBOOTS_PER_MILLE: u32 = 200;
+const DAMAGED_HEARTBEATS_PER_MILLE: u32 = 200;
 
 /// The maximum number of disk calls in an interrupted save.
 const CALLS_OF_SAVE: u64 = 7;
@@ -57,10 +69,38 @@ pub fn crash(world: &mut World, end: End, why: &str) -> RuleResult {
     world.host.dies_with_power = false;
     super::cluster::agent_gone(world)?;
     client::agent_gone(world);
-    let (low, high) = if end == End::PowerLoss { REBOOT } else { RESTART };
+    let (low, high) = begin_downtime(world, end);
     let delay = world.rng.latency.between(low, high);
     world.queue.after(delay, Event::Start);
     Ok(())
+}
+
+/// Decides whether the machine reboots, and returns the range of the time until the next start.
+fn begin_downtime(world: &mut World, end: End) -> (Duration, Duration) {
+    if end == End::PowerLoss {
+        if world.rng.nemesis.chance(DAMAGED_HEARTBEATS_PER_MILLE) {
+            world.boot.heartbeat = None;
+        }
+        return begin_reboot(world);
+    }
+    if !world.host.faults_enabled {
+        return RESTART;
+    }
+    if end == End::Clean && world.rng.nemesis.chance(CLEAN_REBOOTS_PER_MILLE) {
+        world.count_fault("rebooted");
+        return begin_reboot(world);
+    }
+    if world.rng.nemesis.chance(LONG_STOPS_PER_MILLE) {
+        world.count_fault("stopped for a long time");
+        return LONG_STOP;
+    }
+    RESTART
+}
+
+fn begin_reboot(world: &mut World) -> (Duration, Duration) {
+    world.boot.up_at = world.now() + BOOT_TIME;
+    world.boot.is_fresh = true;
+    REBOOT
 }
 
 /// Stops the agent.
@@ -79,10 +119,11 @@ fn stop(world: &mut World, agent: Agent) {
 
 /// Starts the agent.
 pub fn start(world: &mut World) -> RuleResult {
-    if world.agent.is_some() {
+    let now = world.now();
+    if world.agent.is_some() || now < world.boot.up_at {
         return Ok(());
     }
-    let now = world.now();
+    let downtime = world.boot.downtime(now);
     let clocks_diverged = world.host.clocks_diverged;
     let Ok(bytes) = read_registrations(&mut world.disk) else {
         world.count_fault("start failed after a disk error");
@@ -91,11 +132,10 @@ pub fn start(world: &mut World) -> RuleResult {
     world.host.start(now);
     let wall_ms_at_zero = world.host.wall_ms(now);
     let settings = settings(world, wall_ms_at_zero);
-    let core = AgentCore::new(settings, &bytes).map_err(|error| Violation {
-        rule: "an agent recovers",
-        what: format!("of {} bytes: {error}", bytes.len()),
+    let core = AgentCore::after_downtime(settings, &bytes, downtime).map_err(|error| {
+        Violation { rule: "an agent recovers", what: format!("of {} bytes: {error}", bytes.len()) }
     })?;
-    world.note("start", world.host.epoch, format_args!("from {} bytes", bytes.len()));
+    world.note("start", world.host.epoch, format_args!("{downtime:?}, from {} bytes", bytes.len()));
     world.stats.count("starts", 1);
     world.agent = Some(Box::new(Agent {
         core,
@@ -110,7 +150,9 @@ pub fn start(world: &mut World) -> RuleResult {
         timer_at: None,
         timer: 0,
     }));
-    world.starting = Some(clocks_diverged);
+    // The model knows of every reboot, whatever the agent has concluded.
+    let downtime = if world.boot.is_fresh { Downtime::Reboot } else { downtime };
+    world.starting = Some(Restart { downtime, clocks_diverged });
     step(world, Input::Tick)?;
     client::declare(world);
     Ok(())
@@ -159,16 +201,24 @@ fn step_with(world: &mut World, input: Input, mut probing: Option<&RunningProbe>
         judge::after(world, &summary, moment)?;
         next = effects::perform(world, effects, moment)?;
     }
+    // Production writes a heartbeat less often, but may do so after any step.
+    if world.agent.as_ref().is_some_and(|agent| agent.core.may_write_heartbeat()) {
+        world.boot.record_heartbeat(world.queue.now());
+    }
     set_timer(world);
     Ok(())
 }
 
 /// Checks the restored state after the agent has published it.
 pub fn came_back(world: &mut World, moment: Moment) -> RuleResult {
-    let Some(clocks_diverged) = world.starting.take() else { return Ok(()) };
+    let Some(start) = world.starting.take() else { return Ok(()) };
     let Some(agent) = &world.agent else { return Ok(()) };
     let shown = super::model::PublishedRows { services: &agent.services, checks: &agent.checks };
-    restart::came_back(&mut world.model, &shown, moment, clocks_diverged)?;
+    restart::came_back(&mut world.model, &shown, moment, start)?;
+    if world.boot.is_fresh {
+        world.boot.is_fresh = false;
+        reboot::came_back(&world.model, &shown)?;
+    }
     world.rules.zombie.restarted(&shown)
 }
 

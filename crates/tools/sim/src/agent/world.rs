@@ -8,8 +8,8 @@ use tribune_storage::crash_disk::CrashDisk;
 use super::client::state::Clients;
 use super::cluster_state::Cluster;
 use super::invariants::Rules;
-use super::machine::Host;
-use super::model::Model;
+use super::machine::{Boot, Host};
+use super::model::{Model, Restart};
 use super::process_state::Agent;
 use super::setup::{Fault, LastingFault, Setup};
 use super::targets::Targets;
@@ -85,10 +85,10 @@ pub struct World {
     pub rng: Streams,
     pub disk: CrashDisk,
     pub host: Host,
+    pub boot: Boot,
     pub agent: Option<Box<Agent>>,
-    /// Set until a new process has published the restored state. True if the clocks of the previous
-    /// process had diverged.
-    pub starting: Option<bool>,
+    /// Set until a new process has published the restored state.
+    pub starting: Option<Restart>,
     pub cluster: Cluster,
     pub targets: Targets,
     pub clients: Clients,
@@ -115,6 +115,7 @@ impl World {
             queue: Queue::default(),
             disk,
             host: Host::new(setup.clock_per_mille),
+            boot: Boot::first(),
             agent: None,
             starting: None,
             cluster: Cluster::default(),

@@ -7,6 +7,7 @@ pub mod critical_time;
 pub mod foreign;
 pub mod journal;
 pub mod read_your_writes;
+pub mod reboot;
 pub mod removal_time;
 pub mod restart;
 pub mod result;

@@ -1,7 +1,7 @@
 //! A restart restores the state of some time since the last successful save.
 
 use super::{RuleResult, Violation};
-use crate::agent::model::{self, Model, Moment, PublishedRows};
+use crate::agent::model::{self, Model, Moment, PublishedRows, Restart};
 
 const RULE: &str = "a restart keeps state";
 
@@ -10,8 +10,8 @@ pub fn came_back(
     model: &mut Model,
     shown: &PublishedRows<'_>,
     now: Moment,
-    clocks_diverged: bool,
+    restart: Restart,
 ) -> RuleResult {
-    let kept = model::restarted(model, shown, now, clocks_diverged);
+    let kept = model::restarted(model, shown, now, restart);
     kept.map_err(|what| Violation { rule: RULE, what })
 }

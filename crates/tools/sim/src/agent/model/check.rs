@@ -46,6 +46,8 @@ pub struct Persisted {
     pub status: CheckStatus,
     /// The wall time at which a TTL check expires; none if unknown.
     pub until_ms: Option<u64>,
+    /// True if a TTL check may have saved this state, which then outlasts a long stop.
+    pub is_of_ttl: bool,
 }
 
 /// The time since which a check is critical.
@@ -146,7 +148,8 @@ impl Check {
             }
             _ => None,
         };
-        self.states.push_back(Persisted { seq, status: self.status.clone(), until_ms });
+        let is_of_ttl = matches!(self.desired.kind, Kind::Ttl(_));
+        self.states.push_back(Persisted { seq, status: self.status.clone(), until_ms, is_of_ttl });
     }
 
     /// The disk contains the newest state up to `seq`, or a later one.

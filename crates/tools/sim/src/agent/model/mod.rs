@@ -10,7 +10,9 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use tribune_state::catalog::CheckStatus;
 
 pub use self::check::{Check, Persisted, Removal};
-pub use self::restart::{PublishedRows, came_back_as, restarted, shows_check, shows_service};
+pub use self::restart::{
+    PublishedRows, Restart, came_back_as, restarted, shows_check, shows_service,
+};
 pub use self::run::{LastReport, ProbeOutcome, expired, found, probing};
 use super::desired::{Desired, DesiredCheck, DesiredService, Kind};
 use super::machine::Mark;

@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use tribune_agent_core::Downtime;
 use tribune_state::catalog::{CheckRow, CheckStatus, ServiceRow};
 
 use super::{Check, Item, Model, Moment, Persisted, Service};
@@ -13,6 +14,14 @@ use crate::agent::desired::Kind;
 pub struct PublishedRows<'a> {
     pub services: &'a BTreeMap<String, std::sync::Arc<ServiceRow>>,
     pub checks: &'a BTreeMap<String, std::sync::Arc<CheckRow>>,
+}
+
+/// What has happened between two processes.
+#[derive(Clone, Copy, Debug)]
+pub struct Restart {
+    pub downtime: Downtime,
+    /// True if the clocks of the previous process had diverged.
+    pub clocks_diverged: bool,
 }
 
 /// An earlier state of an item.
@@ -70,7 +79,7 @@ pub fn restarted(
     model: &mut Model,
     shown: &PublishedRows<'_>,
     now: Moment,
-    clocks_diverged: bool,
+    Restart { downtime, clocks_diverged }: Restart,
 ) -> Result<(), String> {
     let came_back = came_back(model, shown)?;
     for (item, mut was) in came_back {
@@ -107,6 +116,9 @@ pub fn restarted(
             model.remembered.entry(id).or_default().extend(check.states);
         }
     }
+    if downtime == Downtime::Reboot {
+        model.remembered.clear();
+    }
     let seq = model.seq;
     for check in model.checks.values_mut() {
         let service = model.services.get(&check.desired.service);
@@ -117,12 +129,27 @@ pub fn restarted(
             // The wall clock has changed, so the time of expiry on the disk is unknown.
             check.states.iter_mut().for_each(|kept| kept.until_ms = None);
         }
+        reset_old_results(check, downtime, seq);
         model.incarnations += 1;
         check.begin(model.incarnations, seq, now);
         check.candidates = check.states.iter().cloned().collect();
         restore_last_report(check, now);
     }
     Ok(())
+}
+
+/// A long stop makes a check critical unless it has a TTL, and a reboot makes every check critical.
+fn reset_old_results(check: &mut Check, downtime: Downtime, seq: u64) {
+    let has_ttl = matches!(check.desired.kind, Kind::Ttl(_));
+    match downtime {
+        Downtime::Brief => return,
+        // An alias gets its status again at once, so the next save may repeat an earlier state.
+        _ if matches!(check.desired.kind, Kind::Alias(_)) => {}
+        Downtime::Long => check.states.retain(|state| has_ttl || state.is_of_ttl),
+        Downtime::Reboot => check.states.clear(),
+    }
+    let status = CheckStatus::Critical;
+    check.states.push_front(Persisted { seq, status, until_ms: None, is_of_ttl: false });
 }
 
 /// The states of equal registrations since the last save. If a client removed a check and then
@@ -211,12 +238,17 @@ pub fn came_back_as(
     let candidates = std::mem::take(&mut check.candidates);
     if let Some(seq) = again {
         check.states = candidates.into();
-        check.states.push_back(Persisted { seq, status: status.clone(), until_ms: None });
+        check.states.push_back(Persisted {
+            seq,
+            status: status.clone(),
+            until_ms: None,
+            is_of_ttl: true,
+        });
     } else {
         let one_of = candidates.into_iter().filter(|kept| kept.status == *status);
         let shortest = one_of.reduce(|one, other| {
             let until_ms = one.until_ms.zip(other.until_ms).map(|(one, other)| one.min(other));
-            Persisted { until_ms, ..one }
+            Persisted { until_ms, is_of_ttl: one.is_of_ttl || other.is_of_ttl, ..one }
         });
         check.states = shortest.into_iter().collect();
     }
