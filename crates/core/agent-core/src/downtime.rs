@@ -1,7 +1,7 @@
-//! Decides whether the check results that an agent has saved still count when it starts again.
+//! Decides whether the check results that an agent has saved are still valid when it starts again.
 //!
 //! A running agent writes a [`Heartbeat`] to its data directory every few seconds. The next start
-//! compares it with the clocks. The file needs no sync: after a power failure, no result counts.
+//! compares it with the clocks. The file needs no sync: after a power failure, no result is valid.
 //!
 //! Invariant: no check result from before a reboot of the machine is restored.
 
@@ -16,11 +16,11 @@ use crate::journal::{PersistedState, SavedRegistrations};
 /// How long an agent was not running.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Downtime {
-    /// A quick restart. All saved results count, so that no check flaps.
+    /// A quick restart. All saved results are kept, so that no check flaps.
     Brief,
-    /// More than a minute. Only the reports of TTL checks count, because they expire by themselves.
+    /// More than a minute. Only the results of TTL checks are kept: they carry their own deadline.
     Long,
-    /// The machine has rebooted, and its services have stopped with it. No result counts.
+    /// The machine has rebooted, and its services have stopped with it. No result is kept.
     Reboot,
 }
 
@@ -31,7 +31,8 @@ impl Downtime {
         let Some(by_uptime) = now.uptime.checked_sub(last.uptime) else {
             return Downtime::Reboot;
         };
-        if by_wall_clock > now.uptime {
+        let predates_this_boot = by_wall_clock > now.uptime;
+        if predates_this_boot {
             Downtime::Reboot
         } else if by_wall_clock.max(by_uptime) > BRIEF_DOWNTIME_MAX {
             Downtime::Long
@@ -78,11 +79,9 @@ impl Heartbeat {
     }
 }
 
-/// Removes the results that do not count after this downtime.
-///
-/// A check from a configuration file then starts with the status that the file gives it. A check
-/// that a program registered starts as critical, because that program may no longer run.
-pub(crate) fn forget_old_results(saved: &mut SavedRegistrations, downtime: Downtime) {
+/// Resets the results that are not valid after this downtime. A check from a configuration file
+/// then starts with the status that the file gives it.
+pub(crate) fn reset_old_results(saved: &mut SavedRegistrations, downtime: Downtime) {
     match downtime {
         Downtime::Brief => return,
         Downtime::Long => saved.states.retain(|_, state| state.until_wall_ms.is_some()),
@@ -90,6 +89,8 @@ pub(crate) fn forget_old_results(saved: &mut SavedRegistrations, downtime: Downt
     }
     // The statuses in the catalog are as old as the saved ones.
     saved.inherits_statuses = false;
+    // Only the checks that programs have registered are saved. They start as critical whatever
+    // their initial status is, because those programs may no longer run.
     for id in saved.checks.keys().filter(|id| !is_drain(id)) {
         saved.states.entry(id.clone()).or_insert_with(|| PersistedState {
             check: id.clone(),

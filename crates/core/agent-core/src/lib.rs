@@ -108,7 +108,7 @@ impl AgentCore {
         downtime: Downtime,
     ) -> Result<AgentCore, RestoreError> {
         let mut persisted = journal::read(file)?;
-        downtime::forget_old_results(&mut persisted, downtime);
+        downtime::reset_old_results(&mut persisted, downtime);
         let declared = std::mem::take(&mut settings.declared);
         let mut state = State::new(settings);
         if persisted.torn_bytes > 0 {
@@ -125,7 +125,9 @@ impl AgentCore {
     /// False while the file of registrations may still contain results that this start has
     /// discarded. A [`Heartbeat`] would make the next start trust them.
     pub fn may_write_heartbeat(&self) -> bool {
-        self.downtime == Downtime::Brief || self.state.journal.saved > 0
+        // The first save after such a start rewrites the whole file.
+        let is_rewritten = self.state.journal.saved > 0;
+        self.downtime == Downtime::Brief || is_rewritten
     }
 
     /// The agent's node.

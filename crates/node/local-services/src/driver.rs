@@ -111,13 +111,14 @@ impl Driver {
     }
 
     /// Starts the write of a heartbeat, unless a stalled disk still holds up the last one.
-    fn write_heartbeat(&self, write: &mut JoinSet<()>) {
-        write.try_join_next();
+    fn write_heartbeat(&self, pending_write: &mut JoinSet<()>) {
+        // The set holds at most one write. This removes it if it has finished.
+        pending_write.try_join_next();
         if let Some(disk) = &self.disk
-            && write.is_empty()
+            && pending_write.is_empty()
         {
             let data_dir = disk.root().to_owned();
-            write.spawn_blocking(move || heartbeat::write(&data_dir));
+            pending_write.spawn_blocking(move || heartbeat::record_now(&data_dir));
         }
     }
 

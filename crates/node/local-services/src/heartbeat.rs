@@ -11,14 +11,15 @@ use tracing::debug;
 use tribune_agent_core::{Downtime, HEARTBEAT_FILE, Heartbeat, REGISTRATIONS_FILE};
 use tribune_os::clock::{since_boot, unix_time};
 
-/// How long the agent of this data directory was not running. Call this before reading the
-/// registrations, which writes their file again.
-pub(crate) fn downtime(data_dir: &Path) -> Downtime {
+/// Finds out how long the agent of this data directory was not running.
+///
+/// Without a heartbeat, the modification time of the registrations stands in for it. Reading the
+/// registrations resets that time, so call this first: it saves the time as a heartbeat.
+pub(crate) fn establish_downtime(data_dir: &Path) -> Downtime {
     let now = now();
     let last = match fs::read(data_dir.join(HEARTBEAT_FILE)) {
         Ok(bytes) => Heartbeat::decode(&bytes),
         Err(error) if error.kind() == io::ErrorKind::NotFound => {
-            // If this start fails, the next one must not judge by the rewritten registrations.
             let last = assumed(data_dir, now);
             record(data_dir, last);
             Some(last)
@@ -33,7 +34,7 @@ pub(crate) fn downtime(data_dir: &Path) -> Downtime {
 }
 
 /// Records that the agent runs now. This blocks.
-pub(crate) fn write(data_dir: &Path) {
+pub(crate) fn record_now(data_dir: &Path) {
     record(data_dir, now());
 }
 
@@ -71,22 +72,22 @@ mod tests {
     fn the_file_decides_the_downtime() {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path();
-        assert_eq!(downtime(path), Downtime::Brief);
+        assert_eq!(establish_downtime(path), Downtime::Brief);
 
         let registrations = File::create(path.join(REGISTRATIONS_FILE)).unwrap();
         fs::remove_file(path.join(HEARTBEAT_FILE)).unwrap();
-        assert_eq!(downtime(path), Downtime::Brief);
+        assert_eq!(establish_downtime(path), Downtime::Brief);
 
         registrations.set_modified(UNIX_EPOCH + Duration::from_secs(1)).unwrap();
         fs::remove_file(path.join(HEARTBEAT_FILE)).unwrap();
-        assert_eq!(downtime(path), Downtime::Reboot);
+        assert_eq!(establish_downtime(path), Downtime::Reboot);
         // A start that fails has already written the registrations again.
         registrations.set_modified(UNIX_EPOCH + unix_time()).unwrap();
-        assert_eq!(downtime(path), Downtime::Reboot);
+        assert_eq!(establish_downtime(path), Downtime::Reboot);
 
-        write(path);
-        assert_eq!(downtime(path), Downtime::Brief);
+        record_now(path);
+        assert_eq!(establish_downtime(path), Downtime::Brief);
         fs::write(path.join(HEARTBEAT_FILE), "").unwrap();
-        assert_eq!(downtime(path), Downtime::Reboot);
+        assert_eq!(establish_downtime(path), Downtime::Reboot);
     }
 }

@@ -123,7 +123,7 @@ impl Local {
         let mut disk = data_dir.map(FileDisk::open).transpose()?;
         settings.persist = disk.is_some();
         settings.wall_ms_at_zero = wall_ms();
-        let downtime = data_dir.map_or(Downtime::Brief, heartbeat::downtime);
+        let downtime = data_dir.map_or(Downtime::Brief, heartbeat::establish_downtime);
         let file = disk.as_mut().map_or(Ok(Vec::new()), |disk| read_registrations(disk))?;
         let core = AgentCore::after_downtime(settings, &file, downtime)?;
         log::downtime(downtime);
@@ -229,10 +229,7 @@ impl Local {
 
     /// The checks of one service and the node's own checks, by id. This visits all checks.
     pub fn checks_concerning(&self, service_id: &str) -> Vec<Arc<CheckRow>> {
-        let concerns = |check: &&Arc<CheckRow>| {
-            check.service_id.as_str() == service_id || check.service_id.is_empty()
-        };
-        self.published.borrow().checks.values().filter(concerns).cloned().collect()
+        self.checks_by_service().concerning(service_id)
     }
 
     /// Signals changes of services and checks.

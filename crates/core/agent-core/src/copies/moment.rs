@@ -7,7 +7,7 @@ use crate::views::Confirmation;
 /// How long a stale read waits for a server if the agent has an answer of its own.
 pub(super) const STALE_WAIT_MAX: Duration = Duration::from_secs(1);
 
-/// A copy that no server has confirmed for this long, although one was reachable, no longer counts.
+/// A copy that no server has confirmed for this long, although one was reachable, is not used.
 const UNCONFIRMED_TIME_MAX: Duration = Duration::from_secs(24 * 3600);
 
 #[derive(Clone, Copy, Debug)]
@@ -25,10 +25,10 @@ pub struct Moment {
 }
 
 impl Moment {
-    /// True if a copy that was current at this time is too old to stand in for the servers. The
-    /// time since they were last heard does not count, so no copy expires during an outage.
-    pub(super) fn has_expired(&self, current_at: Duration) -> bool {
-        current_at.saturating_add(UNCONFIRMED_TIME_MAX) < self.heard.at
+    /// True if a copy that was last current at `since` is too old to stand in for the servers.
+    /// The time since they were last heard is not added, so no copy expires during an outage.
+    pub(super) fn has_expired(&self, since: Duration) -> bool {
+        since.saturating_add(UNCONFIRMED_TIME_MAX) < self.heard.at
     }
 
     /// How long a stale read waits. An agent finds the running servers soon after it starts.

@@ -138,8 +138,8 @@ impl RightsCache {
         }
     }
 
-    /// The permissions of a caller and the time at which they become outdated, unless they have
-    /// expired: the token may have been deleted long ago.
+    /// The permissions of a caller and the time at which they become outdated. Returns `None` if
+    /// they have been outdated for too long, because the token may have been deleted meanwhile.
     fn find(&mut self, moment: &Moment, caller: &Caller) -> Option<(Rights, Duration)> {
         let kept = self.kept.find(caller, |kept| Some(kept.clone()));
         kept.filter(|(_, until)| !moment.has_expired(*until))

@@ -259,6 +259,7 @@ pub(crate) fn flush(state: &mut State) {
 pub(crate) fn rewrite_now(state: &mut State) {
     if state.journal.is_on {
         state.journal.can_append = false;
+        // The rewrite counts as a change, so that a clean stop does not skip the save.
         state.journal.put += 1;
         state.schedule.timers.set(Timer::Persist, state.now);
     }

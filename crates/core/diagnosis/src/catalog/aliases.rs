@@ -19,7 +19,8 @@ pub(super) struct Echo<'a> {
     origin: &'a CheckRow,
 }
 
-/// The failing checks that have one name. An alias of any of them has the same start of its output.
+/// The failing checks that share a name. An alias's output identifies its origin only by name, so
+/// it cannot tell these checks apart.
 struct Origins<'a> {
     first: &'a CheckRow,
     first_by_node: BTreeMap<&'a NodeName, &'a CheckRow>,

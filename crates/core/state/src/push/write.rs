@@ -82,34 +82,41 @@ pub(crate) fn apply(
         | PushCommand::FinishIf { id, prefix, staged, edits, plan, .. } => {
             let all = take_edits(writer.tables, *id, prefix, *staged, edits);
             let allowed = rules::allow_push(writer.tables, prefix, command.cas());
-            all.and_then(|all| allowed.map(|()| all)).and_then(|edits| match plan {
-                Some(plan) if !edits.is_empty() => begin(writer, prefix, edits, plan, by),
-                _ => Ok(write(writer, &edits).len()),
+            all.and_then(|edits| {
+                allowed?;
+                match plan {
+                    Some(plan) if !edits.is_empty() => begin(writer, prefix, edits, plan, by),
+                    _ => Ok(write(writer, &edits).len()),
+                }
             })
         }
         PushCommand::Pass { id, step } => {
-            let mut running = writer.tables.pushes.running();
-            let found = running.find(|it| it.id == *id && it.begun.len() as u64 == *step);
-            let found = found.map(|rollout| Rollout::clone(rollout));
-            drop(running);
+            let is_at_step =
+                |rollout: &Rollout| rollout.id == *id && rollout.begun.len() as u64 == *step;
+            let found = find_running(writer.tables, is_at_step);
             Ok(found.map_or(0, |rollout| pass(writer, rollout, by)))
         }
         PushCommand::Stop { prefix, id, why } => {
-            let is_it =
-                |it: &&Arc<Rollout>| it.prefix == *prefix && id.is_none_or(|id| id == it.id);
-            let found = writer.tables.pushes.running().find(is_it).map(|it| Rollout::clone(it));
-            let missing = || format!("no push in steps runs for {:?}", prefix.to_string());
-            // The error may show a value, and more tokens may read a reason.
-            by.reason = found.iter().map(|it| format!("{UNDO_REASON}{}", it.id.0)).collect();
-            found.map(|it| stop(writer, it, why)).ok_or_else(|| Refusal::Invalid(missing()))
+            let is_named = |rollout: &Rollout| {
+                rollout.prefix == *prefix && id.is_none_or(|id| id == rollout.id)
+            };
+            if let Some(rollout) = find_running(writer.tables, is_named) {
+                // The reason leaves out `why`: it may show a value, and more tokens read reasons.
+                by.reason = format!("{UNDO_REASON}{}", rollout.id.0);
+                Ok(stop(writer, rollout, why))
+            } else {
+                by.reason.clear();
+                Err(Refusal::Invalid(format!("no push in steps runs for {:?}", prefix.to_string())))
+            }
         }
         PushCommand::Follow(nodes) => {
             let follows = &mut writer.tables.pushes.follows;
             for (node, prefixes) in nodes {
-                match prefixes.is_empty() {
-                    true => follows.remove(&node.folded()),
-                    false => follows.insert(node.folded(), Arc::new(prefixes.clone())),
-                };
+                if prefixes.is_empty() {
+                    follows.remove(&node.folded());
+                } else {
+                    follows.insert(node.folded(), Arc::new(prefixes.clone()));
+                }
             }
             Ok(0)
         }
@@ -118,10 +125,17 @@ pub(crate) fn apply(
     keys.map_or_else(Outcome::Refused, written)
 }
 
+/// A copy of the first running rollout that matches.
+fn find_running(tables: &Tables, is_wanted: impl Fn(&Rollout) -> bool) -> Option<Rollout> {
+    let found = tables.pushes.running().find(|rollout| is_wanted(rollout))?;
+    Some(Rollout::clone(found))
+}
+
 /// Drops the parts of pushes whose agent has gone. To be called for each entry.
 pub(crate) fn drop_abandoned(tables: &mut Tables) {
-    let (now_ms, staged) = (tables.system.running_ms(), &mut tables.pushes.staged);
-    let is_old = |(_, it): &(&u64, &Staged)| now_ms.abs_diff(it.wall_ms) > PAUSE_MS_MAX;
+    let now_ms = tables.system.running_ms();
+    let staged = &mut tables.pushes.staged;
+    let is_old = |(_, push): &(&u64, &Staged)| now_ms.abs_diff(push.wall_ms) > PAUSE_MS_MAX;
     while !staged.is_empty()
         && let Some(id) = staged.iter().find(is_old).map(|(id, _)| *id)
     {
@@ -131,9 +145,9 @@ pub(crate) fn drop_abandoned(tables: &mut Tables) {
 
 /// Ends all rollouts without a write: a backup has replaced their keys.
 pub(crate) fn stop_all(writer: &mut Writer<'_>) {
-    let running: Vec<_> = writer.tables.pushes.running().map(|it| Rollout::clone(it)).collect();
+    let running: Vec<_> = writer.tables.pushes.running().cloned().collect();
     for rollout in running {
-        end(writer, rollout, errors::RESTORED.to_owned(), true);
+        end(writer, Arc::unwrap_or_clone(rollout), errors::RESTORED.to_owned(), true);
     }
 }
 
@@ -150,11 +164,13 @@ fn stage(
     if offset < have {
         return Ok(0);
     }
-    if offset > have || known.is_none() && all.contains_key(&id) {
+    let is_id_of_other_push = known.is_none() && all.contains_key(&id);
+    if offset > have || is_id_of_other_push {
         return Err(Refusal::Invalid(INCOMPLETE.to_owned()));
     }
     let mut staged = all.remove(&id).unwrap_or_default();
-    (staged.prefix, staged.wall_ms) = (prefix.clone(), tables.system.running_ms());
+    staged.prefix = prefix.clone();
+    staged.wall_ms = tables.system.running_ms();
     staged.bytes += encoded_bytes(&edits) as u64;
     let bytes = staged.bytes + all.values().map(|other| other.bytes).sum::<u64>();
     if all.len() >= STAGED_MAX || bytes > STAGED_BYTES_MAX {
@@ -211,11 +227,15 @@ pub fn check_edits<'a>(
     edits.sort_by(|one, other| one.row.key().cmp(other.row.key()));
     let mut previous: &[u8] = &[];
     for key in edits.iter().map(|edit| edit.row.key()) {
-        let why = match key {
-            _ if !key.starts_with(&prefix.0) => "does not begin with the prefix",
-            [] => "is no key",
-            _ if std::mem::replace(&mut previous, key) == key => "is in the push twice",
-            _ => continue,
+        let why = if !key.starts_with(&prefix.0) {
+            "does not begin with the prefix"
+        } else if key.is_empty() {
+            "is no key"
+        } else if key == previous {
+            "is in the push twice"
+        } else {
+            previous = key;
+            continue;
         };
         return Err(Refusal::Invalid(format!("{:?} {why}", String::from_utf8_lossy(key))));
     }
@@ -233,7 +253,8 @@ pub fn check_edits<'a>(
 /// Returns the edits that undo it.
 fn write(writer: &mut Writer<'_>, edits: &[Edit]) -> Vec<Edit> {
     // A rollout may have begun before the cluster had the rule.
-    let edits = Vec::from_iter(edits.iter().filter(|edit| locks::allows(writer.tables, edit)));
+    let edits: Vec<&Edit> =
+        edits.iter().filter(|edit| locks::allows(writer.tables, edit)).collect();
     let undo = |edit: &Edit| {
         let key = edit.row.key_owned();
         let before = writer.tables.kv.get(&key).cloned();
@@ -252,8 +273,8 @@ fn begin(
     by: &Authorship,
 ) -> Result<usize, Refusal> {
     let Tables { pushes, catalog, system, .. } = &*writer.tables;
-    let overlaps = |it: &&Arc<Rollout>| {
-        it.prefix.0.starts_with(&prefix.0) || prefix.0.starts_with(&it.prefix.0)
+    let overlaps = |other: &&Arc<Rollout>| {
+        other.prefix.0.starts_with(&prefix.0) || prefix.0.starts_with(&other.prefix.0)
     };
     if let Some(other) = pushes.running().find(overlaps) {
         let other = other.prefix.to_string();
@@ -321,13 +342,19 @@ fn end(writer: &mut Writer<'_>, mut rollout: Rollout, error: String, is_undone: 
     rollout.end = Some(End { index: writer.index, error, is_undone });
     let bare = |edit: &Edit| Edit { row: Arc::new(edit.row.without_value()), ..*edit };
     rollout.edits = Arc::new(rollout.edits.iter().map(bare).collect());
-    (rollout.critical, rollout.witnesses) = Default::default();
+    rollout.critical = Arc::default();
+    rollout.witnesses = Arc::default();
     put(writer, rollout);
     errors::purge(writer.tables, None);
     let pushes = &mut writer.tables.pushes;
-    let ended = pushes.rollouts.values().filter_map(|it| Some((it.end.as_ref()?.index, it.id)));
+    let ended = pushes
+        .rollouts
+        .values()
+        .filter_map(|rollout| Some((rollout.end.as_ref()?.index, rollout.id)));
     let ended: BTreeSet<(Index, Index)> = ended.collect();
-    if let Some((end, id)) = ended.first().filter(|_| ended.len() > ENDED_MAX) {
+    if ended.len() > ENDED_MAX
+        && let Some((end, id)) = ended.first()
+    {
         pushes.floor = *end;
         pushes.rollouts.remove(id);
     }
