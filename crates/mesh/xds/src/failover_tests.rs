@@ -9,7 +9,8 @@ use tribune_mesh_model::stream::Update;
 
 use crate::{Inputs, ResourceType, Snapshot, of_proxy};
 
-fn snapshot_with_order(positions: [usize; 2]) -> Snapshot {
+/// The resources of a proxy with one TCP upstream for each order of its two targets.
+fn snapshot_with_orders(orders: &[[usize; 2]]) -> Snapshot {
     let target = |datacenter: &str| Target {
         source: Source {
             kind: SourceKind::Mesh,
@@ -19,29 +20,40 @@ fn snapshot_with_order(positions: [usize; 2]) -> Snapshot {
         server_name: datacenter.to_owned(),
         ..Target::default()
     };
-    let split = Split { weight: 1, targets: positions.into(), ..Split::default() };
-    let route = Route { splits: vec![split], ..Route::default() };
-    let listener = Listener {
-        address: "127.0.0.1:9191".to_owned(),
-        role: Role::Upstream,
-        sites: vec![Site { routes: vec![route], ..Site::default() }],
-        ..Listener::default()
-    };
+    let mut listeners = Vec::new();
+    for (port, order) in (9191..).zip(orders) {
+        let split = Split { weight: 1, targets: order.to_vec(), ..Split::default() };
+        let route = Route { splits: vec![split], ..Route::default() };
+        listeners.push(Listener {
+            address: format!("127.0.0.1:{port}"),
+            role: Role::Upstream,
+            sites: vec![Site { routes: vec![route], ..Site::default() }],
+            ..Listener::default()
+        });
+    }
     let targets = vec![target("west"), target("north")];
-    let plan = Plan { listeners: vec![listener], targets, ..Plan::default() };
+    let plan = Plan { listeners, targets, ..Plan::default() };
     let mut inputs = Inputs::new(false);
     inputs.take(Update::Plan(plan.into()), Duration::ZERO);
     of_proxy(&inputs)
 }
 
+fn listener_versions(snapshot: &Snapshot) -> Vec<String> {
+    snapshot.of(ResourceType::Listeners).values().map(|listener| listener.version.clone()).collect()
+}
+
 #[test]
 fn another_order_changes_only_the_cluster_so_that_no_connection_is_drained() {
-    let before = snapshot_with_order([0, 1]);
-    let after = snapshot_with_order([1, 0]);
-    let listener_version = |snapshot: &Snapshot| {
-        snapshot.of(ResourceType::Listeners).values().next().unwrap().version.clone()
-    };
-    assert_eq!(listener_version(&before), listener_version(&after));
-    let failover = after.of(ResourceType::Clusters).get("failover~west").unwrap();
+    let before = snapshot_with_orders(&[[0, 1]]);
+    let after = snapshot_with_orders(&[[1, 0]]);
+    assert_eq!(listener_versions(&before), listener_versions(&after));
+    let failover = after.of(ResourceType::Clusters).get("failover~127_0_0_1_9191~north").unwrap();
     assert_eq!(failover.clusters, ["north", "west"]);
+}
+
+#[test]
+fn upstreams_that_fail_over_to_each_other_keep_their_listeners_when_their_orders_become_equal() {
+    let before = snapshot_with_orders(&[[0, 1], [1, 0]]);
+    let after = snapshot_with_orders(&[[1, 0], [1, 0]]);
+    assert_eq!(listener_versions(&before), listener_versions(&after));
 }

@@ -22,7 +22,7 @@ pub struct Inputs {
     pub(crate) certificates: Vec<Certificate>,
     /// None until the first certificate, or until it is known that there will be none.
     trust_domain: Option<String>,
-    /// How long the newest certificate is valid in all. None until the first one.
+    /// The time from the signing of the newest certificate to its expiry. None until the first one.
     pub(crate) certificate_life: Option<Duration>,
     pools: Vec<Pool>,
     is_grpc: bool,
@@ -79,7 +79,8 @@ impl Inputs {
         Vec::new()
     }
 
-    /// Notes how long the certificate of the next update is valid, from its signing to its expiry.
+    /// Notes how long a new certificate is valid, from its signing to its expiry. Call this before
+    /// you pass the certificate to [`Inputs::take`].
     pub fn set_certificate_life(&mut self, life: Duration) {
         self.certificate_life = Some(life);
     }

@@ -11,6 +11,8 @@ pub mod bootstrap;
 mod every_field;
 #[cfg(test)]
 mod failover_tests;
+#[cfg(test)]
+mod gateway_tests;
 mod inputs;
 mod messages;
 mod resources;

@@ -196,6 +196,20 @@ pub struct TransportSocket {
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 #[prost(skip_debug)]
+pub struct Metadata {
+    #[prost(message, repeated, tag = "1")]
+    pub filter_metadata: Vec<FilterMetadata>,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+#[prost(skip_debug)]
+pub struct FilterMetadata {
+    #[prost(string, tag = "1")]
+    pub key: String,
+    #[prost(message, optional, tag = "2")]
+    pub value: Option<Struct>,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+#[prost(skip_debug)]
 pub struct HeaderOption {
     #[prost(message, optional, tag = "1")]
     pub header: Option<Header>,
@@ -292,6 +306,18 @@ pub struct Cluster {
     #[prost(message, optional, tag = "37")]
     pub least_request_lb_config: Option<LeastRequest>,
     #[prost(message, optional, tag = "24")]
+    pub transport_socket: Option<TransportSocket>,
+    #[prost(message, repeated, tag = "43")]
+    pub transport_socket_matches: Vec<SocketMatch>,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+#[prost(skip_debug)]
+pub struct SocketMatch {
+    #[prost(string, tag = "1")]
+    pub name: String,
+    #[prost(message, optional, tag = "2")]
+    pub r#match: Option<Struct>,
+    #[prost(message, optional, tag = "3")]
     pub transport_socket: Option<TransportSocket>,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -425,6 +451,8 @@ pub struct LbEndpoint {
     pub health_status: i32,
     #[prost(message, optional, tag = "4")]
     pub load_balancing_weight: Option<u32>,
+    #[prost(message, optional, tag = "3")]
+    pub metadata: Option<Metadata>,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 #[prost(skip_debug)]

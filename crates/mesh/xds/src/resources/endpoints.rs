@@ -24,6 +24,7 @@ struct Rank {
     is_agent_away: bool,
     failover: usize,
     is_drained: bool,
+    has_no_weight: bool,
     is_in_other_zone: bool,
 }
 
@@ -51,7 +52,8 @@ impl Endpoints {
                     is_degraded: false,
                     is_agent_away: selection.is_away(),
                     failover,
-                    is_drained: instance.is_drained || instance.weight == 0,
+                    is_drained: instance.is_drained,
+                    has_no_weight: instance.weight == 0,
                     is_in_other_zone: !zone.is_empty() && instance.zone != zone,
                 };
                 all.push((rank, instance.clone()));
@@ -140,4 +142,33 @@ pub(super) fn join_localities(assignment: &mut Assignment) {
 
 pub(super) fn is_ip(host: &str) -> bool {
     host.parse::<IpAddr>().is_ok()
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use super::*;
+
+    #[test]
+    fn a_drained_instance_comes_after_one_without_weight() {
+        let instance = |host: &str, weight, is_drained| Instance {
+            id: host.to_owned(),
+            address: format!("{host}:80"),
+            weight,
+            is_drained,
+            ..Instance::default()
+        };
+        let instances = vec![
+            instance("drained", 1, true),
+            instance("weightless", 0, false),
+            instance("normal", 1, false),
+        ];
+        let mut pool = Pool::default();
+        pool.selection = pool.selection.update(instances, Duration::ZERO);
+        let endpoints = Endpoints::of_proxy(Some(&pool));
+        assert_eq!(endpoints.hosts().collect::<Vec<_>>(), ["normal", "weightless", "drained"]);
+        let groups = endpoints.assignment("db").endpoints;
+        assert_eq!(groups.iter().map(|group| group.priority).collect::<Vec<_>>(), [0, 1, 2]);
+    }
 }

@@ -11,9 +11,11 @@ use crate::messages::{self, HttpManager, duration};
 
 /// The default `LeafCertTTL`. It counts for a proxy that gets no certificate from its agent.
 const DEFAULT_CERTIFICATE_LIFE: Duration = Duration::from_secs(72 * 3600);
-/// A certificate that is renewed in time has a tenth of its life left at every handshake. A
-/// connection takes requests for half of that.
-const REUSE_DIVISOR: u32 = 20;
+/// A certificate that is renewed in time has at least a tenth of its life left at every handshake.
+/// So a TCP connection that ends by then does not outlive it.
+const STREAM_DIVISOR: u32 = 10;
+/// An HTTP connection takes requests for half of that time.
+const REUSE_DIVISOR: u32 = 2 * STREAM_DIVISOR;
 /// Envoy refuses limits near zero.
 const CERTIFICATE_LIFE_MIN: Duration = Duration::from_secs(1);
 
@@ -35,7 +37,7 @@ impl Lifetimes {
 
     /// How long a TCP connection, or one request, may last.
     pub fn for_streams(self) -> messages::Duration {
-        duration(self.certificate_life.into()).unwrap_or_default()
+        duration((self.certificate_life / STREAM_DIVISOR).into()).unwrap_or_default()
     }
 
     /// Limits the connections and the requests of a listener.
@@ -48,7 +50,8 @@ impl Lifetimes {
         options.max_stream_duration = Some(self.for_streams());
         if role == Role::Inbound {
             options.max_connection_duration = Some(self.for_new_requests());
-            // Otherwise Envoy closes an idle HTTP/1 connection, which may cross a request.
+            // Otherwise Envoy may close an idle HTTP/1 connection just as the client sends a
+            // request.
             manager.http1_safe_max_connection_duration = true;
         }
     }
@@ -105,10 +108,10 @@ mod tests {
     fn envoy_limits_connections_and_streams_by_the_life_of_a_certificate() {
         for role in [Role::Inbound, Role::Upstream, Role::Ingress] {
             let tcp: TcpProxy = last_filter(&snapshot(role, Protocol::Tcp));
-            assert_eq!(hours(tcp.max_downstream_connection_duration), Some(20));
+            assert_eq!(hours(tcp.max_downstream_connection_duration), Some(2));
             let manager: HttpManager = last_filter(&snapshot(role, Protocol::Http));
             let options = manager.common_http_protocol_options.unwrap();
-            assert_eq!(hours(options.max_stream_duration), Some(20));
+            assert_eq!(hours(options.max_stream_duration), Some(2));
             let expected = (role == Role::Inbound).then_some(1);
             assert_eq!(hours(options.max_connection_duration), expected);
         }

@@ -1,6 +1,6 @@
 //! The resources of a sidecar or a gateway. Clusters have Consul's names, which dashboards rely on.
 
-use tribune_mesh_model::plan::{Plan, Role, SourceKind, Split, Target};
+use tribune_mesh_model::plan::{Listener, Plan, Role, SourceKind, Split, Target};
 
 use super::endpoints::Endpoints;
 use super::lifetime::Lifetimes;
@@ -31,7 +31,7 @@ pub fn of_proxy(inputs: &Inputs) -> Snapshot {
     // The bootstrap has the listener for metrics, so that it works without the agent.
     for listener in plan.listeners.iter().filter(|listener| listener.role != Role::Metrics) {
         listeners.add(listener, &mut snapshot, &|site, split, snapshot| {
-            clusters.add_split(split, listener.role, &site.server_name, snapshot)
+            clusters.add_split(split, listener, &site.server_name, snapshot)
         });
     }
     snapshot
@@ -49,7 +49,7 @@ impl Clusters<'_> {
     fn add_split(
         &self,
         split: &Split,
-        role: Role,
+        listener: &Listener,
         server_name: &str,
         snapshot: &mut Snapshot,
     ) -> Option<String> {
@@ -58,7 +58,7 @@ impl Clusters<'_> {
         for target in self.plan.targets_of(split) {
             let source = &target.source;
             let name = match source.kind {
-                SourceKind::Address if role == Role::Inbound => "local_app".to_owned(),
+                SourceKind::Address if listener.role == Role::Inbound => "local_app".to_owned(),
                 SourceKind::Address => format!("exposed_cluster_{}", split_address(&source.name).1),
                 SourceKind::Mesh => format!("{}{domain}", target.server_name),
                 SourceKind::PreparedQuery => {
@@ -71,10 +71,7 @@ impl Clusters<'_> {
         if members.len() < 2 {
             return members.pop();
         }
-        // The order of a failover changes with the health of its targets. Its name must not,
-        // because Envoy drains the connections of a TCP listener that gets another cluster.
-        let (_, first) = split.targets.iter().zip(&members).min()?;
-        Some(add_cluster(snapshot, &format!("failover~{first}"), &|name| Resource {
+        Some(add_cluster(snapshot, &failover_name(listener, &members)?, &|name| Resource {
             clusters: members.clone(),
             ..cluster::failover(name, members.clone()).packed().into()
         }))
@@ -93,7 +90,7 @@ impl Clusters<'_> {
                 let service = pool.map_or(&target.source.name, |pool| &pool.service);
                 Some(tls::to_mesh(target, own, service, self.trust_domain))
             }
-            _ => tls::to_outside(target, &endpoints),
+            _ => tls::to_outside(target),
         };
         let is_placeholder = !is_local && pool.is_none_or(Pool::is_doubtful);
         let reuse_time = transport_socket.is_some().then(|| self.lifetimes.for_new_requests());
@@ -101,6 +98,7 @@ impl Clusters<'_> {
             let transport_socket = transport_socket.clone();
             let plain = cluster::for_envoy(name, target, &endpoints, reuse_time);
             let mut cluster = Cluster { transport_socket, ..plain };
+            tls::verify_host_names(&mut cluster, target);
             if matches!(target.source.kind, SourceKind::Address | SourceKind::Catalog) {
                 cluster.circuit_breakers = Some(cluster::without_limits());
             }
@@ -116,6 +114,15 @@ impl Clusters<'_> {
         }
         name
     }
+}
+
+/// Envoy drains the connections of a TCP listener that gets another cluster. So this name does not
+/// depend on the order of the members, which changes with their health, or on any other listener.
+fn failover_name(listener: &Listener, members: &[String]) -> Option<String> {
+    // Dots separate the parts of a name in Envoy's metrics.
+    let address = listener.address.replace(|sign: char| !sign.is_ascii_alphanumeric(), "_");
+    let member = members.iter().min()?;
+    Some(format!("failover~{address}~{member}"))
 }
 
 /// Returns the cluster's name, which gets a prefix if another one with other settings has it.

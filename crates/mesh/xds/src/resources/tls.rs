@@ -1,18 +1,22 @@
 //! The TLS of listeners and clusters. They only name their secrets, so a renewal closes nothing.
 
+use std::collections::BTreeSet;
+
 use regex_syntax::escape;
 use tribune_mesh_model::identity::escaped_service;
 use tribune_mesh_model::plan::{Listener, Role, Site, SourceKind, Target};
 use tribune_mesh_model::stream::Certificate;
 
-use super::endpoints::{Endpoints, is_ip};
+use super::endpoints::is_ip;
 use crate::messages::{
-    Any, CombinedValidation, CommonTls, SanType, Secret, StringMatcher, TlsProtocol,
-    TransportSocket, ads, message, regex,
+    Any, Cluster, CombinedValidation, CommonTls, LbEndpoint, SanType, Secret, SocketMatch,
+    StringMatcher, Struct, TlsProtocol, TransportSocket, ads, message, regex,
 };
 use crate::snapshot::{Resource, Snapshot};
 
 const ROOTS: &str = "roots";
+/// The key of the labels by which Envoy chooses the TLS settings for an instance.
+const SOCKET_MATCH: &str = "envoy.transport_socket_match";
 /// Envoy rejects a longer name. Only a gateway needs one.
 const SNI_BYTES_MAX: usize = 255;
 
@@ -116,20 +120,54 @@ pub(super) fn to_mesh(
     upstream(context, &sni.unwrap_or_default())
 }
 
-/// To the instances behind a terminating gateway; none without a CA. Without a server name, their
-/// certificates must be for their host names, unless an instance has only an IP address.
-pub(super) fn to_outside(target: &Target, endpoints: &Endpoints) -> Option<TransportSocket> {
-    target.files.ca.as_ref()?;
+/// The TLS to the instances behind a terminating gateway; none without a CA. If the target has no
+/// server name, this accepts any certificate from the CA, and [`verify_host_names`] must follow.
+pub(super) fn to_outside(target: &Target) -> Option<TransportSocket> {
+    let expected_name = Some(target.server_name.as_str()).filter(|name| !name.is_empty());
+    target.files.ca.is_some().then(|| with_files(target, expected_name))
+}
+
+/// Without a server name, an instance that has a host name must show a certificate for that name.
+/// Each of these instances gets a label, by which Envoy chooses the TLS settings for its name.
+pub(super) fn verify_host_names(cluster: &mut Cluster, target: &Target) {
+    if target.files.ca.is_none() || !target.server_name.is_empty() {
+        return;
+    }
+    let mut host_names = BTreeSet::new();
+    let groups = cluster.load_assignment.iter_mut().flat_map(|listed| &mut listed.endpoints);
+    for instance in groups.flat_map(|group| &mut group.lb_endpoints) {
+        let Some(host_name) = host_name_of(instance) else { continue };
+        let label = message!(FilterMetadata { key: SOCKET_MATCH, value: host_label(&host_name) });
+        instance.metadata = Some(message!(Metadata { filter_metadata: [label] }));
+        host_names.insert(host_name);
+    }
+    for host_name in host_names {
+        cluster.transport_socket_matches.push(SocketMatch {
+            r#match: Some(host_label(&host_name)),
+            transport_socket: Some(with_files(target, Some(&host_name))),
+            name: host_name,
+        });
+    }
+}
+
+/// None for an instance with an IP address.
+fn host_name_of(instance: &LbEndpoint) -> Option<String> {
+    let address = instance.endpoint.as_ref()?.address.as_ref()?;
+    let host = &address.socket_address.as_ref()?.address;
+    (!is_ip(host)).then(|| host.clone())
+}
+
+fn host_label(host_name: &str) -> Struct {
+    let value = message!(StructValue { string_value: host_name });
+    Struct { fields: vec![message!(StructField { key: "host", value })] }
+}
+
+/// Trusts the CA file of a target, and shows its client certificate.
+fn with_files(target: &Target, expected_name: Option<&str>) -> TransportSocket {
     let mut secrets = file_secrets(target, &str::to_owned)
         .map(|secret| message!(SdsConfig { name: secret.name, sds_config: ads() }));
-    let expected = Some(&*target.server_name).filter(|name| !name.is_empty());
-    let names: Vec<&str> = match expected {
-        Some(name) => vec![name],
-        None if endpoints.hosts().any(is_ip) => Vec::new(),
-        None => endpoints.hosts().collect(),
-    };
     let mut matchers = Vec::new();
-    for exact in names {
+    if let Some(exact) = expected_name {
         let san_type = if is_ip(exact) { SanType::IpAddress } else { SanType::Dns };
         matchers
             .push(message!(SanMatcher { san_type, matcher: message!(StringMatcher { exact }) }));
@@ -142,8 +180,8 @@ pub(super) fn to_outside(target: &Target, endpoints: &Endpoints) -> Option<Trans
         validation_context_sds_secret_config: secrets.next(),
     }));
     context.tls_certificate_sds_secret_configs.extend(secrets);
-    let sni = expected.or_else(|| endpoints.hosts().next()).filter(|name| !is_ip(name));
-    Some(upstream(context, sni.unwrap_or_default()))
+    let sni = expected_name.filter(|name| !is_ip(name));
+    upstream(context, sni.unwrap_or_default())
 }
 
 /// No session is resumed, so each handshake verifies a certificate.

@@ -154,11 +154,16 @@ def register_tls_services(sandbox, agent) -> list[dict]:
     services = [
         {"Name": "bank", **files, "SNI": "bank.test"},
         {"Name": "bank-by-address", **files},
+        {"Name": "bank-by-host", **files},
+        {"Name": "wrong-host", **files},
         {"Name": "wrong-name", **files, "SNI": "other.test"},
         {"Name": "wrong-ca", **files, "SNI": "bank.test", "CAFile": str(other_ca)},
     ]
     for service in services:
         agent.api.register(service["Name"], port)
+    # The certificate is valid for localhost, but not for the names below it.
+    agent.api.register("bank-by-host", port, Address="localhost")
+    agent.api.register("wrong-host", port, Address="wrong.localhost")
     return services
 
 
@@ -211,9 +216,9 @@ def test_an_instance_can_move_between_an_address_and_a_host_name(sandbox, agent,
 
 
 def test_a_terminating_gateway_verifies_its_services(web):
-    for service in ("bank", "bank-by-address"):
+    for service in ("bank", "bank-by-address", "bank-by-host"):
         web.wait_for(service, "bank")
-    for service in ("wrong-name", "wrong-ca"):
+    for service in ("wrong-name", "wrong-host", "wrong-ca"):
         port = web.upstreams[service]
         eventually(lambda port=port: "upstream connect error" in fetch(port).text, service)
 
