@@ -26,7 +26,7 @@ pub(crate) fn find(root: &dyn Field, path: &str) -> Vec<String> {
                 found.push(format!("{path} is {version}, but proxies use TLSv1_2"));
             }
         } else if key.name == "CipherSuites" && field.is_set() {
-            found.push(format!("{path} is set, so proxies require TLS 1.3 with any of its suites"));
+            found.push(format!("{path} is set: the list is ignored, and proxies require TLS 1.3"));
         } else if matches!(field.shape(), Shape::Duration)
             && given().as_i64().is_some_and(|nanos| nanos / 1_000_000_000 > DURATION_S_MAX)
         {

@@ -121,6 +121,7 @@ impl ProxySettings {
 
 /// True for a key of `Config` that sets one of the built-in proxy's [`Limits`].
 pub fn is_limit(key: &str) -> bool {
+    // Any result but `Unknown` shows that the key exists.
     set_limit(&mut Limits::default(), key, &Value::Null) != Err(LimitError::Unknown)
 }
 

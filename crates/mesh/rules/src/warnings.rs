@@ -8,34 +8,35 @@ use tribune_api::proxy::{ConnectProxy, Upstream};
 use tribune_api::service::ServiceDefinition;
 use tribune_mesh_model::codec::{DurationForm, Field as _, Keyword, Shape};
 use tribune_mesh_model::entry::{
-    BalancingPolicy, Entry, EnvoyExtension, GatewayMode, HeaderEdits, MutualTlsMode, ProxyDefaults,
-    ProxyMode, RetryCondition, ServiceDefaults, ServiceIntentions, TerminatingGateway,
+    BalancingPolicy, Entry, EnvoyExtension, GatewayMode, HeaderEdits, LinkedService, MutualTlsMode,
+    ProxyDefaults, ProxyMode, RetryCondition, ServiceDefaults, ServiceIntentions,
+    TerminatingGateway,
 };
 use tribune_mesh_model::settings::{
     Findings, ProxyConfig, ProxySettings, RawConfig, UpstreamConfig, is_limit,
 };
-use tribune_mesh_model::{ProxyKind, kind};
+use tribune_mesh_model::{ProxyKind, WILDCARD, kind};
 
 use crate::request::template::{self, Part};
 
-/// The start of a warning that does not concern Envoy.
+/// The start of the warning for settings that only Envoy obeys.
 pub const ONLY_ENVOY: &str = "Envoy obeys these settings, but Tribune's own proxy does not";
-/// The start of a warning that concerns only Envoy.
+/// The start of the warning for settings that only the built-in proxy obeys.
 const ONLY_OWN_PROXY: &str = "Tribune's own proxy obeys these settings, but Envoy does not";
 
-/// What the writer of an entry should know: the warnings of [`of_entry`], and the pitfalls that
-/// the entry would have in Consul too.
+/// All warnings about an entry: its unsupported parts, which [`of_entry`] finds, and the pitfalls
+/// that it would have in Consul too.
 pub fn for_writer(entry: &Entry) -> Vec<String> {
     let mut warnings = of_entry(entry);
     warnings.extend(ignored_by_envoy(entry));
-    warnings.extend(idle_combination(entry).map(str::to_owned));
+    warnings.extend(ineffective_field(entry).map(str::to_owned));
     if let Entry::TerminatingGateway(entry) = entry {
-        warnings.extend(of_missing_sni(entry));
+        warnings.extend(of_missing_sni(&entry.services));
     }
     warnings
 }
 
-/// What an entry asks for that Tribune does not do.
+/// Only the parts of an entry that Tribune does not support.
 pub fn of_entry(entry: &Entry) -> Vec<String> {
     if let Some(feature) = missing_feature(entry) {
         return vec![format!("this entry is stored, but has no effect: Tribune has no {feature}")];
@@ -99,13 +100,13 @@ fn ignored_by_envoy(entry: &Entry) -> Option<String> {
 }
 
 /// A field that no proxy obeys next to another one, or without it.
-fn idle_combination(entry: &Entry) -> Option<&'static str> {
+fn ineffective_field(entry: &Entry) -> Option<&'static str> {
     match entry {
         Entry::ServiceRouter(entry) => {
             let mut matches = entry.routes.iter().map(|route| route.http_match());
-            matches
-                .any(|http| http.case_insensitive && http.path_regex.is_set())
-                .then_some("CaseInsensitive has no effect on a PathRegex: begin that with (?i)")
+            matches.any(|http| http.case_insensitive && http.path_regex.is_set()).then_some(
+                "CaseInsensitive has no effect on a PathRegex: begin the expression with (?i)",
+            )
         }
         Entry::ServiceIntentions(entry) => {
             let permissions = entry.sources.iter().flat_map(|source| &source.permissions);
@@ -113,7 +114,7 @@ fn idle_combination(entry: &Entry) -> Option<&'static str> {
             let mut headers = matches.flat_map(|http| &http.headers);
             headers
                 .any(|header| header.ignore_case && header.regex.is_set())
-                .then_some("IgnoreCase has no effect on a Regex: begin that with (?i)")
+                .then_some("IgnoreCase has no effect on a Regex: begin the expression with (?i)")
         }
         Entry::TerminatingGateway(entry) => {
             let mut services = entry.services.iter();
@@ -133,18 +134,28 @@ fn only_for_own_proxy(paths: &[String]) -> Option<String> {
     (!paths.is_empty()).then(|| format!("{ONLY_OWN_PROXY}: {}", paths.join(", ")))
 }
 
-fn of_missing_sni(entry: &TerminatingGateway) -> Option<String> {
-    let with_tls = entry.services.iter().filter(|service| service.ca_file.is_set());
+/// Names the services of a terminating gateway for which it may accept any certificate from their
+/// CA.
+pub(crate) fn of_missing_sni(services: &[LinkedService]) -> Option<String> {
+    let with_tls = services.iter().filter(|service| service.ca_file.is_set());
     let without_sni = with_tls.filter(|service| !service.sni.is_set());
     let names: Vec<String> = without_sni.map(|service| format!("{:?}", service.name)).collect();
     if names.is_empty() {
         return None;
     }
     Some(format!(
-        "without SNI, the gateway expects an instance's host name in its certificate, and accepts \
-         any certificate from the CA if the instance has an IP address: set SNI for {}",
+        "set SNI for {}: without it, an instance that is registered by its IP address passes with \
+         any certificate from the CA",
         names.join(", ")
     ))
+}
+
+/// Returns the warning about a missing `SNI`, if it concerns this service of the gateway.
+pub fn of_missing_sni_for(entry: &TerminatingGateway, service: &str) -> Option<String> {
+    let named =
+        |name: &str| entry.services.iter().find(|item| item.name.eq_ignore_ascii_case(name));
+    let item = named(service).or_else(|| named(WILDCARD))?;
+    of_missing_sni(std::slice::from_ref(item))
 }
 
 /// The kind of the entries that [`of_hidden_protocols`] needs next to this one, if any.
@@ -298,7 +309,8 @@ pub(crate) fn of_registration(proxy: &ConnectProxy, mut findings: Findings) -> V
         ("LocalServicePorts", proxy.local_service_ports.iter().flatten().next().is_some()),
         ("TransparentProxy", proxy.transparent_proxy != Default::default()),
     ];
-    let others = others.into_iter().chain(proxy.upstreams.iter().flatten().flat_map(idle_fields));
+    let others =
+        others.into_iter().chain(proxy.upstreams.iter().flatten().flat_map(unsupported_fields));
     let given = others.filter(|(_, is_set)| *is_set);
     findings.without_effect.extend(given.map(|(path, _)| path.to_owned()));
     // Nomad sets this for every job.
@@ -312,7 +324,7 @@ pub(crate) fn of_registration(proxy: &ConnectProxy, mut findings: Findings) -> V
 }
 
 /// The fields of an upstream that may have no effect, and whether each is set.
-fn idle_fields(upstream: &Upstream) -> [(&'static str, bool); 5] {
+fn unsupported_fields(upstream: &Upstream) -> [(&'static str, bool); 5] {
     let is_foreign = |name: &str| !["", "default"].contains(&name);
     let gateway_mode = Keyword::parse(&upstream.mesh_gateway.mode);
     [
@@ -480,15 +492,18 @@ mod tests {
                 router(json!({ "Destination": { "RetryOn": ["envoy-ratelimited"] } })),
                 "own proxy does not: RetryOn envoy-ratelimited",
             ),
-            (router(json!({ "Match": path })), "on a PathRegex: begin that with (?i)"),
+            (router(json!({ "Match": path })), "on a PathRegex: begin the expression with (?i)"),
             (
                 json!({ "Kind": "service-intentions", "Sources": [source] }),
-                "on a Regex: begin that with (?i)",
+                "on a Regex: begin the expression with (?i)",
             ),
             (gateway(json!({ "Name": "db", "SNI": "db.example" })), "connects without TLS"),
-            (gateway(json!({ "Name": "db", "CAFile": "ca.pem" })), "set SNI for \"db\""),
+            (gateway(json!({ "Name": "db", "CAFile": "ca.pem" })), "any certificate from the CA"),
             (mesh(json!({ "TLSMinVersion": "TLSv1_0" })), "but proxies use TLSv1_2"),
-            (mesh(json!({ "CipherSuites": ["a"] })), "TLS 1.3 with any of its suites"),
+            (
+                mesh(json!({ "CipherSuites": ["a"] })),
+                "the list is ignored, and proxies require TLS 1.3",
+            ),
         ] {
             let found = warnings(&sent);
             assert!(matches!(&*found, [why] if why.ends_with(end)), "{found:?}");
@@ -500,6 +515,18 @@ mod tests {
         let services = json!([{ "Name": "db", "CAFile": "ca.pem" }]);
         let sent = json!({ "Kind": "terminating-gateway", "Services": services });
         assert_eq!(of_entry(&Entry::decode(&sent).unwrap()), [""; 0]);
+    }
+
+    #[test]
+    fn the_warning_about_sni_concerns_only_the_services_that_lack_it() {
+        let services = json!([
+            { "Name": "db", "CAFile": "ca.pem", "SNI": "db.example" },
+            { "Name": "*", "CAFile": "ca.pem" },
+        ]);
+        let sent = json!({ "Kind": "terminating-gateway", "Services": services });
+        let Entry::TerminatingGateway(entry) = Entry::decode(&sent).unwrap() else { panic!() };
+        assert_eq!(of_missing_sni_for(&entry, "db"), None);
+        assert!(of_missing_sni_for(&entry, "api").unwrap().starts_with("set SNI for \"*\": "));
     }
 
     #[test]

@@ -1,7 +1,6 @@
 //! Turns the write of a client into a command, if the client may make it and no chain breaks.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 use tribune_mesh_model::codec::Keyword;
@@ -10,7 +9,7 @@ use tribune_mesh_model::entry::{
     read_row,
 };
 use tribune_mesh_model::intention::ApiIntention;
-use tribune_mesh_model::{EntryRow, EntryTables, Protocol, WILDCARD, kind};
+use tribune_mesh_model::{EntryTables, Protocol, WILDCARD, kind};
 use tribune_state::acl::{Access, Denial};
 use tribune_state::config_entry::{EntryCommand, EntryKey};
 use tribune_state::copies::IntentionId;
@@ -290,12 +289,10 @@ fn listener_protocols<'a>(
 
 /// The services whose chains an entry may change, the nearest first.
 fn affected(entries: &EntryTables, changed: &str, name: &str) -> Vec<String> {
-    let routing =
-        || [kind::ROUTER, kind::SPLITTER, kind::RESOLVER].map(|kind| entries.list(kind)).concat();
     let mut services = match changed {
         kind::PROXY_DEFAULTS => {
-            let named =
-                routing().into_iter().chain(entries.list(kind::INTENTIONS)).map(|row| &row.name);
+            let kinds = [kind::ROUTER, kind::SPLITTER, kind::RESOLVER, kind::INTENTIONS];
+            let named = kinds.into_iter().flat_map(|kind| entries.list(kind)).map(|row| &row.name);
             named
                 .chain(entries.list(kind::INGRESS).into_iter().flat_map(|row| &row.links))
                 .cloned()
@@ -305,7 +302,7 @@ fn affected(entries: &EntryTables, changed: &str, name: &str) -> Vec<String> {
             entries.get(changed, name).map(|row| row.links.clone()).unwrap_or_default()
         }
         kind::INTENTIONS => vec![name.to_owned()],
-        _ if kind::OF_CHAIN.contains(&changed) => with_dependants(&routing(), name),
+        _ if kind::OF_CHAIN.contains(&changed) => chain::with_dependants(entries, name),
         _ => Vec::new(),
     };
     let mut seen = BTreeSet::new();
@@ -313,31 +310,10 @@ fn affected(entries: &EntryTables, changed: &str, name: &str) -> Vec<String> {
     services
 }
 
-/// A service, and all services whose routing entries lead to it.
-fn with_dependants(routing: &[&Arc<EntryRow>], name: &str) -> Vec<String> {
-    let mut linked_from = BTreeMap::<String, Vec<&EntryRow>>::new();
-    for row in routing {
-        for link in &row.links {
-            linked_from.entry(link.to_ascii_lowercase()).or_default().push(row);
-        }
-    }
-    let mut found = vec![name.to_owned()];
-    let mut seen = BTreeSet::from([name.to_ascii_lowercase()]);
-    let mut visited = 0;
-    while let Some(service) = found.get(visited) {
-        for row in linked_from.get(&service.to_ascii_lowercase()).into_iter().flatten() {
-            if seen.insert(row.key().name) {
-                found.push(row.name.clone());
-            }
-        }
-        visited += 1;
-    }
-    found
-}
-
 #[cfg(test)]
 mod tests {
     use serde_json::json;
+    use tribune_mesh_model::EntryRow;
 
     use super::*;
     use crate::test_entries::write;

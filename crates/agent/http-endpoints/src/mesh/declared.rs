@@ -6,6 +6,7 @@ use tribune_api::service::NodeService;
 use tribune_http_api::HttpError;
 use tribune_http_api::api::answer_memory::AnswerMemory;
 use tribune_mesh_model::{EntryTables, ProxyKind, Registration, WILDCARD, kind};
+use tribune_mesh_rules::chain::with_dependants;
 use tribune_mesh_rules::gateway::wildcard_services;
 use tribune_mesh_rules::plan::{self, PlanInputs};
 use tribune_state::catalog::{Instance, Neighbourhood, ServiceRow};
@@ -65,7 +66,8 @@ impl Declarations<'_> {
         };
         let mut declared = Declared::default();
         let mut last_upstreams = BTreeMap::new();
-        for proxy in self.sidecars(service).chain(self.gateways(service)) {
+        let selection = service.map(|service| Selection::new(self.entries, service));
+        for proxy in self.sidecars(selection.as_ref()).chain(self.gateways(selection.as_ref())) {
             // Most sidecars of a service have the same upstreams, and each plan takes time.
             let upstreams = proxy.proxy.upstreams.clone();
             if last_upstreams.insert((proxy.kind, proxy.service.clone()), upstreams).as_ref()
@@ -111,12 +113,11 @@ impl Declarations<'_> {
     }
 
     /// The sidecars that can make a call of, or to, the service.
-    fn sidecars(&self, service: Option<&str>) -> impl Iterator<Item = Registration> {
-        let ways = service.map(|service| ways_to(self.entries, service));
+    fn sidecars(&self, selection: Option<&Selection<'_>>) -> impl Iterator<Item = Registration> {
         let is_involved = move |proxy: &Registration| {
             let related = plan::related_services(&proxy.proxy);
-            ways.as_ref().is_none_or(|ways| {
-                related.iter().any(|name| ways.contains(&name.to_ascii_lowercase()))
+            selection.is_none_or(|selection| {
+                related.iter().any(|name| selection.is_reached_through(name))
             })
         };
         let rows = self.catalog.iter().map(|instance| &*instance.service);
@@ -127,14 +128,13 @@ impl Declarations<'_> {
 
     /// The ingress gateways that are the service, or can call it. A gateway counts as soon as it
     /// has an entry.
-    fn gateways(&self, service: Option<&str>) -> impl Iterator<Item = Registration> {
+    fn gateways(&self, selection: Option<&Selection<'_>>) -> impl Iterator<Item = Registration> {
         let mut rows = self.entries.list(kind::INGRESS);
-        if let Some(service) = service {
-            let ways = ways_to(self.entries, service);
+        if let Some(selection) = selection {
             rows.retain(|row| {
-                row.name.eq_ignore_ascii_case(service)
+                row.name.eq_ignore_ascii_case(selection.service)
                     || row.links_to(WILDCARD)
-                    || row.links.iter().any(|link| ways.contains(&link.to_ascii_lowercase()))
+                    || row.links.iter().any(|link| selection.is_reached_through(link))
             });
         }
         rows.into_iter().filter_map(|row| {
@@ -151,24 +151,26 @@ pub(super) fn needed_for(entries: &EntryTables, service: &str) -> Option<Neighbo
     if gateways.any(|row| row.name.eq_ignore_ascii_case(service) && row.links_to(WILDCARD)) {
         return None;
     }
-    let services = ways_to(entries, service).into_iter().map(Into::into).collect();
+    let services = Selection::new(entries, service).ways.into_iter().map(Into::into).collect();
     Some(Neighbourhood { services, has_callers: true })
 }
 
-/// A service and all whose chains may lead to it, in lower case.
-fn ways_to(entries: &EntryTables, service: &str) -> BTreeSet<String> {
-    let mut linked_from = BTreeMap::<String, Vec<&str>>::new();
-    for row in kind::OF_CHAIN.iter().flat_map(|kind| entries.list(kind)) {
-        for link in &row.links {
-            linked_from.entry(link.to_ascii_lowercase()).or_default().push(&row.name);
-        }
+/// One service, and the services through which a call can reach it.
+struct Selection<'a> {
+    service: &'a str,
+    /// The service and all whose chains may lead to it, in lower case.
+    ways: BTreeSet<String>,
+}
+
+impl<'a> Selection<'a> {
+    fn new(entries: &EntryTables, service: &'a str) -> Selection<'a> {
+        let names = with_dependants(entries, service);
+        Selection { service, ways: names.iter().map(|name| name.to_ascii_lowercase()).collect() }
     }
-    let (mut open, mut found) = (vec![service], BTreeSet::new());
-    while let Some(name) = open.pop().map(str::to_ascii_lowercase) {
-        open.extend(linked_from.remove(&name).unwrap_or_default());
-        found.insert(name);
+
+    fn is_reached_through(&self, name: &str) -> bool {
+        self.ways.contains(&name.to_ascii_lowercase())
     }
-    found
 }
 
 /// True unless all upstreams of a proxy for this service name another datacenter.

@@ -4,6 +4,7 @@
 //! Source: Consul 2.1 documentation, "Discovery chain"; recordings discovery_chain/, config_entry/.
 
 mod compiler;
+mod dependants;
 mod response;
 #[cfg(test)]
 mod tests;
@@ -24,6 +25,7 @@ use tribune_state::catalog::ServiceRow;
 pub use self::compiler::compile;
 pub(crate) use self::compiler::compile_within;
 use self::compiler::{CHAIN_BYTES_MAX, DEPTH_MAX, STEPS_MAX};
+pub use self::dependants::with_dependants;
 pub use self::response::shown;
 use crate::OVER_LIMIT;
 

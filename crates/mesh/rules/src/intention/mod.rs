@@ -159,10 +159,34 @@ pub struct Call<'a> {
     pub destination: &'a str,
 }
 
-/// The rules for the callers of a service. The last one is the default.
-pub fn rules(entries: &EntryTables, destination: &str, allows_by_default: bool) -> Vec<Rule> {
-    let all = Intention::to(entries, destination).into_iter();
-    let of_cluster = all.filter(|intention| intention.source.peer.is_empty());
-    let default = Rule::for_all("none matches, so the default policy decides", allows_by_default);
-    of_cluster.map(|intention| intention.into_rule(allows_by_default)).chain([default]).collect()
+/// Makes the rules for the callers of services. It decodes the intentions for all destinations only
+/// once, because a terminating gateway may have thousands of services.
+pub struct CallerRules<'a> {
+    entries: &'a EntryTables,
+    to_all: Vec<Intention>,
+    allows_by_default: bool,
+}
+
+impl<'a> CallerRules<'a> {
+    pub fn new(entries: &'a EntryTables, allows_by_default: bool) -> CallerRules<'a> {
+        CallerRules { entries, to_all: Intention::to(entries, WILDCARD), allows_by_default }
+    }
+
+    /// The rules for one service, in the order in which they decide. The last one is the default.
+    pub fn of(&self, destination: &str) -> Vec<Rule> {
+        let own_entry = self.entries.get(kind::INTENTIONS, destination);
+        let mut intentions = self.to_all.clone();
+        if let Some(row) = own_entry.filter(|row| row.name != WILDCARD) {
+            intentions.extend(Intention::of_row(row));
+        }
+        intentions.retain(|intention| intention.source.peer.is_empty());
+        intentions.sort_by_cached_key(Intention::rank);
+        let allows = self.allows_by_default;
+        let default = Rule::for_all("none matches, so the default policy decides", allows);
+        intentions
+            .into_iter()
+            .map(|intention| intention.into_rule(allows))
+            .chain([default])
+            .collect()
+    }
 }

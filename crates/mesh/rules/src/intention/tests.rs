@@ -16,7 +16,7 @@ use crate::test_entries::{intentions, with_http};
 fn allows(entries: &EntryTables, default: bool, method: &str, path: &str, role: &[&str]) -> bool {
     let header = &|_: &str| role.iter().map(ToString::to_string).collect();
     let request = Request { method, path: &path::normalized(path), query: "", header };
-    Policy::new(&rules(entries, "db", default)).of("web").allows_request(&request)
+    Policy::new(&CallerRules::new(entries, default).of("db")).of("web").allows_request(&request)
 }
 
 fn with_permissions(permissions: Value) -> EntryTables {
@@ -137,9 +137,27 @@ proptest! {
         let path = format!("/z/..{}", sent.path);
         let is_allowed = allows(&entries, default, sent.method, &path, sent.role.as_slice());
         prop_assert_eq!(is_allowed, request);
-        let decision = Policy::new(&rules(&entries, "db", default)).of("web");
+        let decision = Policy::new(&CallerRules::new(&entries, default).of("db")).of("web");
         prop_assert_eq!(decision.allows_connection(false), connection);
         let found = Intention::find(&entries, Call { source: "web", destination: "db" });
         prop_assert_eq!(found.map_or(default, |intention| intention.allows()), connection);
+    }
+}
+
+#[test]
+fn the_rules_of_several_services_are_in_the_order_of_their_intentions() {
+    let allow = |name: &str| json!({ "Name": name, "Action": "allow" });
+    let entries = with_http(&[
+        intentions("db", json!([allow("*"), allow("web")])),
+        intentions("*", json!([allow("*"), allow("job")])),
+    ]);
+    let caller_rules = CallerRules::new(&entries, false);
+    for destination in ["db", "DB", "other", "*"] {
+        let mut rules = caller_rules.of(destination);
+        assert!(!rules.pop().unwrap().allows);
+        let names: Vec<String> = rules.into_iter().map(|rule| rule.name).collect();
+        let expected: Vec<String> =
+            Intention::to(&entries, destination).iter().map(Intention::name).collect();
+        assert_eq!(names, expected, "{destination}");
     }
 }

@@ -18,8 +18,9 @@ use tribune_mesh_model::{Protocol, ProxyKind, Registration, size};
 use super::routes::Routing;
 use super::{PlanInputs, forbidden_warnings, with_defaults};
 use crate::chain::ChainError;
+use crate::intention::CallerRules;
+use crate::or;
 use crate::warnings::{self, Restriction};
-use crate::{intention, or};
 
 const ALL_INTERFACES: &str = "0.0.0.0";
 
@@ -31,6 +32,8 @@ pub(super) struct Builder<'a> {
     pub config: ProxyConfig,
     pub findings: Findings,
     pub routing: Routing<'a>,
+    /// None until a site needs intentions.
+    caller_rules: Option<CallerRules<'a>>,
     needs_tls13: bool,
     pub plan: Plan,
 }
@@ -68,6 +71,7 @@ impl<'a> Builder<'a> {
                 inputs.agent_memory_bytes,
                 is_strict(tls.outgoing),
             ),
+            caller_rules: None,
             needs_tls13: is_strict(tls.incoming),
             plan,
         }
@@ -128,10 +132,13 @@ impl<'a> Builder<'a> {
     }
 
     pub fn intentions(&mut self, service: &str) -> Vec<Rule> {
-        match self.restriction(service) {
-            Some(why) => vec![Rule::for_all(&why.to_string(), false)],
-            None => intention::rules(self.inputs.entries, service, self.inputs.allows_by_default),
+        if let Some(why) = self.restriction(service) {
+            return vec![Rule::for_all(&why.to_string(), false)];
         }
+        let PlanInputs { entries, allows_by_default, .. } = self.inputs;
+        let rules =
+            self.caller_rules.get_or_insert_with(|| CallerRules::new(entries, allows_by_default));
+        rules.of(service)
     }
 
     pub fn public_address(&self, port: i64) -> String {

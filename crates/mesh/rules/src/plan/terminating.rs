@@ -13,7 +13,7 @@ use tribune_mesh_model::plan::{Site, Target, TlsFiles};
 use super::builder::{Builder, millis};
 use super::routes::{in_catalog, target};
 use crate::chain::{ChainTarget, protocol_of};
-use crate::{gateway, or};
+use crate::{gateway, or, warnings};
 
 pub(super) fn add_listener(builder: &mut Builder<'_>) {
     let inputs = builder.inputs;
@@ -22,6 +22,7 @@ pub(super) fn add_listener(builder: &mut Builder<'_>) {
         builder.warn(format!("there is no {} entry named {name:?} yet", kind::TERMINATING));
         TerminatingGateway::default()
     });
+    builder.plan.warnings.extend(warnings::of_missing_sni(&entry.services));
     let forbidden: BTreeSet<&str> = inputs.forbidden.iter().map(String::as_str).collect();
     let mut sites = Vec::new();
     for (service, item) in gateway::expand(&entry.services, inputs.wildcard) {

@@ -220,3 +220,12 @@ fn the_tls_version_of_a_listener_replaces_that_of_its_gateway() {
         plan.listeners.iter().map(|listener| listener.needs_tls13).collect();
     assert_eq!(needs_tls13, [true, false]);
 }
+
+#[test]
+fn a_running_gateway_is_warned_of_a_service_without_sni() {
+    let services = json!([{ "Name": "db", "CAFile": "ca.pem" }]);
+    let entry = json!({ "Kind": "terminating-gateway", "Name": "exit", "Services": services });
+    let gateway = json!({ "Kind": "terminating-gateway", "Service": "exit", "Port": 8443 });
+    let warnings = plan_of(gateway, &[entry]).warnings;
+    assert!(matches!(&*warnings, [why] if why.starts_with("set SNI for \"db\"")), "{warnings:?}");
+}
