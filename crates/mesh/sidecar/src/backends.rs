@@ -18,8 +18,8 @@ use tribune_mesh_model::stream::Instances;
 
 use crate::counters::SentCounters;
 use crate::monitor::Monitor;
-use crate::outside::{self, FilesError, InstanceTls};
-use crate::tls::{Expected, Identity};
+use crate::outside::{self, FilesError};
+use crate::tls::{Expected, Identity, TargetTls};
 
 const CONNECT_TIMEOUT: GoDuration = GoDuration::from_secs(5);
 /// For a pause in an upload, and without a `RequestTimeout`. The application's own limit should be
@@ -240,12 +240,12 @@ fn mesh_tls(
     own: &Arc<Identity>,
     expected: Arc<Expected>,
     needs_tls13: bool,
-) -> Result<InstanceTls, rustls::Error> {
+) -> Result<TargetTls, rustls::Error> {
     let config = own.client(expected, needs_tls13)?;
     let own = own.clone();
     let lifetimes: LifetimeSource =
         Arc::new(move |peer_chain| own.handshake(peer_chain, Role::Server).lifetime(wall_ms()));
-    Ok(InstanceTls { config, lifetimes })
+    Ok(TargetTls { config, lifetimes })
 }
 
 fn file_stamps(Target { files, .. }: &Target) -> Vec<Option<FileStamp>> {

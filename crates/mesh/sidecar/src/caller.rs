@@ -19,7 +19,9 @@ use tribune_pki::{CheckVerifier, OwnCertificate};
 use tribune_state::Secret;
 
 use crate::lifetime::{self, Handshake};
-use crate::tls::{Expected, Identity, certified_from_pem, client_config, identity_of, show};
+use crate::tls::{
+    Expected, Identity, certified_from_pem, client_config, identity_of, set_own_certificate,
+};
 
 /// The identity of one service. It lasts across reloads.
 pub struct Caller {
@@ -72,7 +74,7 @@ impl Caller {
         let key = certified_from_pem(&leaf.chain, &leaf.key)?;
         let id = key.cert.first().and_then(identity_of).filter(|id| id.service == self.service);
         let id = id.ok_or_else(|| CallerError::OtherService(self.service.clone()))?;
-        show(&self.own, key);
+        set_own_certificate(&self.own, key);
         self.known.send_modify(|known| known.id = Some(id));
         Ok(())
     }
@@ -92,7 +94,7 @@ impl Caller {
                 earlier.set_roots(&pem);
                 return Ok(());
             }
-            earlier.set_roots("");
+            earlier.distrust_all();
         }
         let trust = Identity::trusting(&trust_domain, &pem);
         self.known.send_modify(|known| known.trust = Some(trust.into()));

@@ -101,8 +101,10 @@ fn location_of(head: &Parts) -> String {
 /// Sends a client to the path and the query of this request.
 fn redirect_to(head: &Parts) -> Refusal {
     match HeaderValue::try_from(location_of(head)) {
-        Ok(location) => Refusal::new(StatusCode::TEMPORARY_REDIRECT, "send unescaped slashes")
-            .with_header(LOCATION, location),
+        Ok(location) => {
+            let text = "the path has escaped slashes: repeat the request at its Location";
+            Refusal::new(StatusCode::TEMPORARY_REDIRECT, text).with_header(LOCATION, location)
+        }
         Err(_) => Refusal::new(StatusCode::BAD_REQUEST, "the mesh rejects escaped slashes"),
     }
 }

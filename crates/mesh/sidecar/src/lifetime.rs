@@ -41,8 +41,8 @@ pub(crate) struct PeerTrust {
 }
 
 impl Handshake<'_> {
-    /// `wall_ms` is the time of day at the end of the handshake. From then on the time is measured,
-    /// so a clock that jumps closes no connection.
+    /// `wall_ms` is the end of the handshake, in milliseconds since 1970. From then on the
+    /// monotonic clock counts, so a clock that is set closes no connection.
     pub fn lifetime(self, wall_ms: u64) -> Lifetime {
         let mut own = self.own.0.subscribe();
         let shown = own.borrow_and_update().clone();
@@ -72,7 +72,8 @@ impl Handshake<'_> {
     }
 }
 
-/// The lifetime of a connection whose certificates are no longer known.
+/// The lifetime of a connection whose certificates are no longer known. It ends at once, so it
+/// needs no retirement.
 pub(crate) fn already_over() -> Lifetime {
     Lifetime { retirement: Box::pin(pending()), end: Box::pin(async {}) }
 }

@@ -6,11 +6,11 @@
 use std::path::PathBuf;
 use std::sync::Arc;
 
+use rustls::RootCertStore;
 use rustls::client::Resumption;
 use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, UnixTime};
-use rustls::{ClientConfig, RootCertStore};
-use tribune_balancer::proxy::router::LifetimeSource;
+use tribune_balancer::proxy::router::{Lifetime, LifetimeSource};
 use tribune_base::clock::wall_ms;
 use tribune_client::tls::chain::{self, Role};
 use tribune_client::tls::{self, Credentials, TlsError, TlsFiles};
@@ -18,12 +18,7 @@ use tribune_mesh_model::plan::Target;
 use tribune_pki::{CertificateInfo, CheckVerifier, OwnCertificate};
 
 use crate::lifetime::Handshake;
-
-/// How a proxy makes its connections to the instances of one target.
-pub(crate) struct InstanceTls {
-    pub config: ClientConfig,
-    pub lifetimes: LifetimeSource,
-}
+use crate::tls::TargetTls;
 
 /// Why the files of a target cannot be used.
 #[derive(Debug, thiserror::Error)]
@@ -38,7 +33,7 @@ pub(crate) enum FilesError {
 
 /// None if the target has no CA. Without a server name, an instance must have a certificate for its
 /// host name. One that is registered by its IP address may have any certificate from the CA.
-pub(crate) fn load(target: &Target) -> Result<Option<InstanceTls>, FilesError> {
+pub(crate) fn load(target: &Target) -> Result<Option<TargetTls>, FilesError> {
     let path = |given: &Option<String>| given.as_ref().map(PathBuf::from);
     let files = TlsFiles {
         ca_file: path(&target.files.ca),
@@ -60,19 +55,21 @@ pub(crate) fn load(target: &Target) -> Result<Option<InstanceTls>, FilesError> {
     config.resumption = Resumption::disabled();
 
     let own = OwnCertificate::default();
-    let identity = tls::identity(&files)?;
-    let own_leaf = identity.as_ref().and_then(|(chain, _)| chain.first().cloned());
-    if let Some(identity) = identity {
+    if let Some(identity) = tls::identity(&files)? {
         own.0.send_replace(Some(Arc::new(tls::certified(&identity)?)));
     }
+    let lifetimes: LifetimeSource = Arc::new(move |peer_chain| lifetime(&own, peer_chain));
+    Ok(Some(TargetTls { config, lifetimes }))
+}
+
+/// The lifetime of a connection whose handshake has just ended. If the gateway's certificate has
+/// expired and the instance has let it in anyway, that certificate must not limit the connection.
+fn lifetime(own: &OwnCertificate, peer_chain: &[CertificateDer<'static>]) -> Lifetime {
+    let own_leaf = own.0.borrow().as_ref().and_then(|key| key.cert.first().cloned());
+    let is_own_valid = own_leaf.is_some_and(|leaf| is_valid_at(&leaf, UnixTime::now()));
     let no_certificate = OwnCertificate::default();
-    let lifetimes: LifetimeSource = Arc::new(move |peer_chain| {
-        // An instance that accepts an expired certificate does not rely on it.
-        let is_own_valid = own_leaf.as_ref().is_some_and(|leaf| is_valid_at(leaf, UnixTime::now()));
-        let own = if is_own_valid { &own } else { &no_certificate };
-        Handshake { own, peer_chain, trust: None }.lifetime(wall_ms())
-    });
-    Ok(Some(InstanceTls { config, lifetimes }))
+    let relied_on = if is_own_valid { own } else { &no_certificate };
+    Handshake { own: relied_on, peer_chain, trust: None }.lifetime(wall_ms())
 }
 
 /// Accepts a certificate that one of these has issued, or that is one of them.
@@ -95,13 +92,15 @@ fn is_valid_at(certificate: &CertificateDer<'_>, now: UnixTime) -> bool {
 
 #[cfg(test)]
 mod tests {
+    use std::time::Duration;
+
     use rustls::HandshakeKind;
     use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
     use tokio_rustls::{TlsAcceptor, TlsConnector};
     use tribune_mesh_model::stream::Certificate;
 
     use super::*;
-    use crate::test_ca::TestCa;
+    use crate::test_ca::{TestCa, chain_of};
     use crate::tls::Identity;
 
     const FUTURE_S: u64 = 4_000_000_000;
@@ -165,6 +164,34 @@ mod tests {
         assert_eq!(connect(&TestCa::new().pem(), "", &valid).await, None);
         assert_eq!(connect(&ca.pem(), "", &expired).await, None);
         assert_eq!(connect(&expired.chain, "", &expired).await, None);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_client_certificate_limits_a_connection_only_if_it_was_valid_in_the_handshake() {
+        const HOUR_S: u64 = 3600;
+        let now_s = UnixTime::now().as_secs();
+        let ca = TestCa::new();
+        let instance = ca.sign("db", now_s + 10 * HOUR_S);
+        for (own_end_s, expected_s) in [(now_s + HOUR_S, HOUR_S), (PAST_S, 10 * HOUR_S)] {
+            let own = ca.sign("gateway", own_end_s);
+            let directory = tempfile::tempdir().unwrap();
+            let write = |name: &str, content: &str| {
+                let path = directory.path().join(name);
+                std::fs::write(&path, content).unwrap();
+                Some(path.display().to_string())
+            };
+            let mut target = Target::default();
+            target.files.ca = write("ca.pem", &ca.pem());
+            target.files.cert = write("cert.pem", &own.chain);
+            target.files.key = write("key.pem", own.key.expose());
+            let lifetimes = load(&target).unwrap().unwrap().lifetimes;
+
+            let began = tokio::time::Instant::now();
+            lifetimes(&chain_of(&instance)).end.await;
+            // Certificates have dates, and the real clock keeps running.
+            let error = began.elapsed().abs_diff(Duration::from_secs(expected_s));
+            assert!(error < Duration::from_secs(600), "{error:?}");
+        }
     }
 
     #[tokio::test]

@@ -55,7 +55,14 @@ struct Current {
     decision: Arc<Decision>,
     /// False if the plan no longer has the site, as after a subset was removed. Open requests may
     /// finish, but the routes of the site are out of date.
-    has_routes: bool,
+    is_site_planned: bool,
+}
+
+/// What a new plan means for an open connection.
+#[derive(PartialEq, Eq)]
+enum Verdict {
+    Keep,
+    Close,
 }
 
 /// The other end of a connection.
@@ -92,7 +99,7 @@ impl Connection {
             current: RefCell::new(Current {
                 site: site.clone(),
                 decision: Arc::default(),
-                has_routes: true,
+                is_site_planned: true,
             }),
             role,
             is_http: site.is_http,
@@ -110,15 +117,16 @@ impl Connection {
     fn refresh(&self) {
         let mut changes = self.changes.borrow_mut();
         if changes.has_changed().unwrap_or(false) {
-            let next = self.follow(&changes.borrow_and_update());
+            let next = self.current_under(&changes.borrow_and_update());
             self.current.replace(next);
         }
     }
 
-    /// If these sites lack the service of this connection, all its calls are denied.
-    fn follow(&self, sites: &Sites) -> Current {
+    /// What these sites say about the connection. If they lack its service, all calls are denied.
+    fn current_under(&self, sites: &Sites) -> Current {
         let earlier = self.current.borrow().site.clone();
-        let denied = Current { site: earlier.clone(), decision: Arc::default(), has_routes: false };
+        let denied =
+            Current { site: earlier.clone(), decision: Arc::default(), is_site_planned: false };
         if sites.role != self.role {
             return denied;
         }
@@ -127,28 +135,31 @@ impl Connection {
             |site: &&Arc<Site>| self.role != Role::Inbound || site.service == earlier.service;
         if let Some(site) = sites.find(&earlier.server_name).filter(may_serve) {
             let decision = site.policy.of(&self.caller);
-            return Current { site: site.clone(), decision, has_routes: true };
+            return Current { site: site.clone(), decision, is_site_planned: true };
         }
         match sites.of_service(&earlier.service) {
-            Some(other) => Current { decision: other.policy.of(&self.caller), ..denied },
+            Some(other) => Current {
+                site: earlier,
+                decision: other.policy.of(&self.caller),
+                is_site_planned: false,
+            },
             None => denied,
         }
     }
 
-    /// Ends the open HTTP/2 streams that the newest plan denies. Returns true if the whole
-    /// connection must be closed instead.
-    fn enforce_intentions(&self) -> bool {
+    /// Ends the open HTTP/2 streams that the newest plan denies. Any other denial needs the whole
+    /// connection closed.
+    fn enforce_intentions(&self) -> Verdict {
         self.refresh();
         let Current { site, decision, .. } = &*self.current.borrow();
-        let close = || {
-            self.monitor.denied("closed a connection", self.call(site), &decision.name);
-            true
-        };
+        let log_closing =
+            || self.monitor.denied("closed a connection", self.call(site), &decision.name);
         if self.was_allowed.get() && !decision.allows_connection(self.is_http) {
-            return close();
+            log_closing();
+            return Verdict::Close;
         }
         if !decision.reads_requests() {
-            return false;
+            return Verdict::Keep;
         }
         for exchange in self.open.borrow().iter().filter_map(Weak::upgrade) {
             let Some(head) = &exchange.head else { continue };
@@ -156,12 +167,13 @@ impl Connection {
                 continue;
             }
             if head.version != Version::HTTP_2 {
-                return close();
+                log_closing();
+                return Verdict::Close;
             }
             self.monitor.denied("ended a request", self.call(site), &decision.name);
             exchange.revoke();
         }
-        false
+        Verdict::Keep
     }
 
     fn authorize(
@@ -236,9 +248,9 @@ impl Session for Connection {
             return Err(Refusal::new(StatusCode::OK, self.monitor.metrics()));
         }
         self.refresh();
-        let Current { site, decision, has_routes } = &*self.current.borrow();
+        let Current { site, decision, is_site_planned } = &*self.current.borrow();
         self.authorize(site, decision, request.as_deref_mut())?;
-        if !has_routes {
+        if !is_site_planned {
             let text = "the gateway no longer serves this subset of the service";
             return Err(Refusal::new(StatusCode::SERVICE_UNAVAILABLE, text));
         }
@@ -284,7 +296,7 @@ impl Session for Connection {
         }
         let mut changes = self.changes.borrow().clone();
         Box::pin(async move {
-            while !self.enforce_intentions() {
+            while self.enforce_intentions() == Verdict::Keep {
                 if changes.changed().await.is_err() {
                     pending::<()>().await;
                 }

@@ -17,6 +17,7 @@ use rustls::{
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 use tokio::sync::watch;
+use tribune_balancer::proxy::router::LifetimeSource;
 use tribune_client::tls::chain::{self, Role};
 use tribune_client::tls::{certified, provider};
 use tribune_mesh_model::identity::ServiceIdentity;
@@ -94,7 +95,7 @@ impl Identity {
     ) -> Result<Option<Arc<Identity>>, Error> {
         let key = certified_from_pem(&new.chain, &new.key)?;
         if let Some(replaced) = old.filter(|old| old.trust_domain != new.trust_domain) {
-            replaced.set_roots("");
+            replaced.distrust_all();
         }
         let old = old.filter(|old| old.trust_domain == new.trust_domain);
         let identity = old.cloned().unwrap_or_else(|| {
@@ -102,7 +103,7 @@ impl Identity {
                 .into()
         });
         identity.set_roots(&new.roots);
-        show(&identity.own, key);
+        set_own_certificate(&identity.own, key);
         Ok(old.is_none().then_some(identity))
     }
 
@@ -112,6 +113,11 @@ impl Identity {
         if self.roots.borrow().roots != new.roots {
             self.roots.send_replace(new);
         }
+    }
+
+    /// Ends the connections of all peers.
+    pub(crate) fn distrust_all(&self) {
+        self.set_roots("");
     }
 
     /// The handshake that has just ended with a peer in this role.
@@ -213,8 +219,14 @@ impl Identity {
     }
 }
 
+/// How a proxy makes its connections to the instances of one target.
+pub(crate) struct TargetTls {
+    pub config: ClientConfig,
+    pub lifetimes: LifetimeSource,
+}
+
 /// Uses a certificate for the next handshakes. Only a different one retires the open connections.
-pub(crate) fn show(own: &OwnCertificate, key: CertifiedKey) {
+pub(crate) fn set_own_certificate(own: &OwnCertificate, key: CertifiedKey) {
     let is_known = own.0.borrow().as_ref().is_some_and(|known| known.cert == key.cert);
     if !is_known {
         own.0.send_replace(Some(key.into()));
