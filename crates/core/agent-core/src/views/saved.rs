@@ -61,7 +61,9 @@ pub(super) fn save(all: &Views, now: Duration, wall_ms: u64, live_age: Duration)
 }
 
 pub(super) fn restore(saved: SavedViews, wall_ms: u64, age_max: Duration) -> Views {
-    let since = Duration::from_millis(wall_ms.saturating_sub(saved.wall_ms));
+    // If the clock was set back, nobody knows how old the views and their tokens' permissions are.
+    let Some(since_ms) = wall_ms.checked_sub(saved.wall_ms) else { return Views::default() };
+    let since = Duration::from_millis(since_ms);
     let stream = |age: Duration| Stream {
         confirmed: Confirmation { at: Duration::ZERO, age: age.saturating_add(since) },
         ..Stream::default()
@@ -84,4 +86,26 @@ pub(super) fn restore(saved: SavedViews, wall_ms: u64, age_max: Duration) -> Vie
         }
     }
     all
+}
+
+#[cfg(test)]
+mod tests {
+    use tribune_state::Caller;
+
+    use super::*;
+
+    #[test]
+    fn saved_permissions_do_not_count_after_the_clock_was_set_back() {
+        for (wall_ms, token_count) in [(1000, 1), (999, 0)] {
+            let token = SavedToken {
+                id: Caller::from("secret").digest(),
+                position: None,
+                expires_ms: None,
+                age: Duration::ZERO,
+                topics: Vec::new(),
+            };
+            let saved = SavedViews { wall_ms: 1000, tokens: vec![token], views: Vec::new() };
+            assert_eq!(restore(saved, wall_ms, Duration::MAX).tokens.len(), token_count);
+        }
+    }
 }
