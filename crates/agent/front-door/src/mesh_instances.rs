@@ -1,8 +1,8 @@
 //! Follows a backend in the mesh. The balancer connects to sidecars, but the service's own
 //! instances decide which of them get requests, so this follows both.
 //!
-//! Invariant: the sidecars alone are enough. Until the service can be read, they get requests by
-//! their own checks.
+//! Invariant: requests never wait for the service's instances. Until those can be read, sidecars
+//! get requests by their own checks.
 
 use std::collections::BTreeSet;
 use std::sync::{Mutex, PoisonError};
@@ -38,7 +38,7 @@ struct Backend<'a> {
 /// The newest answers to both queries.
 #[derive(Default)]
 struct Rows {
-    /// None until they are read, and while they are hidden.
+    /// The sidecars and gateways. None until they are read, and while access control hides them.
     endpoints: Option<Vec<CheckServiceNode>>,
     left_nodes: BTreeSet<String>,
     instances: Vec<CheckServiceNode>,
@@ -56,7 +56,11 @@ impl Backend<'_> {
         let mut rows = self.rows.lock().unwrap_or_else(PoisonError::into_inner);
         change(&mut rows);
         let Some(mut endpoints) = rows.endpoints.clone() else { return true };
-        join_instances(&mut endpoints, &rows.instances);
+        // The list is also empty while it is unknown. And a balancer has no failover, so it would
+        // gain nothing by making every sidecar a last resort.
+        if !rows.instances.is_empty() {
+            join_instances(&mut endpoints, &rows.instances);
+        }
         self.sink.set_rows(endpoints, &rows.left_nodes)
     }
 }

@@ -11,8 +11,8 @@ use tribune_mesh_model::plan::{Plan, Source};
 
 use crate::service_health::FailoverRank;
 
-/// The instances of another datacenter keep their place for this long after its servers have
-/// stopped confirming them. An election is shorter.
+/// The instances of another datacenter are unconfirmed while its servers do not answer or have no
+/// leader. They keep their place for this long, so that an election moves no calls.
 const UNCONFIRMED_S_MAX: u64 = 3;
 
 #[derive(Debug, Default)]
@@ -97,7 +97,8 @@ impl FailoverOrder {
         for split in routes.flat_map(|route| &mut route.splits) {
             split.targets.sort_by_key(rank_at);
         }
-        // The routes of a client without a sidecar only name other services, which have own plans.
+        // Only `own_targets` are sorted: the routes of a client without a sidecar name other
+        // services, which have their own plans.
         if let Some(direct) = &mut plan.direct {
             direct.own_targets.sort_by_key(rank_at);
         }

@@ -3,7 +3,7 @@
 //!
 //! Invariant: a proxy that has had a certificate gets each new intention for as long as it stays
 //! connected. If its token has lost its permission, it gets nothing else. If its agent lacks
-//! memory, it gets only certificates too.
+//! memory, it gets only intentions and certificates.
 
 use tribune_mesh_model::plan::{Plan, Source, SourceKind};
 use tribune_mesh_model::stream::Update;
@@ -160,9 +160,11 @@ impl Feed {
         self.status.is_revoked || !self.status.forbidden.is_empty()
     }
 
-    /// An expired certificate does not end a feed, because the proxy may have open connections.
+    /// True if the token lost its permission before the first certificate. A proxy that has had a
+    /// certificate may have open connections, even after that has expired.
     fn has_ended(&self) -> bool {
-        self.status.is_revoked && self.status.certificate_end_s == 0
+        let has_had_certificate = self.status.certificate_end_s > 0;
+        self.status.is_revoked && !has_had_certificate
     }
 
     /// None unless it does with a partial plan for lack of memory.
@@ -219,7 +221,7 @@ impl Feed {
                 true
             }
             Input::Read(id, result) => {
-                let affects_order = self.rank_instances(id, &result, now_s);
+                let affects_order = self.note_for_failover(id, &result, now_s);
                 let affects_content = match result {
                     Ok(reading) => self.take_reading(id, reading, &mut updates),
                     Err(error) => self.take_error(id, error, &mut updates),
@@ -251,9 +253,9 @@ impl Feed {
         effects
     }
 
-    /// True if the order of a failover may differ. The agent's own datacenter never counts as
-    /// unconfirmed: the loss of its servers must not send all calls elsewhere.
-    fn rank_instances(
+    /// Returns true if the order of a failover may differ. The agent's own datacenter never counts
+    /// as unconfirmed: the loss of its servers must not send all calls elsewhere.
+    fn note_for_failover(
         &mut self,
         id: SubscriptionId,
         result: &Result<Reading, ReadError>,

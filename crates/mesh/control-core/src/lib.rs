@@ -2,14 +2,16 @@
 //! when it renews a certificate, and what it remembers of a proxy. `tribune-mesh-control` carries
 //! them out, and so does the simulator. See ADR 30.
 //!
-//! Invariant: there is no clock, randomness or IO. Times are since 1970, because certificates and
-//! records outlive the process.
+//! Invariant: there is no clock, randomness or IO. Feeds and the roster measure time on a steady
+//! clock. Only the validity of a certificate is a date.
 
 #![forbid(unsafe_code)]
 #![deny(clippy::indexing_slicing, clippy::string_slice)]
 
 mod budget;
+mod calendar;
 mod connection_index;
+pub mod endpoints;
 mod failover;
 mod feed;
 #[cfg(test)]
@@ -26,6 +28,7 @@ mod subscriptions;
 mod tests;
 
 pub use self::budget::{Budget, Holder, OverBudget, Reservation};
+pub use self::calendar::Calendar;
 pub use self::feed::{Effect, FEED_BYTES_MIN, Feed, FeedStatus, Input, Subject};
 pub use self::planner::AgentFacts;
 pub use self::record::Record;

@@ -6,13 +6,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use tribune_api::time::GoTime;
 use tribune_mesh_model::Registration;
 use tribune_mesh_model::stream::{ALIVE_INTERVAL_S, NOTE_HANGS, ProxyState};
 use tribune_state::Rights;
 use tribune_state::acl::{Denial, Resource};
 
 use crate::FeedStatus;
+use crate::calendar::Calendar;
 use crate::connection_index::{ConnectionIndex, IndexKeys};
 use crate::record::{Record, UsedToken};
 
@@ -30,7 +30,8 @@ const SILENCE_S_MAX: u64 = 3 * ALIVE_INTERVAL_S + 1;
 const REFUSAL_S_MAX: u64 = 60;
 /// Room for a path and an error.
 const FAULT_CHARS_MAX: usize = 512;
-/// A proxy that stays away this long has ended, if it has no registration or valid certificate.
+/// A proxy that stays away this long has ended, unless it is still registered and has a valid
+/// certificate.
 const ABSENCE_S_MAX: u64 = 600;
 
 #[derive(Debug, Default)]
@@ -40,6 +41,7 @@ pub struct Roster {
     /// The registered proxies whose tokens were refused, each with the last time.
     refused_at_s: BTreeMap<String, u64>,
     last_connection: u64,
+    calendar: Calendar,
     /// Has exactly the connections of the members.
     pub(crate) index: ConnectionIndex,
 }
@@ -131,6 +133,11 @@ impl Roster {
         Roster { members: records.into_iter().map(member).collect(), ..Roster::default() }
     }
 
+    /// Notes where the machine's clock stands. Setting it shortens and extends no wait.
+    pub fn set_calendar(&mut self, calendar: Calendar) {
+        self.calendar = calendar;
+    }
+
     pub fn records(&self) -> Vec<Record> {
         self.members.values().map(|member| member.record.clone()).collect()
     }
@@ -147,7 +154,7 @@ impl Roster {
     ) -> Result<Admission, Refusal> {
         let Applicant { id, registration, rights, token, is_running, confirms_plans } = applicant;
         if let Some(member) = self.members.get_mut(&id) {
-            member.forget_ended_tokens(now_s);
+            member.forget_ended_tokens(now_s, self.calendar);
         }
         let record = self.members.get(&id).map(|member| &member.record).filter(|_| is_running);
         let is_deregistered = registration.is_none();
@@ -280,7 +287,8 @@ impl Roster {
                 self.index.remove(ended.index_keys(id));
                 member.token_left_s.insert(ended.token, now_s);
             }
-            member.has_left_behind = ended.is_some_and(|ended| ended.why_outdated(now_s).is_some());
+            member.has_left_behind =
+                ended.is_some_and(|ended| ended.why_outdated(now_s, self.calendar).is_some());
             member.left_s = now_s;
             member.expected_until_s = now_s + RETURN_S_MAX;
         }
@@ -290,7 +298,7 @@ impl Roster {
     pub fn prune(&mut self, is_registered: &dyn Fn(&str) -> bool, now_s: u64) {
         self.refused_at_s.retain(|id, at_s| is_registered(id) && now_s < *at_s + REFUSAL_S_MAX);
         self.members.retain(|id, member| {
-            member.forget_ended_tokens(now_s);
+            member.forget_ended_tokens(now_s, self.calendar);
             let may_still_serve = !member.record.tokens.is_empty();
             let may_return = is_registered(id) || now_s < member.left_s + ABSENCE_S_MAX;
             member.is_expected(now_s) || may_still_serve && may_return
@@ -328,7 +336,8 @@ impl Roster {
 
     /// The proxies that lack a part of their configuration, by their ids.
     pub fn faults(&self, now_s: u64) -> BTreeMap<String, ProxyState> {
-        let states = self.members.iter().map(|(id, member)| (id, member.state(now_s)));
+        let states =
+            self.members.iter().map(|(id, member)| (id, member.state(now_s, self.calendar)));
         let faults = states.filter(|(_, state)| *state != ProxyState::default());
         let mut faults = BTreeMap::from_iter(faults.map(|(id, state)| (id.clone(), state)));
         for id in self.refused_at_s.keys() {
@@ -359,15 +368,15 @@ impl Member {
         }
     }
 
-    /// A proxy may serve its open connections after its certificate has expired. So the token of
-    /// that certificate counts until the proxy has stayed away too.
-    fn forget_ended_tokens(&mut self, now_s: u64) {
+    /// A proxy may serve its open connections after its certificate has expired. So a token counts
+    /// until its certificate has expired and the proxy has been away for [`ABSENCE_S_MAX`].
+    fn forget_ended_tokens(&mut self, now_s: u64, calendar: Calendar) {
         self.record.tokens.retain(|token| {
             let is_connected =
                 self.connections.values().any(|connection| connection.token == token.digest);
             let left_s = self.token_left_s.get(&token.digest);
             let may_return = left_s.is_some_and(|left_s| now_s < left_s + ABSENCE_S_MAX);
-            now_s < token.certificate_end_s || is_connected || may_return
+            calendar.date_s(now_s) < token.certificate_end_s || is_connected || may_return
         });
         self.token_left_s.retain(|digest, _| self.record.find(digest).is_some());
     }
@@ -376,18 +385,18 @@ impl Member {
         !self.connections.is_empty() || now_s < self.expected_until_s
     }
 
-    fn state(&self, now_s: u64) -> ProxyState {
+    fn state(&self, now_s: u64, calendar: Calendar) -> ProxyState {
         let is_overdue = self.has_left_behind || self.left_s + RETURN_S_MAX <= now_s;
         if self.connections.is_empty() && is_overdue {
-            let why =
-                format!("it has not been connected to its agent since {}", shown(self.left_s));
+            let since = calendar.shown(self.left_s);
+            let why = format!("it has not been connected to its agent since {since}");
             return ProxyState { outdated: Some(why), ..ProxyState::default() };
         }
         ProxyState {
             outdated: self
                 .connections
                 .values()
-                .find_map(|connection| connection.why_outdated(now_s)),
+                .find_map(|connection| connection.why_outdated(now_s, calendar)),
             is_revoked: self.connections.values().any(|connection| connection.status.is_revoked),
             forbidden: self
                 .connections
@@ -416,10 +425,10 @@ impl Connection {
         self.alive_at_s.filter(|at_s| at_s + SILENCE_S_MAX <= now_s)
     }
 
-    fn why_outdated(&self, now_s: u64) -> Option<String> {
+    fn why_outdated(&self, now_s: u64, calendar: Calendar) -> Option<String> {
         if let Some(since_s) = self.silent_since_s(now_s).filter(|_| self.status.problem.is_none())
         {
-            let since = shown(since_s);
+            let since = calendar.shown(since_s);
             return Some(format!("{NOTE_HANGS}, and has given no sign of life since {since}"));
         }
         if let Some(why) = &self.status.problem {
@@ -430,7 +439,7 @@ impl Connection {
             return Some(format!("it cannot use a part of the current one: {why}"));
         }
         let since_s = self.unconfirmed_since_s.filter(|_| self.is_overdue(now_s))?;
-        Some(format!("it has not accepted the one of {}", shown(since_s)))
+        Some(format!("it has not accepted the one of {}", calendar.shown(since_s)))
     }
 }
 
@@ -440,8 +449,4 @@ fn find_connection<'a>(
     id: ConnectionId,
 ) -> Option<&'a mut Connection> {
     members.get_mut(proxy)?.connections.get_mut(&id)
-}
-
-fn shown(time_s: u64) -> GoTime {
-    GoTime::from_unix_ms(time_s * 1000)
 }

@@ -7,9 +7,7 @@
 use std::collections::BTreeMap;
 
 use tribune_api::catalog::rules::KIND_CONNECT_PROXY;
-use tribune_api::health::{
-    CheckServiceNode, HealthCheck, STATUS_CRITICAL, STATUS_PASSING, STATUS_WARNING,
-};
+use tribune_api::health::{CheckServiceNode, HealthCheck, STATUS_CRITICAL, STATUS_PASSING};
 use tribune_api::messages::SERVICE_DRAIN_CHECK;
 use tribune_api::service::Weights;
 use tribune_api::service::panic_threshold::{MassFailure, PANIC_THRESHOLD, is_maintenance};
@@ -18,10 +16,11 @@ use tribune_mesh_model::kind;
 /// How far back a target moves among the targets of a failover. Lower ranks are tried first.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub enum FailoverRank {
-    /// The target keeps its place, even without a healthy instance: proxies skip it then.
+    /// The target keeps its place. It may have no healthy instance: a proxy sees that by itself,
+    /// and skips the target.
     #[default]
     Normal,
-    /// All of its healthy instances are drained.
+    /// Each of its healthy instances is drained, or is a sidecar whose instance was deregistered.
     Drained,
     /// The servers of its datacenter do not answer, so its instances may be gone.
     Unconfirmed,
@@ -49,20 +48,14 @@ impl FailoverRank {
     }
 
     fn of_instance(row: &CheckServiceNode) -> FailoverRank {
-        let is_drain = |check: &HealthCheck| {
-            check.check_id.starts_with(SERVICE_DRAIN_CHECK) && check.status == STATUS_WARNING
-        };
-        if row.checks.iter().any(is_drain) { FailoverRank::Drained } else { FailoverRank::Normal }
+        if is_last_resort(row) { FailoverRank::Drained } else { FailoverRank::Normal }
     }
 }
 
 /// Gives each sidecar among the `endpoints` of a service the failing checks and the weights of its
-/// instance. Weights that are set on the sidecar itself stay.
+/// instance. Weights that are set on the sidecar itself stay. A sidecar that names an instance
+/// which is not among the `instances` becomes a last resort.
 pub fn join_instances(endpoints: &mut [CheckServiceNode], instances: &[CheckServiceNode]) {
-    // Sidecars may be registered without their service, and then they are all that is known of it.
-    if instances.is_empty() {
-        return;
-    }
     let mut by_id = BTreeMap::new();
     let mut by_port = BTreeMap::new();
     for instance in instances {
@@ -104,7 +97,8 @@ pub fn is_gateway(row: &CheckServiceNode) -> bool {
     row.service.kind == kind::TERMINATING
 }
 
-/// True if the row gets calls only while no other can take them.
+/// True if the row gets calls only while no other can take them: an operator has drained it, or it
+/// is a sidecar whose instance is not in the catalog.
 pub fn is_last_resort(row: &CheckServiceNode) -> bool {
     row.checks.iter().any(|check| check.check_id.starts_with(SERVICE_DRAIN_CHECK))
 }
@@ -139,8 +133,9 @@ fn inherit(sidecar: &mut CheckServiceNode, instance: &CheckServiceNode) {
     }
 }
 
-/// Makes load balancers avoid a sidecar whose instance is not in the catalog. The mark passes,
-/// because a mistake in the instance's id must not take a whole service down.
+/// A made-up drain check, which makes load balancers avoid a sidecar whose instance is not in the
+/// catalog. Its status is passing, because a mistake in the instance's id must not take a whole
+/// service down.
 fn last_resort_mark(instance_id: &str) -> HealthCheck {
     HealthCheck {
         check_id: format!("{SERVICE_DRAIN_CHECK}{instance_id}"),
@@ -226,10 +221,11 @@ mod tests {
     fn a_sidecar_whose_instance_was_deregistered_is_the_last_resort() {
         let mut elsewhere = row("", "db-1", &[]);
         elsewhere.node.node = "another node".to_owned();
-        let orphan = joined(sidecar_of("db-1"), &[elsewhere]);
-        assert!(is_last_resort(&orphan) && is_passing(&orphan));
-        assert_eq!(FailoverRank::of(&[orphan], None, true), FailoverRank::Normal);
-        assert_eq!(joined(sidecar_of("db-1"), &[]).checks, []);
+        for instances in [vec![elsewhere], Vec::new()] {
+            let orphan = joined(sidecar_of("db-1"), &instances);
+            assert!(is_last_resort(&orphan) && is_passing(&orphan));
+            assert_eq!(FailoverRank::of(&[orphan], None, true), FailoverRank::Drained);
+        }
     }
 
     #[test]

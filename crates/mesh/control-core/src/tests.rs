@@ -73,6 +73,19 @@ fn a_deleted_token_ends_once_its_certificate_has_expired_and_its_proxy_has_staye
 }
 
 #[test]
+fn a_clock_that_is_set_does_not_shorten_the_time_in_which_a_proxy_may_return() {
+    const YEAR_S: i64 = 365 * 86_400;
+    let deleted = || Applicant { rights: Err(Denial::UnknownToken), ..applicant() };
+    for (absence_s, is_admitted) in [(599, true), (600, false)] {
+        let (mut roster, connection, _) = with_proxy();
+        roster.disconnect("proxy", connection, 0);
+        roster.set_calendar(Calendar { offset_s: YEAR_S });
+        roster.prune(&|_| true, absence_s);
+        assert_eq!(roster.admit(deleted(), absence_s, 0).is_ok(), is_admitted);
+    }
+}
+
+#[test]
 fn only_a_running_proxy_connects_without_its_registration() {
     let mut roster = with_proxy().0;
     let gone = || Applicant { registration: None, ..applicant() };

@@ -146,7 +146,7 @@ impl MeshControl {
         boxed(async { drop(next.await) })
     }
 
-    /// The same, with the answer if it has a higher index.
+    /// Like [`MeshControl::change`], but returns the answer if it has a higher index.
     pub(crate) fn next_answer(
         &self,
         caller: &Caller,
@@ -168,13 +168,14 @@ impl MeshControl {
         })
     }
 
+    /// The permissions of a caller, from a cache if it has them.
     pub(crate) async fn rights(&self, caller: &Caller) -> Result<Rights, ClusterError> {
         self.cluster.rights(caller.clone(), Consistency::Stale).await
     }
 
-    /// The same, but cached permissions count only if they are sufficient. So a token that was just
-    /// repaired works at once, and not after `acl.token_ttl`.
-    pub(crate) async fn rights_for(
+    /// Like [`MeshControl::rights`], but asks a server if the cached permissions are not
+    /// sufficient. So a token that was just repaired works at once, and not after `acl.token_ttl`.
+    pub(crate) async fn rights_renewed_unless(
         &self,
         caller: &Caller,
         are_sufficient: impl Fn(&Rights) -> bool,
@@ -188,7 +189,7 @@ impl MeshControl {
     }
 
     /// Replaces the cached permissions of a caller. They stay if no server answers soon.
-    pub(crate) async fn renew_rights(&self, caller: &Caller) {
+    pub async fn renew_rights(&self, caller: &Caller) {
         let renewal = self.cluster.rights(caller.clone(), Consistency::default());
         let _ = timeout(RIGHTS_WAIT_MAX, renewal).await;
     }

@@ -40,11 +40,11 @@ pub fn readable(
     boxed(async move {
         // A client that was refused comes back with a new stream, perhaps after a repair.
         control.renew_rights(&caller).await;
-        read(control, caller, lists_services).await
+        read_with_cached_rights(control, caller, lists_services).await
     })
 }
 
-fn read(
+fn read_with_cached_rights(
     control: MeshControl,
     caller: Caller,
     lists_services: bool,
@@ -70,7 +70,7 @@ fn read(
                 () = other_rights => {}
                 () = listing => {}
             }
-            read(control, caller, lists_services).await
+            read_with_cached_rights(control, caller, lists_services).await
         });
         Ok(Readable { rights, services, next })
     })

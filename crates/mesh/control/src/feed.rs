@@ -150,7 +150,7 @@ async fn admit(
         let service = registration.as_ref().map(|proxy| proxy.service.as_str());
         service.is_none_or(|service| rights.allows(Resource::Service.write(service)))
     };
-    let rights = match control.rights_for(&caller, may_run).await {
+    let rights = match control.rights_renewed_unless(&caller, may_run).await {
         Ok(rights) => Ok(rights),
         Err(ClusterError::Denied(denial)) => Err(denial),
         Err(error) => return Err(error.into()),
@@ -300,7 +300,7 @@ impl Driver {
             return Some(Input::TokenWithdrawn(false));
         };
         let may_run = |rights: &Rights| rights.allows(Resource::Service.write(&proxy.service));
-        let rights = self.control.rights_for(&next, may_run).await;
+        let rights = self.control.rights_renewed_unless(&next, may_run).await;
         let is_usable = rights.as_ref().is_ok_and(may_run);
         (!is_usable).then_some(Input::TokenWithdrawn(true))
     }

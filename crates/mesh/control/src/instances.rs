@@ -5,17 +5,17 @@ use std::future::pending;
 use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
-use tribune_api::health::CheckServiceNode;
 use tribune_base::task::{Task, boxed};
 use tribune_client_agent::federation::or_anonymous;
 use tribune_cluster::server_call::{CallOutcome, ServerCall};
 use tribune_cluster::shared_answer::Rows;
 use tribune_cluster::{ClusterError, Consistency, Read};
-use tribune_mesh_control_core::{FailoverRank, Reading, service_health};
+use tribune_mesh_control_core::Reading;
+use tribune_mesh_control_core::endpoints::{Endpoints, ServiceBehindProxies, has_proxies};
 use tribune_mesh_model::plan::{Source, SourceKind};
 use tribune_mesh_model::stream::Instances;
 use tribune_state::catalog::{CatalogBody, CatalogQuery, Instance, ServiceRead};
-use tribune_state::filter::{Budget, Filter, FilterError, INSTANCE};
+use tribune_state::filter::{Filter, FilterError, INSTANCE};
 use tribune_state::ids::is_same_datacenter;
 use tribune_state::prepared_query::execute::{Execute, Execution};
 use tribune_state::{Body, Caller, NodeName, Query, query};
@@ -40,12 +40,6 @@ struct Found {
     is_hidden: bool,
     left: Vec<String>,
     change: Task,
-}
-
-struct ServiceBehindProxies {
-    instances: Vec<Instance>,
-    /// The instances in the target's subset. None if the token may not read them all.
-    in_subset: Option<Vec<Instance>>,
 }
 
 /// An answer of the catalog, and a task that ends when there may be another.
@@ -75,7 +69,7 @@ pub(crate) async fn read(
     };
     let Found { service, endpoints, behind_proxies, is_hidden, left, change } = found;
     let began = Instant::now();
-    let (rows, rank) = combine(&endpoints, behind_proxies, source.only_passing);
+    let Endpoints { rows, rank } = Endpoints::new(&endpoints, behind_proxies, source.only_passing);
     let rows = serde_json::to_string(&rows).map_err(ControlError::failed)?;
     let pause = (began.elapsed() * PAUSE_FACTOR).min(Duration::from_secs(1));
     *earlier_nodes =
@@ -92,43 +86,6 @@ pub(crate) async fn read(
         }
     });
     Ok(Watched::new(Reading::Instances { instances, is_hidden, rank, has_leader }, change))
-}
-
-/// Returns the rows for the proxy, and their rank in a failover.
-fn combine(
-    endpoints: &[Instance],
-    behind_proxies: Option<ServiceBehindProxies>,
-    only_passing: bool,
-) -> (Vec<CheckServiceNode>, FailoverRank) {
-    let mut rows = health_rows(endpoints);
-    let mut behind_gateways = None;
-    if let Some(ServiceBehindProxies { instances, in_subset }) = behind_proxies {
-        service_health::join_instances(&mut rows, &health_rows(&instances));
-        if rows.iter().any(service_health::is_gateway) {
-            behind_gateways = in_subset.as_deref().map(health_rows);
-        }
-    }
-    if only_passing {
-        rows.retain(service_health::is_passing);
-    }
-    let rank = FailoverRank::of(&rows, behind_gateways.as_deref(), only_passing);
-    (rows, rank)
-}
-
-fn has_proxies(endpoints: &[Instance]) -> bool {
-    endpoints.iter().any(|endpoint| !endpoint.service.kind.is_empty())
-}
-
-fn health_rows(instances: &[Instance]) -> Vec<CheckServiceNode> {
-    instances.iter().map(health_row).collect()
-}
-
-fn health_row(instance: &Instance) -> CheckServiceNode {
-    CheckServiceNode {
-        node: (&*instance.node).into(),
-        service: (&*instance.service).into(),
-        checks: instance.checks.iter().map(|check| (&**check).into()).collect(),
-    }
 }
 
 impl Origin {
@@ -199,7 +156,8 @@ impl Origin {
         let mut behind_proxies = None;
         if is_mesh && has_proxies(&rows) {
             let service = self.ask_for_service(&source.name).await?;
-            behind_proxies = Some(ServiceBehindProxies::of(&service.rows, filter.as_ref()));
+            let is_filtered = service.rows.shared().answer().is_filtered;
+            behind_proxies = ServiceBehindProxies::new(&service.rows, is_filtered, filter.as_ref());
             change = first_of(change, service.change);
         }
         Ok(Found {
@@ -249,7 +207,7 @@ impl Origin {
         missing
     }
 
-    /// `home` and `caller` are those of the agent's own datacenter: the query may fail over to any.
+    /// `home` and `caller` belong to the agent's own datacenter: the query may fail over to any.
     async fn execute(
         &self,
         source: &Source,
@@ -267,8 +225,16 @@ impl Origin {
             limit: 0,
             connect: true,
         };
-        let call = ServerCall::ExecuteForWatch(request.into(), Consistency::Stale);
-        let outcome = self.control.cluster.call(call, self.caller.clone()).await?;
+        let cluster = &self.control.cluster;
+        let call = ServerCall::ExecuteForProxy(request.clone().into());
+        let outcome = match cluster.call(call, self.caller.clone()).await {
+            // A server of an earlier version fails over by the proxies' own health.
+            Err(ClusterError::UnknownRequest) => {
+                let call = ServerCall::ExecuteForWatch(request.into(), Consistency::Stale);
+                cluster.call(call, self.caller.clone()).await?
+            }
+            outcome => outcome?,
+        };
         let CallOutcome::ExecutedForWatch(found) = outcome else {
             return Err(ClusterError::UnknownRequest.into());
         };
@@ -285,23 +251,8 @@ impl Origin {
     }
 }
 
-impl ServiceBehindProxies {
-    fn of(rows: &Rows<Vec<Instance>>, subset: Option<&Filter>) -> ServiceBehindProxies {
-        let budget = Budget::default();
-        let mut in_subset = rows.to_vec();
-        if let Some(subset) = subset {
-            in_subset.retain(|instance| subset.matches(instance, &budget));
-        }
-        let is_complete = !rows.shared().answer().is_filtered && !budget.is_exceeded();
-        ServiceBehindProxies {
-            instances: rows.to_vec(),
-            in_subset: is_complete.then_some(in_subset),
-        }
-    }
-}
-
-/// None unless the caller can read the whole service. A prepared query may have a token of its own,
-/// and its result must not depend on the caller's.
+/// None unless the caller can read the whole service. A prepared query may have a token of its own
+/// that sees more, and a partial list would make its sidecars look as if they had no instances.
 async fn service_of_query(
     control: &MeshControl,
     caller: &Caller,
@@ -312,8 +263,10 @@ async fn service_of_query(
     }
     let origin = Origin::of(control, caller, &found.datacenter).await.ok()?;
     let Listing { rows, .. } = origin.ask_for_service(&found.service).await.ok()?;
-    let is_complete = !rows.shared().answer().is_filtered;
-    is_complete.then(|| ServiceBehindProxies::of(&rows, None))
+    if rows.shared().answer().is_filtered {
+        return None;
+    }
+    ServiceBehindProxies::new(&rows, false, None)
 }
 
 fn first_of(one: Task, other: Task) -> Task {

@@ -74,7 +74,7 @@ pub fn current<'a>(
 ) -> BoxFuture<'a, Result<CurrentLeaf, ControlError>> {
     Box::pin(async move {
         let may_act = |rights: &Rights| rights.allows(Resource::Service.write(service));
-        let rights = control.rights_for(caller, may_act).await?;
+        let rights = control.rights_renewed_unless(caller, may_act).await?;
         rights.require(Resource::Service.write(service))?;
         let token = (rights == Rights::All).then(|| caller.digest());
         let key = LeafKey { service: service.to_owned(), host_names: host_names.to_vec(), token };

@@ -3,19 +3,19 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, LazyLock, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep, sleep_until};
 use tribune_agent_core::{ProxyFacts, Request};
-use tribune_base::clock::wall_ms;
+use tribune_base::clock::{Clock, wall_ms, whole_ms};
 use tribune_base::entropy::random_u64;
 use tribune_base::task::spawn_blocking;
 use tribune_disk::private_file;
 use tribune_local_services::Local;
 use tribune_mesh_control_core::{
-    Admission, Applicant, ConnectionId, FeedStatus, Record, Refusal, Roster, RosterChange,
+    Admission, Applicant, Calendar, ConnectionId, FeedStatus, Record, Refusal, Roster, RosterChange,
 };
 use tribune_mesh_model::Registration;
 use tribune_mesh_model::stream::{NOTE_START, ProxyState};
@@ -52,7 +52,9 @@ pub(crate) struct Attendance {
 
 impl SharedRoster {
     fn lock(&self) -> MutexGuard<'_, Roster> {
-        self.roster.lock().unwrap_or_else(PoisonError::into_inner)
+        let mut roster = self.roster.lock().unwrap_or_else(PoisonError::into_inner);
+        roster.set_calendar(calendar());
+        roster
     }
 
     /// A proxy says that the plan with this version is in effect, except for a `fault`.
@@ -114,8 +116,7 @@ impl SharedRoster {
     /// Ends after the pause, on a change, or once a plan is overdue that was not at `passed_s`.
     async fn await_next_pass(&self, passed_s: u64, pause: Duration) {
         let end = Instant::now() + pause;
-        // A clock that was set back makes the last pass outdated too.
-        while Instant::now() < end && passed_s <= now_s() {
+        while Instant::now() < end {
             let overdue_s = self.lock().next_overdue_s(passed_s);
             let next_look = match overdue_s {
                 Some(overdue_s) if overdue_s <= now_s() => return,
@@ -226,6 +227,19 @@ impl Drop for Attendance {
     }
 }
 
+/// The time on a steady clock, which nobody can set.
 pub(crate) fn now_s() -> u64 {
-    wall_ms() / 1000
+    steady_ms() / 1000
+}
+
+/// The steady clock begins at the date, so that the two are equal until the machine's clock is set.
+fn steady_ms() -> u64 {
+    static START_MS: LazyLock<u64> = LazyLock::new(wall_ms);
+    static SINCE_START: LazyLock<Clock> = LazyLock::new(Clock::start);
+    *START_MS + whole_ms(SINCE_START.now())
+}
+
+fn calendar() -> Calendar {
+    let offset_ms = wall_ms().cast_signed() - steady_ms().cast_signed();
+    Calendar { offset_s: offset_ms / 1000 }
 }

@@ -197,6 +197,7 @@ impl Cluster for ClientAgent {
                 | ServerCall::ServiceTrend(_)
                 | ServerCall::Report(_)
                 | ServerCall::WhyDatacenter(_)
+                | ServerCall::ExecuteForProxy(_)
                 | ServerCall::Execute(_, Consistency::Stale)
                 | ServerCall::ExecuteForDns(_, Consistency::Stale)
                 | ServerCall::ExecuteForWatch(_, Consistency::Stale) => RequestKind::Stale,

@@ -1,5 +1,6 @@
 //! The other end: the healthy proxies that get the call, and their certificates.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use tribune_api::address::host_and_port;
@@ -9,9 +10,11 @@ use tribune_cli_base::Failure;
 use tribune_client::ErrorKind;
 use tribune_mesh_control_core::{FailoverRank, service_health};
 use tribune_mesh_model::ProxyKind;
+use tribune_mesh_model::entry::{StoredEntries as _, TerminatingGateway};
 use tribune_mesh_model::plan::Target;
 use tribune_mesh_model::traffic::Traffic;
 use tribune_mesh_rules::plan::Way;
+use tribune_mesh_rules::warnings;
 use tribune_sidecar::tls::{APPLICATION_PROBE, Identity, Probe};
 
 use super::catalog::{Catalog, fault, no_sidecar};
@@ -30,17 +33,16 @@ struct Choice<'a> {
     is_first: bool,
 }
 
-/// The proxies of a target that can take calls.
-struct Endpoints {
-    healthy: Vec<CheckServiceNode>,
-    rank: FailoverRank,
-}
-
-/// Why a target gets no traffic while another one of its failover can take it.
-struct Unusable {
-    why: String,
-    /// True if its servers do not answer. Proxies then keep its last known instances.
-    is_unconfirmed: bool,
+/// What the catalog says about one target of a failover.
+enum TargetState {
+    /// These proxies take its calls.
+    Ready(Vec<CheckServiceNode>),
+    /// These proxies take calls only while no other target is ready.
+    Drained(Vec<CheckServiceNode>),
+    /// Its servers do not answer, for this reason. Proxies keep its last known instances.
+    Unconfirmed(String),
+    /// It can take no calls, for this reason.
+    Failing(String),
 }
 
 pub(super) fn find<'a>(
@@ -61,6 +63,7 @@ pub(super) fn find<'a>(
         ));
         notes
             .append(&mut catalog.check_configuration(&callee.healthy, &callee.target.source.name)?);
+        notes.extend(missing_sni(catalog, &callee));
         callees.push(callee);
     }
     Ok(Passed { result: callees, detail: [vec![counts.join(", ")], notes].concat().join("; ") })
@@ -76,20 +79,18 @@ fn choose<'a>(
     let mut unconfirmed = None;
     let mut faults = Vec::new();
     for (position, target) in failover.iter().enumerate() {
-        match endpoints(catalog, target) {
-            Ok(Endpoints { healthy, rank }) => {
-                let choice = Choice { callee: Callee { target, healthy }, is_first: position == 0 };
-                if rank == FailoverRank::Normal {
-                    return Ok(choice);
-                }
-                drained.get_or_insert(choice);
+        let choice =
+            |healthy| Choice { callee: Callee { target, healthy }, is_first: position == 0 };
+        match state_of(catalog, target) {
+            TargetState::Ready(healthy) => return Ok(choice(healthy)),
+            TargetState::Drained(healthy) => {
+                drained.get_or_insert(choice(healthy));
             }
-            Err(Unusable { why, is_unconfirmed }) => {
-                if is_unconfirmed {
-                    unconfirmed.get_or_insert(target);
-                }
+            TargetState::Unconfirmed(why) => {
+                unconfirmed.get_or_insert(target);
                 faults.push(why);
             }
+            TargetState::Failing(why) => faults.push(why),
         }
     }
     if let Some(choice) = drained {
@@ -114,37 +115,42 @@ fn choose<'a>(
     Err(Stop::Broken(faults.join("; ")))
 }
 
-fn endpoints(catalog: &Catalog, target: &Target) -> Result<Endpoints, Unusable> {
+fn state_of(catalog: &Catalog, target: &Target) -> TargetState {
+    read_state(catalog, target).unwrap_or_else(|error| {
+        let why = format!("{}: {error}", target_name(target));
+        match error {
+            RequestError::Failed(cause) if cause.kind() == ErrorKind::Unavailable => {
+                TargetState::Unconfirmed(why)
+            }
+            _ => TargetState::Failing(why),
+        }
+    })
+}
+
+fn read_state(catalog: &Catalog, target: &Target) -> Result<TargetState, RequestError> {
     let source = &target.source;
     let filter = source.catalog_filter().unwrap_or_default();
-    let mut all = read_rows(catalog, "/v1/health/connect/", target, &filter)?;
-    service_health::join_instances(
-        &mut all,
-        &read_rows(catalog, "/v1/health/service/", target, "")?,
-    );
-    let usable = service_health::usable(&all, source.only_passing);
+    let mut proxies = read_rows(catalog, "/v1/health/connect/", target, &filter)?;
+    // The filter of a subset selects sidecars, and need not match the instances behind them.
+    let behind_sidecars = read_rows(catalog, "/v1/health/service/", target, "")?;
+    service_health::join_instances(&mut proxies, &behind_sidecars);
+    let usable = service_health::usable(&proxies, source.only_passing);
     if usable.is_empty() {
-        return Err(Unusable::because(why_no_sidecar(catalog, target, &all)));
+        return Ok(TargetState::Failing(why_no_sidecar(catalog, target, &proxies)));
     }
     let mut behind_gateways = Vec::new();
-    if all.iter().any(service_health::is_gateway) {
+    if proxies.iter().any(service_health::is_gateway) {
         behind_gateways = read_rows(catalog, "/v1/health/service/", target, &filter)?;
-    }
-    let rank = FailoverRank::of(&all, Some(&behind_gateways), source.only_passing);
-    if rank == FailoverRank::Failing {
-        let why = behind_gateways
-            .first()
-            .map_or("the catalog has none that your token may read".to_owned(), fault);
-        let name = target_name(target);
-        return Err(Unusable::because(format!(
-            "{name} has no healthy instance behind its terminating gateway: {why}"
-        )));
     }
     let mut healthy: Vec<CheckServiceNode> = usable.into_iter().cloned().collect();
     if !healthy.iter().all(service_health::is_last_resort) {
         healthy.retain(|endpoint| !service_health::is_last_resort(endpoint));
     }
-    Ok(Endpoints { healthy, rank })
+    Ok(match FailoverRank::of(&proxies, Some(&behind_gateways), source.only_passing) {
+        FailoverRank::Normal => TargetState::Ready(healthy),
+        FailoverRank::Drained | FailoverRank::Unconfirmed => TargetState::Drained(healthy),
+        FailoverRank::Failing => TargetState::Failing(why_no_instance(target, &behind_gateways)),
+    })
 }
 
 fn read_rows(
@@ -152,23 +158,35 @@ fn read_rows(
     route: &str,
     target: &Target,
     filter: &str,
-) -> Result<Vec<CheckServiceNode>, Unusable> {
+) -> Result<Vec<CheckServiceNode>, RequestError> {
     let params = [("datacenter", target.source.datacenter.as_str()), ("filter", filter)];
-    catalog.agent.get(route, &target.source.name, &params).map_err(|error| Unusable {
-        why: format!("{}: {error}", target_name(target)),
-        is_unconfirmed: matches!(
-            &error,
-            RequestError::Failed(cause) if cause.kind() == ErrorKind::Unavailable
-        ),
-    })
+    catalog.agent.get(route, &target.source.name, &params)
 }
 
-fn why_no_sidecar(catalog: &Catalog, target: &Target, failing: &[CheckServiceNode]) -> String {
+fn why_no_instance(target: &Target, behind_gateways: &[CheckServiceNode]) -> String {
+    let why = match behind_gateways.first() {
+        Some(instance) => fault(instance),
+        None => "no instance is registered, or your token may not read it".to_owned(),
+    };
+    format!("{} has no healthy instance behind its terminating gateway: {why}", target_name(target))
+}
+
+/// Returns a warning for each gateway that may accept any certificate from the service's CA.
+fn missing_sni(catalog: &Catalog, callee: &Callee<'_>) -> BTreeSet<String> {
+    let gateways = callee.healthy.iter().filter(|row| service_health::is_gateway(row));
+    let entries = gateways
+        .filter_map(|gateway| catalog.entries.find::<TerminatingGateway>(&gateway.service.service));
+    entries
+        .filter_map(|entry| warnings::of_missing_sni_for(&entry, &callee.target.source.name))
+        .collect()
+}
+
+fn why_no_sidecar(catalog: &Catalog, target: &Target, proxies: &[CheckServiceNode]) -> String {
     let name = target_name(target);
     let source = &target.source;
-    match failing.first() {
+    match proxies.first() {
         Some(first) => catalog
-            .rejection(failing)
+            .rejection(proxies)
             .unwrap_or(format!("{name} has no healthy sidecar: {}", fault(first))),
         None if source.filter.is_empty() => no_sidecar(&name, &source.name),
         None => format!("no sidecar of {name} matches {}", source.filter),
@@ -185,12 +203,6 @@ fn has_failing_calls(catalog: &Catalog, target: &Target) -> bool {
             && pair.destination.eq_ignore_ascii_case(&target.source.name)
             && pair.datacenter.eq_ignore_ascii_case(&target.source.datacenter)
     })
-}
-
-impl Unusable {
-    fn because(why: String) -> Unusable {
-        Unusable { why, is_unconfirmed: false }
-    }
 }
 
 /// Checks the certificates of the source's sidecars, and of the ones that get its call. Returns

@@ -88,6 +88,7 @@ pub(super) async fn call(
     match call {
         ServerCall::Execute(..)
         | ServerCall::ExecuteForWatch(..)
+        | ServerCall::ExecuteForProxy(_)
         | ServerCall::ExecuteForDns(..) => prepared_query::call(&home, call, &caller).await,
         ServerCall::NameConflicts => Ok(CallOutcome::NameConflicts(
             settings.wan.iter().flat_map(|(pool, _)| pool.name_conflicts()).collect(),

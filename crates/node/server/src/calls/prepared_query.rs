@@ -11,6 +11,8 @@ use tribune_base::entropy::random_u64;
 use tribune_client_agent::federation::or_anonymous;
 use tribune_cluster::server_call::{CallOutcome, ServerCall};
 use tribune_cluster::{Cluster, ClusterError, Consistency, Read};
+use tribune_mesh_control_core::FailoverRank;
+use tribune_mesh_control_core::endpoints::{Endpoints, ServiceBehindProxies, has_proxies};
 use tribune_state::catalog::{CatalogBody, ServiceRead, translate_instance};
 use tribune_state::ids::is_same_datacenter;
 use tribune_state::prepared_query::execute::{
@@ -27,12 +29,36 @@ const NEXT_AFTER: Duration = Duration::from_millis(800);
 /// The time for all other datacenters: DNS resolvers give up after five seconds.
 const FAILOVER_TIME_MAX: Duration = Duration::from_secs(4);
 
-/// The order of instances that are equally near.
+/// What a query is run for.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Order {
-    Random,
-    /// That of the catalog, so that a watch sees only real changes.
-    Fixed,
+enum Purpose {
+    /// Instances that are equally near come in a random order.
+    Lookup,
+    /// Instances keep the order of the catalog, so that a watch sees only real changes.
+    Watch,
+    /// As for a watch, and the failover follows the health of the service behind the proxies.
+    Upstream,
+}
+
+/// What a query selects in one place.
+struct Candidate {
+    found: Execution,
+    index: Index,
+    rank: FailoverRank,
+}
+
+impl Candidate {
+    fn ends_failover(&self) -> bool {
+        !self.found.instances.is_empty() && self.rank == FailoverRank::Normal
+    }
+
+    /// Among places of the same rank the first one wins, and among empty places the last one.
+    fn replaces(&self, earlier: &Candidate) -> bool {
+        if earlier.found.instances.is_empty() {
+            return true;
+        }
+        !self.found.instances.is_empty() && self.rank < earlier.rank
+    }
 }
 
 /// Carries out one of the calls that run a query.
@@ -41,13 +67,18 @@ pub(super) async fn call(
     call: ServerCall,
     caller: &Caller,
 ) -> Result<CallOutcome, ClusterError> {
-    let (request, consistency, order) = match &call {
+    let (request, consistency, purpose) = match &call {
         ServerCall::Execute(request, consistency)
-        | ServerCall::ExecuteForDns(request, consistency) => (request, consistency, Order::Random),
-        ServerCall::ExecuteForWatch(request, consistency) => (request, consistency, Order::Fixed),
+        | ServerCall::ExecuteForDns(request, consistency) => {
+            (request, *consistency, Purpose::Lookup)
+        }
+        ServerCall::ExecuteForWatch(request, consistency) => {
+            (request, *consistency, Purpose::Watch)
+        }
+        ServerCall::ExecuteForProxy(request) => (request, Consistency::Stale, Purpose::Upstream),
         _ => return Err(ClusterError::UnknownRequest),
     };
-    let found = execute(server, request, (caller, *consistency), order).await?;
+    let found = execute(server, request, (caller, consistency), purpose).await?;
     Ok(match call {
         ServerCall::Execute(..) => CallOutcome::Executed(found.map(|(found, _)| found)),
         _ => CallOutcome::ExecutedForWatch(found),
@@ -58,7 +89,7 @@ async fn execute(
     server: &Home<'_>,
     request: &Execute,
     (caller, consistency): (&Caller, Consistency),
-    order: Order,
+    purpose: Purpose,
 ) -> Result<Result<(Execution, Dependencies), PreparedError>, ClusterError> {
     let (home, datacenter) = (server.cluster, server.datacenter.to_owned());
     let own = Read { consistency, source: Source::Agent, ..Read::of(&Caller::Server) };
@@ -77,17 +108,19 @@ async fn execute(
     let (service, read) =
         (&query.service, Read { consistency, source: Source::Http, ..Read::of(&caller) });
     let first = QueryTarget { datacenter, service: service.service.clone() };
-    let (mut found, index) = instances(home, &first, service, read.clone()).await?;
+    let at_home = candidate(home, &first, service, read.clone(), purpose).await?;
     let mut dependencies = Dependencies {
         definitions: rows.shared().answer().index,
-        targets: vec![(first, Some(index))],
+        targets: vec![(first, Some(at_home.index))],
         connect: service.connect,
     };
-    if found.instances.is_empty() {
-        found = fail_over(server, service, &read, found, &mut dependencies).await;
-    }
+    let mut found = if at_home.ends_failover() {
+        at_home.found
+    } else {
+        fail_over(server, service, &read, purpose, at_home, &mut dependencies).await
+    };
     let mut random = random_u64();
-    if order == Order::Random {
+    if purpose == Purpose::Lookup {
         found.instances.sort_by_cached_key(|_| {
             // A step of Knuth's generator: a system call for each instance would be slow.
             random = random.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
@@ -112,24 +145,41 @@ async fn execute(
     Ok(Ok((Execution { dns_ttl: query.dns.ttl, last_contact_ms, ..found }, dependencies)))
 }
 
-/// The instances that a query selects in one place, and their index.
-async fn instances(
+/// Runs a query in one place.
+async fn candidate(
     cluster: &dyn Cluster,
     target: &QueryTarget,
     query: &ServiceQuery,
     read: Read,
-) -> Result<(Execution, Index), ClusterError> {
-    let (service, connect) = (target.service.as_str().into(), query.connect);
-    let wanted = query::instances(ServiceRead { service, connect, ..ServiceRead::default() });
-    let shared = cluster.ask(wanted.query.into(), read).await?;
+    purpose: Purpose,
+) -> Result<Candidate, ClusterError> {
+    let of_service =
+        ServiceRead { service: target.service.as_str().into(), ..ServiceRead::default() };
+    let wanted = query::instances(ServiceRead { connect: query.connect, ..of_service.clone() });
+    let shared = cluster.ask(wanted.query.into(), read.clone()).await?;
     let Body::Catalog(CatalogBody::Instances(all)) = &shared.answer().body else {
         return Err(ClusterError::AnswerTooLong);
     };
-    let instances = Vec::from_iter(all.iter().filter(|it| selects(query, it)).cloned());
-    let (QueryTarget { datacenter, service }, is_filtered) =
-        (target.clone(), shared.answer().is_filtered);
-    let found = Execution { service, instances, datacenter, is_filtered, ..Execution::default() };
-    Ok((found, shared.answer().index))
+    let instances: Vec<_> =
+        all.iter().filter(|instance| selects(query, instance)).cloned().collect();
+    let mut rank = FailoverRank::Normal;
+    if purpose == Purpose::Upstream {
+        let mut behind_proxies = None;
+        if has_proxies(&instances) {
+            let service = cluster.read(query::instances(of_service), read).await?;
+            let is_filtered = service.shared().answer().is_filtered;
+            behind_proxies = ServiceBehindProxies::new(&service, is_filtered, None);
+        }
+        rank = Endpoints::new(&instances, behind_proxies, query.only_passing).rank_in_query();
+    }
+    let found = Execution {
+        service: target.service.clone(),
+        instances,
+        datacenter: target.datacenter.clone(),
+        is_filtered: shared.answer().is_filtered,
+        ..Execution::default()
+    };
+    Ok(Candidate { found, index: shared.answer().index, rank })
 }
 
 /// The node from which distances count.
@@ -152,44 +202,50 @@ async fn near(
     })
 }
 
-/// Asks other places in turn, until one has instances. Without any, the result names the last one
-/// that answered.
+/// Asks other places in turn, until one has instances that can take calls. Otherwise the result is
+/// that of the best place, or names the last one that answered.
 async fn fail_over(
     server: &Home<'_>,
     query: &ServiceQuery,
     read: &Read,
-    mut found: Execution,
+    purpose: Purpose,
+    mut best: Candidate,
     dependencies: &mut Dependencies,
 ) -> Execution {
-    let Some(federation) = &server.federation else { return found };
+    let Some(federation) = &server.federation else { return best.found };
     let names = federation.names().await;
     let others = Vec::from_iter(names.iter().skip(1).map(String::as_str));
     let order = failover_order(query, federation.home(), &others);
     let ask = |target: QueryTarget| async move {
         let cluster = federation.cluster(&target.datacenter).await?;
-        let ask = |caller| instances(&*cluster, &target, query, Read { caller, ..read.clone() });
+        let ask =
+            |caller| candidate(&*cluster, &target, query, Read { caller, ..read.clone() }, purpose);
         or_anonymous(&read.caller, ask).await
     };
     let (mut waiting, mut asked) = (order.into_iter(), FuturesUnordered::new());
     let (until, targets) = (Instant::now() + FAILOVER_TIME_MAX, &mut dependencies.targets);
-    while found.instances.is_empty() && Instant::now() < until {
+    while !best.ends_failover() && Instant::now() < until {
         if let Some(target) = waiting.next() {
             targets.push((target.clone(), None));
             asked.push(ask(target));
         }
         let next_at = if waiting.len() == 0 { until } else { Instant::now() + NEXT_AFTER };
         match timeout_at(next_at.min(until), asked.next()).await {
-            Ok(Some(Ok((answer, index)))) => {
-                let is_it = |it: &QueryTarget| {
-                    (&it.datacenter, &it.service) == (&answer.datacenter, &answer.service)
-                };
-                targets.iter_mut().filter(|(it, _)| is_it(it)).for_each(|it| it.1 = Some(index));
-                found = answer;
+            Ok(Some(Ok(answer))) => {
+                let Execution { datacenter, service, .. } = &answer.found;
+                for (target, index) in targets.iter_mut() {
+                    if target.datacenter == *datacenter && target.service == *service {
+                        *index = Some(answer.index);
+                    }
+                }
+                if answer.replaces(&best) {
+                    best = answer;
+                }
             }
             Ok(Some(Err(error))) => tracing::debug!(%error, "a failover skips a datacenter"),
             Ok(None) => break,
             Err(_) => {}
         }
     }
-    Execution { failovers: targets.len() - 1, ..found }
+    Execution { failovers: targets.len() - 1, ..best.found }
 }

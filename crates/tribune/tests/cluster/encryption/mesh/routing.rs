@@ -169,6 +169,65 @@ fn calls_fail_over_when_the_service_behind_a_healthy_gateway_fails() {
 }
 
 #[test]
+fn calls_fail_over_when_the_last_instance_behind_a_running_sidecar_is_deregistered() {
+    let (agent, _) = start();
+    let at = agent.http;
+    let upstream = register_web(at, "db");
+    register(at, "standby", json!({}));
+    let port = application("db");
+    let proxy = json!({
+        "DestinationServiceName": "db", "DestinationServiceID": "db", "LocalServicePort": port,
+    });
+    for service in [
+        json!({ "Name": "db", "Port": port }),
+        json!({ "Name": "db-proxy", "Kind": "connect-proxy", "Port": free_port(), "Proxy": proxy }),
+    ] {
+        agent.put("/v1/agent/service/register", &service.to_string()).unwrap();
+    }
+    write_entry(at, "service-resolver", "db", r#"failover "*" { service = "standby" }"#);
+    await_text(upstream, "", "/", "db\nGET ");
+    agent.put("/v1/agent/service/deregister/db", "").unwrap();
+    await_text(upstream, "", "/", "standby\nGET ");
+    await_output(at, "why connection", "web db", "standby in dc1 by failover");
+}
+
+#[test]
+#[ignore = "waits several times for the agent to run the query again"]
+fn the_upstream_of_a_prepared_query_fails_over_in_the_order_of_a_resolver() {
+    let (agent, _) = start();
+    let at = agent.http;
+    let legacy = json!({ "Name": "legacy", "Port": application("legacy") });
+    agent.put("/v1/agent/service/register", &legacy.to_string()).unwrap();
+    write_entry(at, "terminating-gateway", "exit", r#"services { name = "legacy" }"#);
+    let flags = format!("-gateway=terminating -service=exit -register -listen=:{}", free_port());
+    let _gateway = proxy(at, "", &flags);
+    register(at, "second", json!({}));
+    register(at, "third", json!({}));
+    let failover = json!({ "Targets": [{ "Service": "second" }, { "Service": "third" }] });
+    let query =
+        json!({ "Name": "legacy", "Service": { "Service": "legacy", "Failover": failover } });
+    eventually(at, "", "POST", "/v1/query", &query.to_string());
+    let port = free_port();
+    let upstream = json!({
+        "DestinationType": "prepared_query", "DestinationName": "legacy", "LocalBindPort": port,
+    });
+    register(at, "web", json!({ "Upstreams": [upstream] }));
+    await_text(local(port), "", "/", "legacy\nGET ");
+
+    let self_report = eventually(at, "", "GET", "/v1/agent/self", "");
+    let node = self_report["Config"]["NodeName"].as_str().unwrap();
+    agent.put(&format!("/v1/node/drain/{node}?service-id=second&enable=true"), "").unwrap();
+    agent.put("/v1/agent/service/maintenance/legacy?enable=true", "").unwrap();
+    await_text(local(port), "", "/", "third\nGET ");
+    // A drained instance comes before a gateway whose service fails.
+    agent.put("/v1/agent/service/maintenance/third?enable=true", "").unwrap();
+    await_text(local(port), "", "/", "second\nGET ");
+    // Clients of the API still get what they would get from Consul.
+    let result = eventually(at, "", "GET", "/v1/query/legacy/execute?connect=true", "");
+    assert_eq!(result["Service"], "legacy");
+}
+
+#[test]
 fn a_request_enters_and_leaves_through_gateways() {
     let (agent, command) = start();
     let (at, edge) = (agent.http, local(free_port()));

@@ -1,0 +1,115 @@
+//! Turns the answers of the catalog into what a proxy gets: the endpoints that it connects to, and
+//! their rank in a failover. Agents use it for upstreams, and servers for the prepared queries that
+//! are upstreams.
+
+use tribune_api::health::CheckServiceNode;
+use tribune_state::catalog::Instance;
+use tribune_state::filter::{Budget, Filter};
+
+use crate::service_health::{self, FailoverRank};
+
+/// The endpoints of one target, with the health of the instances behind them.
+pub struct Endpoints {
+    pub rows: Vec<CheckServiceNode>,
+    pub rank: FailoverRank,
+}
+
+/// The instances of a service whose endpoints are sidecars or terminating gateways.
+pub struct ServiceBehindProxies {
+    /// Each sidecar looks for its own instance among these.
+    for_sidecars: Vec<Instance>,
+    /// The instances in the target's subset, to which a gateway forwards calls. None if some of
+    /// them may be missing.
+    for_gateways: Option<Vec<Instance>>,
+}
+
+impl Endpoints {
+    /// Without `behind_proxies`, only the endpoints' own checks count.
+    pub fn new(
+        endpoints: &[Instance],
+        behind_proxies: Option<ServiceBehindProxies>,
+        only_passing: bool,
+    ) -> Endpoints {
+        let mut rows = health_rows(endpoints);
+        let mut behind_gateways = None;
+        if let Some(ServiceBehindProxies { for_sidecars, for_gateways }) = behind_proxies {
+            service_health::join_instances(&mut rows, &health_rows(&for_sidecars));
+            if rows.iter().any(service_health::is_gateway) {
+                behind_gateways = for_gateways.as_deref().map(health_rows);
+            }
+        }
+        if only_passing {
+            rows.retain(service_health::is_passing);
+        }
+        let rank = FailoverRank::of(&rows, behind_gateways.as_deref(), only_passing);
+        Endpoints { rows, rank }
+    }
+
+    /// The rank in the failover of a prepared query. A proxy gets only the target that the server
+    /// chooses, so it cannot skip one without a healthy instance by itself.
+    pub fn rank_in_query(&self) -> FailoverRank {
+        if service_health::usable(&self.rows, false).is_empty() {
+            return FailoverRank::Failing;
+        }
+        self.rank
+    }
+}
+
+impl ServiceBehindProxies {
+    /// `is_filtered` is true if access control has left instances out. Returns None if it has
+    /// hidden them all, because they would then look deregistered.
+    pub fn new(
+        instances: &[Instance],
+        is_filtered: bool,
+        subset: Option<&Filter>,
+    ) -> Option<ServiceBehindProxies> {
+        if is_filtered && instances.is_empty() {
+            return None;
+        }
+        let budget = Budget::default();
+        let mut in_subset = instances.to_vec();
+        if let Some(subset) = subset {
+            in_subset.retain(|instance| subset.matches(instance, &budget));
+        }
+        let is_complete = !is_filtered && !budget.is_exceeded();
+        Some(ServiceBehindProxies {
+            for_sidecars: instances.to_vec(),
+            for_gateways: is_complete.then_some(in_subset),
+        })
+    }
+}
+
+/// False if callers connect to all instances directly.
+pub fn has_proxies(endpoints: &[Instance]) -> bool {
+    endpoints.iter().any(|endpoint| !endpoint.service.kind.is_empty())
+}
+
+fn health_rows(instances: &[Instance]) -> Vec<CheckServiceNode> {
+    instances.iter().map(health_row).collect()
+}
+
+fn health_row(instance: &Instance) -> CheckServiceNode {
+    CheckServiceNode {
+        node: (&*instance.node).into(),
+        service: (&*instance.service).into(),
+        checks: instance.checks.iter().map(|check| (&**check).into()).collect(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_service_that_the_token_may_not_read_does_not_count_as_deregistered() {
+        assert!(ServiceBehindProxies::new(&[], true, None).is_none());
+        assert!(ServiceBehindProxies::new(&[], false, None).is_some());
+    }
+
+    #[test]
+    fn only_a_prepared_query_moves_a_target_without_healthy_instances_back() {
+        let endpoints = Endpoints::new(&[], None, false);
+        assert_eq!(endpoints.rank, FailoverRank::Normal);
+        assert_eq!(endpoints.rank_in_query(), FailoverRank::Failing);
+    }
+}
