@@ -83,7 +83,7 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     let link = link::find(console, &agent, flags)?;
     let id = identify(console, &agent, flags)?;
     let LocalService { service, datacenter } = agent
-        .get("/v1/agent/service/", &id, &[])
+        .get("/v1/agent/service/", &id, &[registration::CURRENT_PERMISSIONS])
         .map_err(failed("Error reading the proxy's registration"))?;
     let mut proxy = Registration::try_from(service.clone()).map_err(|_| match &*service.kind {
         "" => Failure::text(format!("{id:?} is not a proxy: use -sidecar-for for its sidecar")),

@@ -13,6 +13,9 @@ use tribune_mesh_model::settings::{Binding, ProxyConfig};
 
 use crate::{Agent, failed, link};
 
+/// Makes the agent ask a server for the token's permissions, which may just have been repaired.
+pub(crate) const CURRENT_PERMISSIONS: (&str, &str) = ("consistent", "true");
+
 const CHECK_INTERVAL: GoDuration = GoDuration::from_secs(10);
 
 /// How a command names one of its agent's proxies.
@@ -27,7 +30,7 @@ pub(crate) enum Wanted<'a> {
 /// The id of the only such proxy.
 pub(crate) fn find_proxy(agent: &Agent, wanted: Wanted<'_>) -> Result<String, Failure> {
     let mut all: BTreeMap<String, AgentService> = agent
-        .get("/v1/agent/services", "", &[])
+        .get("/v1/agent/services", "", &[CURRENT_PERMISSIONS])
         .map_err(failed("Error reading the agent's services"))?;
     let (what, name) = match wanted {
         Wanted::SidecarOf(id) => ("sidecar proxy", id),

@@ -49,7 +49,15 @@ fn local<'a>(api: &'a Api, call: &Call) -> Result<&'a Local, HttpError> {
     api.local.as_ref().ok_or_else(|| HttpError::not_yet("the agent's own services and checks"))
 }
 
+/// With `consistent`, a change of the token counts at once, and not after `acl.token_ttl`.
+async fn renew_rights_if_asked(api: &Api, call: &Call) {
+    if call.params.has("consistent") {
+        api.mesh().renew_rights(&call.caller).await;
+    }
+}
+
 pub async fn services(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
+    renew_rights_if_asked(&api, &call).await;
     let rights = access::rights(&api, &call.caller).await?;
     let (mut services, visible) = (local(&api, &call)?.services(), RowFilter::new(&rights));
     services.retain(|_, row| visible.uses(Resource::Service, &row.service));
@@ -84,6 +92,7 @@ pub async fn service(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     let id = call.rest_text();
     let limits = &api.config.limits;
     let deadline = Instant::now() + wait_time(&call.params, limits, limits.query_time_max)?;
+    renew_rights_if_asked(&api, &call).await;
     let mut changes = local.changed();
     loop {
         changes.mark_unchanged();

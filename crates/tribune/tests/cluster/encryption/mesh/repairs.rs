@@ -48,6 +48,37 @@ fn a_repaired_token_works_before_its_cached_permissions_expire() {
 }
 
 #[test]
+#[ignore = "waits several seconds for a client agent and its proxies"]
+fn a_proxy_starts_and_finds_hidden_instances_as_soon_as_its_token_may_read_them() {
+    let folder = temp_dir();
+    let (server, client) = start(folder.path(), "1h");
+    let at = client.http;
+    register(at, "db", json!({}));
+    let upstream = register_web(at, "db");
+    cli(at, "intention create", "web db").unwrap();
+    let _db = proxy(at, "root", "-sidecar-for=db");
+    await_text(at, "root", "/v1/health/connect/db?passing", "db-sidecar-proxy");
+
+    let policy = eventually(at, "root", "PUT", "/v1/acl/policy", r#"{"Name":"web"}"#);
+    let path = format!("/v1/acl/policy/{}", policy["ID"].as_str().unwrap());
+    let set_rules = |rules: &str| {
+        let body = json!({ "Name": "web", "Rules": rules }).to_string();
+        eventually(server.http, "root", "PUT", &path, &body);
+    };
+    let token = new_token(at, &json!([{ "Name": "web" }]));
+    let mut refused = proxy(at, &token, "-sidecar-for=web");
+    refused.wait_for_log("or the token may not read it").unwrap();
+
+    let services = r#"service_prefix "" { policy = "write" }"#;
+    set_rules(services);
+    let mut web = proxy(at, &token, "-sidecar-for=web");
+    web.wait_for_log("its sidecars, or their nodes").unwrap();
+
+    set_rules(&format!(r#"{services} node_prefix "" {{ policy = "read" }}"#));
+    await_text(upstream, "", "/", "db\nGET ");
+}
+
+#[test]
 #[ignore = "waits several seconds for the agent to notice each token"]
 fn a_proxy_without_a_token_gets_a_deny_once_its_agent_has_a_token_that_may_read_it() {
     let folder = temp_dir();
