@@ -506,6 +506,36 @@ async fn a_lock_is_held_by_one_and_passes_on_when_released() {
 }
 
 #[tokio::test]
+#[ignore = "waits for six seconds"]
+async fn a_release_waits_for_a_slow_write() {
+    let server = LockServer::new();
+    let fake = server.fake().await;
+    let held = soon(fake.client().lock("l").acquire()).await.unwrap();
+    server.hangs.send_replace(true);
+    let mut release = Box::pin(held.release());
+    assert!(timeout(Duration::from_secs(6), &mut release).await.is_err());
+    server.hangs.send_replace(false);
+    soon(release).await.unwrap();
+}
+
+/// A server gives up on a write that is slower than `rpc_hold_timeout`, but the write goes on.
+#[tokio::test]
+async fn a_release_succeeds_if_the_key_becomes_free_although_its_writes_report_errors() {
+    let server = LockServer::new();
+    let fake = Fake::new(move |request| {
+        let server = server.clone();
+        async move {
+            let is_slow = request.line.contains("release=") || request.line.contains("/destroy/");
+            let answer = server.answer(request).await;
+            if is_slow { respond(500, 0, "No cluster leader") } else { answer }
+        }
+    })
+    .await;
+    let held = soon(fake.client().lock("l").acquire()).await.unwrap();
+    soon(held.release()).await.unwrap();
+}
+
+#[tokio::test]
 async fn a_lost_lock_is_reported() {
     let server = LockServer::new();
     let fake = server.fake().await;

@@ -16,7 +16,7 @@ use tribune_api::duration::GoDuration;
 use tribune_api::session::SessionCreate;
 
 use self::contest::{Contest, Failures, Holder, Look};
-use self::session::{LockSession, REQUEST_TIME_MAX, RETRY_PAUSE, free};
+use self::session::{LockSession, REQUEST_TIME_MAX, RETRY_PAUSE};
 use crate::call::Transport;
 use crate::error::Error;
 use crate::kv::{Kv, Value, exact};
@@ -185,7 +185,7 @@ impl Lock {
             return Ok(Some(LockGuard { session }));
         }
         // If this fails, it goes on in the background.
-        let _ = session.end().await;
+        let _ = session.end(REQUEST_TIME_MAX).await;
         Ok(None)
     }
 
@@ -339,8 +339,7 @@ impl LockGuard {
     pub async fn release(self) -> Result<(), Error> {
         let LockGuard { session } = self;
         let id = session.id().to_owned();
-        let was_held = free(&session.lock, &id).await?;
-        session.end().await?;
+        let was_held = session.release().await?;
         if was_held { Ok(()) } else { Err(Error::SessionLost(id)) }
     }
 }

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use tokio::runtime::Handle;
 use tokio::sync::oneshot;
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 
 use super::{LOCK_FLAGS, Lock};
 use crate::error::Error;
@@ -70,12 +70,30 @@ impl LockSession {
         });
     }
 
+    /// Frees the key and ends the session. Returns false if the session did not hold the key.
+    ///
+    /// # Errors
+    /// If the key may still be held.
+    pub(super) async fn release(self) -> Result<bool, Error> {
+        // A lock is often lost because its agent hangs, and then the caller should not wait long.
+        let is_lost = self.alive.is_lost();
+        let time_max = if is_lost { REQUEST_TIME_MAX } else { release_time_max(&self.lock) };
+        let was_held = if is_lost {
+            free(&self.lock, self.id(), time_max).await?
+        } else {
+            free_patiently(&self.lock, self.id(), time_max).await?
+        };
+        // The key is free, so a session that lasts a little longer holds nobody up.
+        let _ = self.end(time_max).await;
+        Ok(was_held)
+    }
+
     /// Ends the session. After an error, this goes on in the background.
     ///
     /// # Errors
     /// As the request.
-    pub(super) async fn end(mut self) -> Result<(), Error> {
-        destroy(&self.lock, self.alive.id()).await?;
+    pub(super) async fn end(mut self, time_max: Duration) -> Result<(), Error> {
+        destroy(&self.lock, self.alive.id(), time_max).await?;
         self.has_ended = true;
         Ok(())
     }
@@ -90,25 +108,45 @@ impl Drop for LockSession {
     }
 }
 
-/// Gives up the key. False: the session does not hold it.
-pub(super) async fn free(lock: &Lock, session: &str) -> Result<bool, Error> {
-    let value = lock.value.clone().flags(LOCK_FLAGS);
-    Kv(&lock.transport).release(&lock.key, value, session).timeout(REQUEST_TIME_MAX).await
+/// How long a write that gives up the lock may take. Slow disks delay writes without ending the
+/// session, whereas an agent that hangs for the whole TTL has lost the session anyway.
+fn release_time_max(lock: &Lock) -> Duration {
+    lock.ttl.min(lock.transport.timeouts.answer).max(REQUEST_TIME_MAX)
 }
 
-async fn destroy(lock: &Lock, session: &str) -> Result<(), Error> {
-    Sessions(&lock.transport).destroy(session).timeout(REQUEST_TIME_MAX).await
+/// Gives up the key. Returns false if the session does not hold it.
+async fn free(lock: &Lock, session: &str, time_max: Duration) -> Result<bool, Error> {
+    let value = lock.value.clone().flags(LOCK_FLAGS);
+    Kv(&lock.transport).release(&lock.key, value, session).timeout(time_max).await
+}
+
+/// Gives up a key that the session still holds. A server stops waiting for a slow write that may
+/// yet succeed, so after such an error the key itself shows the outcome.
+async fn free_patiently(lock: &Lock, session: &str, time_max: Duration) -> Result<bool, Error> {
+    match free(lock, session, time_max).await {
+        Err(error @ Error::Status { .. }) if error.is_transient() => {
+            let freed = watch_until_lost(lock.clone(), session.to_owned());
+            timeout(time_max, freed).await.map(|()| true).or(Err(error))
+        }
+        result => result,
+    }
+}
+
+async fn destroy(lock: &Lock, session: &str, time_max: Duration) -> Result<(), Error> {
+    Sessions(&lock.transport).destroy(session).timeout(time_max).await
 }
 
 /// Ends a session as soon as the agent answers. If the program does not use the lock any more, the
 /// next one need not wait for the lock-delay.
 async fn end_surely(lock: Lock, session: String, is_unused: bool) {
     let until = clock::now() + RETRY_TIME_MAX;
+    let time_max = release_time_max(&lock);
     while clock::now() < until {
-        let freed = if is_unused { free(&lock, &session).await.map(|_| ()) } else { Ok(()) };
+        let freed =
+            if is_unused { free(&lock, &session, time_max).await.map(|_| ()) } else { Ok(()) };
         let ended = match freed {
             Err(error) if error.is_transient() => Err(error),
-            _ => destroy(&lock, &session).await,
+            _ => destroy(&lock, &session, time_max).await,
         };
         match ended {
             Err(error) if error.is_transient() => sleep(RETRY_PAUSE).await,
