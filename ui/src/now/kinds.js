@@ -430,7 +430,7 @@ function ofBalancers({ Kind, Severity, Certificate = '', Expires = '', Nodes }) 
 }
 
 /** @param {Problem} problem @returns {Wording | undefined} */
-function ofUpkeep({ Kind, Severity, Cause, Expires = '', Count = 0, Nodes }) {
+function ofUpkeep({ Kind, Severity, Cause, Datacenter = '', Expires = '', Count = 0, Nodes }) {
   const [day, href] = [user(Expires), link('cluster')];
   const [isDue, names] = [Severity === 'critical', Nodes && nameList(Nodes, bold)];
   switch (Kind) {
@@ -450,6 +450,15 @@ function ofUpkeep({ Kind, Severity, Cause, Expires = '', Count = 0, Nodes }) {
         why: t('The leader has not replaced it at half of its life.'),
         next: t('Replace the root. If that fails, the error says why.'),
         href,
+      };
+    case 'old-root-kept':
+      return {
+        what: rich('An old root of the built-in CA stays trusted for {name}.', {
+          name: bold(Datacenter),
+        }),
+        why: t('That datacenter does not answer, and may still use the root.'),
+        next: t('Bring that datacenter back. If it is gone for good, remove it.'),
+        href: link('datacenters'),
       };
     case 'backup-failed':
       return {

@@ -118,6 +118,12 @@ export default {
   'The leader has not replaced it at half of its life.': 'leader 未在其有效期过半时更换它。',
   'Replace the root. If that fails, the error says why.':
     '请更换根证书。如果失败，错误信息会说明原因。',
+  'An old root of the built-in CA stays trusted for {name}.':
+    '内置 CA 的旧根证书因 {name} 而仍受信任。',
+  'That datacenter does not answer, and may still use the root.':
+    '该数据中心没有响应，可能仍在使用该根证书。',
+  'Bring that datacenter back. If it is gone for good, remove it.':
+    '请恢复该数据中心。如果它已永久下线，请将其移除。',
   'The last backup failed.': '上次备份失败。',
   'Repair the destination. The leader tries again within a minute.':
     '请修复备份目标。leader 会在一分钟内重试。',

@@ -196,6 +196,8 @@ pub struct FederationFacts {
     pub shared_names: Vec<(String, String)>,
     pub is_primary_disputed: bool,
     pub copies: Vec<CopyState>,
+    /// The datacenters without whose answer the built-in CA cannot retire an old root.
+    pub awaited_by_ca: Vec<String>,
 }
 
 #[derive(Clone, Debug)]

@@ -249,6 +249,7 @@ problem_kinds! {
     CertificateExpiring "certificate-expiring"
     BalancerCertificate "balancer-certificate"
     CaExpiring "ca-expiring"
+    OldRootKept "old-root-kept"
     BackupFailed "backup-failed"
     BackupLate "backup-late"
     CheckFlapping "check-flapping"

@@ -6,7 +6,7 @@ use tribune_api::time::GoTime;
 use tribune_state::acl::Resource;
 use tribune_state::connect::BACKDATING_S;
 
-use crate::facts::Facts;
+use crate::facts::{Facts, FederationFacts, ProbeOutcome};
 use crate::finding::{Finding, first_names};
 use crate::report::{ProblemKind, Severity};
 use crate::viewer::Viewer;
@@ -22,6 +22,7 @@ pub(crate) fn find(facts: &Facts, viewer: Viewer<'_>) -> Vec<Finding> {
     if viewer.is_operator() {
         findings.extend(certificates(facts));
         findings.extend(root(facts));
+        findings.extend(kept_roots(&facts.federation));
         findings.extend(backup(facts));
     }
     findings
@@ -52,6 +53,25 @@ fn root(facts: &Facts) -> Option<Finding> {
         expiring(ProblemKind::CaExpiring, &day, facts.now_ms)
             .because("the leader has not replaced it at half of its life")
     })
+}
+
+/// Reports each silent datacenter that keeps an old root trusted. This is not folded into the
+/// outage, because it outlasts the pool's memory of that datacenter and needs another decision.
+fn kept_roots(federation: &FederationFacts) -> impl Iterator<Item = Finding> {
+    let silent = federation.awaited_by_ca.iter().filter(|name| is_silent(federation, name));
+    silent.map(|name| {
+        let mut finding = Finding::warning(ProblemKind::OldRootKept, name);
+        finding.subject.datacenter.clone_from(name);
+        finding.because("that datacenter does not answer, and may still use the root")
+    })
+}
+
+/// True if the datacenter has failed its last probe, or the WAN pool no longer lists it.
+fn is_silent(federation: &FederationFacts, name: &str) -> bool {
+    match federation.others.iter().find(|other| other.name == name) {
+        Some(other) => other.probe.is_some_and(|probe| probe.outcome != ProbeOutcome::Answered),
+        None => true,
+    }
 }
 
 /// Agents name only the day, so it is critical from the start of that.

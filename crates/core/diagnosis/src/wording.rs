@@ -68,6 +68,7 @@ pub(crate) fn summary(problem: &Problem) -> String {
         CertificateExpiring => format!("A certificate of {nodes} is valid until {expires}."),
         BalancerFailing | BalancerTags | BalancerCertificate => of_balancer(problem),
         CaExpiring => format!("The root of the built-in CA is valid until {expires}."),
+        OldRootKept => format!("An old root of the built-in CA stays trusted for {datacenter}."),
         BackupFailed => "The last backup failed.".to_owned(),
         BackupLate => "Backups are late.".to_owned(),
         CheckFlapping => format!("The check {check} on {node} is flapping."),
@@ -149,6 +150,7 @@ pub(crate) fn next_step(kind: ProblemKind) -> &'static str {
             "Fix the cause. The balancer tries again by itself."
         }
         CaExpiring => "Replace the root. If that fails, the error says why.",
+        OldRootKept => "Bring that datacenter back. If it is gone for good, remove it.",
         BackupFailed => "Repair the destination. The leader tries again within a minute.",
         BackupLate => "Give every server the same backup block, and read the leader's log.",
         CheckFlapping => "Find out why it changes, or raise its failures_before_critical.",
@@ -199,6 +201,7 @@ pub(crate) fn command(problem: &Problem, remote: Option<&str>) -> Option<String>
         CopyDiffers => of_servers("operator copies", &[]),
         CertificateExpiring => of_agent("operator certificates"),
         CaExpiring if remote.is_none() => of_agent("operator certificates -rotate"),
+        OldRootKept => of_servers("operator remove-datacenter", &[datacenter]),
         BackupFailed | BackupLate => of_servers("operator backup", &[]),
         NodeMaintenance => of_agent("maint -disable"),
         ServiceMaintenance => {

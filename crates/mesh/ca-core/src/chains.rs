@@ -16,19 +16,19 @@ pub const CROSS_SIGNATURES_MAX: usize = 5;
 /// A rotation would leave these datacenters unable to verify new certificates.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "a new root would end calls to and from datacenters that have not learned the present one: \
-     {}. Wait until they answer, or remove one that is lost with `tribune operator \
-     remove-datacenter`",
+    "cannot replace the root: calls to and from these datacenters would fail, because they have \
+     not learned the current root: {}. Wait until they answer, or remove a lost datacenter with \
+     `tribune operator remove-datacenter`",
     .0.join(", ")
 )]
 pub struct LaggingDatacenters(pub Vec<String>);
 
-/// The certificates that lead from a new root to the earlier ones, as one PEM text.
+/// Returns the certificates that will lead from a new root to the earlier ones, as one PEM text.
 /// `cross_signature` is the new root, signed by the active one.
 ///
 /// # Errors
 /// If the chain would no longer lead to a root that some datacenter has.
-pub fn after_rotation(
+pub fn plan_rotation(
     site: CaSite<'_>,
     pool: &Pool,
     cross_signature: String,
@@ -36,24 +36,36 @@ pub fn after_rotation(
     let own = Trust::of_own_roots(site.view.connect());
     let mut chain = vec![cross_signature];
     chain.extend(own.chain.iter().cloned());
+    // A signature by a retired root is of no use.
     while chain.len() > 1 && chain.last().is_some_and(|pem| issuer(site, pem, &own).is_none()) {
         chain.pop();
     }
+    // The chain of a promoted root begins with a former intermediate, which may not sign a CA.
     let is_promoted = own.active().is_some_and(|root| is_of_promotion(site, root));
     let length_max = if is_promoted { 1 } else { CROSS_SIGNATURES_MAX };
     let is_cut_short = chain.len() > length_max;
     chain.truncate(length_max);
     if is_cut_short && site.owns_mesh_roots() {
-        let reached: Vec<&PublicCaRoot> =
-            chain.iter().filter_map(|pem| issuer(site, pem, &own)).collect();
-        let mut lagging = datacenters::known(site, pool);
-        lagging
-            .retain(|_, confirmed| reached.iter().all(|root| confirmed.as_ref() != Some(&root.id)));
+        let lagging = unreached_datacenters(site, pool, &chain, &own);
         if !lagging.is_empty() {
-            return Err(LaggingDatacenters(lagging.into_keys().collect()));
+            return Err(LaggingDatacenters(lagging));
         }
     }
     Ok(chain.concat())
+}
+
+/// The datacenters that have confirmed none of the roots to which `chain` leads.
+fn unreached_datacenters(
+    site: CaSite<'_>,
+    pool: &Pool,
+    chain: &[String],
+    trust: &Trust,
+) -> Vec<String> {
+    let issuers = chain.iter().filter_map(|pem| issuer(site, pem, trust));
+    let reached: Vec<&String> = issuers.map(|root| &root.id).collect();
+    let mut unreached = datacenters::known(site, pool);
+    unreached.retain(|_, confirmed| confirmed.as_ref().is_none_or(|id| !reached.contains(&id)));
+    unreached.into_keys().collect()
 }
 
 /// Checks that a secondary may replace its own root. Its new key needs a new intermediate, which
@@ -65,37 +77,51 @@ pub fn check_new_key(
     site: CaSite<'_>,
     received: PrimaryReport<'_>,
 ) -> Result<(), LaggingDatacenters> {
-    let held = site.view.trust();
-    let active = held.active().filter(|root| received.report.active.as_ref() == Some(&root.id));
-    let is_cross_signed = active.is_some_and(|root| !is_of_promotion(site, root));
-    let lagging = received.report.awaited(received.secondary);
-    if is_cross_signed || lagging.is_empty() { Ok(()) } else { Err(LaggingDatacenters(lagging)) }
+    let our_trust = site.view.trust();
+    let primary_root =
+        our_trust.active().filter(|root| received.report.active.as_ref() == Some(&root.id));
+    let leads_to_earlier_roots = primary_root.is_some_and(|root| !is_of_promotion(site, root));
+    let lagging = received.report.lagging_except(received.secondary);
+    if leads_to_earlier_roots || lagging.is_empty() {
+        return Ok(());
+    }
+    Err(LaggingDatacenters(lagging))
 }
 
 /// The chain with which a secondary may go on signing; none if it needs a new certificate.
 /// `is_awaited` says whether another datacenter may still lack the primary's active root.
-pub fn kept(site: CaSite<'_>, theirs: &Trust, is_awaited: bool) -> Option<Vec<String>> {
-    let own = site.view.connect().active()?;
-    let active = theirs.active()?;
-    let held = site.view.trust();
+pub fn reusable_chain(
+    site: CaSite<'_>,
+    primary_trust: &Trust,
+    is_awaited: bool,
+) -> Option<Vec<String>> {
+    let own_root = site.view.connect().active()?;
+    let primary_root = primary_trust.active()?;
     let chain = signing_chain(site);
-    let signer = chain.first().filter(|pem| can_sign(site, own, pem))?;
-    if held.active().is_some_and(|held| held.id == active.id) && site.is_issued_by(signer, active) {
-        return Some(below(site, signer.clone(), theirs));
+    let signer = chain.first().filter(|pem| can_sign(site, own_root, pem))?;
+    let our_trust = site.view.trust();
+    let has_primary_root = our_trust.active().is_some_and(|root| root.id == primary_root.id);
+    if has_primary_root && site.is_issued_by(signer, primary_root) {
+        return Some(chain_for_intermediate(site, signer.clone(), primary_trust));
     }
-    // A certificate below a promoted root leads to no earlier root, so all must have it first.
-    let age_s = site.now_s.saturating_sub(made_at_s(active.not_before_s));
+    // A certificate below a promoted root leads to no earlier root, so every datacenter must have
+    // the promoted root first.
+    let age_s = site.now_s.saturating_sub(made_at_s(primary_root.not_before_s));
     let is_new = age_s < (site.service_life / 2).as_secs().cast_signed();
-    let must_wait = is_of_promotion(site, active) && (is_new || is_awaited);
-    let is_trusted = chain.iter().any(|pem| issuer(site, pem, theirs).is_some());
+    let must_wait = is_of_promotion(site, primary_root) && (is_new || is_awaited);
+    let is_trusted = chain.iter().any(|pem| issuer(site, pem, primary_trust).is_some());
     (must_wait && is_trusted).then_some(chain)
 }
 
 /// The chain of a secondary whose certificate, `signer`, comes from the primary's active root.
-pub fn below(site: CaSite<'_>, signer: String, theirs: &Trust) -> Vec<String> {
+pub fn chain_for_intermediate(
+    site: CaSite<'_>,
+    signer: String,
+    primary_trust: &Trust,
+) -> Vec<String> {
     let mut chain = vec![signer];
-    if !theirs.active().is_some_and(|root| is_of_promotion(site, root)) {
-        chain.extend(theirs.chain.iter().cloned());
+    if !primary_trust.active().is_some_and(|root| is_of_promotion(site, root)) {
+        chain.extend(primary_trust.chain.iter().cloned());
     }
     chain
 }
@@ -125,7 +151,8 @@ fn issuer<'a>(site: CaSite<'_>, pem: &str, trust: &'a Trust) -> Option<&'a Publi
     roots.find(|root| site.is_issued_by(pem, root))
 }
 
-/// The cross-signature of such a root is a former intermediate, which may sign only leaves.
+/// True for a root that a promotion has made from an intermediate. Its cross-signature is that
+/// intermediate, which may sign only leaves.
 fn is_of_promotion(site: CaSite<'_>, root: &PublicCaRoot) -> bool {
     let facts = site.reader.read(&root.root_cert);
     facts.is_some_and(|facts| facts.subject.starts_with(INTERMEDIATE_NAME_START))

@@ -13,7 +13,7 @@ use crate::{CaSite, holds, record};
 pub struct Pool {
     /// The datacenters with a server that is alive.
     pub alive: BTreeSet<String>,
-    /// These, and the datacenters whose servers have all failed.
+    /// Every datacenter in the pool, including one whose servers have all failed.
     pub all: BTreeSet<String>,
 }
 
@@ -54,11 +54,11 @@ impl RootReport {
         }
     }
 
-    /// For a report of the primary: the datacenters other than `reader` that may lack its root.
-    pub fn awaited(&self, reader: &str) -> Vec<String> {
-        let mut awaited = self.datacenters.clone();
-        awaited.retain(|name, root| name != reader && *root != self.active);
-        awaited.into_keys().collect()
+    /// For a report of the primary: the datacenters that may lack its active root.
+    pub fn lagging_except(&self, except: &str) -> Vec<String> {
+        let mut lagging = self.datacenters.clone();
+        lagging.retain(|name, root| name != except && *root != self.active);
+        lagging.into_keys().collect()
     }
 
     /// True if the datacenter is in the primary's mesh, but has another active root.
@@ -81,23 +81,37 @@ pub fn known(site: CaSite<'_>, pool: &Pool) -> Confirmations {
     known
 }
 
-/// The writes that add the pool's new datacenters to the ledger. They stay there until an operator
-/// removes them.
-pub fn remember(site: CaSite<'_>, pool: &Pool) -> Vec<Command> {
-    if !site.has_ledger() || !site.has_mesh {
-        return Vec::new();
+/// Adds the pool's datacenters to the ledger, where they stay until an operator removes them. A new
+/// leader starts with the default.
+#[derive(Debug, Default)]
+pub struct Enrollment {
+    /// The pool's datacenters that this leader has seen in the ledger. If the ledger lacks one of
+    /// them now, an operator has removed it, and the pool is about to follow.
+    enrolled: BTreeSet<String>,
+}
+
+impl Enrollment {
+    /// Returns the writes that are due. A failed datacenter is added like any other, but one that
+    /// was removed is added again only if it is alive.
+    pub fn step(&mut self, site: CaSite<'_>, pool: &Pool) -> Vec<Command> {
+        if !site.has_ledger() || !site.has_mesh {
+            return Vec::new();
+        }
+        self.enrolled.retain(|name| pool.all.contains(name));
+        let mut commands = Vec::new();
+        for name in &pool.all {
+            if site.ledger().datacenters.contains_key(name) {
+                self.enrolled.insert(name.clone());
+            } else if pool.alive.contains(name) || !self.enrolled.contains(name) {
+                commands.push(put(name, None));
+            }
+        }
+        commands
     }
-    let ledger = site.ledger();
-    // A new ledger starts with the failed datacenters too. Later, a failed datacenter that it lacks
-    // may be one that an operator has just removed.
-    let is_new = ledger.datacenters.is_empty() && ledger.holds_ms.is_empty();
-    let names = if is_new { &pool.all } else { &pool.alive };
-    let new = names.iter().filter(|name| !ledger.datacenters.contains_key(*name));
-    new.map(|name| put(name, None)).collect()
 }
 
 /// The writes with which the primary records who has learned its active root.
-pub fn confirm(site: CaSite<'_>, reports: &Reports) -> Vec<Command> {
+pub fn writes_to_confirm(site: CaSite<'_>, reports: &Reports) -> Vec<Command> {
     if !site.has_ledger() || !site.owns_mesh_roots() {
         return Vec::new();
     }
@@ -121,22 +135,22 @@ pub struct PrimaryReport<'a> {
 }
 
 /// The writes that give a secondary the primary's list, which it needs if it is promoted.
-pub fn copy(site: CaSite<'_>, pool: &Pool, received: PrimaryReport<'_>) -> Vec<Command> {
+pub fn writes_to_copy(site: CaSite<'_>, pool: &Pool, received: PrimaryReport<'_>) -> Vec<Command> {
     if !site.has_ledger() {
         return Vec::new();
     }
     let mut wanted = received.report.datacenters.clone();
     wanted.remove(received.secondary);
     wanted.insert(received.primary.to_owned(), received.report.active.clone());
-    let held = &site.ledger().datacenters;
+    let recorded = &site.ledger().datacenters;
     let mut commands = Vec::new();
-    for name in held.keys() {
+    for name in recorded.keys() {
         if !wanted.contains_key(name) && !pool.all.contains(name) {
             commands.push(record(LedgerChange::RemoveDatacenter(name.clone())));
         }
     }
     for (name, confirmed_root) in wanted {
-        if held.get(&name) != Some(&confirmed_root) {
+        if recorded.get(&name) != Some(&confirmed_root) {
             commands.push(put(&name, confirmed_root));
         }
     }

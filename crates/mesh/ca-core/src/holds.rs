@@ -18,6 +18,13 @@ const STEP_MS_MAX: u64 = 3_600_000;
 /// A hold this short protects no certificate any more, and ends in one step.
 const LAST_STEP_MS: u64 = 3000;
 
+// These three belong together. A server signs only under a hold of one and a half lives. One step
+// of the countdown takes off at most a third of that, which leaves the life of the certificate.
+const SIGNING_HOLD_HALF_LIVES: u64 = 3;
+const STEP_DIVISOR: u64 = 3;
+/// A replaced root stays for twice the life of a certificate, as it does in Consul.
+const FULL_HOLD_LIVES: u64 = 2;
+
 /// The write that must precede a signature; none if the root is held for long enough.
 pub fn before_signing(site: CaSite<'_>, kind: LeafKind) -> Option<Command> {
     if !site.has_ledger() {
@@ -28,8 +35,7 @@ pub fn before_signing(site: CaSite<'_>, kind: LeafKind) -> Option<Command> {
         LeafKind::Agent => site.view.connect().active()?.id.clone(),
     };
     let root_use = RootUse { root_id, kind };
-    // One step of the countdown takes off at most a third, which then leaves a whole life.
-    let needed_ms = life_ms(site, kind).saturating_mul(3) / 2;
+    let needed_ms = life_ms(site, kind).saturating_mul(SIGNING_HOLD_HALF_LIVES) / 2;
     let hold_ms = match site.ledger().holds_ms.get(&root_use) {
         Some(held_ms) if *held_ms >= needed_ms => return None,
         Some(_) => full_hold_ms(site, kind),
@@ -60,13 +66,16 @@ impl Countdown {
         let holds_ms = &site.ledger().holds_ms;
         let current = current_uses(site);
         let mut changes = Vec::new();
+        // An old root that the ledger does not know gets its first hold.
         for root_use in trusted_uses(site).difference(&current) {
             if !holds_ms.contains_key(root_use) {
                 let hold_ms = first_hold_ms(site, root_use.kind);
                 changes.push(LedgerChange::Extend { root_use: root_use.clone(), hold_ms });
             }
         }
+        // If a hold has changed, its step starts again.
         self.readings.retain(|root_use, reading| holds_ms.get(root_use) == Some(&reading.hold_ms));
+        // The holds of the roots that sign are kept full, and the others are counted down.
         for (root_use, &hold_ms) in holds_ms {
             let root_use = root_use.clone();
             let floor_ms =
@@ -87,7 +96,8 @@ impl Countdown {
     fn lowered_ms(&mut self, root_use: &RootUse, hold_ms: u64, now: Duration) -> Option<u64> {
         let first_reading = Reading { hold_ms, since: now };
         let reading = self.readings.entry(root_use.clone()).or_insert(first_reading);
-        let step_ms = if hold_ms <= LAST_STEP_MS { hold_ms } else { STEP_MS_MAX.min(hold_ms / 3) };
+        let step_ms =
+            if hold_ms <= LAST_STEP_MS { hold_ms } else { STEP_MS_MAX.min(hold_ms / STEP_DIVISOR) };
         let has_passed = now.saturating_sub(reading.since) >= Duration::from_millis(step_ms);
         has_passed.then_some(hold_ms - step_ms)
     }
@@ -97,6 +107,7 @@ impl Countdown {
 pub(crate) fn needed_roots(site: CaSite<'_>, kind: LeafKind) -> BTreeSet<String> {
     let holds_ms = &site.ledger().holds_ms;
     let mut needed = current_uses(site);
+    // Nothing is known of a root without a hold, so it may be needed.
     let trusted = trusted_uses(site).into_iter();
     needed.extend(trusted.filter(|root_use| !holds_ms.contains_key(root_use)));
     let running = holds_ms.iter().filter(|(_, hold_ms)| **hold_ms > 0);
@@ -145,9 +156,8 @@ fn first_hold_ms(site: CaSite<'_>, kind: LeafKind) -> u64 {
     left_ms.max(full_hold_ms(site, kind))
 }
 
-/// A replaced root stays for twice the life of a certificate, as it does in Consul.
 fn full_hold_ms(site: CaSite<'_>, kind: LeafKind) -> u64 {
-    life_ms(site, kind).saturating_mul(2)
+    life_ms(site, kind).saturating_mul(FULL_HOLD_LIVES)
 }
 
 fn life_ms(site: CaSite<'_>, kind: LeafKind) -> u64 {

@@ -20,9 +20,10 @@ pub struct Successor {
 /// None if the datacenter still signs with a root of its own that the mesh trusts.
 pub fn successor(site: CaSite<'_>) -> Option<Successor> {
     let own = site.view.connect().active()?;
-    let held = site.view.mesh_ca().primary.as_ref()?;
-    let signer = held.chain.first().filter(|pem| site.reader.is_of_key(own, pem));
-    let is_trusted = held.roots.iter().any(|root| root.id == own.id);
+    let our_trust = site.view.mesh_ca().primary.as_ref()?;
+    let signer = our_trust.chain.first().filter(|pem| site.reader.is_of_key(own, pem));
+    let is_trusted = our_trust.roots.iter().any(|root| root.id == own.id);
+    // This is a former primary that is promoted again before it has got an intermediate.
     if is_trusted && signer.is_none_or(|pem| *pem == own.root_cert) {
         return None;
     }
@@ -30,7 +31,7 @@ pub fn successor(site: CaSite<'_>) -> Option<Successor> {
         return Some(Successor { name: None, cross_signed: String::new() });
     };
     let name = site.reader.read(signer).map(|facts| facts.subject);
-    Some(Successor { name, cross_signed: held.chain.concat() })
+    Some(Successor { name, cross_signed: our_trust.chain.concat() })
 }
 
 /// The settings of the two datacenters in a promotion.

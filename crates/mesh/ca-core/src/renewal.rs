@@ -8,8 +8,8 @@ use crate::CaSite;
 const INTERVAL_MAX: Duration = Duration::from_secs(10);
 /// The leader looks this often in the life of a certificate, so that holds end on time.
 const LOOKS_PER_LIFE: u32 = 50;
-/// A root is replaced once the wall clock has asked for that for this long, or for a tenth of the
-/// life of a certificate. A root from a clock that is briefly ahead would not be valid yet.
+/// The root must look overdue for this long, but at most for a tenth of a leaf's life, before it is
+/// replaced. A root from a clock that is briefly ahead would not be valid yet.
 const OVERDUE_TIME_MAX: Duration = Duration::from_hours(1);
 
 /// The pause between two looks of the leader.

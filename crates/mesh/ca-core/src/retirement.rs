@@ -31,6 +31,15 @@ pub fn datacenters_to_ask(site: CaSite<'_>, pool: &Pool) -> Vec<String> {
     known.into_keys().collect()
 }
 
+/// The datacenters without whose answer an old root cannot be retired. The list is empty while the
+/// primary still needs all its roots itself.
+pub fn awaited_datacenters(site: CaSite<'_>, pool: &Pool) -> Vec<String> {
+    if !site.has_ledger() || !site.owns_mesh_roots() || unused_here(site).is_empty() {
+        return Vec::new();
+    }
+    datacenters::known(site, pool).into_keys().collect()
+}
+
 /// Retires the roots that nobody needs, according to reports that have just arrived.
 pub fn decide(site: CaSite<'_>, pool: &Pool, reports: &Reports) -> Retirement {
     let mut unused = unused_here(site);
@@ -53,10 +62,12 @@ pub fn decide(site: CaSite<'_>, pool: &Pool, reports: &Reports) -> Retirement {
 
 /// The ids of the datacenter's own roots on which none of its own certificates depends.
 fn unused_here(site: CaSite<'_>) -> BTreeSet<String> {
-    let of_agents = holds::needed_roots(site, LeafKind::Agent);
+    let needed_by_agents = holds::needed_roots(site, LeafKind::Agent);
     let roots = site.view.connect().roots().iter().map(|root| root.id.clone());
-    let mut unused: BTreeSet<String> = roots.filter(|root| !of_agents.contains(root)).collect();
+    let mut unused: BTreeSet<String> =
+        roots.filter(|root| !needed_by_agents.contains(root)).collect();
     if site.owns_mesh_roots() {
+        // The primary judges its own report as it judges that of any other datacenter.
         let own = RootReport::of(site);
         unused.retain(|root| !is_needed(root, &own, &own));
     }

@@ -12,7 +12,7 @@ use tribune_state::system::SystemCommand;
 use tribune_state::{Command, Entry, Index, LogIndex, Restore, Secret, Stamp, Store, View};
 
 use crate::chains::{self, CROSS_SIGNATURES_MAX, LaggingDatacenters};
-use crate::datacenters::{self, Pool, PrimaryReport, Reports, RootReport};
+use crate::datacenters::{self, Enrollment, Pool, PrimaryReport, Reports, RootReport};
 use crate::holds::{self, Countdown};
 use crate::promotion::{Handover, SettingsConflict};
 use crate::renewal::RootRenewal;
@@ -125,7 +125,7 @@ impl Datacenter {
 
     fn rotate(&mut self, name: &str) -> Result<(), LaggingDatacenters> {
         let signature = certificate(name, &self.view.connect().active().unwrap().id);
-        let cross_signed = chains::after_rotation(self.site(), &Pool::default(), signature)?;
+        let cross_signed = chains::plan_rotation(self.site(), &Pool::default(), signature)?;
         self.change(MeshCa { cross_signed, ..self.view.mesh_ca().clone() }, Some(root(name)));
         Ok(())
     }
@@ -133,7 +133,7 @@ impl Datacenter {
     fn follow(&mut self, primary: &Datacenter) {
         let theirs = primary.view.trust();
         let signer = certificate("sec-own", &theirs.active().unwrap().id);
-        let chain = chains::below(self.site(), signer, &theirs);
+        let chain = chains::chain_for_intermediate(self.site(), signer, &theirs);
         let primary = Some(Trust { roots: theirs.roots, chain });
         self.change(MeshCa { primary, ..self.view.mesh_ca().clone() }, None);
     }
@@ -144,7 +144,7 @@ impl Datacenter {
 
     fn meet(&mut self, name: &str) {
         let pool = Pool { alive: [name.to_owned()].into(), all: [name.to_owned()].into() };
-        self.apply(datacenters::remember(self.site(), &pool));
+        self.apply(Enrollment::default().step(self.site(), &pool));
     }
 
     /// Runs the leader's task for a while, with the same reports each time.
@@ -154,7 +154,7 @@ impl Datacenter {
             let mut countdown = std::mem::take(&mut self.countdown);
             self.apply(countdown.step(self.site(), self.now));
             self.countdown = countdown;
-            self.apply(datacenters::confirm(self.site(), reports));
+            self.apply(datacenters::writes_to_confirm(self.site(), reports));
             self.apply(retirement::decide(self.site(), &Pool::default(), reports).commands);
         }
     }
@@ -246,7 +246,9 @@ fn a_silent_datacenter_keeps_old_roots_until_it_is_removed() {
     let mut east = Datacenter::new("a");
     east.meet("west");
     east.rotate("b").unwrap();
+    assert!(retirement::awaited_datacenters(east.site(), &Pool::default()).is_empty());
     east.lead_alone(100);
+    assert_eq!(retirement::awaited_datacenters(east.site(), &Pool::default()), ["west"]);
     assert_eq!(retirement::decide(east.site(), &Pool::default(), &Reports::new()).silent, ["west"]);
     assert_eq!(east.roots(), ["a", "b"]);
     east.apply([record(LedgerChange::RemoveDatacenter("west".to_owned()))]);
@@ -255,17 +257,48 @@ fn a_silent_datacenter_keeps_old_roots_until_it_is_removed() {
 }
 
 #[test]
-fn a_new_ledger_lists_a_failed_datacenter_until_it_is_removed() {
+fn a_failed_datacenter_is_listed_until_it_is_removed_even_if_a_signature_comes_first() {
     let mut east = Datacenter::new("a");
-    let pool = Pool { all: ["west".to_owned()].into(), ..Pool::default() };
-    east.apply(datacenters::remember(east.site(), &pool));
+    east.sign(LeafKind::Service);
+    let mut pool = Pool { all: ["west".to_owned()].into(), ..Pool::default() };
+    let mut enrollment = Enrollment::default();
+    east.apply(enrollment.step(east.site(), &pool));
     east.rotate("b").unwrap();
     east.lead_alone(100);
+    assert_eq!(enrollment.step(east.site(), &pool), []);
     assert_eq!(east.roots(), ["a", "b"]);
     east.apply([record(LedgerChange::RemoveDatacenter("west".to_owned()))]);
-    east.apply(datacenters::remember(east.site(), &pool));
+    east.apply(enrollment.step(east.site(), &pool));
     east.lead_alone(1);
     assert_eq!(east.roots(), ["b"]);
+    pool.alive.insert("west".to_owned());
+    assert_eq!(enrollment.step(east.site(), &pool).len(), 1, "it has joined again");
+}
+
+#[test]
+fn a_restore_forgets_no_datacenter() {
+    let mut east = Datacenter::new("a");
+    east.rotate("b").unwrap();
+    let backup = east.view.clone();
+    east.meet("west");
+    east.restore(&backup);
+    east.lead_alone(100);
+    assert_eq!(east.roots(), ["a", "b"]);
+}
+
+#[test]
+fn a_rebuilt_primary_holds_the_restored_roots_and_waits_for_the_datacenters_of_its_pool() {
+    let mut lost = Datacenter::new("a");
+    lost.rotate("b").unwrap();
+    let mut rebuilt = Datacenter::new("x");
+    rebuilt.sign(LeafKind::Agent);
+    rebuilt.restore(&lost.view);
+    rebuilt.lead_alone(15);
+    assert_eq!(rebuilt.roots(), ["a", "b"]);
+    let pool = Pool { all: ["west".to_owned()].into(), ..Pool::default() };
+    rebuilt.apply(Enrollment::default().step(rebuilt.site(), &pool));
+    rebuilt.lead_alone(100);
+    assert_eq!(rebuilt.roots(), ["a", "b"]);
 }
 
 #[test]
@@ -331,9 +364,9 @@ fn a_promoted_root_is_used_by_others_and_replaced_only_when_all_have_it() {
     let received = PrimaryReport { primary: "west", secondary: "south", report: &report };
     let refusal = chains::check_new_key(south.site(), received);
     assert_eq!(refusal, Err(LaggingDatacenters(vec!["east".to_owned()])));
-    let kept = chains::kept(south.site(), &west.view.trust(), true);
+    let kept = chains::reusable_chain(south.site(), &west.view.trust(), true);
     assert_eq!(kept, Some(vec![certificate("sec-own", "a")]));
-    assert_eq!(chains::kept(south.site(), &west.view.trust(), false), None);
+    assert_eq!(chains::reusable_chain(south.site(), &west.view.trust(), false), None);
     assert_eq!(west.rotate("b"), Err(LaggingDatacenters(vec!["east".to_owned()])));
 }
 

@@ -145,7 +145,8 @@ impl CaSettings {
             let mut given = config.iter().filter(|(_, value)| !value.is_null() && *value != "");
             let (json, is_from_files) = match given.rfind(|(key, _)| is_same_field(name, key)) {
                 Some((_, value)) => (value.to_string(), false),
-                // Of the settings in the files, only this one concerns other datacenters.
+                // The other settings in the files apply to one datacenter. This one is the life of
+                // the roots, which all datacenters share.
                 None if matches!(setting, Setting::RootTtl) => {
                     (Value::from(normalized.as_str()).to_string(), true)
                 }

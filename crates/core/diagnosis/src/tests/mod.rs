@@ -5,6 +5,7 @@ mod catalog;
 mod cluster;
 mod consul_agents;
 mod denials;
+mod roots;
 
 use std::sync::Arc;
 

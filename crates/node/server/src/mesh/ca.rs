@@ -136,7 +136,7 @@ async fn change(
                 "this RootCert was replaced, and cannot sign again: create a new one".into()
             );
         }
-        require_primary(server, view).await?;
+        check_primary_can_sign(server, view).await?;
         ca.cross_signed = cross_sign(server, old, new).await?;
     }
     let end_s = wall_ms() / 1000 + 2 * settings(server, view).lifetimes.leaf.as_secs();
@@ -150,7 +150,7 @@ async fn change(
 }
 
 /// A secondary cannot sign for services with a new key until the primary has signed that key.
-async fn require_primary(server: &dyn MeshHost, view: &View) -> Result<(), MeshError> {
+async fn check_primary_can_sign(server: &dyn MeshHost, view: &View) -> Result<(), MeshError> {
     let now = server.site();
     let has_joined = view.mesh_ca().primary.is_some() || now.site().was_primary();
     if now.site().is_primary() || !has_joined || !server.mesh().settings.is_enabled {
@@ -158,7 +158,10 @@ async fn require_primary(server: &dyn MeshHost, view: &View) -> Result<(), MeshE
     }
     let primary = now.site().primary();
     let Some(report) = ledger::ask_for_report(server, primary).await else {
-        let why = format!("the primary datacenter {primary:?} must sign a new key, but is silent");
+        let why = format!(
+            "cannot replace the root: the primary datacenter {primary:?} must sign the new key, \
+             and does not answer. Try again when it does"
+        );
         return Err(why.into());
     };
     let secondary = &server.mesh().settings.datacenter;
@@ -178,7 +181,7 @@ async fn cross_sign(
         return Ok(String::new());
     };
     let plan =
-        |view: &View| chains::after_rotation(site(server, view), &server.pool(), signature.clone());
+        |view: &View| chains::plan_rotation(site(server, view), &server.pool(), signature.clone());
     let lagging = match plan(&server.state()) {
         Ok(chain) => return Ok(chain),
         Err(lagging) => lagging,

@@ -23,10 +23,12 @@ const HOLD_WAIT_MAX: Duration = Duration::from_secs(2);
 /// a root meanwhile, and its leader fills the hold up once it can write again.
 pub(crate) async fn hold_root(server: &dyn MeshHost, view: &View, kind: LeafKind) {
     let Some(command) = holds::before_signing(ca::site(server, view), kind) else { return };
-    let written = timeout(HOLD_WAIT_MAX, write(server, vec![command])).await;
-    if let Err(error) = written.unwrap_or(Err(ClusterError::NoLeader)) {
-        tracing::debug!(%error, "cannot record that a new certificate depends on its root");
-    }
+    let why = match timeout(HOLD_WAIT_MAX, write(server, vec![command])).await {
+        Ok(Ok(())) => return,
+        Ok(Err(error)) => error.to_string(),
+        Err(elapsed) => elapsed.to_string(),
+    };
+    tracing::debug!(why, "cannot record that a new certificate depends on its root");
 }
 
 /// Asks these datacenters for their reports, and records which of them have the active root.
@@ -40,7 +42,7 @@ pub(super) async fn survey(
     };
     let reports: Reports =
         join_all(names.into_iter().map(ask)).await.into_iter().flatten().collect();
-    let commands = datacenters::confirm(ca::site(server, &server.state()), &reports);
+    let commands = datacenters::writes_to_confirm(ca::site(server, &server.state()), &reports);
     write(server, commands).await?;
     Ok(reports)
 }
@@ -61,27 +63,28 @@ pub(super) async fn ask_for_report(server: &dyn MeshHost, name: &str) -> Option<
 }
 
 /// Stores what a secondary needs if it is promoted: the primary's settings, and its list of
-/// datacenters. Returns true if another datacenter may still lack the primary's active root.
+/// datacenters. Returns the primary's report, if it has answered.
 pub(super) async fn copy_from_primary(
     server: &dyn MeshHost,
     primary: &str,
     token: &Caller,
-) -> bool {
+) -> Option<RootReport> {
     let (report, copied) = tokio::join!(
         ask_for_report(server, primary),
-        promotion::copy_settings(server, primary, token)
+        promotion::fetch_and_store_settings(server, primary, token)
     );
     if let Err(error) = copied {
         tracing::debug!(%error, "cannot copy the settings of the primary's CA");
     }
-    let Some(report) = report else { return true };
+    let report = report?;
     let secondary = &server.mesh().settings.datacenter;
     let received = PrimaryReport { primary, secondary, report: &report };
-    let commands = datacenters::copy(ca::site(server, &server.state()), &server.pool(), received);
+    let commands =
+        datacenters::writes_to_copy(ca::site(server, &server.state()), &server.pool(), received);
     if let Err(error) = write(server, commands).await {
         tracing::debug!(%error, "cannot copy the primary's list of datacenters");
     }
-    !report.awaited(secondary).is_empty()
+    Some(report)
 }
 
 /// Stops waiting for a datacenter that an operator has removed, here and in the primary.

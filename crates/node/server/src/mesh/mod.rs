@@ -80,6 +80,8 @@ pub(super) enum MeshError {
     NotPrimary(String),
     #[error("the primary datacenter {0:?} must make this change: {1}")]
     Unreachable(String, ClusterError),
+    #[error("the datacenter {0:?} does not answer in time")]
+    Silent(String),
 }
 
 impl MeshError {
@@ -171,6 +173,7 @@ async fn carry_out(
             as_operator()?;
             ca::configure(server, config).await.map(|()| MeshOutcome::Written(Vec::new()))
         }
+        // `Status` and `RootReport` cannot get here: they were answered above, without a token.
         MeshCall::CaConfig | MeshCall::Status | MeshCall::RootReport => {
             as_operator()?;
             Ok(ca::configuration(server, &newest_view(server).await?))
@@ -284,7 +287,10 @@ async fn ask_datacenter(
     caller: Caller,
 ) -> Result<MeshOutcome, MeshError> {
     let ask = async { server.link(name).await?.call(ServerCall::Mesh(call.into()), caller).await };
-    match timeout(DIAL_LONGEST, ask).await.or(Err(ClusterError::NoLeader))?? {
+    let Ok(outcome) = timeout(DIAL_LONGEST, ask).await else {
+        return Err(MeshError::Silent(name.to_owned()));
+    };
+    match outcome? {
         CallOutcome::Mesh(outcome) => Ok(outcome),
         CallOutcome::Failed(why) => Err(why.into()),
         _ => Err(ClusterError::UnknownRequest.into()),

@@ -15,12 +15,12 @@ use tribune_state::{Caller, Command, Secret, View};
 use super::{MeshError, MeshHost, ask_datacenter, ca, ledger, propose};
 
 /// What becomes of the settings if this datacenter takes over those of the primary.
-struct Outlook {
+struct SettingsAfterPromotion {
     /// The `Config` afterwards; none if it stays as it is.
     config: Option<RawConfig>,
     settings: CaSettings,
     /// For the operator: the settings that would be lost.
-    losses: Vec<String>,
+    conflicts: Vec<String>,
 }
 
 pub(super) fn own_settings(
@@ -32,7 +32,7 @@ pub(super) fn own_settings(
 }
 
 /// Fetches the primary's settings, and stores them if all servers here have the ledger.
-pub(super) async fn copy_settings(
+pub(super) async fn fetch_and_store_settings(
     server: &dyn MeshHost,
     primary: &str,
     caller: &Caller,
@@ -61,31 +61,36 @@ pub(crate) async fn obstacles(
         return Vec::new();
     }
     let primary = now.site().primary();
-    let fetched = if is_planned { fetch_settings(server, primary, caller).await } else { None };
+    let fetched =
+        if is_planned { settings_of_primary(server, primary, caller).await } else { None };
     let view = server.state();
     let copied = &view.connect().ledger().primary_settings;
     let of_primary = fetched.as_ref().unwrap_or(copied);
-    let Outlook { settings, mut losses, .. } = match outlook(server, &view, of_primary) {
-        Ok(outlook) => outlook,
-        Err(why) => return vec![why.to_string()],
-    };
-    if of_primary != copied && !settings.has_values_of(&ca::settings(server, &view)) {
-        losses.push(format!(
+    let SettingsAfterPromotion { settings, mut conflicts, .. } =
+        match settings_after_promotion(server, &view, of_primary) {
+            Ok(after) => after,
+            Err(why) => return vec![why.to_string()],
+        };
+    // The settings were fetched but not stored if a server of either datacenter is too old.
+    let cannot_be_inherited = of_primary != copied;
+    if cannot_be_inherited && !settings.has_values_of(&ca::settings(server, &view)) {
+        conflicts.push(format!(
             "the CA of {primary} has other settings, such as LeafCertTTL, and an earlier \
              version cannot pass them on: upgrade both datacenters, or set the same values with \
              `tribune connect ca set-config`"
         ));
     }
-    losses
+    conflicts
 }
 
-/// A primary with an earlier version shows its settings only as the API does.
-async fn fetch_settings(
+/// Fetches and stores the primary's settings. A primary with an earlier version shows them only as
+/// the API does, and those are not stored.
+async fn settings_of_primary(
     server: &dyn MeshHost,
     primary: &str,
     caller: &Caller,
 ) -> Option<SharedSettings> {
-    if let Ok(shared) = copy_settings(server, primary, caller).await {
+    if let Ok(shared) = fetch_and_store_settings(server, primary, caller).await {
         return Some(shared);
     }
     let outcome = ask_datacenter(server, primary, MeshCall::CaConfig, caller.clone()).await;
@@ -101,18 +106,19 @@ async fn fetch_settings(
     })
 }
 
-fn outlook(
+fn settings_after_promotion(
     server: &dyn MeshHost,
     view: &View,
     of_primary: &SharedSettings,
-) -> Result<Outlook, MeshError> {
+) -> Result<SettingsAfterPromotion, MeshError> {
     let own = own_settings(server, view)?;
     let handover = Handover { primary: of_primary, promoted: &own };
-    let losses = handover.conflicts().iter().map(ToString::to_string).collect();
-    let mut outlook = Outlook { config: None, settings: ca::settings(server, view), losses };
+    let conflicts = handover.conflicts().iter().map(ToString::to_string).collect();
+    let mut after =
+        SettingsAfterPromotion { config: None, settings: ca::settings(server, view), conflicts };
     let inherited = handover.inherited();
     if inherited.is_empty() {
-        return Ok(outlook);
+        return Ok(after);
     }
     let mut config = ca::stored_config(view).unwrap_or_default();
     for (name, value) in inherited {
@@ -123,25 +129,25 @@ fn outlook(
     let settings = CaSettings::parse(&config, of_files)?;
     match settings.check(of_files) {
         Ok(()) => {
-            outlook.config = Some(config);
-            outlook.settings = settings;
+            after.config = Some(config);
+            after.settings = settings;
         }
-        Err(why) => outlook.losses.push(format!(
+        Err(why) => after.conflicts.push(format!(
             "the settings of the primary's CA do not fit those of the promoted datacenter: {why}"
         )),
     }
-    Ok(outlook)
+    Ok(after)
 }
 
-/// Makes this datacenter's CA that of the mesh. `held` is what it has trusted as a secondary.
+/// Makes this datacenter's CA that of the mesh. `our_trust` is what it has trusted as a secondary.
 pub(super) async fn inherit(
     server: &dyn MeshHost,
     view: &View,
-    held: &Trust,
+    our_trust: &Trust,
 ) -> Result<(), MeshError> {
     let site = ca::site(server, view);
-    let Outlook { config, settings, losses } =
-        outlook(server, view, &site.ledger().primary_settings)?;
+    let SettingsAfterPromotion { config, settings, conflicts } =
+        settings_after_promotion(server, view, &site.ledger().primary_settings)?;
     let mut ca = MeshCa { primary: None, ..view.mesh_ca().clone() };
     if let Some(config) = config {
         ca.config = Some(Secret::new(Value::from(config).to_string()));
@@ -150,7 +156,7 @@ pub(super) async fn inherit(
     ca.earlier_leaves_end_s = ca.earlier_leaves_end_s.max(end_s);
     let mut root = None;
     if let Some(successor) = promotion::successor(site)
-        && let Some(earlier) = held.active()
+        && let Some(earlier) = our_trust.active()
     {
         let own = rotation::active_root(view)?;
         let life = settings.lifetimes.root;
@@ -158,10 +164,10 @@ pub(super) async fn inherit(
         ca.cross_signed = successor.cross_signed;
     }
     let change = CaChange { checked_at: view.connect().index, ca, root };
-    let command = Command::Connect(ConnectCommand::Inherit(change.into(), held.roots.clone()));
+    let command = Command::Connect(ConnectCommand::Inherit(change.into(), our_trust.roots.clone()));
     if propose(server, command).await? {
         tracing::info!("this datacenter is now the primary, so its root signs for the mesh");
-        for why in losses {
+        for why in conflicts {
             tracing::warn!(why, "the new primary has not kept a setting of the CA");
         }
     }

@@ -24,8 +24,10 @@ use crate::{Server, copies};
 
 /// The pause after an error, and how soon the task notices a change of this server.
 const INTERVAL: Duration = Duration::from_millis(250);
-/// Without a change, the roots are compared this often, or four times in the life of a certificate.
+/// Without a change, the roots are compared at least this often.
 const QUIET_TIME_MAX: Duration = Duration::from_secs(60);
+/// The roots are also compared at least this many times in the life of a certificate.
+const COMPARISONS_PER_LIFE: u32 = 4;
 /// Datacenters that start together need a moment to find each other.
 const WARN_AFTER: Duration = Duration::from_secs(15);
 
@@ -73,7 +75,14 @@ async fn round(server: &Server, is_primary: bool) -> Result<(), MeshError> {
     let primary = server.link(&source).await?;
     let trust = primary.read(query::trust(), Read::of(&token)).await?;
     // Only the leader changes the chain, so the other servers need no report.
-    let is_awaited = !site.is_leader || ledger::copy_from_primary(server, &source, &token).await;
+    let report = if site.is_leader {
+        ledger::copy_from_primary(server, &source, &token).await
+    } else {
+        None
+    };
+    // Without a report, any datacenter may lack the primary's active root.
+    let is_awaited = report
+        .is_none_or(|report| !report.lagging_except(&server.mesh().settings.datacenter).is_empty());
     if let Some(wanted) = wanted(server, &source, &token, &trust, is_awaited).await? {
         let view = server.view();
         ca::store(server, &view, MeshCa { primary: Some(wanted), ..view.mesh_ca().clone() }, None)
@@ -93,7 +102,7 @@ async fn round(server: &Server, is_primary: bool) -> Result<(), MeshError> {
     };
     sleep(began.elapsed().min(INTERVAL)).await;
     let leaf_life = ca::settings(server, &server.view()).lifetimes.leaf;
-    let max = QUIET_TIME_MAX.min(leaf_life / 4);
+    let max = QUIET_TIME_MAX.min(leaf_life / COMPARISONS_PER_LIFE);
     let wait = Some(Wait { index: trust.shared().answer().index, max });
     tokio::select! {
         changed = primary.ask(Query::Trust, Read { wait, ..Read::of(&token) }) => drop(changed?),
@@ -114,7 +123,7 @@ async fn wanted(
     let view = now.site().view;
     check_origin(server, view, theirs).await?;
     theirs.active().ok_or("the primary datacenter has no root yet")?;
-    let kept = chains::kept(ca::site(server, view), theirs, is_awaited);
+    let kept = chains::reusable_chain(ca::site(server, view), theirs, is_awaited);
     let kept = kept.map(|chain| Trust { roots: theirs.roots.clone(), chain });
     if kept.is_some() && kept == view.mesh_ca().primary {
         return Ok(None);
@@ -135,7 +144,7 @@ async fn wanted(
         && !now.site().was_primary();
     match ask_primary(server, source, call, token.clone()).await {
         Ok(MeshOutcome::Signed { pem, trust, .. }) => {
-            let chain = chains::below(ca::site(server, view), pem, &trust);
+            let chain = chains::chain_for_intermediate(ca::site(server, view), pem, &trust);
             Ok(Some(Trust { chain, roots: trust.roots }))
         }
         Ok(_) => Err(ClusterError::UnknownRequest.into()),

@@ -6,9 +6,10 @@ use tribune_base::clock::Clock;
 use tribune_base::task::{Task, boxed};
 use tribune_cluster::server_call::{CallOutcome, ServerCall};
 use tribune_cluster::{Cluster as _, ClusterError, ClusterStatus as _};
+use tribune_mesh_ca_core::datacenters::Enrollment;
 use tribune_mesh_ca_core::holds::Countdown;
 use tribune_mesh_ca_core::renewal::{self, RootRenewal};
-use tribune_mesh_ca_core::{datacenters, retirement};
+use tribune_mesh_ca_core::retirement;
 use tribune_state::Caller;
 
 use super::{MeshHost as _, ca, ledger};
@@ -17,6 +18,7 @@ use crate::Server;
 /// What a server remembers while it leads.
 #[derive(Default)]
 struct Upkeep {
+    enrollment: Enrollment,
     countdown: Countdown,
     renewal: RootRenewal,
     /// The datacenters of the last warning about their silence.
@@ -40,11 +42,16 @@ pub fn run(server: Server) -> Task {
     })
 }
 
+/// The datacenters without whose answer the primary cannot retire an old root.
+pub(crate) fn awaited_datacenters(server: &Server) -> Vec<String> {
+    retirement::awaited_datacenters(ca::site(server, &server.view()), &server.pool())
+}
+
 impl Upkeep {
     async fn step(&mut self, server: &Server, clock: Clock) -> Result<(), ClusterError> {
         let view = server.view();
         let site = ca::site(server, &view);
-        let mut commands = datacenters::remember(site, &server.pool());
+        let mut commands = self.enrollment.step(site, &server.pool());
         commands.extend(self.countdown.step(site, clock.now()));
         ledger::write(server, commands).await?;
         self.retire_roots(server).await?;
@@ -62,6 +69,8 @@ impl Upkeep {
         let asked = retirement::datacenters_to_ask(ca::site(server, &server.view()), &pool);
         let reports = ledger::survey(server, asked.clone()).await?;
         let mut decided = retirement::decide(ca::site(server, &server.view()), &pool, &reports);
+        // The state may have changed during the survey, and a datacenter that was not asked is not
+        // silent.
         decided.silent.retain(|name| asked.contains(name));
         if !decided.silent.is_empty() && decided.silent != self.reported_silent {
             tracing::warn!(

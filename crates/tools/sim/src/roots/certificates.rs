@@ -1,4 +1,4 @@
-//! Certificates without cryptography, and the search for a path that a proxy makes.
+//! Certificates without cryptography, and a proxy's path validation.
 
 use std::sync::Arc;
 

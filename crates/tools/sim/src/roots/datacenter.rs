@@ -25,9 +25,9 @@ pub struct Datacenter {
     pub promotion: Promotion,
     pub outage: Option<Outage>,
     pub clock_ahead_until: Duration,
-    /// When the last certificate of each form expires.
+    /// For each signer and chain, when the last service's certificate that uses them expires.
     pub service_leaves: BTreeMap<LeafForm, Duration>,
-    /// The same for client agents, by the id of the root.
+    /// For each root's id, when the last certificate of a client agent below it expires.
     pub agent_leaves: BTreeMap<String, Duration>,
     pub backup: Option<View>,
 }
@@ -44,7 +44,7 @@ pub struct Promotion {
 pub struct Outage {
     pub since: Duration,
     pub until: Duration,
-    /// False if the server goes on signing for its own services.
+    /// True if the server has stopped. Otherwise it is only cut off, and signs for its services.
     pub is_down: bool,
 }
 

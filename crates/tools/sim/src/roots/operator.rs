@@ -21,6 +21,7 @@ pub fn act(world: &mut World) -> RuleResult {
     let primary = world.datacenters[place].promotion.primary;
     match world.rng.below(12) {
         0..4 if !world.datacenters[primary].is_down() => rotate(world, primary),
+        // With 4, or if the primary is down, the operator rotates the root of this datacenter.
         0..5 => rotate(world, place),
         5..7 => configure(world, place),
         7..9 => return promote(world, place),
@@ -39,10 +40,11 @@ fn rotate(world: &mut World, place: usize) {
     let root = world.certificates.new_root(now_s);
     let signature = world.certificates.cross_sign(&world.datacenters[place].own_root(), &root);
     let pool = world.pool(place);
-    if let Err(lagging) = chains::after_rotation(world.site(place), &pool, signature.clone()) {
+    // As the server does, ask the lagging datacenters, and then try again.
+    if let Err(lagging) = chains::plan_rotation(world.site(place), &pool, signature.clone()) {
         servers::survey(world, place, &lagging.0);
     }
-    let Ok(cross_signed) = chains::after_rotation(world.site(place), &pool, signature) else {
+    let Ok(cross_signed) = chains::plan_rotation(world.site(place), &pool, signature) else {
         return world.stats.count("refused rotations", 1);
     };
     world.note("rotation", place, format_args!("{}", root.id));
@@ -97,6 +99,7 @@ fn promote(world: &mut World, place: usize) -> RuleResult {
     servers::inherit(world, place);
     let root = world.datacenters[place].own_root();
     world.note("promotion", place, format_args!("with {}, from {previous:?}", root.id));
+    // This world does not model the restore of a backup from before a promotion.
     for datacenter in &mut world.datacenters {
         datacenter.backup = None;
     }

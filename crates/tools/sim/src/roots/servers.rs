@@ -1,6 +1,6 @@
 //! Carries out the decisions of `mesh-ca-core`, as `node/server/src/mesh` does.
 
-use tribune_mesh_ca_core::datacenters::{self, PrimaryReport, Reports, RootReport};
+use tribune_mesh_ca_core::datacenters::{self, Enrollment, PrimaryReport, Reports, RootReport};
 use tribune_mesh_ca_core::promotion::{self, Handover};
 use tribune_mesh_ca_core::{chains, holds, record, retirement};
 use tribune_state::connect::{CaChange, ConnectCommand, LeafKind, LedgerChange, MeshCa, Trust};
@@ -21,7 +21,7 @@ pub fn tick(world: &mut World, place: usize) {
     if world.rng.chance(COPY_CHANCE) {
         follow_primary(world, place);
     }
-    keep_up(world, place);
+    upkeep(world, place);
 }
 
 pub fn hear_of_promotions(world: &mut World, place: usize) {
@@ -46,19 +46,19 @@ pub fn follow_primary(world: &mut World, place: usize) {
     let secondary = world.datacenters[place].name;
     let received =
         PrimaryReport { primary: world.datacenters[primary].name, secondary, report: &report };
-    let commands = datacenters::copy(world.site(place), &world.pool(place), received);
+    let commands = datacenters::writes_to_copy(world.site(place), &world.pool(place), received);
     world.datacenters[place].apply(commands);
 
     let theirs = world.datacenters[primary].view.trust();
-    let is_awaited = !report.awaited(secondary).is_empty();
-    let kept = chains::kept(world.site(place), &theirs, is_awaited);
+    let is_awaited = !report.lagging_except(secondary).is_empty();
+    let kept = chains::reusable_chain(world.site(place), &theirs, is_awaited);
     let chain = kept.unwrap_or_else(|| {
         let issuer = world.datacenters[primary].own_root();
         let own = world.datacenters[place].own_root();
         let now_s = world.now_s();
         let signer = world.certificates.intermediate(&issuer, &own, now_s);
         world.note("signed", place, format_args!("an intermediate below {}", issuer.id));
-        chains::below(world.site(place), signer, &theirs)
+        chains::chain_for_intermediate(world.site(place), signer, &theirs)
     });
     let datacenter = &mut world.datacenters[place];
     let wanted = Some(Trust { roots: theirs.roots, chain });
@@ -75,10 +75,11 @@ pub fn copy_settings(world: &mut World, place: usize) {
     }
 }
 
-fn keep_up(world: &mut World, place: usize) {
+fn upkeep(world: &mut World, place: usize) {
     let pool = world.pool(place);
     let mut countdown = std::mem::take(&mut world.datacenters[place].countdown);
-    let mut commands = datacenters::remember(world.site(place), &pool);
+    // No datacenter is ever removed here, so the enrollment has nothing to remember.
+    let mut commands = Enrollment::default().step(world.site(place), &pool);
     commands.extend(countdown.step(world.site(place), world.now()));
     world.datacenters[place].countdown = countdown;
     world.datacenters[place].apply(commands);
@@ -100,7 +101,7 @@ pub fn survey(world: &mut World, place: usize, names: &[String]) -> Reports {
             reports.insert(name, RootReport::of(world.site(other)));
         }
     }
-    let commands = datacenters::confirm(world.site(place), &reports);
+    let commands = datacenters::writes_to_confirm(world.site(place), &reports);
     world.datacenters[place].apply(commands);
     reports
 }

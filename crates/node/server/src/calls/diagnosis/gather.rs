@@ -27,7 +27,7 @@ use tribune_state::{Caller, View};
 use super::state::{NotableChecks, lock};
 use super::{calls, probes};
 use crate::calls::mode;
-use crate::{Server, copies};
+use crate::{Server, copies, mesh};
 
 /// Followers elect another leader within this time.
 const LEADER_WAIT_MAX: Duration = Duration::from_secs(1);
@@ -207,5 +207,6 @@ fn federation(server: &Server) -> FederationFacts {
         shared_names: conflicts.map(|name| (name.datacenter.clone(), name.to_string())).collect(),
         is_primary_disputed: copies::status::is_primary_disputed(server),
         copies: copies::status::states(server),
+        awaited_by_ca: mesh::upkeep::awaited_datacenters(server),
     }
 }
