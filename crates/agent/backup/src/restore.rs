@@ -55,6 +55,7 @@ pub struct CheckedArchive {
 /// Why a restore failed.
 #[derive(Debug, thiserror::Error)]
 pub enum RestoreError {
+    /// The cluster could not take the restore now. The same archive may succeed later.
     #[error("{0}. Nothing was changed")]
     Unchanged(String),
     /// The rows do not fit together, so the same archive would fail again.
@@ -207,6 +208,7 @@ impl CheckedArchive {
                 // If this fails too, the leader does it later.
                 let cancel = Command::Backup(BackupCommand::Cancel { id });
                 let _ = cluster.propose(cancel, options.clone()).await;
+                // `Finish` was never sent, so the data is unchanged whatever became of the parts.
                 return Err(match error {
                     RestoreError::Unknown(why) => RestoreError::Unchanged(why),
                     error => error,

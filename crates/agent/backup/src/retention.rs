@@ -50,11 +50,14 @@ pub(super) fn delete_old(
     let mut others: Vec<_> =
         others.filter_map(|file| Some((newest.index_of(&file)?, directory.join(file)))).collect();
     others.sort();
-    for (newer, (index, path)) in (1..).zip(others.iter().rev()) {
+    for (newer_count, (index, path)) in (1..).zip(others.iter().rev()) {
         let by_date = path.metadata()?.modified()?.elapsed().unwrap_or_default();
-        let age = by_date.min(running_age(clock, *index, config.interval.saturating_mul(newer)));
+        let estimated_age = config.interval.saturating_mul(newer_count);
+        let by_running_time = running_age(clock, *index, estimated_age);
+        // A wrong clock can make the date too old, but not the running time.
+        let age = by_date.min(by_running_time);
         let is_old = !config.keep_for.is_zero() && age > config.keep_for;
-        if is_old || (config.keep > 0 && newer >= config.keep) {
+        if is_old || (config.keep > 0 && newer_count >= config.keep) {
             fs::remove_file(path)?;
         }
     }
@@ -62,13 +65,13 @@ pub(super) fn delete_old(
 }
 
 /// The time that the cluster has run since the backup with this index. If the backup is older than
-/// the cluster's age clock, the intervals between the newer backups stand in for that time.
-fn running_age(clock: Option<&AgeClock>, index: u64, newer_intervals: Duration) -> Duration {
-    // The last entry in a backup may be much older than the backup, but the next one is not.
+/// the cluster's age clock, the estimate from the number of newer backups stands in.
+fn running_age(clock: Option<&AgeClock>, index: u64, estimated_age: Duration) -> Duration {
+    // The backup was made before the entry that follows its last, so it is at least that old.
     let next_entry = Index(index.saturating_add(1));
     match clock {
         Some(clock) if clock.covers(next_entry) => Duration::from_millis(clock.age_ms(next_entry)),
-        _ => newer_intervals,
+        _ => estimated_age,
     }
 }
 

@@ -1,7 +1,10 @@
 //! The replica's clock. It stops while the process or the machine is suspended, so that a
-//! suspension does not expire sessions or lock delays early.
+//! suspension does not expire sessions or lock delays early. This module also notices a wall clock
+//! that jumps, or that differs from the leader's.
 
 use std::time::Duration;
+
+use tribune_state::connect::BACKDATING_S;
 
 use crate::consensus::ELECTION_TICKS;
 
@@ -12,6 +15,12 @@ const TICK: Duration = Duration::from_millis(100);
 /// The wall clock has jumped if it has moved this much more or less than the monotonic clock. The
 /// driver does not read both at the same instant.
 const JUMP_MS_MIN: u64 = 2000;
+
+/// If two clocks differ by more than this, one machine refuses the other's new certificates.
+const SKEW_MS_MAX: u64 = BACKDATING_S * 1000;
+
+/// A lag that stays the same for this long comes from the clocks, and not from a delay.
+const STEADY_MS_MIN: u64 = 10_000;
 
 /// The replica's clock.
 #[derive(Debug)]
@@ -89,5 +98,89 @@ impl Clock {
     pub fn until_tick(&self, driver_now: Duration) -> Duration {
         let passed = driver_now.saturating_sub(self.stepped_at);
         (self.ticked_at + self.tick).saturating_sub(self.now + passed)
+    }
+}
+
+/// Compares the wall clock with the dates that leaders have put on the log's entries.
+///
+/// An entry from the future proves that a clock is wrong. An entry from the past may only be late,
+/// so it takes two entries that are equally late to show that this clock is ahead.
+#[derive(Debug, Default)]
+pub(crate) struct ClockSkew {
+    last_stamp_ms: u64,
+    /// The first of the recent entries that were all equally late.
+    first_late: Option<LateEntry>,
+    is_reported: bool,
+}
+
+#[derive(Clone, Copy, Debug)]
+struct LateEntry {
+    stamp_ms: u64,
+    lag_ms: i64,
+}
+
+impl ClockSkew {
+    /// Takes the date of the newest applied entry. Returns how far the wall clock is ahead, once
+    /// each time that the clocks begin to differ. The number is negative if it is behind.
+    pub fn observe(&mut self, wall_ms: u64, stamp_ms: u64) -> Option<i64> {
+        if stamp_ms == self.last_stamp_ms {
+            return None;
+        }
+        self.last_stamp_ms = stamp_ms;
+        let lag_ms = wall_ms.cast_signed().saturating_sub(stamp_ms.cast_signed());
+        if lag_ms.unsigned_abs() <= SKEW_MS_MAX {
+            self.first_late = None;
+            self.is_reported = false;
+            return None;
+        }
+        let is_proven = lag_ms < 0 || self.is_steady(LateEntry { stamp_ms, lag_ms });
+        if !is_proven || self.is_reported {
+            return None;
+        }
+        self.is_reported = true;
+        Some(lag_ms)
+    }
+
+    /// Records a late entry. Returns true if entries have been equally late for a while.
+    fn is_steady(&mut self, entry: LateEntry) -> bool {
+        match self.first_late {
+            Some(first) if first.lag_ms.abs_diff(entry.lag_ms) < JUMP_MS_MIN => {
+                entry.stamp_ms.saturating_sub(first.stamp_ms) >= STEADY_MS_MIN
+            }
+            _ => {
+                self.first_late = Some(entry);
+                false
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The reported differences in seconds, for pairs of the wall time and an entry's date.
+    fn reports(readings_s: &[(u64, u64)]) -> Vec<i64> {
+        let mut skew = ClockSkew::default();
+        let observe = |&(wall_s, stamp_s): &(u64, u64)| skew.observe(wall_s * 1000, stamp_s * 1000);
+        readings_s.iter().filter_map(observe).map(|ahead_ms| ahead_ms / 1000).collect()
+    }
+
+    #[test]
+    fn a_clock_behind_the_log_is_reported_at_once_and_again_after_a_repair() {
+        assert_eq!(reports(&[(100, 900), (101, 901)]), [-800]);
+        assert_eq!(reports(&[(100, 900), (902, 902), (103, 903)]), [-800, -800]);
+    }
+
+    #[test]
+    fn a_clock_ahead_of_the_leader_is_reported_once_the_lag_is_steady() {
+        assert_eq!(reports(&[(900, 100), (905, 105)]), [0; 0]);
+        assert_eq!(reports(&[(900, 100), (905, 105), (910, 110), (920, 120)]), [800]);
+    }
+
+    #[test]
+    fn neither_an_idle_log_nor_catching_up_is_taken_for_a_wrong_clock() {
+        assert_eq!(reports(&[(100, 100), (900, 100), (1900, 100)]), [0; 0]);
+        assert_eq!(reports(&[(900, 100), (901, 300), (902, 600), (903, 903)]), [0; 0]);
     }
 }

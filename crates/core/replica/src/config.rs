@@ -33,6 +33,8 @@ pub struct ReplicaConfig {
     pub remembered_cluster: Option<uuid::Uuid>,
     /// True if this server keeps everything in memory.
     pub is_temporary: bool,
+    /// True if the machine has rebooted, or this server was stopped for more than a minute.
+    pub was_down_long: bool,
     /// The registration of this server in the catalog. Some tests have none.
     pub own: Option<Register>,
     /// The cluster's id and its first CA root, for a new cluster.

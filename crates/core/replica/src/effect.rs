@@ -135,6 +135,9 @@ pub enum Notice {
     HandsOver(HandOver),
     /// The wall clock of this machine has jumped ahead, or back if the number is negative.
     ClockJumped { by_ms: i64 },
+    /// The wall clock of this machine is ahead of the dates in the log, or behind them if the
+    /// number is negative.
+    ClockDiffers { ahead_ms: i64 },
 }
 
 /// A state to publish, with the events since the one before.

@@ -69,7 +69,12 @@ pub const LEVEL_STANDBY: Level = Level(16);
 /// with capitals beyond ASCII.
 pub const LEVEL_ADDRESSES: Level = Level(17);
 
-/// This level has the rules that decide when old state stops counting.
+/// This level has the rules that decide when old state is no longer valid:
+///
+/// - The age clock, and not the date, decides when history, tokens and lock delays are removed.
+/// - Each leader begins an epoch, so that a copy notices when its source has gone back in time.
+/// - The deletion of an auth method revokes its tokens in every datacenter.
+/// - The CA keeps a ledger of what depends on each root, and a restore keeps the later roots.
 pub const LEVEL_EXPIRY: Level = Level(18);
 
 /// The highest level that this program can apply.

@@ -1,17 +1,20 @@
 //! Starts a server: recovers the log, loads the state and starts the threads.
 
 use std::collections::BTreeMap;
+use std::path::Path;
 use std::sync::Arc;
 use std::sync::mpsc::{Sender, channel};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
 use tokio::sync::{mpsc, oneshot};
+use tribune_agent_core::{Downtime, HEARTBEAT_FILE, Heartbeat};
 use tribune_base::clock::{Clock, wall_ms};
 use tribune_base::entropy::random_u64;
 use tribune_cluster::ClusterStatus as _;
 use tribune_disk::FileDisk;
 use tribune_metrics::{ComputedGauge, Registry, count_as_f64};
+use tribune_os::clock::{since_boot, unix_time};
 use tribune_replica::boot::{self, BootError};
 use tribune_replica::clusters::ClusterId;
 use tribune_replica::requests::ServerAccess as _;
@@ -178,7 +181,7 @@ pub fn start(
     let metrics = ServerMetrics::new(&config.metrics);
     let (sender, jobs) = queue();
     let id = config.identity.raft_id();
-    let replica_config = own_replica_config(&config, disk.is_none());
+    let replica_config = own_replica_config(&config, disk.as_ref());
     let (replica, disk, disk_thread) = match disk {
         None => {
             let replica = Replica::in_memory(replica_config, clock.now());
@@ -298,8 +301,8 @@ fn hello(config: &ServerConfig) -> Hello {
     }
 }
 
-/// The configuration of the replica. A temporary server keeps everything in memory.
-fn own_replica_config(config: &ServerConfig, is_temporary: bool) -> ReplicaConfig {
+/// The configuration of the replica. A server without a disk keeps everything in memory.
+fn own_replica_config(config: &ServerConfig, log: Option<&FileDisk>) -> ReplicaConfig {
     let id = config.identity.raft_id();
     ReplicaConfig {
         snapshot_entries: config.snapshot_entries,
@@ -314,11 +317,20 @@ fn own_replica_config(config: &ServerConfig, is_temporary: bool) -> ReplicaConfi
         automatic_entries: config.new_cluster.entries.clone(),
         joins: config.joins,
         remembered_cluster: config.remembered_cluster.map(|cluster| cluster.id),
-        is_temporary,
+        is_temporary: log.is_none(),
+        was_down_long: log.and_then(|log| log.root().parent()).is_some_and(was_down_long),
         // Only a server that can meet no other elects itself at once.
         voters: if config.bootstrap_expect == 1 && !config.joins { vec![id] } else { Vec::new() },
         ..replica_config(id)
     }
+}
+
+/// Judges by the heartbeat of the agent that last used this data directory. An earlier version has
+/// left none, and a power failure may have damaged it.
+fn was_down_long(data_dir: &Path) -> bool {
+    let Ok(bytes) = std::fs::read(data_dir.join(HEARTBEAT_FILE)) else { return false };
+    let now = Heartbeat { unix_time: unix_time(), uptime: since_boot() };
+    Heartbeat::decode(&bytes).is_none_or(|last| Downtime::between(last, now) != Downtime::Brief)
 }
 
 fn replica_config(id: u64) -> ReplicaConfig {

@@ -4,7 +4,7 @@
 //! Every server records them when it applies the end of a session, on its own clock. The leader
 //! enforces them. It also sends them with the offer of a snapshot. After a restart, a server finds
 //! them in its snapshot and its log, and enforces what was left of them at the last entry. Below
-//! the level of the age clock, it takes their age from the wall clock.
+//! `LEVEL_EXPIRY`, it takes their age from the wall clock.
 
 use std::time::Duration;
 

@@ -6,11 +6,11 @@ use std::time::Duration;
 use tribune_state::system::SystemCommand;
 use tribune_state::{Command, View};
 
-/// An idle leader writes an entry after this time, which limits what an election or a restart takes
-/// from every age.
+/// An idle leader writes an entry after this time, so an election or a restart loses at most an
+/// hour of running time.
 const IDLE_MAX: Duration = Duration::from_secs(3600);
 /// An entry that is needed soon waits for this time, because another write may do its job.
-const NEEDED_IDLE_MAX: Duration = Duration::from_secs(5);
+const URGENT_ENTRY_DELAY: Duration = Duration::from_secs(5);
 
 /// Since when the log has had no new entry.
 #[derive(Debug, Default)]
@@ -32,13 +32,15 @@ impl IdleLog {
         if last_index != self.last_index || view.at().0 < last_index {
             *self = IdleLog { last_index, since: now };
         }
-        let is_needed = match view.system().age_clock.as_ref()?.count_at(wall_ms) {
-            // A server that restarts would enforce the lock delay again.
-            Some(count_ms) => view.sessions().lock_delays.has_ended(count_ms),
-            // The count goes on only from the next entry.
+        let age_clock = view.system().age_clock.as_ref()?;
+        let is_urgent = match age_clock.running_ms_at(wall_ms) {
+            // Only an entry removes a lock delay that has ended from the state. Until then, a
+            // server that restarts would enforce it again.
+            Some(running_ms) => view.sessions().lock_delays.has_any_ended(running_ms),
+            // The clock is paused after an election, and only an entry restarts it.
             None => true,
         };
-        let idle_max = if is_needed { NEEDED_IDLE_MAX } else { IDLE_MAX };
+        let idle_max = if is_urgent { URGENT_ENTRY_DELAY } else { IDLE_MAX };
         (now >= self.since + idle_max).then_some(Command::System(SystemCommand::Barrier))
     }
 }

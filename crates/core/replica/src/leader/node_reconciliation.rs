@@ -92,8 +92,11 @@ pub(crate) struct PoolNodes {
     pub is_complete: bool,
     /// The nodes to compare with the catalog, in lower case.
     queue: BTreeSet<NodeName>,
-    /// When all nodes were last put in the queue.
-    queued_at: Duration,
+    /// When all nodes are next put in the queue.
+    compare_at: Duration,
+    /// True from a start after a long downtime until this server first leads. The catalog may then
+    /// be as old as that downtime.
+    pub doubts_catalog: bool,
     /// The catalog is compared once the entry at this index is applied.
     written_through: u64,
     /// Nodes that were registered after their agents had left, and when they are compared. The
@@ -130,10 +133,14 @@ impl PoolNodes {
 
     /// This server leads from now on, or a backup has replaced the catalog.
     pub fn begin(&mut self, now: Duration) {
-        // Other agents may still have to find this server.
         self.queue = self.members.keys().cloned().collect();
+        // Other agents may still have to find this server. After a long downtime they get only a
+        // moment, because their machines may have lost power too.
+        let grace = if self.doubts_catalog { RETURN_TIME } else { COMPARE_INTERVAL };
+        self.doubts_catalog = false;
+        self.compare_at = now + grace;
         // The log may have lost what this server wrote as an earlier leader.
-        (self.queued_at, self.written_through) = (now, 0);
+        self.written_through = 0;
         self.has_datacenter = false;
     }
 
@@ -230,8 +237,8 @@ impl PoolNodes {
         if view.at().0 < self.written_through {
             return None;
         }
-        if now >= self.queued_at + COMPARE_INTERVAL {
-            self.queued_at = now;
+        if now >= self.compare_at {
+            self.compare_at = now + COMPARE_INTERVAL;
             self.queue.extend(view.catalog().all_nodes().map(|node| node.node.folded()));
             self.queue.extend(self.members.keys().cloned());
         }
@@ -583,6 +590,25 @@ mod tests {
         leader.nodes.set_members(PoolMembers::default(), true);
         leader.run_until_idle();
         assert_eq!(leader.node("web"), None);
+    }
+
+    #[test]
+    fn after_a_long_downtime_nodes_that_are_not_in_the_pool_fail_within_seconds() {
+        let mut leader = Leader::default();
+        leader.register("gone", true);
+        leader.register("back", true);
+        leader.nodes.doubts_catalog = true;
+        leader.nodes.begin(leader.now);
+        leader.run_until_idle();
+        leader.set("back", "", PoolStatus::Alive);
+        leader.run_after(RETURN_TIME);
+        assert_eq!(leader.node("gone"), agent("", false));
+        assert_eq!(leader.node("back"), agent("", true));
+
+        leader.register("restored", true);
+        leader.nodes.begin(leader.now);
+        leader.run_after(RETURN_TIME);
+        assert_eq!(leader.node("restored"), agent("", true), "only the first term is in doubt");
     }
 
     #[test]

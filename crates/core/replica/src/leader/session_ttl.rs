@@ -64,7 +64,7 @@ impl SessionTtl {
         self.beginning.insert(id, index);
     }
 
-    /// Records that the log also contains the end of such a session.
+    /// Records that the log also contains the end of a session whose creation is not applied yet.
     pub fn cancel_beginning(&mut self, id: SessionId) {
         self.beginning.remove(&id);
     }
@@ -75,7 +75,7 @@ impl SessionTtl {
         self.beginning.get(&id).is_some_and(|index| *index > applied)
     }
 
-    /// Forgets the beginnings that the state contains.
+    /// Forgets the pending creations that have been applied.
     pub fn forget_beginnings(&mut self, applied: u64) {
         self.beginning.retain(|_, index| *index > applied);
     }

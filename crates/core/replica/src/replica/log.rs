@@ -70,7 +70,7 @@ impl ReplicatedLog {
         let view = store.view();
         if let Some(clock) = &view.system().age_clock {
             // This machine may have started with a wrong clock, so its date ends no lock delay.
-            lock_delays = LockDelays::saved(&view, count_after(clock, &entries));
+            lock_delays = LockDelays::saved(&view, running_ms_at_end_of_log(clock, &entries));
         }
         let mut consensus = Consensus::new(ConsensusStart {
             id: config.id,
@@ -147,10 +147,10 @@ impl ReplicatedLog {
     }
 }
 
-/// The count of the age clock after the entries that follow the state, up to an interruption.
+/// The running time after the entries that follow the state, up to the first without a command.
 /// A server may not know that its last entries are committed, but their time has passed.
-fn count_after(clock: &AgeClock, entries: &[LogEntry]) -> u64 {
+fn running_ms_at_end_of_log(clock: &AgeClock, entries: &[LogEntry]) -> u64 {
     let last = entries.iter().take_while(|entry| entry.kind == KIND_COMMAND).last();
     let decoded = last.and_then(|entry| decode_entry(&entry.data).ok());
-    decoded.and_then(|(stamp, _)| clock.count_at(stamp.wall_ms)).unwrap_or(clock.now_ms())
+    decoded.and_then(|(stamp, _)| clock.running_ms_at(stamp.wall_ms)).unwrap_or(clock.now_ms())
 }

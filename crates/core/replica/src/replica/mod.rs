@@ -38,7 +38,7 @@ use self::log::ReplicatedLog;
 use self::open_requests::{OpenRequests, client_effect};
 use self::outbox::Outbox;
 use self::state::ReplicaState;
-use crate::clock::Clock;
+use crate::clock::{Clock, ClockSkew};
 use crate::config::ReplicaConfig;
 use crate::consensus::lease::Lease;
 use crate::consensus::members::Members;
@@ -83,12 +83,15 @@ impl Replica {
         let early = early_requests::EarlyRequests::default();
         let hello = config.hello.clone().map(|hello| Hello { process, ..hello });
         let writes = Writes::new(Admission::new(entropy, config.wall_ms, config.acl.clone()));
+        let mut leader = Leader::new(writes);
+        leader.pool.doubts_catalog = config.was_down_long;
         let state = ReplicaState {
             log,
             membership: Membership::new(hello),
             requests: OpenRequests { forwarding: Forwarding::new(process), reads, early },
-            leadership: Leadership::new(Leader::new(writes), Lease::new(clock.election_timeout())),
+            leadership: Leadership::new(leader, Lease::new(clock.election_timeout())),
             clock,
+            clock_skew: ClockSkew::default(),
             role: Role::default(),
             outbox: Outbox::default(),
             config,
@@ -144,6 +147,10 @@ impl Replica {
             // The age clock ignores a step back by itself.
             self.state.leadership.tasks.writes.has_clock_jumped |= by_ms > 0;
             effects.push(Effect::Notice(Notice::ClockJumped { by_ms }));
+        }
+        let stamp_ms = self.state.log.view().system().stamp_ms;
+        if let Some(ahead_ms) = self.state.clock_skew.observe(wall_ms, stamp_ms) {
+            effects.push(Effect::Notice(Notice::ClockDiffers { ahead_ms }));
         }
         self.state.leadership.tasks.writes.admission.wall_ms = wall_ms;
         let mut result = Ok(());

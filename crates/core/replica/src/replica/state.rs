@@ -1,6 +1,6 @@
 //! The parts of a replica, and the facts that follow from several of them.
 
-use crate::clock::Clock;
+use crate::clock::{Clock, ClockSkew};
 use crate::config::ReplicaConfig;
 use crate::consensus::members::Members;
 use crate::effect::Role;
@@ -15,6 +15,7 @@ use crate::replica::outbox::Outbox;
 pub(crate) struct ReplicaState {
     pub(super) config: ReplicaConfig,
     pub(super) clock: Clock,
+    pub(super) clock_skew: ClockSkew,
     pub(crate) log: ReplicatedLog,
     pub(super) membership: Membership,
     pub(super) requests: OpenRequests,

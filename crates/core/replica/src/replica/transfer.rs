@@ -24,13 +24,15 @@ const TAKEOVER_MAX: Duration = Duration::from_secs(3);
 /// The leader gives up an operator's transfer after this number of election timeouts.
 const ELECTION_TIMEOUTS_MAX: u32 = 3;
 /// A server is doing better than a leader with a slow disk if it stores entries more than this many
-/// times as fast. Disks that are equally slow differ by a factor of two from one write to the next.
+/// times as fast. Equally slow disks vary up to twofold between writes, so this leaves a margin.
 const BETTER_FACTOR: u32 = 4;
-/// A server that needs this number of ticks for an entry, two seconds, does not keep up.
-const KEEPS_UP_TICKS: u32 = 20;
-/// A leader with little space measures the disks at most this often, because each probe takes some
-/// of that space.
-const PROBE_INTERVAL: Duration = Duration::from_secs(10);
+/// A server keeps up if it stores an entry in fewer ticks than this, which is two seconds.
+const DELAY_TICKS_MAX: u32 = 20;
+/// As a limit for delays, this accepts every server.
+const ANY_DELAY: u32 = u32::MAX;
+/// A leader whose disk is almost full, but still stores entries, measures the disks at most this
+/// often, because each probe takes some of the remaining space.
+const REFRESH_INTERVAL: Duration = Duration::from_secs(10);
 
 /// An operator asks for another leader than that of `term`, or for a certain one. None if the next
 /// leader has the answer.
@@ -63,18 +65,27 @@ fn successor(replica: &ReplicaState, to: Option<u64>) -> Option<u64> {
 }
 
 /// The successor of a leader with a bad disk, if one is doing better and can be elected.
-fn better_server(replica: &ReplicaState, why: HandOver) -> Option<u64> {
+fn successor_for_bad_disk(replica: &ReplicaState, why: HandOver) -> Option<u64> {
     let delays = &replica.leadership.transfer.delays;
     let own_ticks = delays.ticks(replica.config.id);
-    // A disk that is almost full is no slower than the others. They only have more room.
-    let still_stores = why == HandOver::FullDisk && !replica.disk_space().is_blocked();
-    let ticks_max = if still_stores { KEEPS_UP_TICKS } else { own_ticks.div_ceil(BETTER_FACTOR) };
-    let needs_room = why != HandOver::StalledDisk;
-    electable(replica, ticks_max, |id| !needs_room || has_room(replica, id))
+    let better_ticks = own_ticks.div_ceil(BETTER_FACTOR);
+    let with_room = |id| has_room(replica, id);
+    match why {
+        HandOver::StalledDisk => quick_successor(replica, better_ticks, |_| true),
+        // A disk that is almost full is not slow, so the successor only has to keep up.
+        HandOver::FullDisk if !replica.disk_space().is_blocked() => {
+            quick_successor(replica, DELAY_TICKS_MAX, with_room)
+        }
+        _ => quick_successor(replica, better_ticks, with_room),
+    }
 }
 
-/// The best server that `may` accepts, if it and a majority have delays below `ticks_max`.
-fn electable(replica: &ReplicaState, ticks_max: u32, may: impl Fn(u64) -> bool) -> Option<u64> {
+/// The best server that `is_allowed` accepts, if it and a majority have delays below `ticks_max`.
+fn quick_successor(
+    replica: &ReplicaState,
+    ticks_max: u32,
+    is_allowed: impl Fn(u64) -> bool,
+) -> Option<u64> {
     let now = replica.clock.now();
     let delays = &replica.leadership.transfer.delays;
     let is_quick = |id| answers(replica, id, now) && delays.ticks(id) < ticks_max;
@@ -85,17 +96,17 @@ fn electable(replica: &ReplicaState, ticks_max: u32, may: impl Fn(u64) -> bool) 
     if !has_majority(&members.voters) || !has_majority(&members.old_voters) {
         return None;
     }
-    best_of(replica, |id| is_quick(id) && may(id))
+    best_of(replica, |id| is_quick(id) && is_allowed(id))
 }
 
-/// Returns the voter with the most entries that `may` accepts. A good disk comes first.
-fn best_of(replica: &ReplicaState, may: impl Fn(u64) -> bool) -> Option<u64> {
-    let is_best = |id| may(id) && has_good_disk(replica, id);
+/// Returns the voter with the most entries that `is_allowed` accepts. A good disk comes first.
+fn best_of(replica: &ReplicaState, is_allowed: impl Fn(u64) -> bool) -> Option<u64> {
+    let is_best = |id| is_allowed(id) && has_good_disk(replica, id);
     replica
         .log
         .consensus
         .best_successor(is_best)
-        .or_else(|| replica.log.consensus.best_successor(&may))
+        .or_else(|| replica.log.consensus.best_successor(&is_allowed))
 }
 
 /// Sets the free space on the disk. Writes for which it has none are refused, unless another server
@@ -134,9 +145,11 @@ pub(super) fn tick(replica: &mut ReplicaState, now: Duration, effects: &mut Vec<
     let has_begun = replica.leadership.transfer.term == replica.role.term;
     let to = match reason {
         Some((HandOver::Requested | HandOver::Leaves, to)) => successor(replica, to),
-        Some((why, _)) => better_server(replica, why),
+        Some((why, _)) => successor_for_bad_disk(replica, why),
         // The reason has passed, but only another term can have a lease again.
-        None if has_begun => electable(replica, KEEPS_UP_TICKS, |id| has_good_disk(replica, id)),
+        None if has_begun => {
+            quick_successor(replica, DELAY_TICKS_MAX, |id| has_good_disk(replica, id))
+        }
         None => None,
     };
     if to.is_none() && matches!(reason, Some((HandOver::FullDisk, _))) {
@@ -170,9 +183,9 @@ fn probe_disks(replica: &mut ReplicaState) {
 /// A leader with little space admits few writes, so the delay of one slow write may count forever.
 /// The leader measures again if only the delays keep a server with more room from taking over.
 fn refresh_delays(replica: &mut ReplicaState, now: Duration) {
-    let has_candidate = electable(replica, u32::MAX, |id| has_room(replica, id)).is_some();
+    let has_candidate = quick_successor(replica, ANY_DELAY, |id| has_room(replica, id)).is_some();
     if has_candidate && now >= replica.leadership.transfer.probe_due {
-        replica.leadership.transfer.probe_due = now + PROBE_INTERVAL;
+        replica.leadership.transfer.probe_due = now + REFRESH_INTERVAL;
         probe_disks(replica);
     }
 }

@@ -41,7 +41,8 @@ struct WriteDelay {
     /// The entry that is being timed. The log may not have it yet.
     awaited_index: u64,
     waited_ticks: u32,
-    /// The delay of the entry that was timed before. It counts until another entry is stored.
+    /// The delay of the entry that was timed before. Unlike the longest delay, it is kept until
+    /// another entry is stored, so that an idle log does not make a slow disk look recovered.
     previous_ticks: u32,
     longest_ticks: u32,
     /// The number of ticks since the longest delay was seen.

@@ -1,5 +1,5 @@
-//! Counts the time that the cluster has run, and remembers by marks how far the log had come at
-//! which count. The age of a row follows from its index, so rows need not store a count.
+//! Measures the running time, which is the time that the cluster has run. Marks map log indexes to
+//! the running time at which they were written, so the age of a row follows from its index.
 
 use std::sync::Arc;
 
@@ -9,16 +9,16 @@ use crate::ids::Index;
 
 /// The shortest time between two new marks, and so the precision of a short age.
 const MARK_INTERVAL_MS: u64 = 1000;
-/// A long age may be too low by this fraction. That leaves about 2,000 marks after ten years.
+/// A long age may be too low by one part in this many. Ten years then need about 2,000 marks.
 const PRECISION_PARTS: u64 = 100;
 /// Marks are merged whenever their number is a multiple of this, which spreads the work.
 const MERGE_EVERY_MARKS: usize = 32;
 
-/// The time that the cluster has run, and when its entries were written by that time.
+/// The cluster's running time, now and at earlier entries.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AgeClock {
-    /// The count at the last entry. It starts at the cluster's date, so that times which were
-    /// stored before it started can be compared with it.
+    /// The running time at the last entry. It starts at the cluster's date, so that times which
+    /// were stored before it started can be compared with it.
     now_ms: u64,
     /// The stamp of the last entry; none if the next stamp may come from another clock.
     last_stamp_ms: Option<u64>,
@@ -26,7 +26,7 @@ pub struct AgeClock {
     marks: Arc<Vec<AgeMark>>,
 }
 
-/// All entries up to an index had been written when the count was `at_ms`.
+/// All entries up to an index had been written when the running time was `at_ms`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 struct AgeMark {
     through: Index,
@@ -34,19 +34,20 @@ struct AgeMark {
 }
 
 impl AgeClock {
-    /// Starts the count with the entry that has this index and this stamp.
+    /// Starts the clock with the entry that has this index and this stamp.
     pub fn start(index: Index, stamp_ms: u64) -> AgeClock {
         let first = AgeMark { through: index, at_ms: stamp_ms };
         AgeClock { now_ms: stamp_ms, last_stamp_ms: Some(stamp_ms), marks: Arc::new(vec![first]) }
     }
 
-    /// The count at the last entry. Only the difference between two counts has a meaning.
+    /// The running time at the last entry. Only the difference between two readings has a meaning.
     pub fn now_ms(&self) -> u64 {
         self.now_ms
     }
 
-    /// The count that an entry with this stamp would reach; none if its time would not count.
-    pub fn count_at(&self, stamp_ms: u64) -> Option<u64> {
+    /// The running time at an entry with this stamp; none if the clock is interrupted, or the stamp
+    /// is earlier than the last one.
+    pub fn running_ms_at(&self, stamp_ms: u64) -> Option<u64> {
         let passed_ms = stamp_ms.checked_sub(self.last_stamp_ms?)?;
         Some(self.now_ms.saturating_add(passed_ms))
     }
@@ -63,10 +64,10 @@ impl AgeClock {
         self.marks.first().is_some_and(|first| first.through < index)
     }
 
-    /// Counts the time up to the next entry, which has this index and this stamp.
+    /// Adds the time up to the next entry, which has this index and this stamp.
     pub fn advance(&mut self, index: Index, stamp_ms: u64) {
         let previous = AgeMark { through: Index(index.0.saturating_sub(1)), at_ms: self.now_ms };
-        self.now_ms = self.count_at(stamp_ms).unwrap_or(self.now_ms);
+        self.now_ms = self.running_ms_at(stamp_ms).unwrap_or(self.now_ms);
         self.last_stamp_ms = Some(stamp_ms);
         let needs_mark = self.marks.last().is_none_or(|last| {
             last.through < previous.through
@@ -96,7 +97,7 @@ impl AgeClock {
 fn merged(marks: &[AgeMark], now_ms: u64) -> Vec<AgeMark> {
     let mut kept: Vec<AgeMark> = Vec::with_capacity(marks.len());
     for mark in marks {
-        if let [.., before, _] = kept.as_slice() {
+        if let [.., before, _candidate] = kept.as_slice() {
             let error_ms = mark.at_ms.saturating_sub(before.at_ms);
             if error_ms <= now_ms.saturating_sub(mark.at_ms) / PRECISION_PARTS {
                 kept.pop();
@@ -116,7 +117,7 @@ pub(crate) struct RowAges<'a> {
 }
 
 impl<'a> RowAges<'a> {
-    /// None below the level of the age clock, where dates decide.
+    /// None below `LEVEL_EXPIRY`, where dates decide.
     pub fn new(clock: Option<&'a AgeClock>, restored: Index) -> Option<RowAges<'a>> {
         Some(RowAges { clock: clock?, restored })
     }

@@ -5,7 +5,7 @@
 use crate::ids::{CheckId, NodeName, ServiceId};
 use crate::outcome::Refusal;
 
-const PART_MISSING_END: &str = "bytes have arrived";
+const PART_MISSING_SUFFIX: &str = "bytes have arrived";
 
 /// What is wrong with one row, whatever the others are.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -30,7 +30,7 @@ pub(crate) enum RestoreError {
     Refused(#[from] Refusal),
     #[error("another restore has begun, or this one made no progress for too long")]
     Cancelled,
-    #[error("{arrived} of {expected} {PART_MISSING_END}")]
+    #[error("{arrived} of {expected} {PART_MISSING_SUFFIX}")]
     PartMissing { arrived: u64, expected: u64 },
     #[error("it has more than {bytes_max} bytes")]
     TooLarge { bytes_max: u64 },
@@ -53,7 +53,7 @@ pub(crate) enum RestoreError {
 /// True if the text of a [`Refusal::Restore`] says that the restore was interrupted, so that the
 /// same backup may succeed later. Servers send each other only the text.
 pub fn is_interruption(why: &str) -> bool {
-    why == RestoreError::Cancelled.to_string() || why.ends_with(PART_MISSING_END)
+    why == RestoreError::Cancelled.to_string() || why.ends_with(PART_MISSING_SUFFIX)
 }
 
 #[cfg(test)]
@@ -65,7 +65,7 @@ mod tests {
         for (error, expected) in [
             (RestoreError::Cancelled, true),
             (RestoreError::PartMissing { arrived: 1, expected: 2 }, true),
-            (RestoreError::MisplacedCheck(PART_MISSING_END.into()), false),
+            (RestoreError::MisplacedCheck(PART_MISSING_SUFFIX.into()), false),
             (RestoreError::Row(RowError::Damaged), false),
         ] {
             assert_eq!(is_interruption(&error.to_string()), expected, "{error}");

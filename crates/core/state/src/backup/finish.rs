@@ -57,7 +57,7 @@ pub(super) fn all(writer: &mut Writer<'_>, staged: Tables, highest: Index) {
         let replaced = replace(&mut tables.connect.roots, staged.connect.roots);
         tables.connect.index = index;
         if tables.system.level >= LEVEL_EXPIRY {
-            tables.connect.keep_trusting(&replaced, index);
+            tables.connect.reconcile_after_restore(&replaced, index);
         }
     }
     (tables.coordinates, tables.prepared) = (staged.coordinates, staged.prepared);

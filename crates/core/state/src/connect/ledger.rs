@@ -1,5 +1,7 @@
 //! What a datacenter records so that no root is retired while a certificate depends on it.
 //!
+//! A *hold* is the time for which the datacenter still needs a root.
+//!
 //! The ledger is not part of a backup, because a restore does not undo a signature. A change of the
 //! ledger wakes no blocking query.
 
@@ -9,7 +11,7 @@ use serde::{Deserialize, Serialize};
 
 /// With more holds than this, those that have run out are dropped unless their root is one of
 /// the datacenter's own.
-const HOLDS_KEPT_MAX: usize = 128;
+const PRUNE_HOLDS_ABOVE: usize = 128;
 /// The ledger lists at most this many datacenters, which is more than one WAN pool can carry.
 const DATACENTERS_MAX: usize = 4096;
 
@@ -26,7 +28,7 @@ pub struct CaLedger {
     pub primary_settings: SharedSettings,
 }
 
-/// A root, as one kind of certificate depends on it.
+/// A root, and the kind of leaf that depends on it.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct RootUse {
     pub root_id: String,
@@ -90,8 +92,9 @@ impl CaLedger {
             LedgerChange::Extend { root_use, hold_ms } => {
                 let held_ms = self.holds_ms.entry(root_use.clone()).or_default();
                 *held_ms = (*held_ms).max(*hold_ms);
-                if self.holds_ms.len() > HOLDS_KEPT_MAX {
-                    self.holds_ms.retain(|held, left_ms| *left_ms > 0 || is_own(&held.root_id));
+                if self.holds_ms.len() > PRUNE_HOLDS_ABOVE {
+                    self.holds_ms
+                        .retain(|root_use, left_ms| *left_ms > 0 || is_own(&root_use.root_id));
                 }
             }
             LedgerChange::CountDown { root_use, from_ms, to_ms } => {

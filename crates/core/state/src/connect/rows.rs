@@ -111,15 +111,20 @@ impl ConnectTables {
         &self.mesh.ledger
     }
 
-    /// After a restore of an earlier state of this CA, the roots that the backup lacks stay
-    /// trusted, because their certificates are still in use. Another CA's backup replaces them.
-    pub(crate) fn keep_trusting(&mut self, replaced: &[Arc<CaRoot>], index: Index) {
+    /// Called when a restore has put the backup's roots in place of `replaced`.
+    ///
+    /// If the backup is an earlier state of the same CA, the replaced roots stay trusted, because
+    /// their certificates are still in use. If it is from another CA, the replaced roots are
+    /// dropped, together with their holds for agents.
+    pub(crate) fn reconcile_after_restore(&mut self, replaced: &[Arc<CaRoot>], index: Index) {
+        // Only a datacenter's own roots sign for its agents, and such a hold outlasts its root.
         let was_own = |root: &Arc<CaRoot>| {
             let root_use = RootUse { root_id: root.id.clone(), kind: LeafKind::Agent };
             replaced.iter().any(|earlier| earlier.id == root.id)
                 || self.ledger().holds_ms.contains_key(&root_use)
         };
-        if !self.roots.iter().any(was_own) {
+        let is_same_ca = self.roots.iter().any(was_own);
+        if !is_same_ca {
             let holds_ms = &mut Arc::make_mut(&mut self.mesh).ledger.holds_ms;
             holds_ms.retain(|root_use, _| root_use.kind != LeafKind::Agent);
             return;

@@ -1,5 +1,5 @@
 //! The order in which the history drops changes. It is that of their indexes, which no clock can
-//! upset. Below the level of the age clock it is that of their dates, as on earlier servers.
+//! upset. Below `LEVEL_EXPIRY` it is that of their dates, as on earlier servers.
 
 use std::cmp::Ordering;
 use std::fmt::Debug;
@@ -9,7 +9,8 @@ use std::sync::Arc;
 use crate::ids::Index;
 use crate::table::{Order, RowSet};
 
-/// The date and index of a key's oldest change, and its name.
+/// The sort key of a key's history: the date and index of its oldest change, and its name. A
+/// smaller value is older.
 pub(super) type Age<'a> = (u64, Index, &'a [u8]);
 
 /// The history of one key.

@@ -40,7 +40,7 @@ pub(crate) struct HistoryTables {
     last_by: Option<Arc<Authorship>>,
     /// The notes in all current rows after this index still count, which spares a scan its lookups.
     notes_dropped_through: Index,
-    /// False below the level of the age clock: see the module `order`.
+    /// False below `LEVEL_EXPIRY`: see the module `order`.
     is_ordered_by_index: bool,
 }
 
@@ -84,6 +84,12 @@ impl HistoryTables {
         keys: &KeyChanges,
     ) {
         let mut by = Some(by);
+        // A change dated in the future is not a recent one. Earlier versions took it for one, and
+        // below `LEVEL_EXPIRY` this server must reach the same state as they do.
+        let has_age_clock = ages.is_some();
+        let pause_ms = |last_ms: u64| {
+            if has_age_clock { wall_ms.abs_diff(last_ms) } else { wall_ms.saturating_sub(last_ms) }
+        };
         for (before, after) in keys {
             let Some(key) = before.as_ref().or(after.as_ref()).map(|row| row.key()) else {
                 continue;
@@ -101,10 +107,7 @@ impl HistoryTables {
                 continue;
             }
             let previous = last.map(|last| last.index).unwrap_or_default();
-            let is_quick = last.is_some_and(|last| match ages {
-                Some(_) => wall_ms.abs_diff(last.wall_ms) < QUICK_MS,
-                None => wall_ms.saturating_sub(last.wall_ms) < QUICK_MS,
-            });
+            let is_quick = last.is_some_and(|last| pause_ms(last.wall_ms) < QUICK_MS);
             let mut changes = Changes::with_capacity(kept.len() + 1);
             changes.extend(kept.iter().cloned());
             if let Some(by) = by.take().filter(|by| self.last_by.as_deref() != Some(by)) {

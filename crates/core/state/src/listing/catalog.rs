@@ -88,6 +88,7 @@ impl<'a> Listing<'a> {
             let rows = failing
                 .values()
                 .filter_map(|check| Some((&**tables.service(node, &check.service_id)?, *check)));
+            // The lowest health is the worst, so this keeps the worst check of each sidecar.
             let sidecars = Sidecars::new(rows.filter(|(row, _)| rights.shows_instance(row)))
                 .keep_lowest_by(|check| health(Some(check)));
             if sidecars.is_empty() {

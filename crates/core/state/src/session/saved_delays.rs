@@ -26,7 +26,7 @@ impl SavedDelays {
     }
 
     /// True if an entry at this time would drop a delay.
-    pub fn has_ended(&self, now_ms: u64) -> bool {
+    pub fn has_any_ended(&self, now_ms: u64) -> bool {
         self.0.get_min().is_some_and(|delay| delay.end_ms <= now_ms)
     }
 
@@ -42,7 +42,7 @@ impl SavedDelays {
                 }));
             }
         }
-        while self.has_ended(now_ms) {
+        while self.has_any_ended(now_ms) {
             self.0.remove_min();
         }
     }

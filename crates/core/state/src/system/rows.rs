@@ -12,29 +12,29 @@ use crate::table::Table;
 /// One server of the cluster. Whether it votes is in Raft's configuration.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ServerRow {
-    /// The id of its log. A server whose data was deleted comes back with another one.
+    /// The id of the server's log. A server whose data was deleted comes back with a new id.
     pub raft_id: u64,
-    /// Its node's id.
+    /// The id of the server's node.
     pub node_id: uuid::Uuid,
-    /// Its node's name.
+    /// The name of the server's node.
     pub name: NodeName,
-    /// The host and port at which other servers reach it.
+    /// The host and port at which other servers reach this one.
     pub address: String,
-    /// The version of its program.
+    /// The version of Tribune that the server runs.
     pub version: String,
-    /// The highest level that it can apply.
+    /// The highest level that the server can apply.
     pub level: Level,
-    /// How often it has started. A lower number than before means an older copy of its data.
+    /// How often the server has started. If this number falls, its data is an older copy.
     pub boot_count: u64,
 }
 
 impl ServerRow {
-    /// True if only one of both can be in a cluster: they have the same id, name or address.
+    /// True if the two servers cannot be in one cluster, because they share an id, name or address.
     pub fn conflicts(&self, other: &ServerRow) -> bool {
         self.shares(other).is_some()
     }
 
-    /// What both have although only one server of a cluster can, in words.
+    /// Names the first property that the two servers share although it must be unique.
     pub fn shares(&self, other: &ServerRow) -> Option<&'static str> {
         let shared = [
             (self.name == other.name, "name"),
@@ -63,7 +63,8 @@ pub struct System {
     pub stamp_ms: u64,
     /// The recoveries of the cluster after a loss of most servers, oldest first.
     pub recoveries: Vec<Recovery>,
-    /// None below [`crate::level::LEVEL_EXPIRY`]. A snapshot has it in a record of its own.
+    /// The cluster's running time, which exists from [`crate::level::LEVEL_EXPIRY`] on. A snapshot
+    /// stores it in a record of its own.
     #[serde(skip)]
     pub age_clock: Option<AgeClock>,
 }
@@ -83,8 +84,9 @@ impl Default for System {
 }
 
 impl System {
-    /// The time for rows that store when they were written or when they end, and do not show it.
-    /// It is the count of the age clock, which continues the date that was used before.
+    /// Returns the time for deadlines and ages that users never see. From
+    /// [`crate::level::LEVEL_EXPIRY`] on it is the running time, which starts at the date when that
+    /// level began. Below that level it is the date.
     pub fn running_ms(&self) -> u64 {
         self.age_clock.as_ref().map_or(self.stamp_ms, AgeClock::now_ms)
     }

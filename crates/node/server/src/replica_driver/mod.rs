@@ -347,16 +347,30 @@ fn report(notice: Notice) {
             }
         ),
         Notice::HandsOver(why) => report_hand_over(why),
-        Notice::ClockJumped { by_ms } => tracing::warn!(
-            direction = if by_ms > 0 { "ahead" } else { "back" },
-            seconds = by_ms.unsigned_abs() / 1000,
-            "the clock of this machine has jumped: check its time. No data is deleted because of \
-             that, but tokens and certificates expire by this clock"
-        ),
+        Notice::ClockJumped { by_ms } => report_clock_jump(by_ms),
+        Notice::ClockDiffers { ahead_ms } => report_clock_skew(ahead_ms),
         Notice::Returned(server) => {
             tracing::info!(name = %server.name, address = server.address, "a server is back");
         }
     }
+}
+
+fn report_clock_jump(by_ms: i64) {
+    tracing::warn!(
+        direction = if by_ms > 0 { "ahead" } else { "back" },
+        seconds = by_ms.unsigned_abs() / 1000,
+        "the clock of this machine has jumped: check its time. The jump deletes no data, but \
+         tokens and certificates expire by this clock"
+    );
+}
+
+fn report_clock_skew(ahead_ms: i64) {
+    tracing::warn!(
+        direction = if ahead_ms > 0 { "ahead" } else { "behind" },
+        seconds = ahead_ms.unsigned_abs() / 1000,
+        "the clock of this machine differs from the date of the cluster's latest write: check the \
+         time here and on the leader. Each server dates and checks certificates by its own clock"
+    );
 }
 
 fn report_hand_over(why: HandOver) {

@@ -135,7 +135,7 @@ pub enum TroubleKind {
     CutLink,
     /// All servers share a storage system that is slow.
     AllDisksSlow,
-    /// The disks of the leader and of so many others finish nothing that no write is committed.
+    /// The disks of a majority, including the leader's, stall, so no write is committed.
     MostDisksStalled,
 }
 

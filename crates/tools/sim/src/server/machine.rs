@@ -69,7 +69,7 @@ pub struct Host {
     pub epoch: u64,
     /// How long a sync takes on average while the disk is slow.
     pub slow_disk: Option<Duration>,
-    /// How long every sync takes, where a quick one by chance would change what a rule expects.
+    /// If set, every sync takes exactly this long, instead of a random time.
     pub fixed_sync: Option<Duration>,
     /// True if the machine also loses power when the process dies at a call of the disk.
     pub dies_with_power: bool,

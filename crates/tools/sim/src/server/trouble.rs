@@ -11,8 +11,10 @@ use super::world::World;
 
 /// A disk that finishes nothing needs this time for each call.
 const STALLED_CALL: Duration = Duration::from_secs(60);
-/// The time for each sync of a slow storage system, and of one that outlasts the trouble.
+/// Each sync of a slow storage system takes this long.
 const SLOW_SYNC: Duration = Duration::from_millis(2500);
+/// While most disks are stalled, each sync takes exactly this long, which outlasts the trouble.
+/// [`STALLED_CALL`] is only an average, so a write could finish by chance.
 const STALLED_SYNC: Duration = Duration::from_secs(35);
 
 /// Begins a random trouble, for this time.

@@ -1,6 +1,6 @@
 //! While one server of several is in trouble, clients have their answers soon: at every client
 //! agent, and at every server that works with the others. While most disks are bad, the leader
-//! stays, and reads and renewals have their answers as soon.
+//! stays, and reads and renewals are answered just as quickly.
 
 use std::time::Duration;
 
@@ -48,7 +48,7 @@ impl Answers {
         *self = Answers { trouble: Some(trouble), ..Answers::default() };
     }
 
-    /// A leader starts to hand over.
+    /// A leader starts to hand over. While most disks are bad, no server is doing better.
     pub fn hands_over(&self, why: HandOver) -> RuleResult {
         hold("a leader hands over only to a server that is doing better", !self.is_shared(), || {
             format!("{why:?} during {:?}", self.trouble)
