@@ -33,13 +33,42 @@ pub(super) struct Provider {
     fetched_at: Instant,
 }
 
-/// The time of the last attempt, and what counts since then.
-type LastFetch = Option<(Instant, Result<Arc<Provider>, ProviderError>)>;
+impl Provider {
+    fn is_trusted(&self, now: Instant) -> bool {
+        now < self.fetched_at + KEYS_AGE_MAX
+    }
+}
+
+/// The last attempt to fetch the keys of a provider.
+#[derive(Debug)]
+struct LastFetch {
+    at: Instant,
+    /// After a failure, this has the earlier keys as long as they are trusted.
+    result: FetchResult,
+}
+
+type FetchResult = Result<Arc<Provider>, ProviderError>;
+
+impl LastFetch {
+    fn new(now: Instant, fetched: FetchResult, previous: Option<LastFetch>) -> LastFetch {
+        let earlier = previous.and_then(|previous| previous.result.ok());
+        let earlier = earlier.filter(|provider| provider.is_trusted(now));
+        LastFetch { at: now, result: fetched.or_else(|why| earlier.ok_or(why)) }
+    }
+
+    /// True if logins use its result, and do not ask the provider again.
+    fn is_valid(&self, now: Instant, age_max: Duration) -> bool {
+        match &self.result {
+            Ok(provider) => now < self.at + age_max && provider.is_trusted(now),
+            Err(_) => now < self.at + FETCH_PAUSE,
+        }
+    }
+}
 
 /// By the settings of their methods.
 #[derive(Debug, Default)]
 pub(super) struct Providers(
-    Mutex<Cache<Credential, Arc<tokio::sync::Mutex<LastFetch>>, PROVIDERS_MAX>>,
+    Mutex<Cache<Credential, Arc<tokio::sync::Mutex<Option<LastFetch>>>, PROVIDERS_MAX>>,
 );
 
 impl Providers {
@@ -57,16 +86,12 @@ impl Providers {
             place
         };
         let mut last = place.lock().await;
-        let old = match &*last {
-            Some((at, known)) if at.elapsed() < known.as_ref().map_or(FETCH_PAUSE, |_| age_max) => {
-                return known.clone();
-            }
-            Some((_, Ok(old))) if old.fetched_at.elapsed() < KEYS_AGE_MAX => Some(old.clone()),
-            _ => None,
-        };
-        let known = fetch(method).await.map(Arc::new).or_else(|why| old.ok_or(why));
-        *last = Some((Instant::now(), known.clone()));
-        known
+        if let Some(last) = last.as_ref().filter(|last| last.is_valid(Instant::now(), age_max)) {
+            return last.result.clone();
+        }
+        let fetched = fetch(method).await.map(Arc::new);
+        let attempt = LastFetch::new(Instant::now(), fetched, last.take());
+        last.insert(attempt).result.clone()
     }
 }
 
@@ -96,4 +121,42 @@ async fn fetch(method: &Method) -> Result<Provider, ProviderError> {
         keys: keys.iter().filter_map(PublicKey::from_jwk).take(KEYS_MAX).collect(),
         ..provider
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const MINUTE: Duration = Duration::from_secs(60);
+
+    fn success(now: Instant) -> LastFetch {
+        let provider = Provider { keys: Vec::new(), discovery: Value::Null, fetched_at: now };
+        LastFetch::new(now, Ok(Arc::new(provider)), None)
+    }
+
+    fn failure(now: Instant, previous: LastFetch) -> LastFetch {
+        LastFetch::new(now, Err(ProviderError::NoKeySet), Some(previous))
+    }
+
+    #[test]
+    fn keys_are_fetched_again_after_five_minutes() {
+        let start = Instant::now();
+        let last = success(start);
+        assert!(last.is_valid(start + 4 * MINUTE, RENEW_AFTER));
+        assert!(!last.is_valid(start + 5 * MINUTE, RENEW_AFTER));
+    }
+
+    #[test]
+    fn the_keys_of_a_provider_that_is_down_expire_an_hour_after_they_were_fetched() {
+        let start = Instant::now();
+        let last = failure(start + 59 * MINUTE, success(start));
+        assert!(last.result.is_ok());
+        assert!(last.is_valid(start + 59 * MINUTE, RENEW_AFTER));
+
+        let expiry = start + 60 * MINUTE;
+        assert!(!last.is_valid(expiry, RENEW_AFTER));
+        let last = failure(expiry, last);
+        assert!(last.result.is_err());
+        assert!(!last.is_valid(expiry + FETCH_PAUSE, RENEW_AFTER));
+    }
 }
