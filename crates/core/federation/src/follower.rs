@@ -100,7 +100,7 @@ pub enum FollowInput {
     /// False if the condition of a command did not hold.
     Stored(bool),
     /// The deletions were sent. Only the source's next changes tell whether it has made them.
-    Revoked,
+    RevocationsSent,
     Failed(CopyError),
 }
 
@@ -126,6 +126,17 @@ enum RevocationTurn {
     Send,
     Read,
     Pause,
+}
+
+impl RevocationTurn {
+    /// The turn that follows an input.
+    fn after(input: &FollowInput) -> RevocationTurn {
+        match input {
+            FollowInput::RevocationsSent => RevocationTurn::Read,
+            FollowInput::Changes(_) => RevocationTurn::Pause,
+            _ => RevocationTurn::Send,
+        }
+    }
 }
 
 #[derive(Debug)]
@@ -189,13 +200,9 @@ impl Follower {
             self.earlier = Some(EarlierRound::Due);
         }
         self.basis = Some(self.basis(site));
-        let turn = match input {
-            FollowInput::Revoked => RevocationTurn::Read,
-            FollowInput::Changes(_) => RevocationTurn::Pause,
-            _ => RevocationTurn::Send,
-        };
+        let turn = RevocationTurn::after(&input);
         let step = match input {
-            FollowInput::Woken | FollowInput::Revoked => self.ask(site),
+            FollowInput::Woken | FollowInput::RevocationsSent => self.ask(site),
             FollowInput::Stored(is_stored) => self.after_store(site, is_stored),
             FollowInput::Changes(Some(answer)) => self.use_changes(site, &answer),
             FollowInput::Changes(None) => self.ask_earlier(site),
@@ -204,7 +211,7 @@ impl Follower {
             FollowInput::Failed(error) => Err(error),
         };
         match step {
-            Ok(FollowStep::Ask(query, wait)) => ask_or_revoke(site, query, wait, turn),
+            Ok(FollowStep::Ask(query, wait)) => take_turn(site, query, wait, turn),
             Ok(step) => step,
             Err(error) => self.fail(site, error),
         }
@@ -403,7 +410,8 @@ impl Follower {
     }
 }
 
-fn ask_or_revoke(
+/// Returns the read, unless revocations are due and it is the turn to send them or to pause.
+fn take_turn(
     site: Site<'_>,
     query: CopyQuery,
     wait: Option<Index>,

@@ -1,8 +1,9 @@
-//! Ends the global tokens of a deleted auth method in the other datacenters.
+//! Revokes the global tokens of logins in all datacenters.
 //!
-//! A former primary keeps its auth methods, but no longer owns their tokens. It removes its copies
-//! of them at once, and asks the primary to delete them until that has happened. In the other
-//! direction, a copy drops the tokens that its source has lost when the source deletes the method.
+//! A secondary may remove such a token while the primary still has it: it deletes the auth method
+//! that has issued the token, or it has served a logout as the former primary. It then asks the
+//! primary to delete the token until that has happened. When the primary deletes a method, a
+//! secondary also drops the method's tokens that the primary no longer has.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -11,7 +12,7 @@ use tribune_state::Command;
 use tribune_state::acl::{AclCommand, AclKind};
 use tribune_state::copies::{
     Conflict, ConflictKind, CopiedRow, CopyScope, CopyTables, Lineage, RowId, SourceChanges,
-    UNKNOWN_ISSUER, has_lost_method, issued_tokens,
+    UNKNOWN_EPOCH, VersionedRow, is_revoked_login, issued_tokens, method_was_deleted_here,
 };
 use tribune_state::level::LEVEL_EXPIRY;
 
@@ -58,8 +59,13 @@ pub fn remaining_tokens(site: Site<'_>, method: &str) -> Option<RemainingTokens>
     (count > 0).then_some(RemainingTokens::EarlierVersion { count })
 }
 
-/// The next deletions that the primary must make.
+/// The next deletions that the primary must make. There are none before the secondary has compared
+/// its tokens with the primary's, because only that shows which of them the primary has issued.
 pub(crate) fn revocations(site: Site<'_>) -> Vec<Command> {
+    let stream = site.view.copies().streams().get(&CopyScope::Access);
+    if stream.is_none_or(|stream| stream.cursor.is_none()) {
+        return Vec::new();
+    }
     let deletions = awaited(site.view.copies()).filter_map(|(id, _)| match id {
         RowId::Acl(kind, accessor) => Some(AclCommand::Delete(*kind, accessor.clone())),
         RowId::Entry(_) | RowId::Key(_) => None,
@@ -67,10 +73,15 @@ pub(crate) fn revocations(site: Site<'_>) -> Vec<Command> {
     deletions.take(REVOCATIONS_MAX).map(Command::Acl).collect()
 }
 
-/// True if a conflict names a token of a deleted auth method, which the primary must delete.
+/// True for the token of a login that has ended here, so that no datacenter may accept it.
+pub(crate) fn has_ended(copies: &CopyTables, token: &VersionedRow) -> bool {
+    method_was_deleted_here(copies, token) || is_revoked_login(copies, token)
+}
+
+/// True if a conflict is about the token of a login that the primary must delete.
 pub(crate) fn awaits_primary(copies: &CopyTables, conflict: &Conflict) -> bool {
     conflict.kind == ConflictKind::OnlyThere
-        && conflict.other.as_ref().is_some_and(|token| has_lost_method(copies, token))
+        && conflict.other.as_ref().is_some_and(|token| has_ended(copies, token))
 }
 
 fn awaited(copies: &CopyTables) -> impl Iterator<Item = (&RowId, &Conflict)> {
@@ -79,7 +90,7 @@ fn awaited(copies: &CopyTables) -> impl Iterator<Item = (&RowId, &Conflict)> {
 
 /// The tokens here that come from an auth method which the source has just deleted. `seen` is the
 /// lineage of the copy.
-pub(crate) fn tokens_of_deleted_methods(
+pub(crate) fn tokens_of_methods_deleted_there(
     site: Site<'_>,
     seen: &Lineage,
     answer: &SourceChanges,
@@ -97,7 +108,7 @@ pub(crate) fn tokens_of_deleted_methods(
     for token in site.view.copied_rows(&CopyScope::Access) {
         let CopiedRow::Acl(row) = &token.row else { continue };
         let created = token.version.created;
-        let is_from_source = created.epoch == UNKNOWN_ISSUER || answer.head.is_own(created);
+        let is_from_source = created.epoch == UNKNOWN_EPOCH || answer.head.is_own(created);
         if is_from_source && deletions.contains(&RowId::acl(AclKind::Method, row.method())) {
             tokens.insert(token.row.id());
         }

@@ -7,8 +7,8 @@ use std::sync::Arc;
 use tribune_state::acl::{ANONYMOUS_ID, AclKind, AclRow, Details};
 use tribune_state::backup::tokens::kept_name;
 use tribune_state::copies::{
-    Conflict, ConflictKind, CopiedRow, CopyProgress, CopyScope, IntentionId, Lineage, RowChange,
-    RowId, RowVersion, SourceChanges, SourceHead, VersionedRow, has_lost_method,
+    Conflict, ConflictKind, CopiedRow, CopyProgress, CopyScope, Era, IntentionId, Lineage,
+    RowChange, RowId, RowVersion, SourceChanges, SourceHead, VersionedRow, method_was_deleted_here,
 };
 use tribune_state::level::LEVEL_EXPIRY;
 use tribune_state::secret::HIDDEN;
@@ -38,8 +38,9 @@ impl CopyPlan {
     ) -> Result<CopyPlan, CopyError> {
         let kinship = kinship(site, scope, source, answer);
         let seen_by_copy = site.view.copies().seen(scope);
-        let ended_logins = logins::tokens_of_deleted_methods(site, &seen_by_copy, answer);
-        let pairs = pairs(site, scope, &ended_logins, answer);
+        let deleted_method_tokens =
+            logins::tokens_of_methods_deleted_there(site, &seen_by_copy, answer);
+        let pairs = pairs(site, scope, &deleted_method_tokens, answer);
         let comparison = Comparison {
             kinship,
             copies: site.view.copies(),
@@ -49,8 +50,14 @@ impl CopyPlan {
             is_continued: !answer.is_complete,
         };
         let was_owner = site.view.copies().written(scope).is_related_to(&answer.head.lineage);
-        let mut planner =
-            Planner { site, comparison, was_owner, ended_logins, plan: CopyPlan::default() };
+        let mut planner = Planner {
+            site,
+            comparison,
+            was_owner,
+            source_era: answer.head.position.era(),
+            deleted_method_tokens,
+            plan: CopyPlan::default(),
+        };
         for (id, at_source) in pairs {
             planner.compare(&id, at_source)?;
         }
@@ -203,7 +210,7 @@ fn has_all_rows(site: Site<'_>, scope: &CopyScope, answer: &SourceChanges) -> bo
 fn pairs<'a>(
     site: Site<'_>,
     scope: &CopyScope,
-    ended_logins: &BTreeSet<RowId>,
+    deleted_method_tokens: &BTreeSet<RowId>,
     answer: &'a SourceChanges,
 ) -> BTreeMap<RowId, AtSource<'a>> {
     let mut pairs = BTreeMap::new();
@@ -212,8 +219,8 @@ fn pairs<'a>(
         let named = site.view.copies().conflicts(scope).map(|(id, _)| id.clone());
         pairs.extend(own.chain(named).map(|id| (id, AtSource::Absent)));
     }
-    let lost_logins = ended_logins.iter().filter(|id| site.view.copies().is_only_here(id));
-    pairs.extend(lost_logins.map(|id| (id.clone(), AtSource::Absent)));
+    let only_here = deleted_method_tokens.iter().filter(|id| site.view.copies().is_only_here(id));
+    pairs.extend(only_here.map(|id| (id.clone(), AtSource::Absent)));
     pairs.extend(answer.deleted.iter().map(|(id, write)| (id.clone(), AtSource::Deleted(*write))));
     pairs.extend(answer.rows.iter().map(|row| (row.row.id(), AtSource::Present(row))));
     pairs.retain(|id, _| scope.has(id));
@@ -225,8 +232,9 @@ struct Planner<'a> {
     comparison: Comparison<'a>,
     /// True if the source has copied from this datacenter.
     was_owner: bool,
+    source_era: Era,
     /// The tokens here whose auth method the source has deleted.
-    ended_logins: BTreeSet<RowId>,
+    deleted_method_tokens: BTreeSet<RowId>,
     plan: CopyPlan,
 }
 
@@ -234,10 +242,8 @@ impl Planner<'_> {
     fn compare(&mut self, id: &RowId, source: AtSource<'_>) -> Result<(), CopyError> {
         let (site, copy) = (self.site, self.site.view.copied_row(id));
         if copy.is_none() && self.awaits_revocation(id, source) {
-            if let AtSource::Present(theirs) = source
-                && !has_hidden_secret(&theirs.row)
-            {
-                self.name(id, false, Some(theirs));
+            if let AtSource::Present(theirs) = source {
+                self.review_revocation(id, theirs);
             }
             return Ok(());
         }
@@ -250,12 +256,13 @@ impl Planner<'_> {
         // A local token keeps its accessor.
         let is_local = matches!(id, RowId::Acl(kind, id)
             if copy.is_none() && site.view.acl().get(*kind, id).is_some());
-        // The clock may be ahead, and the source sends a write only once. So a new one is copied.
-        let was_removed =
+        // An unseen token is copied even if it looks expired: our clock may be ahead, and the
+        // source does not send it again.
+        let has_expired_here =
             copy.is_none() && has_expired(site, &theirs.row) && !self.comparison.is_new(id, theirs);
         if is_unused || is_local || is_locked(&theirs.row) {
             self.set_conflict(id, None);
-        } else if was_removed {
+        } else if has_expired_here {
             self.decide(id, copy.as_ref(), AtSource::Absent);
         } else if !has_hidden_secret(&theirs.row) {
             self.decide(id, copy.as_ref(), source);
@@ -270,16 +277,29 @@ impl Planner<'_> {
         Ok(())
     }
 
-    /// True for a token of an auth method that was deleted here, until the source has deleted it.
+    /// True for the token of a login that has ended here, until the source has deleted it.
     /// If the source merely lacks the token, another copy may still have it.
     fn awaits_revocation(&self, id: &RowId, source: AtSource<'_>) -> bool {
         let copies = self.site.view.copies();
         match source {
-            AtSource::Present(theirs) => has_lost_method(copies, theirs),
+            AtSource::Present(theirs) => logins::has_ended(copies, theirs),
             AtSource::Absent => {
                 copies.conflict(id).is_some_and(|named| logins::awaits_primary(copies, named))
             }
             AtSource::Deleted(_) => false,
+        }
+    }
+
+    /// Queues the revocation of a token, or takes the token back if the source has issued it. After
+    /// a restore from the source's backup, this datacenter takes that source's logins for its own.
+    fn review_revocation(&mut self, id: &RowId, theirs: &VersionedRow) {
+        let is_mistake = theirs.version.created.era() == self.source_era
+            && method_was_deleted_here(self.site.view.copies(), theirs);
+        let has_secret = !has_hidden_secret(&theirs.row);
+        if is_mistake {
+            self.follow(id, None, has_secret.then_some(theirs), None);
+        } else if has_secret {
+            self.name(id, false, Some(theirs));
         }
     }
 
@@ -305,8 +325,8 @@ impl Planner<'_> {
                 let other = copy.filter(|_| verdict == Verdict::Overrule).cloned();
                 self.follow(id, copy, theirs, other);
             }
-            // The source never had this token. It ends, and is reported unless it was already.
-            Verdict::Keep if theirs.is_none() && self.ended_logins.contains(id) => {
+            // The source never had this token. It is deleted, with a conflict unless one exists.
+            Verdict::Keep if theirs.is_none() && self.deleted_method_tokens.contains(id) => {
                 let unreported = if named.is_some() { None } else { copy.cloned() };
                 self.follow(id, copy, None, unreported);
             }
@@ -400,17 +420,20 @@ impl Planner<'_> {
     /// The version of a row that stays instead of the source's. The copy learns the lineage with
     /// the source's write, and must not pass for one that has replaced it.
     fn branch_off(&self, kept: &VersionedRow, theirs: Option<&VersionedRow>) -> RowVersion {
-        let (id, branch) = (kept.row.id(), kept.version.branch);
+        let branch = kept.version.branch;
         let Comparison { kinship, seen_by_copy, seen_by_source, .. } = &self.comparison;
-        let learns_writes = *kinship != Kinship::Foreign
-            && seen_by_source.epochs_beyond(seen_by_copy).next().is_some();
         let skips_write = match theirs {
-            Some(theirs) if [0, theirs.version.branch].contains(&branch) => {
-                self.comparison.is_new(&id, theirs)
+            Some(theirs) if theirs.version.branch == branch => {
+                self.comparison.is_new(&kept.row.id(), theirs)
             }
-            // The source may have had such a row, and have deleted it. Or it has skipped the writes
-            // of a third datacenter that has copied this branch.
-            _ => branch == 0 || learns_writes,
+            // The source lacks the row, or has it on another branch. So its lineage may include
+            // writes of this row that neither side holds. A row that has already branched off must
+            // do so again only if the copy learns more: a third datacenter may have changed it.
+            _ => {
+                let learns_writes = *kinship != Kinship::Foreign
+                    && seen_by_source.epochs_beyond(seen_by_copy).next().is_some();
+                branch == 0 || learns_writes
+            }
         };
         let branch = if skips_write { self.site.random.max(1) } else { branch };
         RowVersion { branch, ..kept.version }

@@ -177,9 +177,10 @@ pub fn catch_up(
 ) -> Result<Vec<Command>, CopyError> {
     let (stream, wanted) = (site.view.copies().streams().get(&query.scope), answer.head.position);
     let has_it = |cursor: EpochIndex| {
-        // The stream may have passed an election of the peer since the query.
-        let is_later = Some(cursor) != query.after && cursor.era() == wanted.era();
-        (cursor.epoch == wanted.epoch || is_later) && cursor.index >= wanted.index
+        // The stream may have passed an election of the peer since the query. A cursor that has not
+        // moved proves nothing, because it may be in an epoch that a rollback has lost.
+        let has_moved_within_era = Some(cursor) != query.after && cursor.era() == wanted.era();
+        (cursor.epoch == wanted.epoch || has_moved_within_era) && cursor.index >= wanted.index
     };
     if !answer.has_news || stream.is_none_or(|stream| stream.cursor.is_some_and(has_it)) {
         return Ok(Vec::new());

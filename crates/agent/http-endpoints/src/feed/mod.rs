@@ -12,7 +12,7 @@ use bytes::Bytes;
 use futures_util::stream;
 use hyper::header::{CACHE_CONTROL, HeaderName, HeaderValue};
 use tokio::time::{Instant, sleep_until};
-use tribune_cluster::feed::{BOOKMARK_INTERVAL, FeedReader};
+use tribune_cluster::feed::{BOOKMARK_INTERVAL, FeedReader, ReaderStart};
 use tribune_cluster::shared_answer::Rows;
 use tribune_cluster::{Read, feed};
 use tribune_http_api::api::reports::{ListenerKey, Listening};
@@ -22,7 +22,7 @@ use tribune_http_server::Reply;
 use tribune_http_server::memory::{Reservation, Transfer};
 use tribune_state::Caller;
 use tribune_state::catalog::translate_row;
-use tribune_state::feed::{Batch, FeedQuery, FeedTopic, Position, Row};
+use tribune_state::feed::{Batch, FeedQuery, FeedTopic, Row};
 
 use self::request::{FeedRequest, Filters, Start, Values};
 
@@ -58,7 +58,7 @@ pub async fn stream(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
         transfer: call.transfer,
         values,
         filters,
-        reader: Reader::New(query, call.caller, first.end),
+        reader: Reader::New(query, call.caller, ReaderStart::after(&first)),
         sending: None,
         bookmark_at: Instant::now(),
     });
@@ -89,7 +89,7 @@ struct Feed {
 /// A group runs on the threads of its first reader. So that joins when its connection asks, and
 /// not on the threads for long work.
 enum Reader {
-    New(FeedQuery, Caller, Position),
+    New(FeedQuery, Caller, ReaderStart),
     Joined(FeedReader),
 }
 
@@ -107,10 +107,10 @@ impl Feed {
             }
             let reader = match &mut self.reader {
                 Reader::Joined(reader) => reader,
-                Reader::New(query, caller, position) => {
+                Reader::New(query, caller, start) => {
                     let (cluster, query) = (self.api.cluster.clone(), std::mem::take(query));
                     self.reader =
-                        Reader::Joined(FeedReader::new(cluster, query, caller.clone(), *position));
+                        Reader::Joined(FeedReader::new(cluster, query, caller.clone(), *start));
                     continue;
                 }
             };

@@ -3,7 +3,7 @@
 use tribune_http_api::filter::filter;
 use tribune_http_api::options::parse_u64;
 use tribune_http_api::{Api, Call, HttpError, access};
-use tribune_state::feed::{FeedTopic, Position, Scope};
+use tribune_state::feed::{EncodedPosition, EncodedScope, FeedTopic, Position};
 use tribune_state::filter::{CHECK, Filter, INSTANCE, NODE};
 use tribune_state::{Index, NodeName, ServiceName};
 
@@ -139,12 +139,13 @@ fn topic(text: &str) -> Option<FeedTopic> {
     })
 }
 
-/// `INDEX[.PLACE]-CLUSTER[-RIGHTS]`
-pub fn id(Position { index, place, scope }: Position) -> String {
-    let Scope { cluster, rights } = scope.unwrap_or_default();
+/// `INDEX[.PLACE]-ORIGIN[-RIGHTS]`
+pub fn id(position: Position) -> String {
+    let EncodedPosition { index, place, scope } = position.into();
+    let EncodedScope { origin, rights } = scope.unwrap_or_default();
     let place = place.map(|place| format!(".{place}")).unwrap_or_default();
     let rights = if rights == 0 { String::new() } else { format!("-{rights:x}") };
-    format!("{}{place}-{cluster:x}{rights}", index.0)
+    format!("{}{place}-{origin:x}{rights}", index.0)
 }
 
 fn start(text: &str) -> Option<Start> {
@@ -161,13 +162,13 @@ fn start(text: &str) -> Option<Start> {
         None => None,
     };
     let scope = match parts.next() {
-        Some(cluster) => Some(Scope {
-            cluster: u32::from_str_radix(cluster, 16).ok()?,
+        Some(origin) => Some(EncodedScope {
+            origin: u32::from_str_radix(origin, 16).ok()?,
             rights: u64::from_str_radix(parts.next().unwrap_or("0"), 16).ok()?,
         }),
         None => None,
     };
-    Some(Start::After(Position { index, place, scope }))
+    Some(Start::After(EncodedPosition { index, place, scope }.into()))
 }
 
 #[cfg(test)]
@@ -189,10 +190,11 @@ mod tests {
 
     proptest! {
         #[test]
-        fn an_id_leads_to_its_position(index: u64, place: Option<u32>, cluster: u32, rights: u64) {
+        fn an_id_leads_to_its_position(index: u64, place: Option<u32>, origin: u32, rights: u64) {
             for rights in [0, rights] {
-                let scope = Some(Scope { cluster, rights });
-                let position = Position { index: Index(index), place, scope };
+                let scope = Some(EncodedScope { origin, rights });
+                let encoded = EncodedPosition { index: Index(index), place, scope };
+                let position = Position::from(encoded);
                 prop_assert_eq!(start(&id(position)), Some(Start::After(position)));
             }
         }

@@ -123,9 +123,11 @@ impl<'a> ClientRead<'a> {
         let Some(Found { content, is_followed, .. }) = copies.view(moment, topic, token) else {
             return if self.waits_from.is_some() { WaitStep::Done } else { WaitStep::OnServer };
         };
-        let scope = self.waits_from.get_or_insert(content.position).scope;
+        let start = *self.waits_from.get_or_insert(content.position);
+        let is_replaced =
+            start.scope != content.position.scope || start.index > content.position.index;
         let has_changed = content.index.index > index;
-        if scope != content.position.scope || has_changed && self.mode.accepts_copy {
+        if is_replaced || has_changed && self.mode.accepts_copy {
             WaitStep::Done
         } else if has_changed || !is_followed {
             // After a change the server answers at once, and equal reads share that request.

@@ -23,8 +23,8 @@ use tribune_state::{Caller, LogIndex, ServiceName};
 
 pub use self::saved::SavedViews;
 use self::token::Token;
+use self::view::{BatchSender, Stream, TopicView};
 pub use self::view::{Confirmation, Content, SealedRows};
-use self::view::{Stream, TopicView};
 
 /// The memory for all views.
 pub const VIEWS_BYTES_MAX: usize = 64 << 20;
@@ -227,7 +227,7 @@ impl Views {
                 self.set_scope(now, caller, batch);
                 return false;
             }
-            StreamId::View(topic, _) => self.apply(now, topic, batch, at),
+            StreamId::View(topic, _) => self.apply(now, topic, batch, at, BatchSender::Stream),
         };
         stream.into_iter().for_each(|it| (it.is_live, it.is_delayed) = (true, false));
         true
@@ -248,7 +248,7 @@ impl Views {
         let view = batch.end.scope.and_then(|scope| self.views.get(&(topic.clone(), scope)));
         // The view may be a new one.
         if view.and_then(TopicView::position).is_some_and(|position| position.index >= from.index) {
-            self.apply(confirmed.at, topic, batch, at)
+            self.apply(confirmed.at, topic, batch, at, BatchSender::SingleRead)
                 .into_iter()
                 .for_each(|it| it.confirmed = confirmed);
         }
@@ -356,7 +356,10 @@ impl Views {
         let (id, scope) = (caller.digest(), batch.end.scope?);
         let token = self.tokens.get_mut(&id)?;
         let before = token.scope();
-        let is_older = token.position.is_some_and(|known| batch.end.index < known.index);
+        // Indexes of different epochs cannot be compared, because a rollback may lie between them.
+        let is_older = token.position.is_some_and(|known| {
+            batch.end.epoch == known.epoch && batch.end.index < known.index && !batch.rewinds(known)
+        });
         if !is_older || before.is_none_or(|before| before.cluster != scope.cluster) {
             (token.position, token.expires_ms) = (Some(batch.end), batch.expires_ms);
         }
@@ -375,11 +378,12 @@ impl Views {
         topic: &FeedTopic,
         batch: &Batch,
         at: LogIndex,
+        sender: BatchSender,
     ) -> Option<&mut Stream> {
         let key = (topic.clone(), batch.end.scope?);
         let view = self.views.get_mut(&key)?;
         let (before, is_first) = (view.bytes(), view.content.is_none());
-        if view.apply(batch, at) {
+        if view.apply(batch, at, sender) {
             self.last_version += 1;
             self.grants += u64::from(is_first);
             (view.version, view.changed_at) = (self.last_version, Some(now));

@@ -17,7 +17,7 @@ fn seconds(count: u64) -> Duration {
 
 fn snapshot(index: u64, scope: Scope, bytes: usize) -> Batch {
     let row = Row::Node(Arc::new(NodeRow { address: "a".repeat(bytes), ..NodeRow::default() }));
-    let end = Position { index: Index(index), place: None, scope: Some(scope) };
+    let end = Position { scope: Some(scope), ..Position::at(Index(index)) };
     Batch { end, snapshot: Some((ResetCause::Start, vec![row])), ..Batch::default() }
 }
 
@@ -82,4 +82,28 @@ fn a_restart_keeps_no_key_and_no_secret_and_goes_on_counting_the_age() {
     assert_eq!(found.age, Some(seconds(8)));
     assert!(!has(&mut again, &key, "secret") && !has(&mut again, &NODES, "other"));
     assert!(!has(&mut Views::restore(saved(), 6001, seconds(7)), &NODES, "secret"), "too old");
+}
+
+#[test]
+fn a_view_and_its_token_go_back_only_with_servers_that_have_lost_writes() {
+    let caller = Caller::from("a");
+    let older = |cause, epoch| {
+        let mut batch = snapshot(5, SCOPE, 1);
+        batch.end.epoch = epoch;
+        batch.snapshot = Some((cause, Vec::new()));
+        batch
+    };
+    for (batch, index) in [
+        (older(ResetCause::TooOld, 0), 9),
+        (older(ResetCause::TooOld, 1), 5),
+        (older(ResetCause::UnknownPosition, 0), 5),
+    ] {
+        let mut views = Views::default();
+        follow(&mut views, seconds(0), &NODES, "a", &snapshot(9, SCOPE, 1));
+        follow(&mut views, seconds(0), &NODES, "a", &batch);
+        for stream in [StreamId::View(NODES, SCOPE), StreamId::Token(caller.digest())] {
+            let (query, _) = views.subscription(&stream).unwrap();
+            assert_eq!(query.after.unwrap().index, Index(index), "{batch:?}");
+        }
+    }
 }

@@ -1,6 +1,7 @@
 //! One view: the rows of a topic at a position of the feed, and how old they are.
 //!
-//! Invariant: the rows match the state at the position, and the position never goes back.
+//! Invariant: the rows match the state at the position, and the position goes back only if the
+//! servers have lost writes.
 
 use std::time::Duration;
 
@@ -68,6 +69,13 @@ impl Confirmation {
     }
 }
 
+/// How a batch has reached a view.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum BatchSender {
+    Stream,
+    SingleRead,
+}
+
 /// The state of a stream from a server.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Stream {
@@ -113,9 +121,14 @@ impl TopicView {
     }
 
     /// Applies a batch of its scope that leaves no gap. True if answers change.
-    pub fn apply(&mut self, batch: &Batch, at: LogIndex) -> bool {
-        if self.position().is_some_and(|position| batch.end.index <= position.index) {
-            return false;
+    pub fn apply(&mut self, batch: &Batch, at: LogIndex, sender: BatchSender) -> bool {
+        if let Some(position) = self.position() {
+            // The answer to a single read may be late, and the stream would not fill the gap.
+            if sender == BatchSender::Stream && batch.rewinds(position) {
+                self.sealed = None;
+            } else if batch.end.index <= position.index {
+                return false;
+            }
         }
         if let Some((_, rows)) = &batch.snapshot {
             let rows = rows.clone().into();

@@ -3,7 +3,7 @@
 use tribune_api::operator::copies::Side;
 use tribune_state::acl::MethodDetails;
 use tribune_state::copies::ConflictKind::{OnlyHere, OnlyThere, Replaced};
-use tribune_state::copies::{DELETED_METHODS_MAX, RowId, has_lost_method};
+use tribune_state::copies::{DELETED_METHODS_MAX, RowId, method_was_deleted_here};
 use tribune_state::level::LEVEL_ADDRESSES;
 use tribune_state::{Refusal, Restore};
 
@@ -52,7 +52,7 @@ fn copy_and_revoke(copy: &mut Datacenter, source: &mut Datacenter) {
                 for deletion in deletions {
                     source.write(deletion);
                 }
-                FollowInput::Revoked
+                FollowInput::RevocationsSent
             }
             other => panic!("{other:?} with {:?}", follower.status()),
         };
@@ -213,7 +213,7 @@ fn a_token_keeps_its_issuer_through_a_backup_without_lineage() {
     west.restore(&backup);
     let restored = west.view.copied_row(&RowId::acl(AclKind::Token, &id(3))).unwrap();
     delete_method(&mut east, "jobs");
-    assert!(has_lost_method(east.view.copies(), &restored));
+    assert!(method_was_deleted_here(east.view.copies(), &restored));
 }
 
 #[test]
@@ -225,7 +225,7 @@ fn a_primary_that_refuses_the_deletions_does_not_stop_the_copying() {
     let mut input = FollowInput::Woken;
     loop {
         input = match follower.step(east.site(), input) {
-            FollowStep::Revoke(_) => FollowInput::Revoked,
+            FollowStep::Revoke(_) => FollowInput::RevocationsSent,
             FollowStep::Ask(query, None) => FollowInput::Changes(Some(west.answer(query))),
             FollowStep::Store(commands) => {
                 east.write_all(commands);
@@ -275,9 +275,61 @@ fn a_deleted_method_outlasts_a_restart_and_is_forgotten_after_too_many_others() 
     east.view = east.store.view();
 
     for number in 0..DELETED_METHODS_MAX {
-        assert!(has_lost_method(east.view.copies(), &token));
+        assert!(method_was_deleted_here(east.view.copies(), &token));
         create_method(&mut east, &format!("other-{number}"));
         delete_method(&mut east, &format!("other-{number}"));
     }
-    assert!(!has_lost_method(east.view.copies(), &token));
+    assert!(!method_was_deleted_here(east.view.copies(), &token));
+}
+
+#[test]
+fn a_logout_in_a_primary_that_was_replaced_meanwhile_reaches_the_new_one() {
+    for has_all_tokens in [true, false] {
+        let (mut east, mut west) = after_login();
+        east.settings.has_all_tokens = has_all_tokens;
+        promote(&mut west);
+        east.revoke(3);
+        follow_claim_of(&mut east, &west);
+        copy_and_revoke(&mut east, &mut west);
+        assert!(!west.has_token(3));
+        assert_eq!(east.conflicts(), []);
+    }
+}
+
+#[test]
+fn a_restore_of_the_primary_undoes_no_logout_but_leaves_other_tokens_to_the_operator() {
+    let (mut east, mut west) = after_login();
+    let backup = east.clone();
+    east.revoke(1);
+    east.revoke(3);
+    west.copy(&east);
+    east.restore(&backup);
+    copy_and_revoke(&mut west, &mut east);
+    assert_eq!([1, 3].map(|number| east.has_token(number)), [true, false]);
+    assert_eq!(west.conflicts(), [OnlyThere]);
+}
+
+#[test]
+fn a_restored_secondary_revokes_no_token_of_the_primary_before_its_first_comparison() {
+    let (mut east, mut west) = after_login();
+    west.restore(&east);
+    delete_method(&mut west, "jobs");
+    copy_and_revoke(&mut west, &mut east);
+    assert!(east.has_token(3));
+    assert!(west.has_token(3));
+    assert_eq!(west.conflicts(), []);
+    assert_eq!(remaining_tokens(west.site(), "jobs"), None);
+}
+
+#[test]
+fn a_primary_that_was_restored_from_the_former_one_does_not_pass_for_the_issuer() {
+    let (mut east, mut west) = after_login();
+    west.restore(&east);
+    west.copy(&east);
+    promote(&mut west);
+    follow_claim_of(&mut east, &west);
+    east.copy(&west);
+    delete_method(&mut east, "jobs");
+    copy_and_revoke(&mut east, &mut west);
+    assert!(!west.has_token(3));
 }

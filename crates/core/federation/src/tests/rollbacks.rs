@@ -184,3 +184,42 @@ fn no_epoch_begins_while_a_server_has_an_earlier_version() {
     let east = Datacenter::at_level("east", 1, LEVEL_ADDRESSES);
     assert_eq!(begin_epoch(&east.view, 1), None);
 }
+
+fn set_protocol(datacenter: &mut Datacenter, protocol: &str) {
+    let json = serde_json::json!({ "Kind": kind::DEFAULTS, "Name": "web", "Protocol": protocol });
+    let write = EntryWrite::Put { json: Secret::new(json.to_string()), cas: None };
+    let command = plan(datacenter.view.entries(), &Rights::All, "east", &write);
+    datacenter.write_all(vec![Command::Entries(command.unwrap().unwrap().into())]);
+}
+
+#[test]
+fn a_row_that_is_kept_instead_of_a_known_branch_replaces_no_write_that_the_branch_skipped() {
+    let (mut east, mut west) = pair();
+    let mut north = Datacenter::new("north", 3);
+    let image = east.clone();
+    set_protocol(&mut east, "http");
+    west.copy(&east);
+    north.copy(&east);
+
+    // North settles for the second version. West keeps the first one instead of the third.
+    east = image;
+    elect(&mut east, 1);
+    set_protocol(&mut east, "http2");
+    north.copy(&east);
+    let scope = CopyScope::Entries;
+    let chosen = north.view.copies().conflicts(&scope).map(|(id, _)| id.clone()).collect();
+    let source = tribune_api::operator::copies::Side::Source;
+    north.write_all(settle::for_copy(north.site(), &scope, &chosen, source));
+    set_protocol(&mut east, "grpc");
+    west.copy(&east);
+
+    // North learns of the third version only through the lineage of west.
+    promote(&mut west);
+    follow_claim_of(&mut north, &west);
+    north.copy(&west);
+    assert_eq!(north.conflicts(), [Differs]);
+    promote(&mut north);
+    follow_claim_of(&mut east, &north);
+    east.copy(&north);
+    assert_eq!(east.conflicts(), [Differs]);
+}

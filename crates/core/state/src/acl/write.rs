@@ -11,7 +11,7 @@ use super::{
     ANONYMOUS_ID, AclKind, AclRow, AclSettings, AclTables, Caller, Credential, Details, Grant,
     TokenDetails, validate,
 };
-use crate::copies::{CopyScope, RowId, note_deleted_method};
+use crate::copies::{CopyScope, RowId, note_deleted_method, queue_revocations};
 use crate::store::Writer;
 use crate::{Event, Index, Outcome, Refusal, age};
 
@@ -143,6 +143,7 @@ fn try_apply(writer: &mut Writer<'_>, command: &AclCommand) -> Result<Outcome, A
 /// Stores a new row. A token takes the place of expired tokens with its accessor or its secret.
 fn create(writer: &mut Writer<'_>, row: &AclRow) -> Result<Outcome, AclWriteError> {
     let replaced = age::expired_rivals(writer.tables, row);
+    // The row is validated against a clone, so that a refusal removes nothing.
     let mut remaining = writer.tables.acl.clone();
     replaced.iter().for_each(|id| remaining.remove(AclKind::Token, id));
     let system = &writer.tables.system;
@@ -233,7 +234,8 @@ fn delete(writer: &mut Writer<'_>, kind: AclKind, id: &str) -> Result<bool, AclW
             for row in made.filter(|row| !keeps_copies || !row.is_global()) {
                 remove(writer, row.kind(), &row.id);
             }
-            for accessor in note_deleted_method(writer, id) {
+            note_deleted_method(writer, id);
+            for accessor in queue_revocations(writer, id) {
                 remove(writer, AclKind::Token, &accessor);
             }
         }

@@ -2,19 +2,22 @@
 //!
 //! Servers that start from older copies of their disks use their indexes a second time, and nothing
 //! tells them so. They do elect a leader first. So every leader begins an epoch with a random id,
-//! and the writes that were lost never share a name with the writes that follow.
+//! and a lost write never has the same epoch and index as a later one.
 //!
 //! The epochs between two restores or recoveries form an era. The oldest epochs of an era are
-//! merged into one, so that the lineage does not grow with every election.
+//! folded into one, so that the lineage does not grow with every election.
 
 use serde::{Deserialize, Serialize};
 
 use super::{EpochIndex, Era, Knowledge};
 use crate::Index;
 
-/// The epochs of this many leaders stay apart. A copy notices that its source has lost writes if it
-/// reaches the source before that many more elections.
+/// This many of the newest leader epochs are not folded. A copy misses a rollback of its source if
+/// more elections pass before it reconnects.
 pub const LEADER_EPOCHS_MAX: usize = 128;
+
+/// Stands for the epoch of a write if nobody can tell which datacenter has made the write.
+pub const UNKNOWN_EPOCH: u64 = 0;
 
 /// The epochs in which a datacenter has written, each with its first index, oldest first.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -28,7 +31,13 @@ impl Epochs {
     /// The write that has this index here.
     pub(super) fn write_at(&self, index: Index) -> EpochIndex {
         let start = self.0.iter().rfind(|start| start.index <= index);
-        EpochIndex { epoch: start.map_or(0, |start| start.epoch), index }
+        EpochIndex { epoch: start.map_or(UNKNOWN_EPOCH, |start| start.epoch), index }
+    }
+
+    /// The epoch of an index and all later epochs, newest first.
+    pub(super) fn since(&self, index: Index) -> impl Iterator<Item = u64> {
+        let first = self.0.iter().rposition(|start| start.index <= index).unwrap_or_default();
+        self.0.iter().skip(first).rev().map(|start| start.epoch)
     }
 
     /// The first index of the present epoch.
@@ -76,24 +85,24 @@ impl Epochs {
         if leader_epochs.len() > LEADER_EPOCHS_MAX
             && let Some(oldest) = leader_epochs.first()
         {
-            self.merge(*oldest);
+            self.fold(*oldest);
         }
     }
 
-    /// The epochs that leaders have begun and that are not merged yet, oldest first.
+    /// The epochs that leaders have begun and that are not folded yet, oldest first.
     fn leader_epochs(&self) -> Vec<EpochIndex> {
         let mut found = Vec::new();
         for (previous, start) in self.0.iter().zip(self.0.iter().skip(1)) {
-            if previous.era() == start.era() && start.epoch != start.era().merged_epoch() {
+            if previous.era() == start.era() && start.epoch != start.era().folded_epoch() {
                 found.push(*start);
             }
         }
         found
     }
 
-    fn merge(&mut self, oldest: EpochIndex) {
+    fn fold(&mut self, oldest: EpochIndex) {
         if let Some(start) = self.0.iter_mut().find(|start| **start == oldest) {
-            start.epoch = oldest.era().merged_epoch();
+            start.epoch = oldest.era().folded_epoch();
         }
         self.0.dedup_by_key(|start| start.epoch);
     }

@@ -25,7 +25,8 @@ impl EpochIndex {
     }
 }
 
-/// The bits of an epoch's id that name its era.
+/// The low 32 bits of an epoch's id name its era. The high 32 bits are random in a leader's epoch,
+/// and all ones in the folded epoch.
 const ERA_MASK: u64 = 0xffff_ffff;
 
 /// The life of one cluster from its creation, a restore or a recovery until the next one.
@@ -37,12 +38,12 @@ impl Era {
         Era(epoch & ERA_MASK)
     }
 
-    /// The id of the epoch into which the oldest ones are merged.
-    pub(super) fn merged_epoch(self) -> u64 {
+    /// The id of the epoch into which the oldest epochs of this era are folded.
+    pub(super) fn folded_epoch(self) -> u64 {
         !ERA_MASK | self.0
     }
 
-    /// The id of a leader's epoch. Its highest bit is zero, so it is never the merged epoch.
+    /// The id of a leader's epoch. Its highest bit is zero, so it is never the folded epoch.
     pub(super) fn leader_epoch(self, random: u64) -> u64 {
         ((random >> 1) & !ERA_MASK) | self.0
     }
@@ -63,14 +64,17 @@ pub struct RowVersion {
 pub struct Knowledge(pub BTreeMap<u64, Index>);
 
 impl Knowledge {
-    /// Merging gives a write a second name, and either name proves that the write is known.
+    /// A write may be named by its leader's epoch in one datacenter, and by the folded epoch in
+    /// another. Either name proves that the write is known.
     fn has(&self, write: EpochIndex) -> bool {
-        let merged_epoch = write.era().merged_epoch();
-        if write.epoch == merged_epoch {
+        let folded_epoch = write.era().folded_epoch();
+        if write.epoch == folded_epoch {
+            // The write's own epoch is forgotten, so it may be any epoch of the era.
             return self.ends().any(|end| end.era() == write.era() && end.index >= write.index);
         }
+        // Another leader's epoch proves nothing, because it may have reused the index.
         let reaches_write = |epoch| self.0.get(&epoch) >= Some(&write.index);
-        reaches_write(write.epoch) || reaches_write(merged_epoch)
+        reaches_write(write.epoch) || reaches_write(folded_epoch)
     }
 
     /// The last known write of each epoch.
@@ -78,11 +82,12 @@ impl Knowledge {
         self.0.iter().map(|(epoch, index)| EpochIndex { epoch: *epoch, index: *index })
     }
 
-    fn forget_merged_epochs(&mut self) {
+    fn forget_folded_epochs(&mut self) {
         let before = self.0.clone();
         self.0.retain(|epoch, index| {
-            let merged_epoch = Era::of(*epoch).merged_epoch();
-            *epoch == merged_epoch || before.get(&merged_epoch) < Some(&*index)
+            let folded_epoch = Era::of(*epoch).folded_epoch();
+            let is_beyond_folded = before.get(&folded_epoch) < Some(&*index);
+            *epoch == folded_epoch || is_beyond_folded
         });
     }
 }
@@ -147,9 +152,9 @@ impl Lineage {
         }
     }
 
-    /// Drops the epochs whose writes are also known under the name of a merged epoch.
-    pub(super) fn forget_merged_epochs(&mut self) {
-        self.0.values_mut().for_each(Knowledge::forget_merged_epochs);
+    /// Drops the epochs whose writes are also known under the name of a folded epoch.
+    pub(super) fn forget_folded_epochs(&mut self) {
+        self.0.values_mut().for_each(Knowledge::forget_folded_epochs);
     }
 
     pub(super) fn forget(&mut self, family: RowFamily) {

@@ -2,14 +2,14 @@
 //!
 //! An auth method stays in its datacenter, but its global tokens belong to whichever datacenter is
 //! the primary now. A token names only its method, so its lineage tells who has issued it.
-//! Invariant: a copy that removes such a token names it as a conflict until the primary has
-//! deleted it too.
+//! Invariant: a secondary that removes such a token records a conflict for it. These conflicts are
+//! its queue of the revocations that the primary must still make.
 
 use std::sync::Arc;
 
 use super::{
     Conflict, ConflictKind, CopiedRow, CopyScope, CopyTables, EpochIndex, RowFamily, RowId,
-    RowVersion, VersionedRow,
+    RowVersion, UNKNOWN_EPOCH, VersionedRow,
 };
 use crate::Index;
 use crate::acl::{AclKind, AclRow, AclTables};
@@ -20,14 +20,11 @@ use crate::table::Table;
 /// A datacenter remembers the deletion of this many auth methods, and forgets the oldest first.
 pub const DELETED_METHODS_MAX: usize = 1024;
 
-/// The epoch of a token's creation if nobody can tell any more which datacenter has issued it.
-/// Every auth method with the token's method name then counts as its issuer.
-pub const UNKNOWN_ISSUER: u64 = 0;
-
 /// True for a global token that an auth method of this datacenter has issued, or may have issued.
 fn was_issued_here(copies: &CopyTables, token: &VersionedRow) -> bool {
     let created = token.version.created;
-    if created.epoch == UNKNOWN_ISSUER {
+    // If the issuer is unknown, any auth method with the token's method name may be the issuer.
+    if created.epoch == UNKNOWN_EPOCH {
         return true;
     }
     // A copy that was restored from a backup of its source also has the era of that source.
@@ -47,27 +44,39 @@ pub fn issued_tokens(copies: &CopyTables, acl: &AclTables, method: &str) -> Vec<
 
 /// True for a global token whose auth method this datacenter has deleted since the login. A method
 /// that was created again with the same name is another method.
-pub fn has_lost_method(copies: &CopyTables, token: &VersionedRow) -> bool {
+pub fn method_was_deleted_here(copies: &CopyTables, token: &VersionedRow) -> bool {
     let CopiedRow::Acl(row) = &token.row else { return false };
     let Some(details) = row.token() else { return false };
     let Some(deleted_ms) = copies.deleted_methods.get(&details.method.to_lowercase()) else {
         return false;
     };
-    // The list of revoked tokens covers a login that happened while the clock was ahead.
-    let is_older = details.created_ms <= *deleted_ms || copies.was_revoked(&token.row.id());
-    is_older && was_issued_here(copies, token)
+    // If the clock was ahead at the login, the dates say no, but the token is on the revoked list.
+    let predates_deletion =
+        details.created_ms <= *deleted_ms || copies.was_revoked(&token.row.id());
+    predates_deletion && was_issued_here(copies, token)
 }
 
-/// Records the deletion of an auth method. In a datacenter that copies its tokens, this returns
-/// the accessors of those that the method has issued. The caller must remove them.
-pub(crate) fn note_deleted_method(writer: &mut Writer<'_>, method: &str) -> Vec<String> {
-    if writer.tables.system.level < LEVEL_EXPIRY || !writer.tables.copies.has_begun() {
-        return Vec::new();
+/// True for the token of a login that this datacenter has deleted, for example in a logout.
+pub fn is_revoked_login(copies: &CopyTables, token: &VersionedRow) -> bool {
+    let is_login = matches!(&token.row, CopiedRow::Acl(row) if is_login_token(row));
+    is_login && copies.was_revoked(&token.row.id())
+}
+
+/// Records the deletion of an auth method.
+pub(crate) fn note_deleted_method(writer: &mut Writer<'_>, method: &str) {
+    if ignores_deleted_methods(writer) {
+        return;
     }
     remember_deletion(writer, method);
     // A copy may have tokens that the primary has lost, so the copies must hear of the method.
     writer.global_rows.push(RowId::acl(AclKind::Method, method));
-    if writer.tables.copies.guarded(&CopyScope::Access).is_none() {
+}
+
+/// In a secondary, queues the revocation of each global token that a deleted auth method has
+/// issued. Returns their accessors, and the caller must remove those tokens.
+pub(crate) fn queue_revocations(writer: &mut Writer<'_>, method: &str) -> Vec<String> {
+    let is_secondary = writer.tables.copies.guarded(&CopyScope::Access).is_some();
+    if !is_secondary || ignores_deleted_methods(writer) {
         return Vec::new();
     }
     let mut accessors = Vec::new();
@@ -80,6 +89,10 @@ pub(crate) fn note_deleted_method(writer: &mut Writer<'_>, method: &str) -> Vec<
         Arc::make_mut(&mut writer.tables.copies).conflicts.insert(id, conflict);
     }
     accessors
+}
+
+fn ignores_deleted_methods(writer: &Writer<'_>) -> bool {
+    writer.tables.system.level < LEVEL_EXPIRY || !writer.tables.copies.has_begun()
 }
 
 fn remember_deletion(writer: &mut Writer<'_>, method: &str) {
@@ -105,7 +118,7 @@ pub(super) fn note_adoption(writer: &mut Writer<'_>, row: &CopiedRow) {
     let index = writer.index;
     let copies = Arc::make_mut(&mut writer.tables.copies);
     let version = RowVersion {
-        created: EpochIndex { epoch: UNKNOWN_ISSUER, index },
+        created: EpochIndex { epoch: UNKNOWN_EPOCH, index },
         changed: copies.own_write(RowFamily::Access, index),
         branch: 0,
     };

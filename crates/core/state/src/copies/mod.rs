@@ -28,14 +28,16 @@ mod write;
 pub use self::backup::LineageRow;
 pub(crate) use self::backup::{load_row, rows as backup_rows};
 pub use self::election::begin_epoch;
-pub use self::epochs::LEADER_EPOCHS_MAX;
+pub use self::epochs::{LEADER_EPOCHS_MAX, UNKNOWN_EPOCH};
 pub(crate) use self::find::{find_row, find_rows};
 pub(crate) use self::guard::refusal;
 pub use self::guard::refuse_copied_keys;
 pub(crate) use self::intentions::{forget_undone_deletions, write_entries};
 pub use self::lineage::{EpochIndex, Era, Knowledge, Lineage, RowVersion};
-pub(crate) use self::logins::note_deleted_method;
-pub use self::logins::{DELETED_METHODS_MAX, UNKNOWN_ISSUER, has_lost_method, issued_tokens};
+pub use self::logins::{
+    DELETED_METHODS_MAX, is_revoked_login, issued_tokens, method_was_deleted_here,
+};
+pub(crate) use self::logins::{note_deleted_method, queue_revocations};
 pub use self::ownership::{Claim, Ownership, Voucher};
 pub use self::query::{CopyDetail, CopyQuery, KEY_ORIGINS, SourceChanges, SourceHead};
 pub(crate) use self::read::{answer, may_ask};

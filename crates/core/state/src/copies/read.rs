@@ -73,16 +73,16 @@ pub(crate) fn answer(view: &View, query: &CopyQuery, rights: &Rights) -> (Index,
 fn head(view: &View, scope: &CopyScope) -> SourceHead {
     let (tables, family) = (view.copies(), scope.family());
     let line = tables.lines.of(family);
-    // The lineage ends with a write of these rows, because the entry of an election is in the
-    // previous epoch until the leader has begun its own.
-    let last = match family {
+    // The lineage ends with the last write of these rows, and not with the last entry. The entry of
+    // an election moves to the new epoch only when `BeginEpoch` is applied.
+    let last_write = match family {
         RowFamily::Keys => line.log.last.max(view.kv().newest_index()).max(tables.erased_at),
         RowFamily::Access | RowFamily::Entries => line.log.last,
     };
-    let index = match family {
+    let position_index = match family {
         RowFamily::Keys => view.index(),
         RowFamily::Access | RowFamily::Entries => {
-            let changed = last.max(line.log.floor).max(view.tables().index_min());
+            let changed = last_write.max(line.log.floor).max(view.tables().index_min());
             changed.max(line.epochs.present_start())
         }
     };
@@ -90,8 +90,8 @@ fn head(view: &View, scope: &CopyScope) -> SourceHead {
     let upstream =
         streams.flat_map(|(_, it)| [&it.settings.source].into_iter().chain(&it.upstream));
     SourceHead {
-        position: line.epochs.write_at(index),
-        lineage: tables.lineage(scope, last),
+        position: line.epochs.write_at(position_index),
+        lineage: tables.lineage(scope, last_write),
         epochs: line.epochs.first_of_each_era(),
         origins: match family {
             RowFamily::Access => Vec::from_iter(view.acl().origin().map(|it| it.to_string())),
@@ -120,7 +120,8 @@ fn changed(view: &View, scope: &CopyScope, since: Index) -> Option<BTreeMap<RowI
         let ids = log.rows.after(since).map(|(index, id)| (id.clone(), *index));
         return (since >= log.floor).then(|| ids.filter(|(id, _)| scope.has(id)).collect());
     };
-    let (journal, position) = (view.journal(), Position { index: since, ..Position::default() });
+    let journal = view.journal();
+    let position = Position::at(since);
     if !journal.reaches(position, view.index()) {
         return None;
     }

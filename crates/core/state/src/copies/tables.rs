@@ -218,6 +218,11 @@ impl CopyTables {
         lineage
     }
 
+    /// The epochs of this datacenter's log from an index on, newest first.
+    pub(crate) fn epochs_since(&self, index: Index) -> impl Iterator<Item = u64> {
+        self.lines.of(RowFamily::Keys).epochs.since(index)
+    }
+
     pub(crate) fn own_write(&self, family: RowFamily, index: Index) -> EpochIndex {
         self.lines.of(family).epochs.write_at(index)
     }

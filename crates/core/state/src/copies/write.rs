@@ -223,12 +223,12 @@ fn store<'a>(
     if *scope == CopyScope::Access && learned.is_some_and(|it| !needs_lineage || !it.is_empty()) {
         acl::mark_as_copy(writer);
     }
-    let merges_epochs = writer.tables.system.level >= LEVEL_EXPIRY;
+    let folds_epochs = writer.tables.system.level >= LEVEL_EXPIRY;
     let tables = tables(writer);
     let before = tables.learned.clone();
     learned.iter().for_each(|learned| tables.learned.merge(learned));
-    if merges_epochs {
-        tables.learned.forget_merged_epochs();
+    if folds_epochs {
+        tables.learned.forget_folded_epochs();
     }
     // Its log lacks these changes, so whoever copies from here must compare all rows.
     if scope.family() != RowFamily::Keys && (has_changed || before != tables.learned) {

@@ -6,6 +6,7 @@
 //! that applies its batches to [`TopicRows`] has the rows of the state at their index.
 
 mod journal;
+mod position;
 mod read;
 mod rows;
 mod seal;
@@ -18,6 +19,7 @@ use serde::{Deserialize, Serialize};
 
 pub use self::journal::JOURNAL_BYTES_MAX;
 pub(crate) use self::journal::{FeedJournal, mesh_changes};
+pub use self::position::{EncodedPosition, EncodedScope, Position, Scope};
 pub(crate) use self::read::{answer, topics};
 pub use self::rows::TopicRows;
 pub use self::seal::Seal;
@@ -119,41 +121,6 @@ impl FeedTopic {
     }
 }
 
-/// A place in the feed.
-#[derive(
-    Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
-)]
-pub struct Position {
-    pub index: Index,
-    /// The last change of that index that the reader has; none if it has all.
-    pub place: Option<u32>,
-    /// None if the reader has the index from another read.
-    pub scope: Option<Scope>,
-}
-
-impl Position {
-    /// True if a reader at this position has a change.
-    pub fn includes(&self, change: &Change) -> bool {
-        (change.index, change.place) <= (self.index, self.place.unwrap_or(u32::MAX))
-    }
-
-    /// The last index of which the reader has all changes.
-    pub fn whole_index(&self) -> Index {
-        Index(self.index.0.saturating_sub(self.place.is_some().into()))
-    }
-}
-
-/// Whose rows a reader has. Readers with the same scope get the same rows, whatever their tokens.
-#[derive(
-    Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
-)]
-pub struct Scope {
-    /// From the id of the cluster.
-    pub cluster: u32,
-    /// From the hash of the rules; 0 without access control.
-    pub rights: u64,
-}
-
 /// One row. Variants are appended.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub enum Row {
@@ -225,10 +192,28 @@ impl Batch {
         self.snapshot.iter().flat_map(|(_, rows)| rows).chain(changed.flatten())
     }
 
+    /// True if the reader at this position must take the snapshot even if the snapshot has a lower
+    /// index, because the servers may have lost the writes that the reader has seen.
+    pub fn rewinds(&self, reader: Position) -> bool {
+        match self.snapshot {
+            Some((ResetCause::UnknownPosition, _)) => true,
+            Some(_) => self.end.epoch != reader.epoch,
+            None => false,
+        }
+    }
+
+    /// True if the reader was ahead of the server, which has only returned its position. Either the
+    /// server lags or the cluster has lost writes, and only the leader can tell which.
+    pub fn is_reader_ahead(&self, answer_index: Index) -> bool {
+        self.snapshot.is_none() && answer_index > self.end.index
+    }
+
     /// What a batch that was read from `from` is to a reader at another position.
     pub fn fit(&self, from: Position, reader: Position) -> Fit {
         let has_begun = self.changes.first().is_some_and(|first| reader.includes(first));
-        let is_other = self.end.scope != reader.scope || self.snapshot.is_some();
+        let is_other = self.end.scope != reader.scope
+            || self.end.epoch != reader.epoch
+            || self.snapshot.is_some();
         let cluster = |position: Position| position.scope.map(|scope| scope.cluster);
         if from == reader && from != self.end {
             Fit::Next
@@ -257,10 +242,10 @@ pub enum Fit {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ResetCause {
     Start,
-    /// The journal does not reach back to its position.
+    /// The journal does not reach back to its position, or the cluster has lost that state.
     TooOld,
     Rights,
-    /// Its position is of another cluster, or of none.
+    /// Its position is in another cluster, or is ahead of the leader.
     UnknownPosition,
 }
 

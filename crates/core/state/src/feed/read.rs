@@ -4,6 +4,7 @@
 
 use std::sync::Arc;
 
+use super::position::halves;
 use super::{Batch, Change, FeedQuery, FeedTopic, Position, ResetCause, Row, Scope, TopicIndex};
 use crate::acl::{Rights, RowFilter};
 use crate::catalog::CatalogBody;
@@ -16,19 +17,23 @@ use crate::watch::Topic;
 /// The index and the rows of the answer; none if a snapshot is too large.
 pub(crate) fn answer(view: &View, query: &FeedQuery, rights: &Rights) -> Option<(Index, Batch)> {
     let cluster_id = view.system().cluster_id;
-    let scope = Scope { cluster: cluster_id.as_fields().0, rights: rights.fingerprint() };
-    let end = Position { index: view.index(), place: None, scope: Some(scope) };
+    let [cluster, _] = halves(cluster_id.as_fields().0);
+    let scope = Scope { cluster, rights: rights.fingerprint() };
+    let epoch = epoch_hashes(view, view.index()).next().unwrap_or_default();
+    let end = Position { index: view.index(), place: None, scope: Some(scope), epoch };
     let reading = Reading { view, query, rights };
     let batch = Batch { end, expires_ms: rights.expires_ms(), ..Batch::default() };
     let Some(after) = query.after else { return reading.snapshot(ResetCause::Start, batch) };
     let is_ahead = after.index > end.index;
+    let waking_index = Index(after.index.0.saturating_add(1));
     let cause = match after.scope {
-        // The reader was at a server with a newer state. This one will have it too.
+        // This server may only lag, so it must not take the reader back to its own state.
         Some(known) if is_ahead && (known.cluster == scope.cluster || cluster_id.is_nil()) => {
-            return Some((Index(0), Batch { end: after, ..batch }));
+            return Some((waking_index, Batch { end: after, ..batch }));
         }
         Some(known) if known.cluster != scope.cluster => ResetCause::UnknownPosition,
         Some(known) if known.rights != scope.rights => ResetCause::Rights,
+        Some(_) if !has_passed_through(view, after) => ResetCause::TooOld,
         None if is_ahead => ResetCause::UnknownPosition,
         _ if view.journal().reaches(after, end.index) => {
             return Some(reading.changes(after, batch));
@@ -40,7 +45,28 @@ pub(crate) fn answer(view: &View, query: &FeedQuery, rights: &Rights) -> Option<
         }
         _ => ResetCause::TooOld,
     };
-    reading.snapshot(cause, batch)
+    let (index, batch) = reading.snapshot(cause, batch)?;
+    Some((index.max(waking_index), batch))
+}
+
+/// True if the present state follows from the state at a position, with no write lost. A batch
+/// gives the epoch of its end to all its changes, so the epoch may be later than the index.
+fn has_passed_through(view: &View, position: Position) -> bool {
+    epoch_hashes(view, position.index).any(|epoch| epoch == position.epoch)
+}
+
+/// The hashes of the epochs from an index on, newest first. The first epoch of a cluster gets the
+/// number that earlier versions put into all positions.
+fn epoch_hashes(view: &View, since: Index) -> impl Iterator<Item = u16> {
+    let cluster_id = view.system().cluster_id;
+    let [_, first_hash] = halves(cluster_id.as_fields().0);
+    let (_, first_epoch) = cluster_id.as_u64_pair();
+    let implied_epoch = (!view.copies().has_begun()).then_some(first_epoch);
+    view.copies().epochs_since(since).chain(implied_epoch).map(move |epoch| {
+        let difference = (epoch ^ first_epoch).to_be_bytes();
+        let (words, _) = difference.as_chunks::<2>();
+        words.iter().fold(first_hash, |hash, word| hash ^ u16::from_be_bytes(*word))
+    })
 }
 
 /// What wakes a reader.

@@ -5,7 +5,10 @@ use proptest::prelude::*;
 
 use super::*;
 use crate::codec::{decode_answer, encode_answer};
+use crate::copies::begin_epoch;
 use crate::kv::{KvCommand, KvSet};
+use crate::level::LEVEL_MAX;
+use crate::system::SystemCommand;
 use crate::tests::{apply, command, fresh, queries, restored, wakes};
 use crate::{Body, Command, Event, Rights, Store};
 
@@ -29,7 +32,7 @@ fn put(store: &mut Store, key: &str, bytes: usize) -> Vec<Event> {
 fn with_cluster() -> Store {
     let mut store = fresh();
     let id = uuid::Uuid::from_u128(u128::MAX);
-    apply(&mut store, Command::System(crate::system::SystemCommand::ClusterId(id)));
+    apply(&mut store, Command::System(SystemCommand::ClusterId(id)));
     store
 }
 
@@ -220,10 +223,77 @@ fn a_view_follows_an_index_that_reaping_raises_below_its_position() {
 
     // Both tombstones have the same index, so only the first one raises the floor.
     for _ in 0..2 {
-        let reap = crate::system::SystemCommand::ReapOldest { through, most: 1 };
+        let reap = SystemCommand::ReapOldest { through, most: 1 };
         apply(&mut store, Command::System(reap));
         view.follow(&store, true);
         assert_eq!(view.index, store.view().answer(&topic.query(), &Rights::All).index);
     }
     assert!(view.index > before);
+}
+
+fn with_epochs() -> Store {
+    let mut store = with_cluster();
+    apply(&mut store, Command::System(SystemCommand::Level(LEVEL_MAX)));
+    store
+}
+
+/// The number stands for the leader's random number.
+fn elect(store: &mut Store, number: u64) {
+    store.skip(crate::LogIndex(store.at().0 + 1));
+    let command = begin_epoch(&store.view(), number << 40).unwrap();
+    apply(store, command);
+}
+
+#[test]
+fn an_election_resets_no_reader() {
+    let mut store = with_epochs();
+    let topic = FeedTopic::Key("a".into());
+    let start = read(&store, &feed(&topic, None, false)).1.end;
+    put(&mut store, "a", 1);
+    elect(&mut store, 1);
+    put(&mut store, "a", 2);
+    let (_, batch) = read(&store, &feed(&topic, Some(start), false));
+    assert_eq!((batch.snapshot.is_some(), batch.changes.len()), (false, 2));
+    assert_eq!(batch.end.scope, start.scope);
+
+    let within_batch = Position { index: batch.changes[0].index, ..batch.end };
+    let (_, rest) = read(&store, &feed(&topic, Some(within_batch), false));
+    assert_eq!((rest.snapshot.is_some(), rest.changes.len()), (false, 1));
+}
+
+#[test]
+fn a_reader_that_has_seen_lost_writes_wakes_and_is_never_continued() {
+    let topic = FeedTopic::Key("a".into());
+    for (was_restarted, lost_writes) in [(false, 1), (false, 5), (true, 5)] {
+        let mut store = with_epochs();
+        let image = store.clone();
+        if was_restarted {
+            elect(&mut store, 1);
+        }
+        for _ in 0..lost_writes {
+            put(&mut store, "a", 1);
+        }
+        let lost = read(&store, &feed(&topic, None, false)).1.end;
+
+        store = image;
+        elect(&mut store, 2);
+        for _ in 0..10 {
+            let (index, batch) = read(&store, &feed(&topic, Some(lost), false));
+            assert!(index > lost.index);
+            let is_ahead = store.view().index() < lost.index;
+            assert_eq!(batch.is_reader_ahead(index), is_ahead);
+            assert_eq!(batch.rewinds(lost), !is_ahead);
+            put(&mut store, "other", 1);
+        }
+        assert!(read(&store, &feed(&topic, Some(Position::UNKNOWN), false)).1.rewinds(lost));
+    }
+}
+
+#[test]
+fn in_the_first_epoch_a_position_has_the_bytes_of_earlier_versions() {
+    for store in [with_cluster(), with_epochs()] {
+        let end = read(&store, &feed(&FeedTopic::Nodes, None, false)).1.end;
+        let cluster = store.view().system().cluster_id.as_fields().0;
+        assert_eq!(bytes(&end), bytes(&(end.index, None::<u32>, Some((cluster, 0_u64)))));
+    }
 }

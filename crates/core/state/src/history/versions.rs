@@ -61,7 +61,7 @@ impl<'a> Search<'a> {
         if !is_worthwhile || !self.target.is_prefix || self.before <= now {
             return None;
         }
-        let position = Position { index: self.after, place: None, scope: None };
+        let position = Position::at(self.after);
         let (mut found, mut oldest) = (BTreeMap::new(), now);
         for change in journal.after(position, &[FeedTopic::Prefix(self.target.key.clone())]) {
             if found.len() >= self.limit && change.index < oldest {

@@ -3,6 +3,9 @@
 //!
 //! A group keeps only its last batch. A reader that has missed one reads for itself, from its own
 //! position, so a slow reader needs no queue.
+//!
+//! A reader that is ahead of its server asks the leader. If it is ahead of the leader too, the
+//! cluster has lost writes, and the reader gets a snapshot.
 
 mod direct;
 
@@ -12,7 +15,7 @@ use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use tokio::sync::watch;
-use tokio::time::{Instant, sleep_until};
+use tokio::time::{Instant, sleep, sleep_until};
 use tokio_util::task::AbortOnDropHandle;
 use tribune_base::task::boxed;
 use tribune_state::feed::{Batch, FeedQuery, Fit, Position};
@@ -60,6 +63,8 @@ struct Latest {
     batch: Result<Option<(Position, Rows<Batch>)>, ClusterError>,
     /// Nothing has changed between these two.
     quiet: (Position, Position),
+    /// Counts the times that the servers may have lost writes which the group had seen.
+    rewinds: u64,
 }
 
 impl Latest {
@@ -72,11 +77,27 @@ impl Latest {
     }
 }
 
+/// Where a reader begins.
+#[derive(Clone, Copy, Debug)]
+pub struct ReaderStart {
+    position: Position,
+    is_ahead: bool,
+}
+
+impl ReaderStart {
+    /// The end of a batch that [`read`] has returned.
+    pub fn after(first: &Rows<Batch>) -> ReaderStart {
+        ReaderStart { position: first.end, is_ahead: is_reader_ahead(first) }
+    }
+}
+
 /// Gets each batch after a position.
 pub struct FeedReader {
     group: Arc<Group>,
     latest: watch::Receiver<Latest>,
     position: Position,
+    /// The rewinds of its group after which it has checked its own position.
+    rewinds: u64,
     /// Its own read after a gap. It may take longer than the caller waits for one batch.
     catching_up: Option<BoxFuture<'static, Result<Option<Rows<Batch>>, ClusterError>>>,
     send_now: Option<SendNow>,
@@ -100,21 +121,26 @@ pub fn batch_of(answer: Arc<SharedAnswer>) -> Result<Rows<Batch>, ClusterError> 
     batch.map_err(|_| ClusterError::AnswerTooLong)
 }
 
+fn is_reader_ahead(batch: &Rows<Batch>) -> bool {
+    batch.is_reader_ahead(batch.shared().answer().index)
+}
+
 impl FeedReader {
     /// Goes on after the end of a batch that [`read`] has returned for this query.
     pub fn new(
         cluster: Arc<dyn Cluster>,
         query: FeedQuery,
         caller: Caller,
-        position: Position,
+        start: ReaderStart,
     ) -> FeedReader {
+        let position = start.position;
         let (feeds, key) = (cluster.feeds(), (FeedQuery { after: None, ..query }, caller));
         let known = feeds.lock().get(&key).and_then(Weak::upgrade);
         let group =
             known.filter(|group| group.latest.borrow().serves(position)).unwrap_or_else(|| {
                 let source = FeedSource { cluster, key: key.clone() };
-                let (sender, latest) =
-                    watch::channel(Latest { batch: Ok(None), quiet: (position, position) });
+                let first = Latest { batch: Ok(None), quiet: (position, position), rewinds: 0 };
+                let (sender, latest) = watch::channel(first);
                 let direct = Arc::<DirectReaders>::default();
                 let task =
                     tokio::spawn(boxed(follow(source.clone(), sender, direct.clone(), position)));
@@ -124,7 +150,21 @@ impl FeedReader {
                 group
             });
         let latest = group.latest.clone();
-        FeedReader { latest, group, position, catching_up: None, send_now: None }
+        let rewinds = latest.borrow().rewinds;
+        let mut reader =
+            FeedReader { latest, group, position, rewinds, catching_up: None, send_now: None };
+        if start.is_ahead {
+            reader.check_position();
+        }
+        reader
+    }
+
+    /// Takes its next batch from the leader, because its position may be in a lost history.
+    fn check_position(&mut self) {
+        let source = self.group.source.clone();
+        let after = self.position;
+        self.catching_up =
+            Some(Box::pin(async move { source.await_leader(after).await.map(Some) }));
     }
 
     /// Lets the group send batches itself while [`FeedReader::next`] waits. That then returns only
@@ -135,7 +175,10 @@ impl FeedReader {
 
     /// The newest position up to which it has all changes.
     pub fn position(&mut self) -> Position {
-        let (from, until) = self.latest.borrow().quiet;
+        let Latest { quiet: (from, until), rewinds, .. } = *self.latest.borrow();
+        if rewinds != self.rewinds {
+            return self.position;
+        }
         let is_within =
             from.index <= self.position.whole_index() && self.position.index <= until.index;
         let is_whole = until.place.is_none() && self.catching_up.is_none();
@@ -170,13 +213,22 @@ impl FeedReader {
 
     /// The last batch of the group if it fits. Otherwise waits for another, or begins to catch up.
     async fn next_of_group(&mut self) -> Result<Option<Rows<Batch>>, ClusterError> {
-        let fit = match &self.latest.borrow_and_update().batch {
-            Ok(Some((from, batch))) => match batch.fit(*from, self.position) {
-                Fit::Next => return Ok(Some(batch.share())),
+        let (last_batch, rewinds) = {
+            let latest = self.latest.borrow_and_update();
+            let last_batch = latest.batch.as_ref().map_err(ClusterError::clone)?;
+            (last_batch.as_ref().map(|(from, batch)| (*from, batch.share())), latest.rewinds)
+        };
+        if rewinds != self.rewinds {
+            self.rewinds = rewinds;
+            self.check_position();
+            return Ok(None);
+        }
+        let fit = match last_batch {
+            Some((from, batch)) => match batch.fit(from, self.position) {
+                Fit::Next => return Ok(Some(batch)),
                 fit => fit,
             },
-            Ok(None) => Fit::Known,
-            Err(error) => return Err(error.clone()),
+            None => Fit::Known,
         };
         if fit == Fit::Gap {
             let (source, after) = (self.group.source.clone(), self.position);
@@ -220,18 +272,49 @@ impl FeedSource {
         after: Position,
         wait_max: Option<Duration>,
     ) -> Result<Option<Rows<Batch>>, ClusterError> {
-        let (query, caller) = &self.key;
-        let query = FeedQuery { after: Some(after), ..query.clone() };
+        let (_, caller) = &self.key;
         let wait = wait_max.map(|max| Wait { index: after.whole_index(), max });
-        let options = Read { wait, source: Source::Agent, ..Read::stale(caller) };
         let began = Instant::now();
-        match read(&*self.cluster, query, options).await {
+        match self.ask(after, Read { wait, ..Read::stale(caller) }).await {
+            Ok(batch) if is_reader_ahead(&batch) => {
+                return self.await_leader(after).await.map(Some);
+            }
             Ok(batch) if batch.end != after => return Ok(Some(batch)),
             Ok(_) | Err(ClusterError::NoLeader | ClusterError::LeadershipLost) => {}
             Err(error) => return Err(error),
         }
         sleep_until(began + RETRY_TIME).await;
         Ok(None)
+    }
+
+    /// The batch from a position to the newest state of the cluster, once there is a leader. The
+    /// pause comes first, so that a server that keeps lagging does not flood the leader.
+    async fn await_leader(&self, after: Position) -> Result<Rows<Batch>, ClusterError> {
+        loop {
+            sleep(RETRY_TIME).await;
+            if !self.cluster.contact().known_leader {
+                continue;
+            }
+            match self.ask_leader(after).await {
+                Err(ClusterError::NoLeader | ClusterError::LeadershipLost) => {}
+                result => return result,
+            }
+        }
+    }
+
+    async fn ask_leader(&self, after: Position) -> Result<Rows<Batch>, ClusterError> {
+        let (_, caller) = &self.key;
+        let batch = self.ask(after, Read::of(caller)).await?;
+        if is_reader_ahead(&batch) {
+            return self.ask(Position::UNKNOWN, Read::of(caller)).await;
+        }
+        Ok(batch)
+    }
+
+    async fn ask(&self, after: Position, options: Read) -> Result<Rows<Batch>, ClusterError> {
+        let (query, _) = &self.key;
+        let query = FeedQuery { after: Some(after), ..query.clone() };
+        read(&*self.cluster, query, Read { source: Source::Agent, ..options }).await
     }
 }
 
@@ -252,8 +335,10 @@ async fn follow(
             }
         };
         let from = latest.borrow().quiet.0;
+        let is_rewind = batch.rewinds(position);
         position = batch.end;
         let has_news = latest.send_if_modified(|latest| {
+            latest.rewinds += u64::from(is_rewind);
             latest.quiet.1 = position;
             if !batch.is_empty() {
                 latest.quiet.0 = position;

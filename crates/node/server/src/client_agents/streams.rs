@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use tokio::time::sleep;
-use tribune_cluster::feed::FeedReader;
+use tribune_cluster::feed::{FeedReader, ReaderStart};
 use tribune_cluster::{ClusterError, ClusterStatus as _, Read, feed};
 use tribune_pki::signatures;
 use tribune_replica::requests::ServerAccess as _;
@@ -84,7 +84,8 @@ async fn begin(
         [FeedTopic::Service(service)] => Some((service.clone(), caller.clone())),
         _ => None,
     };
-    Ok((FeedReader::new(Arc::new(server.clone()), *query, caller, first.end), service))
+    let start = ReaderStart::after(&first);
+    Ok((FeedReader::new(Arc::new(server.clone()), *query, caller, start), service))
 }
 
 async fn send_seal(answering: &Answering, service: &ServiceName, caller: &Caller) {

@@ -104,9 +104,9 @@ impl Copy<'_> {
             FollowStep::Revoke(deletions) => {
                 let sending = revoke(server, source, deletions, token);
                 if let Ok(Err(why)) = timeout(REVOCATION_WAIT_MAX, sending).await {
-                    tracing::debug!(source, %why, "cannot end the tokens of a deleted auth method");
+                    tracing::debug!(source, %why, "cannot revoke the tokens of ended logins");
                 }
-                FollowInput::Revoked
+                FollowInput::RevocationsSent
             }
             FollowStep::Pause(time) => {
                 let _ = timeout(time, outdated(PAUSE_POLL_INTERVAL)).await;

@@ -53,6 +53,7 @@ pub async fn write(
             && outcome == Outcome::Flag(true)
             && let Some(remaining) = await_end_of_tokens(server, method, until).await
         {
+            // The method is gone. The refusal only tells the caller that some tokens still work.
             return Ok(refused(remaining.to_string()));
         }
         let Outcome::Refused(Refusal::NotOwner(primary)) = &outcome else { return Ok(outcome) };
@@ -159,8 +160,8 @@ async fn await_copy(server: &Server, command: &Command, outcome: &Outcome) {
     await_end_of(|| !is_copied(server.view().acl())).await;
 }
 
-/// Waits until the primary has deleted the tokens of an auth method that was deleted here. Returns
-/// the tokens that still work.
+/// Waits until the primary has deleted the tokens of an auth method that was deleted here. If some
+/// still work at the deadline, returns how many and why.
 async fn await_end_of_tokens(
     server: &Server,
     method: &str,

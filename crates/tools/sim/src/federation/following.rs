@@ -116,6 +116,7 @@ fn advance(
 }
 
 /// Sends deletions to the source. The step ends with the last one, or when the wait is over.
+/// `advance` ignores whichever of these comes later.
 fn revoke(
     world: &mut World,
     ends: (usize, usize),
@@ -130,9 +131,10 @@ fn revoke(
             if number + 1 < count {
                 return Ok(());
             }
-            advance(world, id, FollowInput::Revoked, None)
+            advance(world, id, FollowInput::RevocationsSent, None)
         })?;
     }
-    world.after(REVOCATION_WAIT_MAX, |world| advance(world, id, FollowInput::Revoked, None));
+    world
+        .after(REVOCATION_WAIT_MAX, |world| advance(world, id, FollowInput::RevocationsSent, None));
     Ok(())
 }

@@ -23,8 +23,9 @@ const CALM_TIME: Duration = Duration::from_secs(30);
 pub fn set_up(world: &mut World) -> RuleResult {
     let absent = FAULTS.iter().map(|(fault, _)| *fault).filter(|_| world.rng.chance(400));
     world.nemesis.absent = absent.collect();
-    // A copy cannot notice a rollback that lies too many elections back.
-    if !world.nemesis.absent.contains(&Fault::Rollback) {
+    // No world has both faults, because a copy misses a rollback that lies too many elections back.
+    let has_rollbacks = !world.nemesis.absent.contains(&Fault::Rollback);
+    if has_rollbacks {
         world.nemesis.absent.insert(Fault::ManyElections);
     }
     (0..NAMES.len()).try_for_each(|place| operator::start_empty(world, place))?;

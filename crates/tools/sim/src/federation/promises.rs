@@ -60,6 +60,8 @@ pub struct Logins {
     /// The tokens that must end when their datacenter deletes its auth method.
     open: Vec<OpenLogin>,
     pub ended: Vec<EndedLogin>,
+    /// The datacenter that has issued each token.
+    pub issuers: BTreeMap<RowId, usize>,
     /// True for each datacenter whose data was ever replaced.
     has_lost_data: [bool; 3],
 }
@@ -67,7 +69,8 @@ pub struct Logins {
 struct OpenLogin {
     token: RowId,
     issuer: usize,
-    /// A datacenter forgets a later token if it returns to data from before its previous restore.
+    /// True if the token was issued before the issuer's data was first replaced. Only then can
+    /// every earlier state of the issuer still recognize it.
     predates_restores: bool,
 }
 
@@ -81,6 +84,7 @@ pub struct EndedLogin {
 impl Logins {
     pub fn note_login(&mut self, issuer: usize, token: RowId) {
         let predates_restores = !self.has_lost_data[issuer];
+        self.issuers.insert(token.clone(), issuer);
         self.open.push(OpenLogin { token, issuer, predates_restores });
     }
 

@@ -26,6 +26,8 @@ pub struct Server {
     /// A waker is the number of a stream.
     access: LocalServer<u64>,
     streams: BTreeMap<u64, Stream>,
+    /// The streams that are ahead of this server. They read again when it has applied more.
+    paused: Vec<u64>,
     pub outbox: Vec<(u64, Message)>,
 }
 
@@ -61,7 +63,7 @@ impl Server {
         let mut access = LocalServer::new(store.view());
         access.acl = resolver();
         access.role.set(Role { caught_up: true, ..Role::default() });
-        Server { store, access, streams: BTreeMap::new(), outbox: Vec::new() }
+        Server { store, access, streams: BTreeMap::new(), paused: Vec::new(), outbox: Vec::new() }
     }
 
     pub fn applied(&self) -> usize {
@@ -75,6 +77,7 @@ impl Server {
     pub fn apply(&mut self, entries: &[Entry]) {
         let events = entries.iter().flat_map(|entry| self.store.apply(entry).events).collect();
         requests::publish(&self.access, StateUpdate { view: self.store.view(), events });
+        let paused = std::mem::take(&mut self.paused);
         let mut woken = Vec::new();
         requests::announce(&self.access, |number, wakeup| woken.push((number, wakeup)));
         for (number, wakeup) in woken {
@@ -82,6 +85,16 @@ impl Server {
                 let step = stream.request.woken(&self.access, Some(wakeup));
                 self.go_on(number, step);
             }
+        }
+        for number in paused {
+            self.read_on(number);
+        }
+    }
+
+    fn read_on(&mut self, number: u64) {
+        if let Some(stream) = self.streams.get_mut(&number) {
+            let step = stream.request.begin(&self.access);
+            self.go_on(number, step);
         }
     }
 
@@ -130,13 +143,17 @@ impl Server {
                 return self.cancel(number);
             };
             stream.query.after = Some(batch.end);
+            let is_ahead = at.0 < batch.end.index.0;
             let wait = Wait { index: batch.end.whole_index(), max: Duration::from_secs(600) };
             if std::mem::take(&mut stream.is_first) || !batch.is_empty() {
-                stream.is_ahead = at.0 < batch.end.index.0;
+                stream.is_ahead = is_ahead;
                 self.outbox.push((number, Message::Batch(Box::new(batch), at)));
                 self.outbox.extend(stream.seal(&self.access).map(|it| (number, it)));
             }
             stream.request = request(&stream.query, &stream.caller, Some(wait));
+            if is_ahead {
+                return self.paused.push(number);
+            }
             step = stream.request.begin(&self.access);
         }
     }

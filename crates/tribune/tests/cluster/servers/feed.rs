@@ -1,5 +1,6 @@
 //! The feed and the views of client agents, while servers fail.
 
+use std::collections::BTreeSet;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::os::unix::fs::PermissionsExt as _;
 
@@ -11,7 +12,8 @@ use tribune_testkit::http::{Answer, request};
 use tribune_testkit::{Agent, AgentCommand, Signal, WAIT_MAX, wait_until, wait_until_equal};
 
 use super::client_agents::{Clients, resolve};
-use crate::stop;
+use crate::golden::copy_tree;
+use crate::{program_path, stop, temp_dir};
 
 /// Reads the feed with the Rust client.
 pub struct Reader(Runtime, Feed);
@@ -116,7 +118,7 @@ fn a_reader_gets_each_change_once_while_servers_are_killed() {
 
 #[test]
 fn a_reader_that_does_not_read_is_reset() {
-    let agent = AgentCommand::dev(crate::program_path()).start().expect("an agent");
+    let agent = AgentCommand::dev(program_path()).start().expect("an agent");
     let mut reader = Reader::new(agent.http, "", &["kv:"]);
     assert_eq!(reader.next(2), "reset start, ready");
     for round in 0..120 {
@@ -129,7 +131,7 @@ fn a_reader_that_does_not_read_is_reset() {
 
 #[test]
 fn a_reader_with_a_later_position_keeps_no_change_from_others() {
-    let agent = AgentCommand::dev(crate::program_path()).start().expect("an agent");
+    let agent = AgentCommand::dev(program_path()).start().expect("an agent");
     let mut other = Reader::new(agent.http, "", &["nodes"]);
     while other.event().0 != "ready" {}
     let id = format!("999999{}", other.1.last_id());
@@ -238,4 +240,52 @@ fn without_servers_an_agent_gets_a_service_that_it_never_asked_for_from_keepers(
     let again = clients.commands[3].spawn().expect("it starts");
     let found = || Ok(again.get("/v1/health/service/mail?cached")?.contains("mail4"));
     wait_until_equal("after a restart", &true, found).expect("in time");
+}
+
+#[test]
+#[ignore = "restarts the only server four times, and waits for a client agent each time"]
+fn views_and_readers_follow_a_server_that_starts_from_an_older_disk() {
+    // With many new writes, the server has reused the lost indexes before the agent returns.
+    for new_writes in [0, 100] {
+        let folder = temp_dir();
+        let data = folder.path().join("server");
+        let image = folder.path().join("image");
+        let command = AgentCommand::server(program_path(), &data);
+        let server = command.start().expect("a server");
+        let servers = std::slice::from_ref(&command);
+        let client =
+            AgentCommand::client(program_path(), "client", &folder.path().join("c"), servers);
+        let dns = client.dns();
+        let client = client.start().expect("a client agent");
+        register(&server, "web", 1);
+        stop(server);
+        copy_tree(&data, &image);
+
+        let server = command.start().expect("a server");
+        (0..40).for_each(|number| register(&server, "other", number));
+        register(&server, "web", 2);
+        let last_bytes = || {
+            let addresses = resolve(dns, "web.service.consul")?;
+            Ok(addresses.iter().map(|address| address.octets()[3]).collect::<BTreeSet<u8>>())
+        };
+        wait_until_equal("the view", &BTreeSet::from([1, 2]), last_bytes).expect("in time");
+        let mut reader = Reader::new(client.http, "", &["service:web"]);
+        assert_eq!(reader.next(4), "reset start, instance web1, instance web2, ready");
+
+        client.process.pause().expect("stopped");
+        stop(server);
+        std::fs::remove_dir_all(&data).expect("removed");
+        std::fs::rename(&image, &data).expect("renamed");
+        let server = command.start().expect("a server");
+        register(&server, "web", 3);
+        (0..new_writes).for_each(|number| register(&server, "other", number));
+        client.process.signal(Signal::CONT).expect("continued");
+
+        assert_eq!(reader.event().0, "reset");
+        assert_eq!(reader.next(3), "instance web1, instance web3, ready");
+        wait_until_equal("the view", &BTreeSet::from([1, 3]), last_bytes).expect("in time");
+        register(&server, "web", 4);
+        assert_eq!(reader.next(1), "instance web4");
+        wait_until_equal("the view", &BTreeSet::from([1, 3, 4]), last_bytes).expect("in time");
+    }
 }
