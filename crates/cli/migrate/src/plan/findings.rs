@@ -296,7 +296,7 @@ pub(crate) fn of_data(usage: &Usage, survey: &Survey) -> Vec<Finding> {
     }
     for (reason, names) in &usage.unsupported {
         let names = listed(names);
-        found.push(Finding::change(format!("{names}: {reason}. Remove or replace that first.")));
+        found.push(Finding::change(format!("{names}: {reason}. Stop using this feature first.")));
     }
     let on_servers =
         survey.raft.servers.iter().filter_map(|server| usage.by_node.get(&server.node));

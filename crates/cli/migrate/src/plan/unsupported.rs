@@ -1,7 +1,7 @@
-//! Finds what the mesh of a datacenter uses, but Tribune would drop or deny. It is pure.
+//! Finds the features of a datacenter's mesh that Tribune does not support. It is pure.
 //!
-//! Invariant: it keeps no list of Tribune's limits. It asks the rules that refuse entries and warn
-//! about proxies, so whatever they learn stops a move too.
+//! Invariant: it reuses the validation of entries and the warnings about proxies, so a new warning
+//! there also blocks a move. The only list of its own is in `withheld_field`.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -15,14 +15,15 @@ use tribune_mesh_rules::plan::{self, PlanInputs};
 use tribune_mesh_rules::validation::validate;
 use tribune_mesh_rules::warnings::{self, ONLY_ENVOY};
 
-/// The names of the entries and services that each reason concerns.
+/// The names of the entries, services and queries that each reason concerns.
 pub(crate) type Unsupported = BTreeMap<String, BTreeSet<String>>;
 
 /// Collects the rows of a snapshot.
 #[derive(Debug, Default)]
 pub(super) struct MeshUsage {
     unsupported: Unsupported,
-    /// With the name of each one's service. They are judged last, since they depend on an entry.
+    /// Each proxy with the name of its service. `finish` checks them, since they need the entry
+    /// `proxy-defaults`.
     proxies: Vec<(String, Registration)>,
     global_config: RawConfig,
 }
@@ -45,7 +46,7 @@ impl MeshUsage {
         }
     }
 
-    /// Adds a service that has a kind.
+    /// Adds a proxy or a gateway.
     pub fn add_proxy(&mut self, service: NodeService) {
         let name = format!("service {:?}", service.service);
         let no_such_kind = format!("Tribune has no proxy of the kind {:?}", service.kind);
@@ -67,7 +68,7 @@ impl MeshUsage {
     }
 
     fn note(&mut self, name: &str, reasons: impl IntoIterator<Item = String>) {
-        // A fleet keeps its Envoys in a move.
+        // A fleet keeps its Envoys in a move, so settings that Envoy obeys are no obstacle.
         for reason in reasons.into_iter().filter(|reason| !reason.starts_with(ONLY_ENVOY)) {
             self.unsupported.entry(reason).or_default().insert(name.to_owned());
         }
@@ -84,7 +85,7 @@ fn withheld_field(entry: &Entry) -> Option<&'static str> {
     }
 }
 
-/// The warnings that a proxy would not get without its own settings.
+/// The warnings that a proxy's own settings cause.
 fn warnings_of_settings(registration: &Registration) -> Vec<String> {
     let proxy = ConnectProxy {
         destination_service_name: registration.proxy.destination_service_name.clone(),

@@ -8,6 +8,7 @@ use tribune_archive::Row;
 use tribune_cli_base::Failure;
 use tribune_state::catalog::SERVER_SERVICE;
 use tribune_state::kv::key_complaint;
+use tribune_state::prepared_query::{self, PreparedRow};
 
 use super::unsupported::{MeshUsage, Unsupported};
 use crate::failed;
@@ -32,7 +33,8 @@ impl Usage {
             Ok(())
         });
         read.map_err(failed("Tribune cannot read Consul's snapshot"))?;
-        Ok(Usage { unsupported: mesh.finish(), ..usage })
+        usage.unsupported.extend(mesh.finish());
+        Ok(usage)
     }
 
     fn add(&mut self, row: &Row, mesh: &mut MeshUsage) {
@@ -53,10 +55,44 @@ impl Usage {
                 }
             }
             Row::Entry(row) => mesh.add_entry(row),
+            Row::Prepared(row) => self.add_query(row),
             Row::Key(row) if key_complaint(row.key()).is_some() => {
                 self.invalid_keys.push(format!("{:?}", String::from_utf8_lossy(row.key())));
             }
             _ => {}
+        }
+    }
+
+    fn add_query(&mut self, row: &PreparedRow) {
+        if let Some(why) = prepared_query::complaint(row) {
+            let name = if row.name.is_empty() { &row.id } else { &row.name };
+            let names = self.unsupported.entry(format!("Tribune refuses such a query: {why}"));
+            names.or_default().insert(format!("prepared query {name:?}"));
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{from_value, json};
+    use tribune_api::prepared_query::PreparedQuery;
+
+    use super::*;
+
+    #[test]
+    fn a_prepared_query_that_tribune_would_refuse_is_found() {
+        let to_peer = json!({ "Service": "db", "Failover": { "Targets": [{ "Peer": "west" }] } });
+        let bad_template = json!({ "Type": "name_prefix_match", "Regexp": "(" });
+        let db = json!({ "Service": "db" });
+        for (query, expected) in [
+            (json!({ "Name": "q", "Service": db }), 0),
+            (json!({ "Name": "q", "Service": to_peer }), 1),
+            (json!({ "Name": "q", "Service": db, "Template": bad_template }), 1),
+        ] {
+            let row = PreparedRow::from(from_value::<PreparedQuery>(query).unwrap());
+            let mut usage = Usage::default();
+            usage.add(&Row::Prepared(row.into()), &mut MeshUsage::default());
+            assert_eq!(usage.unsupported.len(), expected, "{usage:?}");
         }
     }
 }

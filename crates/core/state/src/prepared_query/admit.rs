@@ -5,7 +5,7 @@ use tribune_api::duration::GoDuration;
 use tribune_api::prepared_query::{PreparedQuery, ServiceQuery};
 
 use super::error::{DefinitionError, QueryWriteError};
-use super::rows::QUERY_NAME_BYTES_MAX;
+use super::rows::{PreparedRow, QUERY_NAME_BYTES_MAX};
 use super::template;
 use super::write::{PreparedCommand, check_fits, replaced};
 use crate::acl::{Access, Denial, Rights};
@@ -53,6 +53,18 @@ pub(crate) fn admit(
         Ok(())
     });
     Ok(checked.err().map(Outcome::from))
+}
+
+/// Says why a write of this query would be refused in any cluster. A restore takes it anyway.
+pub fn complaint(row: &PreparedRow) -> Option<String> {
+    let query = row.query();
+    if let Err(why) = validate(&query) {
+        return Some(why.to_string());
+    }
+    if !row.is_template {
+        return None;
+    }
+    template::render(&query, "").err().map(|why| why.to_string())
 }
 
 fn validate(query: &PreparedQuery) -> Result<(), DefinitionError> {

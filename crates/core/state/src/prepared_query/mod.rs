@@ -14,6 +14,7 @@ mod tests;
 mod write;
 
 pub(crate) use self::admit::admit;
+pub use self::admit::complaint;
 pub use self::error::is_over_limit;
 pub(crate) use self::read::answer;
 pub use self::read::{PreparedError, PreparedRead};
