@@ -18,7 +18,7 @@ pub(super) struct Spellings {
     by_node: BTreeMap<NodeName, NodeIds>,
 }
 
-/// Each id follows its form in lower case.
+/// Each pair has an id in lower case, and then the id as it is spelled.
 #[derive(Default)]
 struct NodeIds {
     services: BTreeSet<(ServiceId, ServiceId)>,
@@ -53,13 +53,14 @@ impl Spellings {
     }
 }
 
-/// An archive that Tribune has written for Consul may have several spellings of one id.
+/// Replaces an id with a known one that differs only in case.
 fn respell<Id: Clone + Default + Ord>(
     id: &mut Id,
     known: &BTreeSet<(Id, Id)>,
     fold: fn(&Id) -> Id,
 ) {
     let folded = fold(id);
+    // An archive that Tribune has written for Consul may have several spellings of one id.
     if known.contains(&(folded.clone(), id.clone())) {
         return;
     }

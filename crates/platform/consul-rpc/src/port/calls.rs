@@ -55,7 +55,8 @@ pub(super) struct Connection {
     pub calls: TaskTracker,
     /// The bytes that streams may queue for the socket; none without yamux.
     pub send_credit: Option<Arc<Semaphore>>,
-    /// Set by the first call that succeeds.
+    /// Set by the first call that succeeds. It keeps the agent in `operator/consul-agents` until
+    /// the connection is dropped.
     served: OnceLock<ServedConnection>,
 }
 
@@ -69,7 +70,7 @@ impl Connection {
     }
 
     fn note_success(&self) {
-        // A certificate alone does not show that the agent's other calls work.
+        // A connection that only fetches a certificate does not show that other calls work.
         if self.peer.purpose != Purpose::Certificate {
             let add = || self.port.handle.api().membership.lan.served.add(self.peer.address.ip());
             self.served.get_or_init(add);

@@ -101,9 +101,10 @@ async fn match_sources(context: &Context, services: Vec<String>) -> Result<Reply
     context.own_reply(&rows, encode).await
 }
 
-/// Sidecars and terminating gateways ask this, each time for one service.
+/// Sidecars and terminating gateways ask this, usually for one service.
 async fn match_destinations(context: &Context, services: Vec<String>) -> Result<Reply, RpcError> {
     let rows = context.read(query::entries(destination_query(context, &services).await?)).await?;
+    // Replies for the same rows are cached under this key.
     let variant = format!("{services:?}");
     let encode = move |rows: &Vec<Arc<EntryRow>>| {
         let entries = EntryTables::of(rows);
@@ -116,7 +117,8 @@ async fn match_destinations(context: &Context, services: Vec<String>) -> Result<
     context.variant_reply(&rows, &variant, encode).await
 }
 
-/// Includes the defaults of the destinations if the caller may read them, as every proxy may.
+/// Includes the defaults of the destinations, as part of their chains, if the caller may read them.
+/// Any other caller gets no denial, but is no proxy either: a proxy has `service:write`.
 async fn destination_query(context: &Context, services: &[String]) -> Result<EntryQuery, RpcError> {
     let may_read_all = |rights: Rights| {
         let mut needs = services
@@ -124,9 +126,13 @@ async fn destination_query(context: &Context, services: &[String]) -> Result<Ent
             .flat_map(|name| [Resource::Intention.read(name), Resource::Service.read(name)]);
         needs.all(|need| rights.allows(need))
     };
-    // The token or its permissions may be newer than the state of this server.
-    let newest = || context.api.cluster.rights(context.caller.clone(), Consistency::Default);
-    if context.rights().await.is_ok_and(may_read_all) || may_read_all(newest().await?) {
+    let mut may_read_defaults = context.rights().await.is_ok_and(may_read_all);
+    if !may_read_defaults {
+        // The token or its permissions may be newer than the state of this server.
+        let newest = context.api.cluster.rights(context.caller.clone(), Consistency::Default);
+        may_read_defaults = may_read_all(newest.await?);
+    }
+    if may_read_defaults {
         return Ok(EntryQuery::Related {
             chains: services.to_vec(),
             destinations: services.to_vec(),

@@ -13,19 +13,22 @@ use tribune_mesh_model::{EntryRow, EntryTables, ProxyKind, Registration, WILDCAR
 use tribune_mesh_rules::intention::Intention;
 use tribune_mesh_rules::plan::{self, PlanInputs};
 
-/// The intention that replaces all others for a destination, if its defaults restrict access.
+/// Returns the intentions that replace all others for a destination, if its `service-defaults` or
+/// the `proxy-defaults` have a protection that cannot be passed on.
 pub(super) fn denial(entries: &EntryTables, destination: &str) -> Option<Vec<Intention>> {
+    let description = reason(entries, destination)?;
     let source = IntentionSource {
         name: WILDCARD.to_owned(),
         action: Action::Deny.into(),
-        description: reason(entries, destination)?,
+        description,
         ..IntentionSource::default()
     };
     let entry = Entry::from(ServiceIntentions::new(destination, vec![source])).with_defaults();
     Some(Intention::of_row(&Arc::new(entry.to_row())))
 }
 
-/// Asks why Tribune's own sidecar would deny a call that no intention forbids.
+/// Plans a sidecar that has no intentions and allows by default. Any rule in that plan that denies
+/// comes from the defaults, and its name is the reason.
 fn reason(entries: &EntryTables, service: &str) -> Option<String> {
     let sidecar = Registration {
         id: String::new(),
@@ -51,7 +54,8 @@ fn reason(entries: &EntryTables, service: &str) -> Option<String> {
     sites.flat_map(|site| site.intentions).find(|rule| !rule.allows).map(|rule| rule.name)
 }
 
-/// The defaults of a service without the global `Config`, which an agent gets whole and enforces.
+/// The defaults that Consul's agents do not get. The global `Config` is left out, because they get
+/// it whole and enforce it.
 fn withheld_defaults(entries: &EntryTables, service: &str) -> Vec<Arc<EntryRow>> {
     let global =
         ProxyDefaults { name: kind::GLOBAL.to_owned(), config: None, ..entries.proxy_defaults() };
