@@ -3,7 +3,7 @@
 //! Source: answers of Consul 1.8.7.
 
 use std::collections::BTreeMap;
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::ops::Deref;
 use std::time::Duration;
 
@@ -50,12 +50,21 @@ pub(crate) struct Identity {
 pub(crate) struct Settings {
     #[serde(rename = "ACLsEnabled")]
     pub acls_enabled: bool,
+    pub bind_addr: Option<String>,
     pub data_dir: String,
     pub leave_on_term: bool,
     #[serde(rename = "RetryJoinLAN")]
     pub retry_join: Option<Vec<String>>,
     pub skip_leave_on_int: bool,
     pub use_streaming_backend: Option<bool>,
+}
+
+impl Settings {
+    /// The address from which the agent calls servers, unless it lets its machine choose one.
+    pub fn bind_ip(&self) -> Option<IpAddr> {
+        let ip: IpAddr = self.bind_addr.as_ref()?.parse().ok()?;
+        (!ip.is_unspecified()).then_some(ip)
+    }
 }
 
 /// Consul shows all of these as strings.
@@ -113,6 +122,11 @@ impl Member {
     /// True if agents take it for a server.
     pub fn is_server(&self) -> bool {
         self.tags.get("role").is_some_and(|role| role == "consul")
+    }
+
+    /// True if this is a server that agents call with TLS.
+    pub fn offers_tls(&self) -> bool {
+        self.tags.get("use_tls").is_some_and(|value| value == "1")
     }
 
     /// Such as `1.8.7` or `1.17.0+ent`.

@@ -10,6 +10,7 @@ pub mod back;
 mod consul;
 mod directory;
 pub mod plan;
+mod roll_call;
 pub mod run;
 mod security;
 mod servers;

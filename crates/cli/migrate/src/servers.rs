@@ -46,6 +46,9 @@ const COMMAND_REST_MAX: Duration = Duration::from_secs(10);
 /// The addresses of the Raft ports, by node name.
 pub(crate) type Servers = BTreeMap<String, SocketAddr>;
 
+/// The HTTP APIs that answer, by the names of their servers.
+pub(crate) type ServerApis = BTreeMap<String, Client>;
+
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Liveness {
     Running,
@@ -238,6 +241,14 @@ impl Routes {
             }
         }
         Err(Unreachable { name: name.to_owned(), host: raft.ip(), reason })
+    }
+
+    pub async fn reach_all(&self, servers: &Servers) -> ServerApis {
+        let attempts = servers.iter().map(async |(name, address)| {
+            let client = self.reach(name, *address).await.ok()?;
+            Some((name.clone(), client))
+        });
+        join_all(attempts).await.into_iter().flatten().collect()
     }
 
     async fn identify(&self, address: &str) -> Result<(Client, String), tribune_client::Error> {

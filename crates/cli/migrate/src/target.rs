@@ -158,7 +158,7 @@ impl Tribune {
     }
 
     /// Restores only while the cluster is in standby. Later indexes are above `last_index`.
-    /// A restore that Tribune refuses for good has a status below 500, and is not repeated.
+    /// A permanent refusal has a status below 500, and is not repeated.
     pub async fn restore(&self, archive: Bytes, last_index: u64) -> Result<(), Failure> {
         let index = last_index.to_string();
         let params = [("standby", "true"), ("above", index.as_str()), ("save", "false")];

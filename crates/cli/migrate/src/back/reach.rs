@@ -9,23 +9,16 @@ use std::time::{Duration, Instant};
 use futures_util::future::join_all;
 use tokio::time::sleep;
 use tribune_api::operator::RaftConfiguration;
-use tribune_api::operator::keys::PoolKeyring;
 use tribune_cli_base::{Console, Failure};
 use tribune_client::Client;
 
 use crate::consul::{self, Member};
 use crate::servers::{self, Liveness, POLL_INTERVAL, Servers};
-use crate::{failed, listed};
+use crate::{failed, listed, roll_call};
 
 /// How long the pool may take to know all of Consul's servers after the join.
 const SETTLE_TIME_MAX: Duration = Duration::from_secs(15);
 const JOIN_TIME_MAX: Duration = Duration::from_secs(5);
-/// A packet can get lost, and an agent may not have heard of the server yet.
-const ROLL_CALLS_MAX: usize = 3;
-/// If an agent is silent, Consul answers only after a time that grows with the pool.
-const ROLL_CALL_TIME_MAX: Duration = Duration::from_secs(60);
-/// Consul asks every member of the pool by gossip, and each replies by UDP to its gossip port.
-const ROLL_CALL_PATH: &str = "/v1/operator/keyring?local-only=true";
 
 /// The current members of Consul's Raft.
 pub(super) async fn raft_servers(consul: &Client) -> Result<Servers, Failure> {
@@ -124,8 +117,11 @@ impl JoinedServers<'_> {
         let is_client = |member: &&Member| !member.is_server() && !member.has_tribune_tag();
         let (total, clients) = (members.len(), members.iter().filter(is_client).count());
         let mut silent = total;
-        for _ in 0..ROLL_CALLS_MAX {
-            silent = silent.min(total.saturating_sub(count_replies(self.consul).await?));
+        for _ in 0..roll_call::ATTEMPTS_MAX {
+            let replies = roll_call::ask(self.consul).await;
+            let replies =
+                replies.map_err(failed("Cannot check that agents reach Consul's servers"))?;
+            silent = silent.min(total.saturating_sub(replies.count()));
             if silent == 0 {
                 return Ok(());
             }
@@ -158,49 +154,12 @@ fn are_all_alive(servers: &Servers, members: &[Member]) -> bool {
     servers.keys().all(is_alive)
 }
 
-async fn count_replies(consul: &Client) -> Result<usize, Failure> {
-    let body = consul.get(ROLL_CALL_PATH).timeout(ROLL_CALL_TIME_MAX).await;
-    match body.and_then(|body| consul::decode::<Vec<PoolKeyring>>(ROLL_CALL_PATH, &body)) {
-        Ok(pools) => Ok(pools.iter().find(|pool| !pool.wan).map_or(0, |pool| pool.num_nodes)),
-        Err(error) => replies_in(&error.to_string())
-            .ok_or(error)
-            .map_err(failed("Cannot check that agents reach Consul's servers")),
-    }
-}
-
-/// Without encryption, every reply is a failure, which serves just as well.
-///
-/// Source: answers of Consul 1.8.7.
-fn replies_in(error: &str) -> Option<usize> {
-    let (before, _) = error.split_once(" nodes reported ")?;
-    before.rsplit(' ').next()?.split_once('/')?.0.parse().ok()
-}
-
 #[cfg(test)]
 mod tests {
     use serde_json::json;
-    use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
-    use tokio::net::TcpListener;
 
     use super::*;
     use crate::testing::{agent, client};
-
-    #[tokio::test]
-    async fn a_roll_call_waits_for_a_large_pool() {
-        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let consul = client(listener.local_addr().unwrap());
-        let answer = async {
-            let (mut stream, _) = listener.accept().await.unwrap();
-            assert!(stream.read(&mut [0; 1024]).await.unwrap() > 0);
-            tokio::time::pause();
-            tokio::time::advance(Duration::from_secs(20)).await;
-            tokio::time::resume();
-            tokio::task::yield_now().await;
-            let answer = "HTTP/1.1 200 OK\r\nContent-Length: 16\r\n\r\n[{\"NumNodes\":7}]";
-            stream.write_all(answer.as_bytes()).await.map(|()| stream)
-        };
-        assert_eq!(tokio::join!(count_replies(&consul), answer).0, Ok(7));
-    }
 
     #[tokio::test]
     async fn only_the_servers_that_are_still_in_raft_must_be_alive() {
@@ -241,17 +200,6 @@ mod tests {
             })));
             let error = rehearse_join(&consul, 8311).await.err().and_then(|failure| failure.text);
             assert_eq!(error.map(|text| text.contains("agent:write")), is_refused.then_some(true));
-        }
-    }
-
-    #[test]
-    fn an_error_of_the_keyring_counts_the_replies() {
-        for (error, replies) in [
-            ("1 error occurred:\n\t* dc1 (LAN) error: 11/12 nodes reported success\n", Some(11)),
-            ("\t* dc1 (LAN) error: 2/2 nodes reported failure\n\t* s: Keyring is empty", Some(2)),
-            ("Permission denied", None),
-        ] {
-            assert_eq!(replies_in(error), replies, "{error}");
         }
     }
 }

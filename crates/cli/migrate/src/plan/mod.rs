@@ -50,7 +50,7 @@ with 2 if something must change first.
         directory::FLAG,
         Flag::bool(
             "force",
-            "Write files despite differing security settings, and replace older ones.",
+            "Overwrite existing files, and write them even if security settings differ.",
         ),
         Flag::map("server", "NAME=IP: node name and address of a new server. Give it for each."),
         servers::ADDRESS_FLAG,
@@ -101,8 +101,12 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
         Err(failure) => found.push(Finding::change(failure.text.unwrap_or_default())),
     }
     // Nobody should start a server by accident on files that are known to be wrong.
+    let may_write = keeps_security || flags.bool("force");
+    if !may_write && !new_servers.is_empty() {
+        console.line("No files were written, because security settings differ.");
+    }
     if let Some(old) = old
-        && (keeps_security || flags.bool("force"))
+        && may_write
         && !new_servers.is_empty()
     {
         let layout = Layout {
@@ -125,8 +129,9 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
 
 async fn compare_security(routes: &Routes, survey: &Survey, old: &OldConfig) -> Vec<Finding> {
     let running = security::read(routes, &survey.servers()).await;
+    // All new servers get the same settings, so one label stands for them in the messages.
     let planned = [("the new servers".to_owned(), Ok(new_config::security(old, survey)))];
-    security::compare(&running, &planned.into(), security::FIX_FILES)
+    security::compare(&running, &planned.into(), security::ADVICE_FOR_PLAN)
 }
 
 fn new_servers(flags: &Parsed) -> Result<BTreeMap<String, IpAddr>, Failure> {

@@ -11,7 +11,6 @@ use std::net::IpAddr;
 use serde_json::{Value as Json, json};
 use tribune_cli_base::Failure;
 use tribune_cli_base::output::indented;
-use tribune_config::settings::Settings;
 use tribune_config::table::{Guard, Row};
 use tribune_config::{AgentArgs, Machine};
 
@@ -157,7 +156,7 @@ fn shared_settings(old: &OldConfig, survey: &Survey) -> BTreeMap<&'static str, J
 
 /// The security settings that each new server would have.
 pub(super) fn security(old: &OldConfig, survey: &Survey) -> SecuritySettings {
-    let mut settings = Settings::new(false);
+    let mut settings = crate::security::default_settings();
     for (key, value) in shared_settings(old, survey) {
         settings.replace(key, value);
     }

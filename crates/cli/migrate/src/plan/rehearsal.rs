@@ -30,6 +30,8 @@ use crate::servers::POLL_INTERVAL;
 /// The rest of a gap: two servers stop, and gossip tells the agents about the new ones.
 const SWITCH_TIME: Duration = Duration::from_millis(800);
 const START_TIME_MAX: Duration = Duration::from_secs(60);
+/// The file for the output of the temporary server.
+const LOG: &str = "log";
 
 pub(super) struct Rehearsal {
     pub report: RestoreReport,
@@ -68,9 +70,12 @@ pub(super) async fn rehearse(
 
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum RehearsalError {
-    /// This says nothing about the snapshot.
-    #[error("Cannot start a temporary server for the rehearsal: {0}")]
-    NoServer(String),
+    /// The server was not started, so the snapshot was not tested.
+    #[error("Cannot prepare the rehearsal: {0}")]
+    Setup(#[from] io::Error),
+    /// The server has exited or stayed silent, so the snapshot was not tested.
+    #[error("Cannot start a temporary server for the rehearsal: {last_line}")]
+    NoServer { last_line: String },
     #[error("The restore failed in the rehearsal: {0}")]
     Restore(#[from] tribune_client::Error),
     #[error("The rehearsal was interrupted")]
@@ -83,9 +88,8 @@ pub(crate) async fn restore(
     directory: &Directory,
     datacenter: &str,
 ) -> Result<(RestoreReport, Duration), RehearsalError> {
-    let signals = Signals::listen();
     let mut signals =
-        signals.map_err(|why| RehearsalError::NoServer(why.text.unwrap_or_default()))?;
+        Signals::listen().map_err(|failure| io::Error::other(failure.text.unwrap_or_default()))?;
     tokio::select! {
         restored = start_and_restore(archive, directory, datacenter) => restored,
         _ = signals.next() => Err(RehearsalError::Interrupted),
@@ -97,20 +101,33 @@ async fn start_and_restore(
     directory: &Directory,
     datacenter: &str,
 ) -> Result<(RestoreReport, Duration), RehearsalError> {
-    let no_server = |error: io::Error| RehearsalError::NoServer(error.to_string());
-    let folder = tempfile::Builder::new().prefix("rehearsal").tempdir_in(directory.path(""));
-    let folder = folder.map_err(no_server)?;
-    let (mut server, client) = start(folder.path(), datacenter).map_err(no_server)?;
+    let folder = tempfile::Builder::new().prefix("rehearsal").tempdir_in(directory.path(""))?;
+    let (mut server, client) = start(folder.path(), datacenter)?;
+    await_start(&mut server.process, &client, &folder.path().join(LOG)).await?;
+    restore_into(&client, archive).await
+}
+
+async fn await_start(server: &mut Child, api: &Client, log: &Path) -> Result<(), RehearsalError> {
     let began = Instant::now();
-    while client.get("/v1/acl/token/self").consistent().await.is_err() {
-        if !matches!(server.process.try_wait(), Ok(None)) || began.elapsed() > START_TIME_MAX {
-            let log = std::fs::read_to_string(folder.path().join("log")).unwrap_or_default();
-            return Err(RehearsalError::NoServer(log.lines().last().unwrap_or("").to_owned()));
+    while api.get("/v1/acl/token/self").consistent().await.is_err() {
+        let is_running = matches!(server.try_wait(), Ok(None));
+        if !is_running || began.elapsed() > START_TIME_MAX {
+            let bytes = std::fs::read(log)?;
+            let text = String::from_utf8_lossy(&bytes);
+            let last_line = text.lines().last().unwrap_or("its log is empty").to_owned();
+            return Err(RehearsalError::NoServer { last_line });
         }
         sleep(POLL_INTERVAL).await;
     }
+    Ok(())
+}
+
+async fn restore_into(
+    server: &Client,
+    archive: Bytes,
+) -> Result<(RestoreReport, Duration), RehearsalError> {
     let began = Instant::now();
-    let report = raw::restore(&client, "/v1/snapshot", &[("save", "false")], Cursor::new(archive));
+    let report = raw::restore(server, "/v1/snapshot", &[("save", "false")], Cursor::new(archive));
     let mut report = report.await?;
     // These are the temporary server's own.
     report.tokens = None;
@@ -169,7 +186,7 @@ fn start(folder: &Path, datacenter: &str) -> io::Result<(TemporaryServer, Client
             "serf_wan": -1, "dns": -1, "grpc_tls": -1,
         },
     });
-    let (file, log) = (folder.join("config.json"), File::create(folder.join("log"))?);
+    let (file, log) = (folder.join("config.json"), File::create(folder.join(LOG))?);
     private_file::write(&file, config.to_string().as_bytes())?;
     let client =
         Config { token: Some(Token::new(token)), ..Config::new(format!("127.0.0.1:{http}")) };
@@ -183,6 +200,25 @@ fn start(folder: &Path, datacenter: &str) -> io::Result<(TemporaryServer, Client
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::testing::{agent, client};
+
+    #[tokio::test]
+    async fn a_server_that_exits_is_explained_by_its_log_in_any_encoding() {
+        let folder = tempfile::tempdir().unwrap();
+        let log = folder.path().join(LOG);
+        std::fs::write(&log, b"starting\ncannot create /caf\xe9\n").unwrap();
+        let mut server = Command::new("false").spawn().unwrap();
+        server.wait().unwrap();
+        let error = await_start(&mut server, &client(agent(json!({}))), &log).await.unwrap_err();
+        assert!(error.to_string().contains(": cannot create /caf"), "{error}");
+    }
+
+    #[tokio::test]
+    async fn a_refused_snapshot_fails_the_rehearsal() {
+        let server = client(agent(json!({ "/v1/snapshot": 400 })));
+        let error = restore_into(&server, Bytes::new()).await.unwrap_err();
+        assert!(matches!(error, RehearsalError::Restore(_)), "{error}");
+    }
 
     #[test]
     fn the_server_and_its_data_go_when_the_command_dies() {

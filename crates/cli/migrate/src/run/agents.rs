@@ -1,7 +1,7 @@
 //! Finds the HTTP APIs of Consul's client agents, through which a move makes its trials.
 //!
-//! Invariant: the clients have no credentials. Any member of the pool can name any address, and a
-//! client machine must not learn the operator's token.
+//! Invariant: the HTTP clients made here carry no token. Any member of the pool can name any
+//! address, and a client machine must not learn the operator's token.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -11,18 +11,19 @@ use tribune_cli_base::{Failure, Flag, Parsed};
 use tribune_client::{Client, raw};
 
 use crate::consul::{self, AgentInfo, Member};
+use crate::plan::findings::Finding;
 use crate::servers;
 use crate::target::Tribune;
 
 pub(super) const FLAG: Flag = Flag::map(
     "agent-addr",
     "NAME=ADDRESS: where the HTTP API of a Consul client agent answers, for example through a \
-     tunnel. At least one must be reachable.",
+     tunnel. The agent then tries the ports of the new servers.",
 );
 
 /// The most agents that are tried besides the named ones, since each takes a socket and a token.
 const SAMPLE_MAX: usize = 64;
-/// A firewall that drops packets costs this time once.
+/// A firewall that drops packets costs this time only once, because all agents are tried together.
 const CONNECT_TIME_MAX: Duration = Duration::from_secs(3);
 
 /// The HTTP APIs that answer, by the names of their agents.
@@ -37,7 +38,8 @@ pub(super) async fn living(tribune: &Tribune) -> Result<Vec<Member>, Failure> {
     Ok(members)
 }
 
-/// Tries the addresses that the operator has given, and the port of `entry` on a sample of others.
+/// Tries the addresses that the operator has given, and a sample of other agents. For those, it
+/// takes the port of `entry`, which is the agent of `-http-addr`.
 pub(super) async fn find(entry: &Client, flags: &Parsed, agents: &[Member]) -> AgentApis {
     let given: BTreeMap<&str, &str> = flags.map("agent-addr").collect();
     let entry_info = consul::get::<AgentInfo>(entry, "/v1/agent/self").await;
@@ -46,6 +48,7 @@ pub(super) async fn find(entry: &Client, flags: &Parsed, agents: &[Member]) -> A
     for agent in sample(agents) {
         apis.extend(on_own_host(entry, agent).map(|api| (agent.name.clone(), api)));
     }
+    // An address from the operator replaces the guessed one.
     for agent in agents {
         let api = if let Some(address) = given.get(agent.name.as_str()) {
             at_address(entry, address, certificate_name(agent))
@@ -59,6 +62,18 @@ pub(super) async fn find(entry: &Client, flags: &Parsed, agents: &[Member]) -> A
     let trials =
         apis.into_iter().map(async |(name, api)| answers(&api).await.then_some((name, api)));
     join_all(trials).await.into_iter().flatten().collect()
+}
+
+/// Finds the names in `-agent-addr` that would be ignored.
+pub(super) fn unknown_names(flags: &Parsed, agents: &[Member]) -> Vec<Finding> {
+    let mut found = Vec::new();
+    for (name, _) in flags.map("agent-addr") {
+        if !agents.iter().any(|agent| agent.name == name) {
+            let text = format!("-agent-addr names {name:?}, which is not a running client agent.");
+            found.push(Finding::change(text));
+        }
+    }
+    found
 }
 
 /// Agents at even steps through the addresses, so that the sample covers many networks.
@@ -84,6 +99,7 @@ fn at_address(entry: &Client, address: &str, server_name: Option<String>) -> Opt
     config.address = address.to_owned();
     config.token = None;
     config.basic_auth = None;
+    // The operator's name is one of a server. Without any, certificates contain their addresses.
     if server_name.is_some() && config.tls_files.server_name.is_some() {
         config.tls_files.server_name = server_name;
     }
@@ -104,6 +120,15 @@ mod tests {
     use tribune_client::{Config, Token};
 
     use super::*;
+    use crate::testing::{agent, client};
+
+    fn agent_addr(value: &str) -> Parsed {
+        tribune_cli_base::flags::parse(&[&FLAG], &[format!("-agent-addr={value}")]).unwrap()
+    }
+
+    fn named(name: &str) -> Member {
+        from_value(json!({ "Name": name, "Tags": { "dc": "dc1" } })).unwrap()
+    }
 
     fn member(address: String) -> Member {
         from_value(json!({ "Addr": address, "Port": 8301 })).unwrap()
@@ -118,6 +143,30 @@ mod tests {
         for network in ["10.0.0.", "10.0.1.", "10.0.2.", "10.0.3."] {
             assert!(chosen.iter().any(|agent| agent.addr.starts_with(network)), "{network}");
         }
+    }
+
+    #[tokio::test]
+    async fn a_named_agent_is_called_at_its_address_with_the_tls_name_of_a_client() {
+        let tunnel = agent(json!({})).to_string();
+        let flags = agent_addr(&format!("a={tunnel}"));
+        for (operators_name, expected) in
+            [(Some("server.dc1.consul"), Some("client.dc1.consul")), (None, None)]
+        {
+            let entry = consul::changed(&client(agent(json!({}))), |config| {
+                config.tls_files.server_name = operators_name.map(str::to_owned);
+            });
+            let apis = find(&entry.unwrap(), &flags, &[named("a")]).await;
+            let config = raw::config(&apis["a"]);
+            assert_eq!(config.address, tunnel);
+            assert_eq!(config.tls_files.server_name.as_deref(), expected);
+        }
+    }
+
+    #[test]
+    fn a_name_that_no_running_agent_has_is_an_obstacle() {
+        assert_eq!(unknown_names(&agent_addr("a=tunnel:1"), &[named("a")]), []);
+        let found = unknown_names(&agent_addr("b=tunnel:1"), &[named("a")]);
+        assert!(found[0].text.contains("\"b\""), "{found:?}");
     }
 
     #[test]

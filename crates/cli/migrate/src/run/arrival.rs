@@ -1,8 +1,9 @@
 //! After the switch: waits until real requests through Consul's client agents work.
 //!
-//! This command sends a request through each agent that it can reach. The servers know of the
-//! others, since the switch makes every agent synchronize its node.
-//! Invariant: a move is a success only if some agent has worked, and none is known to fail.
+//! This command sends a request through each agent that it can reach. For the others, it asks the
+//! servers who has called them, and who has updated its network coordinate.
+//! Invariant: a move succeeds only if a request has worked through every agent that was alive
+//! before it, and that has neither left nor been replaced by Tribune's.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -10,216 +11,327 @@ use std::time::{Duration, Instant};
 
 use futures_util::future::join_all;
 use tokio::time::sleep;
+use tribune_api::catalog::Node;
+use tribune_api::coordinate::{Coordinate, CoordinateEntry};
 use tribune_cli_base::{Console, Failure, Parsed};
 use tribune_client::{Client, Error, ErrorKind};
 
 use super::agents::{self, AgentApis};
 use crate::consul::{self, Member};
 use crate::listed;
-use crate::servers::{Routes, Servers};
+use crate::servers::{Routes, ServerApis, Servers};
 use crate::target::Tribune;
 
-/// The agents of a pool with ten thousand members spread their first calls over about this time.
-const ARRIVAL_TIME_MAX: Duration = Duration::from_secs(30);
+/// An idle agent sends its coordinate at least every 30 seconds, and the servers store those in
+/// batches.
+const ARRIVAL_TIME_BASE: Duration = Duration::from_secs(40);
+/// In a large pool, each member adds up to this time between an agent's coordinates.
+const ARRIVAL_TIME_PER_AGENT: Duration = Duration::from_millis(32);
 const ROUND_PAUSE: Duration = Duration::from_millis(250);
 const SERVED_PATH: &str = "/v1/operator/consul-agents";
+
+/// An agent that must reach the new servers.
+#[derive(Debug)]
+struct ExpectedAgent {
+    name: String,
+    /// Its address, unless another agent has the same one.
+    own_ip: Option<IpAddr>,
+    is_alive: bool,
+}
 
 /// What is known of the agents' requests.
 #[derive(Debug, Default)]
 struct Evidence {
     /// The result of the last request through each agent, by its name.
-    requests: BTreeMap<String, Result<(), String>>,
+    requests: BTreeMap<String, RequestResult>,
     /// The addresses whose calls a server has answered.
     served: BTreeSet<IpAddr>,
-    /// True if `served` comes from all servers.
-    is_complete: bool,
+    /// The coordinates when they were first read. They may come from Consul's snapshot.
+    first_coordinates: Option<BTreeMap<String, Option<Coordinate>>>,
+    /// The agents whose coordinates have changed since then.
+    updated: BTreeSet<String>,
 }
 
-#[derive(Debug, PartialEq, Eq)]
-enum Verdict {
-    /// Nothing is known of these agents, and nothing more can be learned.
-    Works { unconfirmed: Vec<String> },
-    /// These agents fail, or have not arrived yet.
-    Missing(Vec<String>),
+#[derive(Debug)]
+enum RequestResult {
+    Worked,
+    Failed(RequestError),
+    /// The answer says nothing about the agent's connection to the servers.
+    Inconclusive,
 }
 
+#[derive(Debug, thiserror::Error)]
+enum RequestError {
+    #[error("its leader is {0:?}")]
+    OtherLeader(String),
+    #[error(transparent)]
+    NoServer(Error),
+}
+
+/// `alive_before` has the names of the client agents that were alive before the first stop.
 pub(super) async fn verify(
     console: &mut Console,
     flags: &Parsed,
     tribune: &Tribune,
     entry: &Client,
+    alive_before: &[String],
 ) -> Result<(), Failure> {
-    let mut agents = agents::living(tribune).await?;
-    if agents.is_empty() {
+    let living = agents::living(tribune).await?;
+    let mut names: BTreeSet<String> = alive_before.iter().cloned().collect();
+    names.extend(living.iter().map(|agent| agent.name.clone()));
+    if names.is_empty() {
         return Ok(());
     }
     console.line("Waiting for requests through Consul's agents");
-    let time_max = crate::timeout(flags, false)?.min(ARRIVAL_TIME_MAX);
+    let time_max = arrival_time_max(flags, names.len())?;
     let servers = tribune.living_servers().await?;
     let routes = Routes::new(tribune.client.clone(), flags);
     let (server_apis, agent_apis) =
-        tokio::join!(reach_all(&routes, &servers), agents::find(entry, flags, &agents));
+        tokio::join!(routes.reach_all(&servers), agents::find(entry, flags, &living));
     let began = Instant::now();
     let mut evidence = Evidence::default();
     loop {
+        evidence.read_coordinates(&tribune.client).await;
         evidence.send_requests(&agent_apis, &servers).await;
-        evidence.ask_servers(&server_apis, servers.len()).await;
-        match evidence.judge(&agents) {
-            Verdict::Works { unconfirmed } => {
-                report_success(console, agents.len(), &unconfirmed);
-                return Ok(());
-            }
-            Verdict::Missing(names) if began.elapsed() > time_max => {
-                return Err(evidence.failure(&names));
-            }
-            Verdict::Missing(_) => sleep(ROUND_PAUSE).await,
+        evidence.ask_servers(&server_apis).await;
+        let expected = read_expected(tribune, &names).await?;
+        let missing: Vec<&ExpectedAgent> =
+            expected.iter().filter(|agent| !evidence.has_arrived(agent)).collect();
+        if missing.is_empty() {
+            let count = expected.len();
+            let text = format!("Requests have worked through {count} of {count} Consul agents.");
+            console.line(&text);
+            return Ok(());
         }
-        // An agent that has stopped meanwhile will never arrive.
-        agents = agents::living(tribune).await?;
+        if began.elapsed() > time_max {
+            return Err(evidence.failure(&missing));
+        }
+        sleep(ROUND_PAUSE).await;
     }
 }
 
-async fn reach_all(routes: &Routes, servers: &Servers) -> Vec<Client> {
-    let trials = servers.iter().map(|(name, address)| routes.reach(name, *address));
-    join_all(trials).await.into_iter().flatten().collect()
+fn arrival_time_max(flags: &Parsed, agent_count: usize) -> Result<Duration, Failure> {
+    let agent_count = u32::try_from(agent_count).unwrap_or(u32::MAX);
+    let needed = ARRIVAL_TIME_BASE + ARRIVAL_TIME_PER_AGENT * agent_count;
+    Ok(flags.duration("timeout")?.map_or(needed, |given| given.min(needed)))
 }
 
-fn report_success(console: &mut Console, total: usize, unconfirmed: &[String]) {
-    let confirmed = total - unconfirmed.len();
-    console.line(&format!("Requests have worked through {confirmed} of {total} Consul agents."));
-    if !unconfirmed.is_empty() {
-        console.error(&format!(
-            "Warning: this command cannot tell whether these agents reach the new servers: {}",
-            listed(unconfirmed)
-        ));
+/// Returns the named agents that still run Consul and belong to the datacenter. An agent
+/// that has only failed still belongs to it: its node stays in the catalog until it leaves.
+async fn read_expected(
+    tribune: &Tribune,
+    names: &BTreeSet<String>,
+) -> Result<Vec<ExpectedAgent>, Failure> {
+    let replaced: BTreeSet<String> = tribune.report().await?.tribune_agents.into_iter().collect();
+    let mut alive = consul::members(&tribune.client).await?;
+    alive.retain(|member| member.is_alive() && names.contains(&member.name));
+    let mut lost = names.clone();
+    for member in &alive {
+        lost.remove(&member.name);
+    }
+    if !lost.is_empty() {
+        let nodes: Vec<Node> = consul::read(&tribune.client, "/v1/catalog/nodes?stale").await?;
+        let in_catalog: BTreeSet<String> = nodes.into_iter().map(|node| node.node).collect();
+        lost.retain(|name| in_catalog.contains(name));
+    }
+    let mut expected = ExpectedAgent::of_alive(&alive);
+    let lost_agent = |name| ExpectedAgent { name, own_ip: None, is_alive: false };
+    expected.extend(lost.into_iter().map(lost_agent));
+    expected.retain(|agent| !replaced.contains(&agent.name));
+    Ok(expected)
+}
+
+impl ExpectedAgent {
+    fn of_alive(members: &[Member]) -> Vec<ExpectedAgent> {
+        let ip_of = |member: &Member| Some(member.gossip_address()?.ip().to_canonical());
+        let mut agents_by_ip = BTreeMap::<IpAddr, usize>::new();
+        for ip in members.iter().filter_map(ip_of) {
+            *agents_by_ip.entry(ip).or_default() += 1;
+        }
+        let expected = members.iter().map(|member| ExpectedAgent {
+            name: member.name.clone(),
+            own_ip: ip_of(member).filter(|ip| agents_by_ip.get(ip) == Some(&1)),
+            is_alive: true,
+        });
+        expected.collect()
     }
 }
 
 impl Evidence {
     async fn send_requests(&mut self, apis: &AgentApis, servers: &Servers) {
-        let open =
-            apis.iter().filter(|(name, _)| !matches!(self.requests.get(*name), Some(Ok(()))));
-        let requests = open.map(async |(name, api)| (name, request_through(api, servers).await));
-        for (name, result) in join_all(requests).await {
-            match result {
-                Some(result) => self.requests.insert(name.clone(), result),
-                None => self.requests.remove(name),
-            };
+        let pending = apis
+            .iter()
+            .filter(|(name, _)| !matches!(self.requests.get(*name), Some(RequestResult::Worked)));
+        let requests =
+            pending.map(async |(name, api)| (name.clone(), request_through(api, servers).await));
+        let results = join_all(requests).await;
+        self.requests.extend(results);
+    }
+
+    async fn ask_servers(&mut self, apis: &ServerApis) {
+        let reads = apis.values().map(|api| consul::get::<Vec<IpAddr>>(api, SERVED_PATH));
+        for addresses in join_all(reads).await.into_iter().flatten() {
+            self.served.extend(addresses);
         }
     }
 
-    async fn ask_servers(&mut self, apis: &[Client], server_count: usize) {
-        let lists = join_all(apis.iter().map(|api| consul::get::<Vec<IpAddr>>(api, SERVED_PATH)));
-        let lists: Vec<Vec<IpAddr>> = lists.await.into_iter().flatten().collect();
-        self.is_complete = lists.len() == server_count;
-        self.served.extend(lists.into_iter().flatten());
+    /// Any one server has all coordinates, and knows their agents by name instead of by address.
+    async fn read_coordinates(&mut self, server: &Client) {
+        if let Ok(entries) = consul::get(server, "/v1/coordinate/nodes").await {
+            self.note_coordinates(entries);
+        }
     }
 
-    fn judge(&self, agents: &[Member]) -> Verdict {
-        let mut failing = Vec::new();
-        let mut unconfirmed = Vec::new();
-        let mut unknown_callers = self.served.clone();
-        for agent in agents {
-            let address = agent.gossip_address().map(|address| address.ip().to_canonical());
-            if let Some(address) = &address {
-                unknown_callers.remove(address);
+    fn note_coordinates(&mut self, entries: Vec<CoordinateEntry>) {
+        let coordinates = entries.into_iter().map(|entry| (entry.node, entry.coord));
+        let Some(first) = &self.first_coordinates else {
+            self.first_coordinates = Some(coordinates.collect());
+            return;
+        };
+        for (node, coordinate) in coordinates {
+            if first.get(&node) != Some(&coordinate) {
+                self.updated.insert(node);
             }
-            match self.requests.get(&agent.name) {
-                Some(Ok(())) => {}
-                Some(Err(_)) => failing.push(agent.name.clone()),
-                None if address.is_some_and(|address| self.served.contains(&address)) => {}
-                None => unconfirmed.push(agent.name.clone()),
-            }
         }
-        // An agent may call from another address than the one that it has in the pool.
-        let sees_all = self.is_complete && unknown_callers.is_empty();
-        let has_worked = unconfirmed.len() < agents.len() || !unknown_callers.is_empty();
-        if sees_all || !has_worked {
-            failing.append(&mut unconfirmed);
-        }
-        if failing.is_empty() { Verdict::Works { unconfirmed } } else { Verdict::Missing(failing) }
     }
 
-    fn failure(&self, names: &[String]) -> Failure {
-        let cause = names.iter().find_map(|name| {
-            let why = self.requests.get(name)?.as_ref().err()?;
-            Some(format!(" ({name}: {why})"))
-        });
+    fn has_arrived(&self, agent: &ExpectedAgent) -> bool {
+        if !agent.is_alive {
+            return false;
+        }
+        match self.requests.get(&agent.name) {
+            Some(RequestResult::Worked) => true,
+            Some(RequestResult::Failed(_)) => false,
+            Some(RequestResult::Inconclusive) | None => {
+                let has_called = agent.own_ip.is_some_and(|ip| self.served.contains(&ip));
+                has_called || self.updated.contains(&agent.name)
+            }
+        }
+    }
+
+    /// Explains why an agent is missing, if that is known.
+    fn cause(&self, agent: &ExpectedAgent) -> Option<String> {
+        let name = &agent.name;
+        if !agent.is_alive {
+            return Some(format!(" ({name} has failed in the gossip pool)"));
+        }
+        match self.requests.get(name)? {
+            RequestResult::Failed(why) => Some(format!(" ({name}: {why})")),
+            RequestResult::Worked | RequestResult::Inconclusive => None,
+        }
+    }
+
+    fn failure(&self, missing: &[&ExpectedAgent]) -> Failure {
+        let names = listed(missing.iter().map(|agent| &agent.name));
+        let cause = missing.iter().find_map(|agent| self.cause(agent)).unwrap_or_default();
         Failure::text(format!(
             "Tribune has the data and accepts writes, but no request has worked through these \
-             agents: {}{}. Open the server port of all new servers to them, and see `tribune \
-             status`. Keep Consul's servers stopped, and run this command again to check",
-            listed(names),
-            cause.unwrap_or_default()
+             agents: {names}{cause}. Open the server and gossip ports of all new servers to them, \
+             and check the certificates. If an agent is gone for good, remove it with `tribune \
+             force-leave`. Keep Consul's servers stopped, and run this command again to check"
         ))
     }
 }
 
-/// An agent needs a server for this request, but no token. None if the answer says nothing about
-/// the agent's way to the servers.
-async fn request_through(api: &Client, servers: &Servers) -> Option<Result<(), String>> {
+/// An agent needs a server for this request, but no token.
+async fn request_through(api: &Client, servers: &Servers) -> RequestResult {
     match consul::get::<String>(api, "/v1/status/leader").await {
         Ok(leader) if servers.values().any(|address| leader.parse() == Ok(*address)) => {
-            Some(Ok(()))
+            RequestResult::Worked
         }
-        Ok(leader) => Some(Err(format!("its leader is {leader:?}"))),
-        Err(error) => is_of_servers(&error).then(|| Err(error.to_string())),
+        Ok(leader) => RequestResult::Failed(RequestError::OtherLeader(leader)),
+        Err(error) if is_failure_to_reach_servers(&error) => {
+            RequestResult::Failed(RequestError::NoServer(error))
+        }
+        Err(_) => RequestResult::Inconclusive,
     }
 }
 
-fn is_of_servers(error: &Error) -> bool {
+fn is_failure_to_reach_servers(error: &Error) -> bool {
     error.status() == Some(500) || error.kind() == ErrorKind::Timeout
 }
 
 #[cfg(test)]
 mod tests {
     use serde_json::{from_value, json};
+    use tribune_api::operator::mode::PATH;
 
     use super::*;
     use crate::testing::{agent, client};
 
+    const IP: [u8; 4] = [10, 0, 0, 1];
+
+    fn expected_agent(is_alive: bool) -> ExpectedAgent {
+        ExpectedAgent { name: "a".to_owned(), own_ip: Some(IP.into()), is_alive }
+    }
+
+    fn after_request(result: RequestResult) -> Evidence {
+        Evidence { requests: [("a".to_owned(), result)].into(), ..Evidence::default() }
+    }
+
     #[test]
-    fn a_move_succeeds_only_if_some_agent_has_worked_and_none_is_known_to_fail() {
-        let pool =
-            json!([{ "Name": "a", "Addr": "10.0.0.1" }, { "Name": "b", "Addr": "10.0.0.2" }]);
-        let agents: Vec<Member> = from_value(pool).unwrap();
-        let names = |letters: &str| letters.chars().map(String::from).collect();
-        let works = |unconfirmed| Verdict::Works { unconfirmed: names(unconfirmed) };
-        let missing = |letters| Verdict::Missing(names(letters));
-        let failed = || Some(Err(String::new()));
-        // The request through `a`, the served hosts, and whether all servers have answered.
-        for (request, hosts, is_complete, expected) in [
-            (None, vec![1, 2], true, works("")),
-            (Some(Ok(())), vec![2], false, works("")),
-            (failed(), vec![1, 2], true, missing("a")),
-            (Some(Ok(())), vec![1], true, missing("b")),
-            (Some(Ok(())), vec![], false, works("b")),
-            (None, vec![1, 9], true, works("b")),
-            (None, vec![], false, missing("ab")),
-        ] {
-            let evidence = Evidence {
-                requests: request.map(|result| ("a".to_owned(), result)).into_iter().collect(),
-                served: hosts.into_iter().map(|host| IpAddr::from([10, 0, 0, host])).collect(),
-                is_complete,
-            };
-            assert_eq!(evidence.judge(&agents), expected, "{evidence:?}");
+    fn an_agent_arrives_by_a_request_that_works_while_it_is_alive() {
+        let alive = expected_agent(true);
+        assert!(!Evidence::default().has_arrived(&alive));
+        assert!(!after_request(RequestResult::Inconclusive).has_arrived(&alive));
+        assert!(after_request(RequestResult::Worked).has_arrived(&alive));
+        assert!(!after_request(RequestResult::Worked).has_arrived(&expected_agent(false)));
+    }
+
+    #[test]
+    fn a_call_that_a_server_has_answered_counts_unless_a_request_fails() {
+        let failed = RequestResult::Failed(RequestError::OtherLeader(String::new()));
+        for (result, expected) in [(RequestResult::Inconclusive, true), (failed, false)] {
+            let evidence = Evidence { served: [IP.into()].into(), ..after_request(result) };
+            assert_eq!(evidence.has_arrived(&expected_agent(true)), expected);
         }
+    }
+
+    #[test]
+    fn a_coordinate_counts_only_once_it_has_changed() {
+        let mut evidence = Evidence::default();
+        for (height, expected) in [(0.5, false), (0.5, false), (0.25, true)] {
+            let entries = json!([{ "Node": "a", "Coord": { "Height": height } }]);
+            evidence.note_coordinates(from_value(entries).unwrap());
+            assert_eq!(evidence.has_arrived(&expected_agent(true)), expected);
+        }
+    }
+
+    #[test]
+    fn an_address_that_agents_share_identifies_none_of_them() {
+        let pool = json!([{ "Addr": "10.0.0.1" }, { "Addr": "10.0.0.1" }, { "Addr": "10.0.0.2" }]);
+        let expected = ExpectedAgent::of_alive(&from_value::<Vec<Member>>(pool).unwrap());
+        let known: Vec<bool> = expected.iter().map(|agent| agent.own_ip.is_some()).collect();
+        assert_eq!(known, [false, false, true]);
+    }
+
+    #[tokio::test]
+    async fn only_an_agent_that_has_left_or_been_replaced_is_no_longer_expected() {
+        let member = |name: &str, status: u8| json!({ "Name": name, "Status": status });
+        let node = |name: &str| json!({ "Node": name });
+        let tribune = Tribune::new(client(agent(json!({
+            PATH: { "TribuneAgents": ["replaced"] },
+            "/v1/agent/members":
+                [member("alive", 1), member("failed", 4), member("left", 3), member("replaced", 1)],
+            "/v1/catalog/nodes": [node("alive"), node("failed"), node("forgotten")],
+        }))));
+        let names = ["alive", "failed", "forgotten", "left", "pruned", "replaced"];
+        let expected = read_expected(&tribune, &names.map(String::from).into()).await.unwrap();
+        let found: Vec<(&str, bool)> =
+            expected.iter().map(|agent| (agent.name.as_str(), agent.is_alive)).collect();
+        assert_eq!(found, [("alive", true), ("failed", false), ("forgotten", false)]);
     }
 
     #[tokio::test]
     async fn a_request_counts_only_if_a_new_server_has_answered_it() {
         let servers = Servers::from([("t1".to_owned(), ([10, 0, 0, 9], 8300).into())]);
-        for (answer, expected) in [
-            (json!("10.0.0.9:8300"), Some(true)),
-            (json!("10.0.0.1:8300"), Some(false)),
-            (json!(500), Some(false)),
-            (json!(403), None),
-        ] {
+        let result_of = async |answer: serde_json::Value| {
             let api = client(agent(json!({ "/v1/status/leader": answer })));
-            assert_eq!(
-                request_through(&api, &servers).await.map(|result| result.is_ok()),
-                expected
-            );
-        }
+            request_through(&api, &servers).await
+        };
+        assert!(matches!(result_of(json!("10.0.0.9:8300")).await, RequestResult::Worked));
+        assert!(matches!(result_of(json!("10.0.0.1:8300")).await, RequestResult::Failed(_)));
+        assert!(matches!(result_of(json!(500)).await, RequestResult::Failed(_)));
+        assert!(matches!(result_of(json!(403)).await, RequestResult::Inconclusive));
     }
 }

@@ -1,20 +1,20 @@
-//! Tries all that can be tried while Consul is whole, before a move takes its first step.
+//! The checks before a move, while all of Consul's servers run.
 //!
 //! Invariant: no server is stopped here, and neither cluster's data is replaced.
 
 use bytes::Bytes;
 use tribune_api::operator::mode::{Mode, ModeReport};
 use tribune_cli_base::{Console, Failure, Parsed};
-use tribune_client::Client;
 
 use super::decision::{Halt, Stage};
 use super::journal::Journal;
-use super::{agents, reach};
+use super::reach::{self, Trials};
+use super::{agents, gossip, tls};
 use crate::consul::{self, Member};
 use crate::directory::Directory;
 use crate::plan::findings::{self, Finding, Severity};
 use crate::plan::rehearsal::{self, RehearsalError};
-use crate::plan::survey::Survey;
+use crate::plan::survey::{ReachedLeader, Survey};
 use crate::plan::usage::Usage;
 use crate::servers::{self, Liveness, Routes, Servers};
 use crate::target::Tribune;
@@ -38,35 +38,44 @@ pub(super) struct Checks<'a> {
 }
 
 impl Checks<'_> {
-    /// Returns the journal of a new move.
+    /// If the checks pass, withdraws Tribune's servers and returns the journal of a new move.
     pub async fn run(&self, console: &mut Console) -> Result<Journal, Failure> {
         let report = self.tribune.report().await?;
-        let servers = self.old_servers(&report).await?;
+        let servers = self.running_consul_servers(&report).await?;
         let survey = Survey::read(self.routes).await?;
         let leader = survey.leader.as_ref().map_err(|why| Failure::text(why.to_string()))?;
         check_old_servers(&servers, &survey).await?;
         check_failed_servers(&report, self.flags.list("stopped")).await?;
 
-        let mut obstacles = findings::of_cluster(&survey);
+        let clients: Vec<Member> =
+            survey.clients().filter(|agent| agent.is_alive()).cloned().collect();
+        let new_servers = self.tribune.living_servers().await?;
+        let mut found = self.compare_security(&survey, &new_servers).await;
+        found.extend(self.check_connections(&survey, leader, &clients, &new_servers).await?);
         let failed_servers = report.servers.iter().filter(|server| !server.alive);
-        obstacles.extend(failed_servers.map(|server| {
+        found.extend(failed_servers.map(|server| {
             Finding::change(format!("Tribune's server {} has failed. Start it.", server.name))
         }));
-        let mut found = self.new_servers(&survey, &leader.client).await?;
+
+        let mut known_from_plan = findings::of_cluster(&survey);
         consul::allow_snapshot(&leader.client).await;
         let archive = consul::snapshot(&leader.client, true).await?;
-        obstacles.extend(self.snapshot(archive, &survey).await?);
-        // The plan has shown the rest of these.
-        found.extend(obstacles.into_iter().filter(|finding| finding.severity == Severity::Change));
+        known_from_plan.extend(self.check_snapshot(archive, &survey).await?);
+        // `plan` has already shown the notes, so only the obstacles are repeated.
+        known_from_plan.retain(|finding| finding.severity == Severity::Change);
+        found.extend(known_from_plan);
+
         console.eprint(&findings::text(&found));
         let must_change = found.iter().any(|finding| finding.severity == Severity::Change);
         if must_change && !self.flags.bool("force") {
             return Err(Failure::text("Nothing was changed. Fix this first, or add -force"));
         }
+        let withdrawn = self.tribune.set(Mode::Withdrawn, Vec::new()).await?;
         Ok(Journal {
-            mode_index: self.tribune.set(Mode::Withdrawn, Vec::new()).await?.index,
+            mode_index: withdrawn.index,
             stage: Stage::UnderWay,
             servers,
+            agents: clients.iter().map(|agent| agent.name.clone()).collect(),
             data_dir: leader.info.debug_config.data_dir.clone(),
             gossip_addresses: survey
                 .agents()
@@ -78,7 +87,7 @@ impl Checks<'_> {
     }
 
     /// Consul's running servers, if both clusters are in a state in which a move can begin.
-    async fn old_servers(&self, report: &ModeReport) -> Result<Servers, Failure> {
+    async fn running_consul_servers(&self, report: &ModeReport) -> Result<Servers, Failure> {
         if report.mode == Mode::Standby {
             return Err(Failure::text(IN_STANDBY));
         }
@@ -94,46 +103,76 @@ impl Checks<'_> {
         Ok(servers)
     }
 
-    /// Whether the new servers protect what Consul's do, and whether the agents reach them.
-    async fn new_servers(&self, survey: &Survey, leader: &Client) -> Result<Vec<Finding>, Failure> {
+    fn new_routes(&self) -> Routes {
+        Routes::new(self.tribune.client.clone(), self.flags)
+    }
+
+    async fn compare_security(&self, survey: &Survey, new_servers: &Servers) -> Vec<Finding> {
         let old_servers = survey.servers();
-        let new_servers = self.tribune.living_servers().await?;
-        let new_routes = Routes::new(self.tribune.client.clone(), self.flags);
-        let clients: Vec<Member> =
-            survey.clients().filter(|agent| agent.is_alive()).cloned().collect();
-        let (old, new, apis) = tokio::join!(
+        let new_routes = self.new_routes();
+        let (old, new) = tokio::join!(
             security::read(self.routes, &old_servers),
-            security::read(&new_routes, &new_servers),
-            agents::find(&self.routes.entry, self.flags, &clients),
+            security::read(&new_routes, new_servers),
         );
-        let mut found = security::compare(&old, &new, security::FIX_SERVERS);
-        for (name, _) in self.flags.map("agent-addr") {
-            if !clients.iter().any(|agent| agent.name == name) {
-                let text =
-                    format!("-agent-addr names {name:?}, which is not a running client agent.");
-                found.push(Finding::change(text));
-            }
+        security::compare(&old, &new, security::ADVICE_FOR_RUN)
+    }
+
+    /// Tests the agents' way to the new servers: TCP to both ports, gossip by UDP, and TLS.
+    async fn check_connections(
+        &self,
+        survey: &Survey,
+        leader: &ReachedLeader,
+        clients: &[Member],
+        new_servers: &Servers,
+    ) -> Result<Vec<Finding>, Failure> {
+        let new_routes = self.new_routes();
+        let (server_apis, agent_apis) = tokio::join!(
+            new_routes.reach_all(new_servers),
+            agents::find(&self.routes.entry, self.flags, clients),
+        );
+        let mut found = agents::unknown_names(self.flags, clients);
+
+        let ports = reach::ports(new_servers, &survey.members);
+        let acl_leader = survey.token.is_some().then_some(&leader.client);
+        let mut trials = Trials::through_apis(&agent_apis, &ports, acl_leader).await?;
+        trials.add_own_machine(clients, new_servers).await;
+        let has_named_agents = !self.flags.list("agent-addr").is_empty();
+        found.extend(trials.findings(clients, &ports, has_named_agents));
+
+        found.extend(gossip::check(&leader.client, new_servers, &server_apis).await?);
+
+        let identity = &leader.info.config;
+        if let Some(member) = survey.agents().find(|member| member.name == identity.node_name) {
+            found.extend(tls::check(member, &identity.datacenter, new_servers, &server_apis).await);
         }
-        let acl_leader = survey.token.is_some().then_some(leader);
-        found.extend(reach::check(&clients, &apis, &new_servers, acl_leader).await?);
         Ok(found)
     }
 
-    /// A snapshot that does not restore is an error, since `-force` would only cause an outage.
-    async fn snapshot(&self, archive: Bytes, survey: &Survey) -> Result<Vec<Finding>, Failure> {
+    async fn check_snapshot(
+        &self,
+        archive: Bytes,
+        survey: &Survey,
+    ) -> Result<Vec<Finding>, Failure> {
         let mut found = findings::of_data(&Usage::read(&archive)?, survey);
-        // A dry run compares the tokens with those of the new servers, but loads no rows.
+        // A dry run compares the tokens with the new servers' tokens, but loads no rows.
         found.extend(findings::of_restore(&self.tribune.try_restore(archive.clone()).await?));
-        match rehearsal::restore(archive, self.directory, &survey.entry.config.datacenter).await {
-            Ok(_) => {}
-            Err(why @ RehearsalError::NoServer(_)) => {
-                found.push(Finding::change(format!("{why}.")))
-            }
-            Err(why) => {
-                return Err(Failure::text(format!("{why}. Consul's servers keep running")));
-            }
+        let datacenter = &survey.entry.config.datacenter;
+        if let Err(why) = rehearsal::restore(archive, self.directory, datacenter).await {
+            found.push(judge_failed_rehearsal(&why)?);
         }
         Ok(found)
+    }
+}
+
+/// A snapshot that does not restore is an error and not a finding, so that `-force` cannot skip it.
+fn judge_failed_rehearsal(why: &RehearsalError) -> Result<Finding, Failure> {
+    match why {
+        RehearsalError::Setup(_) | RehearsalError::NoServer { .. } => {
+            Ok(Finding::change(format!("{why}.")))
+        }
+        RehearsalError::Restore(_) | RehearsalError::Interrupted => {
+            Err(Failure::text(format!("{why}. Consul's servers keep running")))
+        }
     }
 }
 
@@ -155,7 +194,8 @@ async fn check_old_servers(servers: &Servers, survey: &Survey) -> Result<(), Fai
     )))
 }
 
-/// Tribune refuses to serve while one of them may run, and that must not show only in the gap.
+/// Tribune will not serve while a failed Consul server may still run. This finds that out before
+/// the gap.
 async fn check_failed_servers(report: &ModeReport, switched_off: &[String]) -> Result<(), Failure> {
     let mut probed = servers::probe(&servers::failed_in_pool(report), switched_off).await;
     probed.retain(|_, liveness| *liveness != Liveness::Stopped);
@@ -165,4 +205,18 @@ async fn check_failed_servers(report: &ModeReport, switched_off: &[String]) -> R
          still run: {}. Stop them. If a machine is off, name it, as in -stopped={first}",
         listed(probed.keys())
     )))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn force_can_skip_a_rehearsal_that_does_not_start_but_not_one_that_fails() {
+        let no_server = RehearsalError::NoServer { last_line: "no space left".to_owned() };
+        assert_eq!(judge_failed_rehearsal(&no_server).unwrap().severity, Severity::Change);
+        let refusal = tribune_client::Error::refusal(400, b"a check lacks its node");
+        let failure = judge_failed_rehearsal(&refusal.into()).unwrap_err();
+        assert!(failure.text.unwrap().contains("a check lacks its node"));
+    }
 }

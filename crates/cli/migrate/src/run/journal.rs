@@ -13,11 +13,15 @@ pub(super) const SNAPSHOT: &str = "consul.snap";
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub(super) struct Journal {
-    /// Tribune's last change of mode. After another one, this journal is of an earlier move.
+    /// The index of Tribune's last change of mode. If the mode has changed since, this journal
+    /// belongs to an earlier move.
     pub mode_index: u64,
     pub stage: Stage,
     pub servers: Servers,
-    /// The leader's, for the way back.
+    /// The client agents that were alive before the first stop, until all of them are confirmed.
+    #[serde(default)]
+    pub agents: Vec<String>,
+    /// The data directory of Consul's leader, for the way back.
     pub data_dir: String,
     /// The gossip addresses of Consul's servers, for the way back.
     pub gossip_addresses: Vec<SocketAddr>,

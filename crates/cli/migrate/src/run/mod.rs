@@ -5,11 +5,14 @@ mod arrival;
 mod checks;
 mod decision;
 mod driver;
+mod gossip;
 mod journal;
 mod leader;
+mod own_machine;
 mod reach;
 #[cfg(test)]
 mod tests;
+mod tls;
 mod trial_tokens;
 
 use std::net::SocketAddr;
@@ -40,8 +43,8 @@ short gap. -http-addr names any Consul agent; the HTTP API of Consul's leader
 must be reachable too. The token must be a management token.
 
 Before it stops a server, it compares the security settings of both clusters,
-lets client agents connect to the new servers, and rehearses the restore. It
-succeeds once requests through Consul's client agents have worked.
+tests that the agents can reach the new servers, and rehearses the restore. It
+succeeds once a request has worked through each of Consul's client agents.
 
 If it is interrupted, run it again to continue, or add -undo.
 
@@ -112,15 +115,14 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
             return Err(Failure::text("Tribune has no leader. Start all of its servers"));
         }
         if report.mode == Mode::Serving {
-            check_done(&report).await?;
-            await_service(console, flags, &tribune, &routes.entry).await?;
+            require_finished_move(&report).await?;
+            await_agents(console, flags, &directory, &tribune, &routes.entry).await?;
             console.line("The move is complete: Tribune's servers serve the datacenter.");
             return Ok(());
         }
         crate::back::refuse_if_under_way(&directory)?;
         target::check_ready(&report)?;
-        let is_under_way = matches!(journal.stage, Stage::UnderWay | Stage::Switching);
-        if is_under_way && journal.mode_index == report.index {
+        if has_stopped_servers(&journal, &report).await {
             console.line("Continuing the move");
         } else {
             console.line("Checking both clusters");
@@ -133,28 +135,51 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
         let tribune = tribune.with_retries(crate::timeout(flags, false)?);
         let entry = routes.entry.clone();
         Driver::new(flags, &directory, journal, &tribune, routes)?.run(console).await?;
-        await_service(console, flags, &tribune, &entry).await?;
+        await_agents(console, flags, &directory, &tribune, &entry).await?;
         console.line("Tribune's servers serve the datacenter. Keep Consul's servers stopped.");
         Ok(())
     })
 }
 
+/// True if the journal belongs to an unfinished move that has already stopped a server. Any other
+/// move begins with the checks, however long ago it has passed them.
+async fn has_stopped_servers(journal: &Journal, report: &ModeReport) -> bool {
+    if journal.mode_index != report.index {
+        return false;
+    }
+    match journal.stage {
+        Stage::Idle | Stage::Complete => false,
+        Stage::Switching => true,
+        Stage::UnderWay => {
+            let probed = servers::probe(&journal.servers, &[]).await;
+            probed.values().any(|liveness| *liveness != Liveness::Running)
+        }
+    }
+}
+
 /// Waits until Tribune's servers offer themselves, and Consul's agents use them.
-async fn await_service(
+async fn await_agents(
     console: &mut Console,
     flags: &Parsed,
+    directory: &Directory,
     tribune: &Tribune,
     entry: &Client,
 ) -> Result<(), Failure> {
+    let journal = directory.load::<Journal>(JOURNAL)?.unwrap_or_default();
     interruptible(async {
         tribune.await_offer().await?;
-        arrival::verify(console, flags, tribune, entry).await
+        arrival::verify(console, flags, tribune, entry, &journal.agents).await
     })
-    .await
+    .await?;
+    if journal.agents.is_empty() {
+        return Ok(());
+    }
+    // An agent that fails from now on is no longer a failure of the move.
+    directory.store(JOURNAL, &Journal { agents: Vec::new(), ..journal })
 }
 
 /// Fails unless a move has made Tribune serve.
-async fn check_done(report: &ModeReport) -> Result<(), Failure> {
+async fn require_finished_move(report: &ModeReport) -> Result<(), Failure> {
     let servers = servers::probe(&servers::alive_in_pool(report), &[]).await;
     let alive = servers.into_iter().filter(|(_, liveness)| *liveness != Liveness::Stopped);
     let alive = Vec::from_iter(alive.map(|(name, _)| name));

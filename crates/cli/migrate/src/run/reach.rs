@@ -1,12 +1,12 @@
-//! Before a move: lets Consul's client agents connect to the server port of each new server.
+//! Before a move: tests that Consul's client agents can connect to the new servers by TCP.
 //!
-//! An agent cannot be offered a server without Consul's leader adding that server to Raft. So the
-//! agent is asked to join the port instead. The server closes such a connection, and the agent's
-//! error tells whether there was one.
+//! The new servers cannot be announced yet, because Consul's leader would add them to Raft. So an
+//! agent is asked to join each of their ports. On the server port that always fails, but the error
+//! shows whether the connection was made.
 //! Source of the errors: answers of Consul 1.8.7.
 
 use std::collections::BTreeMap;
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
 use futures_util::future::join_all;
@@ -15,6 +15,7 @@ use tribune_cli_base::Failure;
 use tribune_client::{Client, Error};
 
 use super::agents::AgentApis;
+use super::own_machine;
 use super::trial_tokens::{self, TrialPolicy};
 use crate::consul::{self, AgentInfo, Member};
 use crate::plan::findings::Finding;
@@ -26,7 +27,26 @@ const JOIN_TIME_MAX: Duration = Duration::from_secs(15);
 /// An agent asks any server for a token, and remembers a refusal. So a new token first gets this
 /// time to reach the followers, and another one replaces it if that was too short.
 const TOKEN_SPREAD_TIME: Duration = Duration::from_millis(250);
-const TOKENS_MAX: u32 = 3;
+const TOKEN_ATTEMPTS_MAX: u32 = 3;
+
+/// The server and gossip ports of the new servers, each with the name of its server.
+pub(super) type Ports = BTreeMap<SocketAddr, String>;
+
+/// The results of all trials, by the names of the agents.
+#[derive(Debug, Default)]
+pub(super) struct Trials {
+    by_agents: BTreeMap<String, Result<Trial, Untried>>,
+    /// The server ports that refuse the address of an agent on this machine.
+    by_this_command: BTreeMap<String, Vec<SocketAddr>>,
+}
+
+/// What the joins of one agent have shown.
+#[derive(Debug, Default)]
+struct Trial {
+    blocked: Vec<SocketAddr>,
+    /// True if a join came from another address than the agent's calls will.
+    has_other_source: bool,
+}
 
 /// Why an agent could not be tried.
 #[derive(Debug, thiserror::Error)]
@@ -37,33 +57,115 @@ enum Untried {
     OtherAgent(String),
 }
 
-/// For each agent: the names of the servers that it cannot connect to.
-type Trials = BTreeMap<String, Result<Vec<String>, Untried>>;
+#[derive(Debug, PartialEq, Eq)]
+enum JoinResult {
+    /// Only some errors name the address from which the agent has connected.
+    Connected {
+        source: Option<IpAddr>,
+    },
+    Blocked,
+}
 
-/// `acl_leader` is Consul's leader if the datacenter has access control.
-pub(super) async fn check(
-    agents: &[Member],
-    apis: &AgentApis,
-    new_servers: &Servers,
-    acl_leader: Option<&Client>,
-) -> Result<Vec<Finding>, Failure> {
-    let trials = apis.iter().map(async |(name, api)| {
-        (name.clone(), try_agent(name, api, new_servers, acl_leader).await)
-    });
-    let trials: Trials = join_all(trials).await.into_iter().collect();
-    if let Some(leader) = acl_leader {
-        let cannot = "Cannot delete the temporary tokens of this command from Consul";
-        trial_tokens::delete_all(leader).await.map_err(failed(cannot))?;
+pub(super) fn ports(new_servers: &Servers, pool: &[Member]) -> Ports {
+    let mut ports: Ports =
+        new_servers.iter().map(|(name, address)| (*address, name.clone())).collect();
+    for member in pool.iter().filter(|member| new_servers.contains_key(&member.name)) {
+        ports.extend(member.gossip_address().map(|address| (address, member.name.clone())));
     }
-    Ok(findings(agents, &trials, new_servers))
+    ports
+}
+
+impl Trials {
+    /// `acl_leader` is Consul's leader if the datacenter has access control.
+    pub async fn through_apis(
+        apis: &AgentApis,
+        ports: &Ports,
+        acl_leader: Option<&Client>,
+    ) -> Result<Trials, Failure> {
+        let trials = apis
+            .iter()
+            .map(async |(name, api)| (name.clone(), try_agent(name, api, ports, acl_leader).await));
+        let by_agents = join_all(trials).await.into_iter().collect();
+        if let Some(leader) = acl_leader {
+            let cannot = "Cannot delete the temporary tokens of this command from Consul";
+            trial_tokens::delete_all(leader).await.map_err(failed(cannot))?;
+        }
+        Ok(Trials { by_agents, ..Trials::default() })
+    }
+
+    /// Adds a trial for each of the agents that run on this machine.
+    pub async fn add_own_machine(&mut self, agents: &[Member], new_servers: &Servers) {
+        let trials = agents.iter().map(async |agent| {
+            let blocked = own_machine::blocked_ports(agent, new_servers).await?;
+            Some((agent.name.clone(), blocked))
+        });
+        self.by_this_command.extend(join_all(trials).await.into_iter().flatten());
+    }
+
+    /// An operator who names agents with `-agent-addr` relies on a trial, so one must then succeed.
+    pub fn findings(&self, agents: &[Member], ports: &Ports, needs_one: bool) -> Vec<Finding> {
+        let names = || agents.iter().map(|agent| agent.name.as_str());
+        let mut found = Vec::new();
+        for (address, server) in ports {
+            let blocked = listed(names().filter(|name| self.is_blocked(name, address)));
+            if !blocked.is_empty() {
+                found.push(Finding::change(format!(
+                    "These agents cannot connect to {server} at {address}: {blocked}. Open that \
+                     port to all agents."
+                )));
+            }
+        }
+        let cause = self.first_failure();
+        if needs_one && !agents.is_empty() && !self.by_agents.values().any(Result::is_ok) {
+            found.push(Finding::change(format!(
+                "No client agent could try the ports of the new servers{cause}. Check -agent-addr."
+            )));
+        }
+        let elsewhere = || names().filter(|name| !self.by_this_command.contains_key(*name));
+        let untried = listed(elsewhere().filter(|name| self.trial_of(name).is_none()));
+        if !untried.is_empty() {
+            found.push(Finding::unchecked(format!(
+                "These agents have not tried the server port of the new servers: {untried}{cause}. \
+                 To try one, add -agent-addr=NAME=ADDRESS."
+            )));
+        }
+        let has_other_source =
+            |name: &&str| self.trial_of(name).is_some_and(|trial| trial.has_other_source);
+        let rerouted = listed(elsewhere().filter(has_other_source));
+        if !rerouted.is_empty() {
+            found.push(Finding::unchecked(format!(
+                "These agents have tried the server port from another address than their \
+                 bind_addr, which their calls will use: {rerouted}. Check that it is open to both."
+            )));
+        }
+        found
+    }
+
+    fn trial_of(&self, agent: &str) -> Option<&Trial> {
+        self.by_agents.get(agent)?.as_ref().ok()
+    }
+
+    fn is_blocked(&self, agent: &str, port: &SocketAddr) -> bool {
+        self.trial_of(agent).is_some_and(|trial| trial.blocked.contains(port))
+            || self.by_this_command.get(agent).is_some_and(|blocked| blocked.contains(port))
+    }
+
+    /// Returns an addition for a message, which is empty if no trial has failed.
+    fn first_failure(&self) -> String {
+        let failure = self.by_agents.iter().find_map(|(name, trial)| {
+            let why = trial.as_ref().err()?;
+            Some(format!(" ({name}: {why})"))
+        });
+        failure.unwrap_or_default()
+    }
 }
 
 async fn try_agent(
     name: &str,
     api: &Client,
-    new_servers: &Servers,
+    ports: &Ports,
     acl_leader: Option<&Client>,
-) -> Result<Vec<String>, Untried> {
+) -> Result<Trial, Untried> {
     let api = match acl_leader {
         Some(leader) => with_own_token(name, api, leader).await?,
         None => api.clone(),
@@ -72,85 +174,60 @@ async fn try_agent(
     if info.config.node_name != name {
         return Err(Untried::OtherAgent(info.config.node_name));
     }
-    let mut closed = Vec::new();
-    for (server, address) in new_servers {
-        if !can_connect(&api, *address).await? {
-            closed.push(server.clone());
+    let bind_ip = info.debug_config.bind_ip();
+    let joins = ports.keys().map(async |port| (*port, join(&api, *port).await));
+    let mut trial = Trial::default();
+    for (port, result) in join_all(joins).await {
+        match result? {
+            JoinResult::Blocked => trial.blocked.push(port),
+            JoinResult::Connected { source: Some(source) } => {
+                trial.has_other_source |= bind_ip.is_some_and(|bind_ip| bind_ip != source);
+            }
+            JoinResult::Connected { source: None } => {}
         }
     }
-    Ok(closed)
+    Ok(trial)
 }
 
 async fn with_own_token(name: &str, api: &Client, leader: &Client) -> Result<Client, Error> {
     let policy = TrialPolicy::create(leader, name).await?;
-    let mut tokens = 1;
+    let mut attempt = 1;
     loop {
         let token = policy.create_token(leader).await?;
         let api = consul::changed(api, |config| config.token = Some(token))?;
-        sleep(TOKEN_SPREAD_TIME * tokens).await;
+        sleep(TOKEN_SPREAD_TIME * attempt).await;
         match consul::get::<AgentInfo>(&api, "/v1/agent/self").await {
-            Err(error) if error.status() == Some(403) && tokens < TOKENS_MAX => tokens += 1,
+            Err(error) if error.status() == Some(403) && attempt < TOKEN_ATTEMPTS_MAX => {
+                attempt += 1;
+            }
             answer => return answer.map(|_| api),
         }
     }
 }
 
-async fn can_connect(api: &Client, server: SocketAddr) -> Result<bool, Error> {
-    let answer = api.put(&format!("/v1/agent/join/{server}"), "").timeout(JOIN_TIME_MAX).await;
-    match answer {
-        Ok(_) => Ok(true),
-        Err(error) => had_connection(&error).ok_or(error),
+async fn join(api: &Client, port: SocketAddr) -> Result<JoinResult, Error> {
+    match api.put(&format!("/v1/agent/join/{port}"), "").timeout(JOIN_TIME_MAX).await {
+        Ok(_) => Ok(JoinResult::Connected { source: None }),
+        Err(error) => result_in(&error).ok_or(error),
     }
 }
 
-/// None if the error does not tell.
-fn had_connection(error: &Error) -> Option<bool> {
+/// Returns None if the error does not tell whether the agent had a connection.
+fn result_in(error: &Error) -> Option<JoinResult> {
     let Error::Status { status: 500, body } = error else { return None };
     let (_, cause) = body.split_once("Failed to join")?;
     if cause.contains("dial tcp") {
-        return Some(false);
+        return Some(JoinResult::Blocked);
     }
-    ["read tcp", "write tcp", "EOF"].iter().any(|sign| cause.contains(sign)).then_some(true)
+    let had_connection = ["read tcp", "write tcp", "EOF"].iter().any(|sign| cause.contains(sign));
+    had_connection.then(|| JoinResult::Connected { source: source_in(cause) })
 }
 
-fn findings(agents: &[Member], trials: &Trials, new_servers: &Servers) -> Vec<Finding> {
-    let mut found = Vec::new();
-    for (server, address) in new_servers {
-        let is_blocked = |trial: &Result<Vec<String>, Untried>| {
-            trial.as_ref().is_ok_and(|closed| closed.contains(server))
-        };
-        let blocked: Vec<&String> =
-            trials.iter().filter(|(_, trial)| is_blocked(trial)).map(|(name, _)| name).collect();
-        if !blocked.is_empty() {
-            found.push(Finding::change(format!(
-                "These agents cannot connect to {server} at {address}: {}. Open that port to all \
-                 agents.",
-                listed(blocked)
-            )));
-        }
-    }
-    let names = agents.iter().map(|agent| &agent.name);
-    let untried: Vec<&String> =
-        names.filter(|name| !trials.get(*name).is_some_and(Result::is_ok)).collect();
-    if untried.is_empty() {
-        return found;
-    }
-    let failure = trials.iter().find_map(|(name, trial)| Some((name, trial.as_ref().err()?)));
-    let cause = failure.map(|(name, why)| format!(" ({name}: {why})")).unwrap_or_default();
-    let count = untried.len();
-    let names = listed(untried);
-    if count == agents.len() {
-        found.push(Finding::change(format!(
-            "No client agent could try the port of the new servers: {names}{cause}. Open a tunnel \
-             to the HTTP API of one, and add -agent-addr=NAME=ADDRESS."
-        )));
-    } else {
-        found.push(Finding::unchecked(format!(
-            "These agents have not tried the port of the new servers: {names}{cause}. To try one, \
-             add -agent-addr=NAME=ADDRESS."
-        )));
-    }
-    found
+/// An error names a connection as `10.0.0.1:40000->10.0.0.9:8300`.
+fn source_in(cause: &str) -> Option<IpAddr> {
+    let (before, _) = cause.split_once("->")?;
+    let source: SocketAddr = before.rsplit(' ').next()?.parse().ok()?;
+    Some(source.ip())
 }
 
 #[cfg(test)]
@@ -158,41 +235,78 @@ mod tests {
     use serde_json::{from_value, json};
 
     use super::*;
-    use crate::plan::findings::Severity;
+    use crate::plan::findings::Severity::{self, Change, Unchecked};
+    use crate::testing::{agent, client};
+
+    fn port() -> SocketAddr {
+        ([10, 0, 0, 9], 8300).into()
+    }
+
+    /// Judges the trials in a fleet with the agents `a` and `b`.
+    fn severities(trials: &Trials, needs_one: bool) -> Vec<Severity> {
+        let agents: Vec<Member> = from_value(json!([{ "Name": "a" }, { "Name": "b" }])).unwrap();
+        let found = trials.findings(&agents, &[(port(), "t1".to_owned())].into(), needs_one);
+        found.iter().map(|finding| finding.severity).collect()
+    }
+
+    fn by_agents(trials: Vec<Trial>) -> Trials {
+        let named = ["a", "b"].map(String::from).into_iter().zip(trials.into_iter().map(Ok));
+        Trials { by_agents: named.collect(), ..Trials::default() }
+    }
 
     #[test]
     fn the_error_of_a_join_tells_whether_the_agent_had_a_connection() {
+        let connected = |source: &str| Some(JoinResult::Connected { source: source.parse().ok() });
         for (status, body, expected) in [
-            (500, "* Failed to join ::9: read tcp [::1]:1->[::9]:8300: read: reset", Some(true)),
-            (500, "* Failed to join 10.0.0.9: EOF", Some(true)),
-            (500, "* Failed to join 10.0.0.9: dial tcp 10.0.0.9:8300: i/o timeout", Some(false)),
+            (500, "* Failed to join ::9: read tcp [::1]:1->[::9]:8300: reset", connected("::1")),
+            (500, "* Failed to join 10.0.0.9: EOF", connected("")),
+            (500, "* Failed to join x: dial tcp x:8300: i/o timeout", Some(JoinResult::Blocked)),
             (500, "rpc error making call: EOF", None),
             (403, "Permission denied", None),
         ] {
-            assert_eq!(
-                had_connection(&Error::refusal(status, body.as_bytes())),
-                expected,
-                "{body}"
-            );
+            assert_eq!(result_in(&Error::refusal(status, body.as_bytes())), expected, "{body}");
         }
     }
 
     #[test]
-    fn one_agent_must_be_tried_and_none_may_fail() {
-        let agents: Vec<Member> = from_value(json!([{ "Name": "a" }, { "Name": "b" }])).unwrap();
-        let servers = Servers::from([("t1".to_owned(), ([10, 0, 0, 9], 8300).into())]);
-        let open = |name: &str| (name.to_owned(), Ok(Vec::new()));
-        let blocked = |name: &str| (name.to_owned(), Ok(vec!["t1".to_owned()]));
-        let untried = |name: &str| (name.to_owned(), Err(Untried::OtherAgent("c".to_owned())));
-        for (trials, expected) in [
-            (vec![open("a"), open("b")], vec![]),
-            (vec![open("a"), blocked("b")], vec![Severity::Change]),
-            (vec![open("a")], vec![Severity::Unchecked]),
-            (vec![untried("a")], vec![Severity::Change]),
-        ] {
-            let found = findings(&agents, &trials.into_iter().collect(), &servers);
-            assert_eq!(found.iter().map(|finding| finding.severity).collect::<Vec<_>>(), expected);
-        }
-        assert_eq!(findings(&[], &Trials::new(), &servers), []);
+    fn a_blocked_agent_is_an_obstacle_and_an_untried_one_is_named() {
+        let open = Trial::default;
+        let blocked = Trial { blocked: vec![port()], ..open() };
+        let rerouted = Trial { has_other_source: true, ..open() };
+        assert_eq!(severities(&by_agents(vec![open(), open()]), false), []);
+        assert_eq!(severities(&by_agents(vec![open(), blocked]), false), [Change]);
+        assert_eq!(severities(&by_agents(vec![open(), rerouted]), false), [Unchecked]);
+        assert_eq!(severities(&by_agents(vec![open()]), true), [Unchecked]);
+    }
+
+    #[test]
+    fn a_fleet_without_a_reachable_api_can_move_unless_the_operator_has_named_one() {
+        assert_eq!(severities(&Trials::default(), false), [Unchecked]);
+        assert_eq!(severities(&Trials::default(), true), [Change, Unchecked]);
+    }
+
+    #[test]
+    fn a_port_that_refuses_only_the_bind_address_is_an_obstacle() {
+        let mut trials = by_agents(vec![Trial::default(), Trial::default()]);
+        trials.by_this_command.insert("a".to_owned(), vec![port()]);
+        assert_eq!(severities(&trials, false), [Change]);
+    }
+
+    #[test]
+    fn both_ports_of_each_new_server_are_tried() {
+        let pool = json!([
+            { "Name": "t1", "Addr": "10.0.0.9", "Port": 8301 },
+            { "Name": "a", "Addr": "10.0.0.1", "Port": 8301 },
+        ]);
+        let pool: Vec<Member> = from_value(pool).unwrap();
+        let ports = ports(&[("t1".to_owned(), port())].into(), &pool);
+        assert_eq!(ports.keys().map(SocketAddr::port).collect::<Vec<_>>(), [8300, 8301]);
+    }
+
+    #[tokio::test]
+    async fn the_api_of_another_agent_is_no_trial() {
+        let api = client(agent(json!({ "/v1/agent/self": { "Config": { "NodeName": "b" } } })));
+        let trial = try_agent("a", &api, &Ports::new(), None).await;
+        assert!(matches!(trial, Err(Untried::OtherAgent(name)) if name == "b"));
     }
 }

@@ -9,48 +9,70 @@ mod tests;
 mod values;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::net::SocketAddr;
 
 use futures_util::future::join_all;
 use tribune_client::{Client, Error, Token};
 
-pub(crate) use self::values::SecuritySettings;
-use self::values::ShownSettings;
+use self::values::{AgentSelf, DefaultToken};
+pub(crate) use self::values::{SecuritySettings, default_settings};
 use crate::plan::findings::Finding;
-use crate::servers::{Routes, Servers};
+use crate::servers::{Routes, Servers, Unreachable};
 use crate::{consul, listed};
 
 /// The settings of each server by its name, or why they cannot be read.
-pub(crate) type ServerSettings = BTreeMap<String, Result<SecuritySettings, String>>;
+pub(crate) type ServerSettings = BTreeMap<String, Result<SecuritySettings, ReadError>>;
 
-/// What the operator can do about a difference.
-pub(crate) const FIX_FILES: &str = "To keep these security settings, give -consul-config all files \
-    of a running server, and one more with the settings from its command line.";
-pub(crate) const FIX_SERVERS: &str =
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum ReadError {
+    #[error("{}", .0.reason)]
+    Unreachable(#[from] Unreachable),
+    #[error(transparent)]
+    Request(#[from] Error),
+}
+
+pub(crate) const ADVICE_FOR_PLAN: &str = "To keep these security settings, give -consul-config all \
+    files of a running server, and one more file with what it gets by command line or API.";
+pub(crate) const ADVICE_FOR_RUN: &str =
     "To keep these security settings, correct the new servers and restart them.";
 
+const DEFAULT_TOKEN_KEY: &str = "acl.tokens.default";
+
 pub(crate) async fn read(routes: &Routes, servers: &Servers) -> ServerSettings {
-    let reads = servers.iter().map(async |(name, address)| {
-        let settings = match routes.reach(name, *address).await {
-            Ok(client) => read_one(&client).await.map_err(|error| error.to_string()),
-            Err(unreachable) => Err(unreachable.reason),
-        };
-        (name.clone(), settings)
-    });
+    let reads = servers
+        .iter()
+        .map(async |(name, address)| (name.clone(), read_one(routes, name, *address).await));
     join_all(reads).await.into_iter().collect()
 }
 
-async fn read_one(server: &Client) -> Result<SecuritySettings, Error> {
-    let shown: ShownSettings = consul::get(server, "/v1/agent/self").await?;
-    let default_token = default_token(server).await;
+async fn read_one(
+    routes: &Routes,
+    name: &str,
+    address: SocketAddr,
+) -> Result<SecuritySettings, ReadError> {
+    let server = routes.reach(name, address).await?;
+    let shown: AgentSelf = consul::get(&server, "/v1/agent/self").await?;
+    let anonymous = consul::changed(&server, |config| config.token = None)?;
+    let default_token = default_token(&anonymous).await;
     Ok(SecuritySettings { default_token, ..SecuritySettings::of_server(shown) })
 }
 
-/// An agent hides its tokens, but a request without a token can ask which one it has got.
-async fn default_token(server: &Client) -> Option<Token> {
-    let anonymous = consul::changed(server, |config| config.token = None).ok()?;
-    let token = anonymous.acl().own_token().timeout(consul::ANSWER_TIME_MAX).await.ok()?;
-    let secret = token.secret_id.expose();
-    (secret != "anonymous").then(|| Token::new(secret))
+/// An agent hides its tokens. But a request without a token runs as the default token, so
+/// `token/self` reveals it.
+async fn default_token(anonymous: &Client) -> DefaultToken {
+    let own_token = anonymous.acl().own_token().timeout(consul::ANSWER_TIME_MAX).await;
+    if let Ok(token) = own_token {
+        return match token.secret_id.expose() {
+            "anonymous" => DefaultToken::None,
+            secret => DefaultToken::Known(Token::new(secret)),
+        };
+    }
+    // This read needs no permission, so only a token that the cluster does not know gets 403.
+    match anonymous.get("/v1/catalog/node/-?stale").timeout(consul::ANSWER_TIME_MAX).await {
+        Ok(_) => DefaultToken::None,
+        Err(error) if error.status() == Some(403) => DefaultToken::Unresolved,
+        Err(_) => DefaultToken::Unknown,
+    }
 }
 
 /// Both directions count: a weaker setting lets others in, and a stricter one shuts users out.
@@ -67,10 +89,14 @@ pub(crate) fn compare(old: &ServerSettings, new: &ServerSettings, advice: &str) 
     }
     let finding = |(difference, sides): (Difference<'_>, Sides<'_>)| {
         let Difference { keys, old, new } = difference;
-        let keys = keys.join(" or ");
+        let key = keys.first().copied().unwrap_or_default();
         let old_names = listed(sides.old);
         let new_names = listed(sides.new);
-        Finding::change(format!("{keys} is {old} on {old_names}, but {new} on {new_names}."))
+        let mut text = format!("{key} is {old} on {old_names}, but {new} on {new_names}.");
+        if keys.len() > 1 {
+            text.push_str(&format!(" It also depends on {}.", listed(keys.iter().skip(1))));
+        }
+        Finding::change(text)
     };
     let mut found: Vec<Finding> = differences.into_iter().map(finding).collect();
     if !found.is_empty() {
@@ -78,12 +104,6 @@ pub(crate) fn compare(old: &ServerSettings, new: &ServerSettings, advice: &str) 
     }
     found.extend(unreadable(old));
     found.extend(unreadable(new));
-    if readable(old).any(|(_, settings)| settings.has_hidden_parts()) {
-        found.push(Finding::unchecked(
-            "Agents do not show their tokens, or what their certificate files contain. Check that \
-             the new servers have the same default token and CA as Consul's.",
-        ));
-    }
     found
 }
 
@@ -107,7 +127,7 @@ fn readable(servers: &ServerSettings) -> impl Iterator<Item = (&str, &SecuritySe
 
 fn differences_of<'a>(old: &'a SecuritySettings, new: &'a SecuritySettings) -> Vec<Difference<'a>> {
     let mut differences = Vec::new();
-    for setting in table::all().filter(|setting| !old.idle.contains(setting.key())) {
+    for setting in table::all().filter(|setting| !old.without_effect.contains(setting.key())) {
         if let Some(old) = old.values.get(setting.key())
             && let Some(new) = new.values.get(setting.key())
             && old != new
@@ -115,15 +135,25 @@ fn differences_of<'a>(old: &'a SecuritySettings, new: &'a SecuritySettings) -> V
             differences.push(Difference { keys: setting.keys, old, new });
         }
     }
-    // A new server cannot show most default tokens before the restore, so a missing one is no sign.
-    if new.default_token.is_some() && new.default_token != old.default_token {
-        differences.push(Difference {
-            keys: &["acl.tokens.default"],
-            old: "missing or another token",
-            new: "set",
-        });
-    }
+    differences.extend(token_difference(&old.default_token, &new.default_token));
     differences
+}
+
+/// Finds no difference if a secret is not known. [`unreadable`] then names the setting.
+fn token_difference(old: &DefaultToken, new: &DefaultToken) -> Option<Difference<'static>> {
+    let difference = |old, new| Some(Difference { keys: &[DEFAULT_TOKEN_KEY], old, new });
+    match (old, new) {
+        (DefaultToken::None, DefaultToken::Known(_) | DefaultToken::Unresolved) => {
+            difference("not set", "set")
+        }
+        (DefaultToken::Known(_) | DefaultToken::Unresolved, DefaultToken::None) => {
+            difference("set", "not set")
+        }
+        (DefaultToken::Known(old), DefaultToken::Known(new)) if old != new => {
+            difference("one token", "another")
+        }
+        _ => None,
+    }
 }
 
 fn unreadable(servers: &ServerSettings) -> Vec<Finding> {

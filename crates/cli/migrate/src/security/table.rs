@@ -1,26 +1,28 @@
 //! The security settings that a move must keep, and where an agent shows each of them.
 //!
-//! Invariant: each key that guards an agent is either here, or a test gives the reason why not.
+//! Invariant: each security-related configuration key is here, or a test gives the reason why not.
 //! Source: `DebugConfig` in `agent/self` of Consul 1.8.7, and in the recording status/basic. The
-//! first versions come from Consul's documentation.
+//! `since` versions come from Consul's documentation.
 
 use tribune_archive::ConsulVersion;
 
-/// The place that [`super::SecuritySettings`] fills in from an agent's statistics.
+/// The JSON pointer that [`super::SecuritySettings`] fills in from an agent's statistics.
 pub(super) const GOSSIP_KEY: &str = "/EncryptKey";
 const ACL: &str = "/ACLsEnabled";
 const HTTPS: &str = "/HTTPSAddrs";
 const GRPC_TLS: &str = "/GRPCTLSAddrs";
 
 pub(super) struct Setting {
-    /// The setting's key in the files, followed by any others that have the same effect.
+    /// The setting's key in the files, followed by any others that have the same effect. A
+    /// [`Form::Listener`] has three, in this order: its port, its address, and a fallback.
     pub keys: &'static [&'static str],
-    /// The JSON pointers at which different versions show it. Those that exist count together.
-    pub places: &'static [&'static str],
+    /// The JSON pointers at which different versions show it. A switch or a presence is on if it is
+    /// on at any of them. The other forms take the first that exists.
+    pub pointers: &'static [&'static str],
     pub form: Form,
     /// Earlier versions behave as the default does.
     pub since: ConsulVersion,
-    /// The setting has no effect on an agent that shows nothing, or `false`, at this place.
+    /// The setting has no effect on an agent that shows nothing, or `false`, at this pointer.
     pub needs: Option<&'static str>,
 }
 
@@ -47,17 +49,17 @@ impl Setting {
     const fn new(
         keys: &'static [&'static str],
         form: Form,
-        places: &'static [&'static str],
+        pointers: &'static [&'static str],
     ) -> Setting {
-        Setting { keys, places, form, since: ConsulVersion::OLDEST, needs: None }
+        Setting { keys, pointers, form, since: ConsulVersion::OLDEST, needs: None }
     }
 
     const fn since(self, major: u16, minor: u16) -> Setting {
         Setting { since: ConsulVersion::new(major, minor), ..self }
     }
 
-    const fn needs(self, place: &'static str) -> Setting {
-        Setting { needs: Some(place), ..self }
+    const fn needs(self, pointer: &'static str) -> Setting {
+        Setting { needs: Some(pointer), ..self }
     }
 
     pub fn key(&self) -> &'static str {

@@ -1,7 +1,6 @@
 //! Running servers of both generations against files, and against each other.
 
 use serde_json::{Value, from_value, json};
-use tribune_config::settings::Settings;
 use tribune_config::table::{self as keys, Guard};
 
 use super::*;
@@ -43,7 +42,7 @@ fn files(changes: &Value) -> ServerSettings {
         "tls.defaults.cert_file": "/new/cert.pem", "tls.defaults.verify_incoming": true,
         "tls.internal_rpc.verify_server_hostname": true,
     });
-    let mut settings = Settings::new(false);
+    let mut settings = default_settings();
     for (key, value) in same.as_object().unwrap().iter().chain(changes.as_object().unwrap()) {
         settings.replace(keys::find(key).unwrap().key, value.clone());
     }
@@ -93,6 +92,40 @@ fn a_setting_that_differs_in_either_direction_is_an_obstacle() {
         );
         assert!(!found[0].contains("s3cret"));
     }
+}
+
+#[test]
+fn a_default_token_must_be_the_same_or_is_named_as_unreadable() {
+    use DefaultToken::{Unknown, Unresolved};
+    let known = |secret: &str| DefaultToken::Known(Token::new(secret));
+    let with_token = |default_token| {
+        let settings = SecuritySettings::of_files(&default_settings());
+        ServerSettings::from([("a".to_owned(), Ok(SecuritySettings { default_token, ..settings }))])
+    };
+    for (old, new, expected) in [
+        (DefaultToken::None, DefaultToken::None, None),
+        (known("dns"), known("dns"), None),
+        (known("dns"), known("other"), Some(Severity::Change)),
+        (known("dns"), DefaultToken::None, Some(Severity::Change)),
+        (DefaultToken::None, Unresolved, Some(Severity::Change)),
+        (known("dns"), Unresolved, Some(Severity::Unchecked)),
+        (known("dns"), Unknown, Some(Severity::Unchecked)),
+    ] {
+        let found = compare(&with_token(old), &with_token(new), "");
+        let of_token = found.iter().find(|finding| finding.text.contains(DEFAULT_TOKEN_KEY));
+        assert_eq!(of_token.map(|finding| finding.severity), expected, "{found:?}");
+    }
+}
+
+#[tokio::test]
+async fn a_token_that_the_cluster_does_not_know_differs_from_none() {
+    let token_if = async |node_answer: Value| {
+        let answers = json!({ "/v1/acl/token/self": 403, "/v1/catalog/node/-": node_answer });
+        default_token(&client(agent(answers))).await
+    };
+    assert!(matches!(token_if(json!({})).await, DefaultToken::None));
+    assert!(matches!(token_if(json!(403)).await, DefaultToken::Unresolved));
+    assert!(matches!(token_if(json!(500)).await, DefaultToken::Unknown));
 }
 
 #[test]

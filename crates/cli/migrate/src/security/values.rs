@@ -11,6 +11,7 @@ use tribune_client::Token;
 use tribune_config::display;
 use tribune_config::settings::Settings;
 
+use super::DEFAULT_TOKEN_KEY;
 use super::table::{self, Form, GOSSIP_KEY, Setting};
 use crate::consul::{Identity, Stats};
 
@@ -20,7 +21,7 @@ const NOT_SET: &str = "not set";
 /// The answer of `agent/self`, with all settings.
 #[derive(Default, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
-pub(super) struct ShownSettings {
+pub(super) struct AgentSelf {
     config: Identity,
     debug_config: Map<String, Json>,
     stats: Stats,
@@ -31,13 +32,24 @@ pub(crate) struct SecuritySettings {
     /// In words for the operator, by key. A setting that cannot be read is missing.
     pub(super) values: BTreeMap<&'static str, String>,
     /// The keys that have no effect on this server.
-    pub(super) idle: BTreeSet<&'static str>,
-    /// The token that requests without one get, if the server is known to have such a token.
-    pub(super) default_token: Option<Token>,
+    pub(super) without_effect: BTreeSet<&'static str>,
+    pub(super) default_token: DefaultToken,
+}
+
+/// The token that a server uses for DNS, and for requests without a token.
+#[derive(Clone, Debug, Default)]
+pub(super) enum DefaultToken {
+    #[default]
+    None,
+    Known(Token),
+    /// The server has a token that its cluster does not know, as is usual before the restore.
+    Unresolved,
+    /// The server has not told whether it has a token.
+    Unknown,
 }
 
 impl SecuritySettings {
-    pub(super) fn of_server(shown: ShownSettings) -> SecuritySettings {
+    pub(super) fn of_server(shown: AgentSelf) -> SecuritySettings {
         let version = ConsulVersion::of(&shown.config.version);
         let mut config = Json::Object(shown.debug_config);
         if let Some(key) = config.pointer_mut(GOSSIP_KEY) {
@@ -46,15 +58,18 @@ impl SecuritySettings {
         }
         let mut settings = SecuritySettings::default();
         for setting in table::all() {
-            if setting.needs.is_some_and(|place| !config.pointer(place).is_some_and(is_set)) {
-                settings.idle.insert(setting.key());
+            let is_set_at = |pointer: &str| config.pointer(pointer).is_some_and(is_set);
+            let has_prerequisite = setting.needs.is_none_or(is_set_at);
+            if !has_prerequisite {
+                settings.without_effect.insert(setting.key());
             }
-            let found = setting.places.iter().filter_map(|place| config.pointer(place).cloned());
+            let found =
+                setting.pointers.iter().filter_map(|pointer| config.pointer(pointer).cloned());
             let found: Vec<Json> = found.collect();
             if !found.is_empty() {
                 settings.values.insert(setting.key(), describe(setting.form, &found));
             } else if version.is_some_and(|version| version < setting.since) {
-                settings.values.insert(setting.key(), in_files(setting, &Settings::new(false)));
+                settings.values.insert(setting.key(), in_files(setting, &default_settings()));
             }
         }
         settings
@@ -62,26 +77,34 @@ impl SecuritySettings {
 
     /// What a server of Tribune would do with these files.
     pub fn of_files(files: &Settings) -> SecuritySettings {
-        let default_token: String = files.get("acl.tokens.default");
-        let has_token = files.get::<bool>("acl.enabled") && !default_token.is_empty();
+        let secret: String = files.get(DEFAULT_TOKEN_KEY);
+        let default_token = if files.get::<bool>("acl.enabled") && !secret.is_empty() {
+            DefaultToken::Known(Token::new(secret))
+        } else {
+            DefaultToken::None
+        };
         SecuritySettings {
             values: table::all().map(|setting| (setting.key(), in_files(setting, files))).collect(),
-            idle: BTreeSet::new(),
-            default_token: has_token.then(|| Token::new(default_token)),
+            without_effect: BTreeSet::new(),
+            default_token,
         }
     }
 
     /// The keys of the settings that may have an effect, but that the server does not show.
     pub(super) fn unreadable_keys(&self) -> Vec<&'static str> {
-        let keys = table::all().map(Setting::key);
-        keys.filter(|key| !self.values.contains_key(key) && !self.idle.contains(key)).collect()
+        let mut keys: Vec<&str> = table::all().map(Setting::key).collect();
+        keys.retain(|key| !self.values.contains_key(key) && !self.without_effect.contains(key));
+        if matches!(self.default_token, DefaultToken::Unresolved | DefaultToken::Unknown) {
+            keys.push(DEFAULT_TOKEN_KEY);
+        }
+        keys
     }
+}
 
-    /// True if it has tokens or a CA, which no agent shows.
-    pub(super) fn has_hidden_parts(&self) -> bool {
-        let has = |key: &str, value: &str| self.values.get(key).is_some_and(|own| own == value);
-        has("acl.enabled", "true") || has("tls.internal_rpc.ca_file", SET)
-    }
+/// The settings of an agent that has no files.
+pub(crate) fn default_settings() -> Settings {
+    let is_dev_mode = false;
+    Settings::new(is_dev_mode)
 }
 
 fn in_files(setting: &Setting, files: &Settings) -> String {
@@ -94,6 +117,7 @@ fn in_files(setting: &Setting, files: &Settings) -> String {
         return describe_listener(addresses.split_whitespace());
     }
     let value = |key: &&str| {
+        // `display` would hide whether there is a gossip key.
         if *key == "encrypt" {
             return files.get(key);
         }
@@ -112,6 +136,7 @@ fn describe(form: Form, values: &[Json]) -> String {
         Form::Presence => NOT_SET.to_owned(),
         Form::Text if text.is_empty() => NOT_SET.to_owned(),
         Form::Text => format!("{text:?}"),
+        // Both a negative number and the largest one stand for no limit.
         Form::Limit => match first.as_f64() {
             Some(limit) if (0.0..f64::MAX).contains(&limit) => limit.to_string(),
             _ => "unlimited".to_owned(),

@@ -183,7 +183,10 @@ def test_a_move_is_no_success_while_an_agent_is_cut_off(sandbox: Sandbox) -> Non
         # The command cannot call this agent, so only the servers can tell whether it has arrived.
         without_api = f"-agent-addr={silent.name}=127.0.0.1:1"
         with cut_off_from_new_servers(migration, silent):
-            output = migration.refusal(f"{PAGE.block('run').rstrip()} {without_api} -timeout=15s")
+            move = f"{PAGE.block('run').rstrip()} {without_api} -timeout=15s"
+            assert "These agents cannot connect to t1" in migration.refusal(move)
+            assert all(server.is_running() for server in migration.consul_servers)
+            output = migration.refusal(f"{move} -force")
         assert f"no request has worked through these agents: {silent.name}." in output
         assert api.put("/v1/kv/moved", b"")
 
@@ -193,3 +196,43 @@ def test_a_move_is_no_success_while_an_agent_is_cut_off(sandbox: Sandbox) -> Non
             timeout=2 * DEADLINE_SECONDS,
         )
         assert "through 2 of 2 Consul agents" in migration.move(without_api)
+
+
+def test_an_agent_that_fails_during_the_move_counts_until_it_leaves(sandbox: Sandbox) -> None:
+    with running_fleet(sandbox, Program.CONSUL, servers=3, clients=1, is_secure=False) as fleet:
+        migration = Migration(fleet)
+        migration.start_tribune_servers()
+        (client,) = fleet.clients
+        move = f"{PAGE.block('run').rstrip()} -timeout=15s"
+        migration.kill_at(move, "Waiting until")
+        client.kill()
+        server = migration.tribune_servers[0]
+        eventually(lambda: client.name not in server.live_members(), "gossip to notice")
+        assert f"{client.name} has failed in the gossip pool" in migration.refusal(move)
+        server.run("force-leave", client.name)
+        migration.move()
+
+
+def test_a_fleet_moves_although_no_client_agent_can_be_called(sandbox: Sandbox) -> None:
+    with running_fleet(sandbox, Program.CONSUL, servers=3, clients=1, is_secure=False) as fleet:
+        migration = Migration(fleet)
+        migration.start_tribune_servers()
+        with migration.firewall("to", fleet.clients[0].host, "ipproto", "tcp", "dport", "8500"):
+            # Without any server's list of callers, only the agent's coordinate confirms it.
+            servers = migration.tribune_servers
+            flags = " ".join(f"-server-addr={server.name}=127.0.0.1:1" for server in servers)
+            assert "through 1 of 1 Consul agents" in migration.move(flags)
+
+
+def test_new_servers_with_another_ca_stop_the_move(sandbox: Sandbox) -> None:
+    with running_fleet(sandbox, Program.CONSUL, servers=3, clients=1) as fleet:
+        migration = Migration(fleet)
+        # Consul's agents have already read the files that these commands replace.
+        for file in fleet.sandbox.directory.glob("*.pem"):
+            file.unlink()
+        fleet.sandbox.run("consul", "tls", "ca", "create")
+        fleet.sandbox.run("consul", "tls", "cert", "create", "-server")
+        migration.start_tribune_servers()
+        output = " ".join(migration.refusal(PAGE.block("run")).split())
+        assert "TLS with t1: its certificate comes from another CA" in output
+        assert all(server.is_running() for server in migration.consul_servers)

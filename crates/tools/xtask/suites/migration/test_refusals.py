@@ -61,16 +61,29 @@ def test_files_that_differ_from_the_running_servers_get_no_plan(migration: Migra
     output = one_line(migration.refusal(plan, MUST_CHANGE))
     assert 'acl.default_policy is "deny" on server-1, server-2, server-3, but "allow"' in output
     assert "tls.internal_rpc.verify_incoming is true on" in output
-    assert "Wrote" not in output
+    assert "No files were written" in output
+    written = sandbox.directory / "refused" / "t1.json"
+    assert not written.exists()
+
+    migration.refusal(f"{plan} -force", MUST_CHANGE)
+    assert json.loads(written.read_text())["acl"]["default_policy"] == "allow"
+
+
+def test_files_without_the_default_token_get_no_plan(migration: Migration) -> None:
+    changes = {"acl": {"tokens": {"default": ""}}}
+    file = migration.fleet.sandbox.write("no-token.json", json.dumps(changes))
+    plan = command("plan", f"-consul-config={file} -dir=no-token")
+    assert "acl.tokens.default is set on" in one_line(migration.refusal(plan, MUST_CHANGE))
 
 
 def test_a_new_server_with_other_settings_stops_the_move(migration: Migration) -> None:
     server = new_follower(migration)
-    restart(server, {"acl": {"down_policy": "allow"}})
+    restart(server, {"acl": {"down_policy": "allow", "tokens": {"default": ""}}})
     eventually(lambda: server.api.get("/v1/agent/self"), f"{server} to start")
     output = refused_move(migration)
     assert "acl.down_policy" in output
     assert f'but "allow" on {server.name}.' in output
+    assert f"but not set on {server.name}." in output
     restart(server, {})
     eventually(lambda: server.api.get("/v1/agent/self"), f"{server} to start")
 
@@ -92,13 +105,22 @@ def test_a_server_that_agents_cannot_connect_to_stops_the_move(migration: Migrat
     assert f"cannot connect to {server.name} at {server.host}:8300: client-1" in output
 
 
+def test_a_server_that_agents_cannot_gossip_with_stops_the_move(migration: Migration) -> None:
+    server = new_follower(migration)
+    source = migration.fleet.clients[0].host
+    with migration.firewall("from", source, "to", server.host, "ipproto", "udp"):
+        output = refused_move(migration)
+    assert f"1 of 7 agents do not answer {server.name} by UDP" in output
+    assert output.count("by UDP") == 1
+
+
 def test_the_trials_leave_no_token_behind(migration: Migration) -> None:
     api = leader(migration.consul_servers).api
     for path in ("/v1/acl/tokens", "/v1/acl/policies"):
         assert "migrate" not in json.dumps(api.get(path))
 
 
-def test_a_move_needs_one_agent_that_can_try_the_new_servers(migration: Migration) -> None:
+def test_an_agent_that_the_operator_names_must_answer(migration: Migration) -> None:
     nowhere = " ".join(f"-agent-addr={node.name}=127.0.0.1:1" for node in migration.fleet.clients)
     assert "No client agent could try" in refused_move(migration, nowhere)
 
@@ -126,6 +148,11 @@ def test_a_stop_command_ends_with_the_move(migration: Migration) -> None:
     # `cat` ends only when no process of the stop command has the pipe open.
     move = command("run", f"-timeout=1s -stop-command='sleep 600 | sleep 600' >{fifo} 2>&1")
     assert "is still running" in migration.finish(f"mkfifo {fifo}; {move} & cat {fifo}")
+
+
+def test_a_move_that_has_stopped_nothing_repeats_the_checks(migration: Migration) -> None:
+    output = refused_move(migration, "-agent-addr=stranger=127.0.0.1:1")
+    assert '-agent-addr names "stranger"' in output
 
 
 def test_a_move_that_was_interrupted_in_the_gap_says_what_to_do(migration: Migration) -> None:

@@ -1,0 +1,96 @@
+//! Before a move: tests that every member of the pool reaches the gossip port of the new servers.
+//!
+//! Being alive in the pool does not show that. Consul's servers pass messages on between members
+//! that cannot reach each other, until the move stops them.
+
+use futures_util::future::join_all;
+use tribune_cli_base::Failure;
+use tribune_client::Client;
+
+use crate::plan::findings::Finding;
+use crate::roll_call::{self, Replies};
+use crate::servers::{ServerApis, Servers};
+use crate::{consul, listed};
+
+enum TestResult {
+    AllAnswer,
+    SomeAreSilent { silent: usize, alive: usize },
+    Untested,
+}
+
+pub(super) async fn check(
+    consul_leader: &Client,
+    new_servers: &Servers,
+    apis: &ServerApis,
+) -> Result<Vec<Finding>, Failure> {
+    let tests = new_servers.keys().map(|name| test_server(consul_leader, apis.get(name)));
+    let results = join_all(tests).await;
+    let mut found = Vec::new();
+    let mut untested = Vec::new();
+    for (name, result) in new_servers.keys().zip(results) {
+        match result? {
+            TestResult::AllAnswer => {}
+            TestResult::SomeAreSilent { silent, alive } => found.push(Finding::change(format!(
+                "{silent} of {alive} agents do not answer {name} by UDP. Open its gossip port to \
+                 all agents and servers."
+            ))),
+            TestResult::Untested => untested.push(name),
+        }
+    }
+    if !untested.is_empty() {
+        found.push(Finding::unchecked(format!(
+            "Check that all agents reach the gossip port of {} by UDP. This command can test that \
+             only if gossip is encrypted, and if it reaches the server's HTTP API.",
+            listed(untested)
+        )));
+    }
+    Ok(found)
+}
+
+async fn test_server(consul_leader: &Client, api: Option<&Client>) -> Result<TestResult, Failure> {
+    let Some(api) = api else { return Ok(TestResult::Untested) };
+    let mut attempt = 1;
+    loop {
+        let Ok(Replies::WithKeys(replies)) = roll_call::ask(api).await else {
+            return Ok(TestResult::Untested);
+        };
+        // The new server may already have given up on the members that cannot reach it.
+        let members = consul::members(consul_leader).await?;
+        let alive = members.iter().filter(|member| member.is_alive()).count();
+        if replies >= alive {
+            return Ok(TestResult::AllAnswer);
+        }
+        if attempt == roll_call::ATTEMPTS_MAX {
+            return Ok(TestResult::SomeAreSilent { silent: alive - replies, alive });
+        }
+        attempt += 1;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+    use crate::plan::findings::Severity;
+    use crate::testing::{agent, client};
+
+    #[tokio::test]
+    async fn every_member_that_consul_takes_for_alive_must_answer_each_new_server() {
+        let members = json!([{ "Status": 1 }, { "Status": 1 }, { "Status": 4 }]);
+        let leader = client(agent(json!({ "/v1/agent/members": members })));
+        let servers = Servers::from([("t1".to_owned(), ([127, 0, 0, 1], 8300).into())]);
+        for (answer, expected) in [
+            (json!([{ "NumNodes": 2 }]), None),
+            (json!([{ "NumNodes": 1 }]), Some(Severity::Change)),
+            (json!(403), Some(Severity::Unchecked)),
+        ] {
+            let api = client(agent(json!({ "/v1/operator/keyring": answer })));
+            let apis = ServerApis::from([("t1".to_owned(), api)]);
+            let found = check(&leader, &servers, &apis).await.unwrap();
+            assert_eq!(found.first().map(|finding| finding.severity), expected);
+        }
+        let found = check(&leader, &servers, &ServerApis::new()).await.unwrap();
+        assert_eq!(found[0].severity, Severity::Unchecked);
+    }
+}

@@ -1,0 +1,69 @@
+//! Connects to the new servers as a client agent on this machine would.
+//!
+//! An agent calls servers from its bind address, but nothing makes it do so before the switch. For
+//! an agent on its own machine, this command can use that address itself.
+
+use std::net::{IpAddr, SocketAddr, UdpSocket};
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use tokio::net::TcpSocket;
+use tokio::time::timeout;
+
+use crate::consul::Member;
+use crate::servers::Servers;
+
+/// This leaves time for two lost packets.
+const CONNECT_TIME_MAX: Duration = Duration::from_secs(5);
+
+/// Returns the server ports that refuse the agent's address, or None if the agent runs elsewhere.
+pub(super) async fn blocked_ports(agent: &Member, servers: &Servers) -> Option<Vec<SocketAddr>> {
+    let address = agent.gossip_address()?;
+    if !is_of_this_machine(address) {
+        return None;
+    }
+    let attempts = servers.values().map(async |server| {
+        let connected = timeout(CONNECT_TIME_MAX, connect(address.ip(), *server)).await;
+        let is_open = matches!(connected, Ok(Ok(())));
+        (!is_open).then_some(*server)
+    });
+    Some(join_all(attempts).await.into_iter().flatten().collect())
+}
+
+/// Binding the address would prove nothing, since some machines let programs bind any address. But
+/// only an own address is its own source. Connecting a UDP socket sends no packet.
+fn is_of_this_machine(address: SocketAddr) -> bool {
+    let wildcard = if address.is_ipv4() { IpAddr::from([0; 4]) } else { IpAddr::from([0_u8; 16]) };
+    let source = UdpSocket::bind((wildcard, 0)).and_then(|socket| {
+        socket.connect(address)?;
+        socket.local_addr()
+    });
+    address.ip().is_loopback() || source.is_ok_and(|source| source.ip() == address.ip())
+}
+
+async fn connect(source: IpAddr, server: SocketAddr) -> std::io::Result<()> {
+    let socket = if source.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }?;
+    socket.bind(SocketAddr::new(source, 0))?;
+    socket.connect(server).await.map(drop)
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{from_value, json};
+
+    use super::*;
+
+    #[tokio::test]
+    async fn the_ports_that_refuse_an_agent_on_this_machine_are_found() {
+        let agent: Member = from_value(json!({ "Addr": "127.0.0.1", "Port": 8301 })).unwrap();
+        let open = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+        let not_listening = TcpSocket::new_v4().unwrap();
+        not_listening.bind(([127, 0, 0, 1], 0).into()).unwrap();
+        let closed = not_listening.local_addr().unwrap();
+        let servers = Servers::from([
+            ("t1".to_owned(), open.local_addr().unwrap()),
+            ("t2".to_owned(), closed),
+        ]);
+        assert_eq!(blocked_ports(&agent, &servers).await, Some(vec![closed]));
+    }
+}

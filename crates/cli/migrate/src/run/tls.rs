@@ -1,0 +1,301 @@
+//! Before a move: tests that Consul's agents and the new servers will accept each other's
+//! certificates on the server port.
+//!
+//! This machine need not have the CA. The agents accept the certificate of Consul's leader, so
+//! each new server is compared with that one. The handshakes verify nothing and send no data.
+
+use std::io;
+use std::net::SocketAddr;
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
+use rustls::crypto::ring::default_provider;
+use rustls::pki_types::{CertificateDer, InvalidDnsNameError, ServerName, UnixTime};
+use rustls::server::ParsedCertificate;
+use rustls::{ClientConfig, DigitallySignedStruct, SignatureScheme};
+use tokio::io::AsyncWriteExt as _;
+use tokio::net::TcpStream;
+use tokio::time::timeout;
+use tokio_rustls::TlsConnector;
+use tribune_api::operator::keys::Certificates;
+use tribune_client::Client;
+use tribune_pki::CertificateInfo;
+use x509_parser::extensions::ParsedExtension;
+use x509_parser::parse_x509_certificate;
+
+use crate::consul::{self, Member};
+use crate::plan::findings::Finding;
+use crate::servers::{ServerApis, Servers};
+
+/// The first byte of a connection to the server port on which TLS follows.
+const TLS: u8 = 3;
+/// The time for connecting and for the handshake, on a busy server.
+const HANDSHAKE_TIME_MAX: Duration = Duration::from_secs(5);
+
+#[derive(Debug, thiserror::Error)]
+enum HandshakeError {
+    #[error("its server port does not answer this machine: {0}")]
+    NoConnection(#[from] io::Error),
+    #[error("its server port shows no readable certificate")]
+    NoCertificate,
+    #[error("the datacenter's name does not fit into a certificate")]
+    InvalidName(#[from] InvalidDnsNameError),
+    #[error(transparent)]
+    Settings(#[from] rustls::Error),
+}
+
+/// Why the agents and a new server would refuse each other.
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+enum Mismatch {
+    #[error("its certificate comes from another CA than the certificate of Consul's leader")]
+    OtherCa,
+    #[error("its certificate lacks the name server.DATACENTER.consul")]
+    MissingName,
+    #[error("its certificate has expired, or is not valid yet")]
+    NotValidNow,
+    #[error("it does not trust the CA of Consul's leader")]
+    DistrustsCa,
+}
+
+/// What decides whether an agent accepts a server's certificate.
+#[derive(Debug)]
+struct ServerCertificate {
+    /// The issuers of the certificate, and of the intermediates that came with it.
+    issuers: Vec<Issuer>,
+    has_server_name: bool,
+    is_valid_now: bool,
+}
+
+#[derive(Debug)]
+struct Issuer {
+    name: String,
+    /// Tells CAs with the same name apart. Not every tool writes it.
+    key_id: Option<Vec<u8>>,
+}
+
+pub(super) async fn check(
+    leader: &Member,
+    datacenter: &str,
+    new_servers: &Servers,
+    apis: &ServerApis,
+) -> Vec<Finding> {
+    if !leader.offers_tls() {
+        return Vec::new();
+    }
+    let Some(address) = leader.raft_address() else { return Vec::new() };
+    let old = match fetch(address, datacenter).await {
+        Ok(certificate) => certificate,
+        Err(why) => return vec![not_compared(&leader.name, &why)],
+    };
+    let checks = new_servers.iter().map(async |(name, address)| {
+        let mismatch = match fetch(*address, datacenter).await {
+            Ok(new) => compare(&old, &new, &trusted_cas(apis.get(name)).await).err()?.to_string(),
+            Err(why @ HandshakeError::NoCertificate) => why.to_string(),
+            Err(why) => return Some(not_compared(name, &why)),
+        };
+        Some(Finding::change(format!(
+            "Agents cannot use TLS with {name}: {mismatch}. Give it the CA of Consul's servers and \
+             a server certificate from that CA, and restart it."
+        )))
+    });
+    join_all(checks).await.into_iter().flatten().collect()
+}
+
+fn not_compared(server: &str, why: &HandshakeError) -> Finding {
+    Finding::unchecked(format!(
+        "The certificate of {server} cannot be compared, because {why}. Check that the old and the \
+         new servers have the same CA."
+    ))
+}
+
+/// Returns the names of the CAs that a new server trusts on its server port, as far as it tells.
+async fn trusted_cas(api: Option<&Client>) -> Vec<String> {
+    let Some(api) = api else { return Vec::new() };
+    let listed = consul::get::<Certificates>(api, "/v1/operator/certificates").await;
+    let certificates = listed.unwrap_or_default().certificates.into_iter();
+    certificates
+        .filter(|certificate| certificate.is_ca && certificate.usage == "internal_rpc")
+        .map(|certificate| certificate.subject)
+        .collect()
+}
+
+fn compare(
+    old: &ServerCertificate,
+    new: &ServerCertificate,
+    trusted_cas: &[String],
+) -> Result<(), Mismatch> {
+    let is_known = |issuer: &Issuer| old.issuers.iter().any(|known| known.may_be(issuer));
+    if !new.issuers.iter().any(is_known) {
+        return Err(Mismatch::OtherCa);
+    }
+    if old.has_server_name && !new.has_server_name {
+        return Err(Mismatch::MissingName);
+    }
+    if !new.is_valid_now {
+        return Err(Mismatch::NotValidNow);
+    }
+    let trusts_old_ca = old.issuers.iter().any(|issuer| trusted_cas.contains(&issuer.name));
+    if !trusted_cas.is_empty() && !trusts_old_ca {
+        return Err(Mismatch::DistrustsCa);
+    }
+    Ok(())
+}
+
+impl Issuer {
+    fn of(der: &[u8]) -> Option<Issuer> {
+        let (_, certificate) = parse_x509_certificate(der).ok()?;
+        let key_id = certificate.iter_extensions().find_map(|extension| {
+            let ParsedExtension::AuthorityKeyIdentifier(authority) = extension.parsed_extension()
+            else {
+                return None;
+            };
+            authority.key_identifier.as_ref().map(|id| id.0.to_vec())
+        });
+        Some(Issuer { name: CertificateInfo::parse(der)?.issuer, key_id })
+    }
+
+    fn may_be(&self, other: &Issuer) -> bool {
+        match (&self.key_id, &other.key_id) {
+            (Some(own_id), Some(other_id)) => own_id == other_id,
+            _ => self.name == other.name,
+        }
+    }
+}
+
+impl ServerCertificate {
+    fn parse(chain: &[CertificateDer<'_>], name: &ServerName<'_>) -> Option<ServerCertificate> {
+        let leaf = chain.first()?;
+        let (_, parsed) = parse_x509_certificate(leaf).ok()?;
+        let name_check = ParsedCertificate::try_from(leaf)
+            .and_then(|leaf| rustls::client::verify_server_name(&leaf, name));
+        Some(ServerCertificate {
+            issuers: chain.iter().filter_map(|der| Issuer::of(der)).collect(),
+            has_server_name: name_check.is_ok(),
+            is_valid_now: parsed.validity().is_valid(),
+        })
+    }
+}
+
+async fn fetch(address: SocketAddr, datacenter: &str) -> Result<ServerCertificate, HandshakeError> {
+    let name = ServerName::try_from(format!("server.{datacenter}.consul"))?;
+    let recorder = Arc::new(ChainRecorder::default());
+    let config = ClientConfig::builder_with_provider(Arc::new(default_provider()))
+        .with_safe_default_protocol_versions()?
+        .dangerous()
+        .with_custom_certificate_verifier(recorder.clone())
+        .with_no_client_auth();
+    let handshake = async {
+        let mut socket = TcpStream::connect(address).await?;
+        socket.write_u8(TLS).await?;
+        // A server may refuse a client without a certificate, but only after showing its own.
+        let _ = TlsConnector::from(Arc::new(config)).connect(name.clone(), socket).await;
+        io::Result::Ok(())
+    };
+    timeout(HANDSHAKE_TIME_MAX, handshake).await.map_err(io::Error::from)??;
+    let chain = recorder.0.get().ok_or(HandshakeError::NoCertificate)?;
+    ServerCertificate::parse(chain, &name).ok_or(HandshakeError::NoCertificate)
+}
+
+/// Accepts any server, and keeps its certificates even if the handshake fails later.
+#[derive(Debug, Default)]
+struct ChainRecorder(OnceLock<Vec<CertificateDer<'static>>>);
+
+impl ServerCertVerifier for ChainRecorder {
+    fn verify_server_cert(
+        &self,
+        leaf: &CertificateDer<'_>,
+        intermediates: &[CertificateDer<'_>],
+        _: &ServerName<'_>,
+        _: &[u8],
+        _: UnixTime,
+    ) -> Result<ServerCertVerified, rustls::Error> {
+        let chain = std::iter::once(leaf).chain(intermediates);
+        self.0.get_or_init(|| chain.map(|der| der.clone().into_owned()).collect());
+        Ok(ServerCertVerified::assertion())
+    }
+
+    fn verify_tls12_signature(
+        &self,
+        _: &[u8],
+        _: &CertificateDer<'_>,
+        _: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, rustls::Error> {
+        Ok(HandshakeSignatureValid::assertion())
+    }
+
+    fn verify_tls13_signature(
+        &self,
+        _: &[u8],
+        _: &CertificateDer<'_>,
+        _: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, rustls::Error> {
+        Ok(HandshakeSignatureValid::assertion())
+    }
+
+    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
+        default_provider().signature_verification_algorithms.supported_schemes()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use rcgen::{CertificateParams, DnType, KeyPair, date_time_ymd};
+
+    use super::*;
+
+    const NAME: &str = "server.dc1.consul";
+
+    fn ca(name: &str) -> rcgen::Issuer<'static, KeyPair> {
+        let mut params = CertificateParams::default();
+        params.distinguished_name.push(DnType::CommonName, name);
+        rcgen::Issuer::new(params, KeyPair::generate().unwrap())
+    }
+
+    fn params(name: &str) -> CertificateParams {
+        let mut params = CertificateParams::new([name.to_owned()]).unwrap();
+        params.use_authority_key_identifier_extension = true;
+        params
+    }
+
+    fn signed(params: &CertificateParams, ca: &rcgen::Issuer<'_, KeyPair>) -> ServerCertificate {
+        let certificate = params.signed_by(&KeyPair::generate().unwrap(), ca).unwrap();
+        let chain = [certificate.der().clone()];
+        ServerCertificate::parse(&chain, &NAME.try_into().unwrap()).unwrap()
+    }
+
+    #[test]
+    fn a_new_server_needs_a_certificate_like_the_one_of_consuls_leader() {
+        let fleet_ca = ca("fleet");
+        let old = signed(&params(NAME), &fleet_ca);
+        let mut expired = params(NAME);
+        expired.not_after = date_time_ymd(2020, 1, 1);
+        let mut without_key_id = params(NAME);
+        without_key_id.use_authority_key_identifier_extension = false;
+        for (new, expected) in [
+            (signed(&params(NAME), &fleet_ca), Ok(())),
+            (signed(&without_key_id, &fleet_ca), Ok(())),
+            (signed(&without_key_id, &ca("other")), Err(Mismatch::OtherCa)),
+            (signed(&params(NAME), &ca("fleet")), Err(Mismatch::OtherCa)),
+            (signed(&params("client.dc1.consul"), &fleet_ca), Err(Mismatch::MissingName)),
+            (signed(&expired, &fleet_ca), Err(Mismatch::NotValidNow)),
+        ] {
+            assert_eq!(compare(&old, &new, &[]), expected, "{new:?}");
+        }
+    }
+
+    #[test]
+    fn a_fleet_that_verifies_no_name_needs_none() {
+        let certificate = signed(&params("consul.example"), &ca("fleet"));
+        assert_eq!(compare(&certificate, &certificate, &[]), Ok(()));
+    }
+
+    #[test]
+    fn a_new_server_must_trust_the_ca_of_the_fleet() {
+        let certificate = signed(&params(NAME), &ca("fleet"));
+        let trusting = |name: &str| compare(&certificate, &certificate, &[name.to_owned()]);
+        assert_eq!(trusting("fleet"), Ok(()));
+        assert_eq!(trusting("other"), Err(Mismatch::DistrustsCa));
+    }
+}
