@@ -11,17 +11,40 @@ use tribune_state::acl::{
 use tribune_state::copies::{Conflict, ConflictKind, CopiedRow, CopyScope, RowId};
 use tribune_state::{Rights, View};
 
+use crate::logins::awaits_primary;
+
 /// A status names this many rows.
 const NAMES_MAX: usize = 10;
 /// A list shows this many rows, and this many characters of each.
 const ROWS_MAX: usize = 1000;
 const CONTENT_CHARS_MAX: usize = 1000;
 
-/// What the status of a copy says about its conflicts; none if it has none.
+/// The state of a token that only waits for the primary to delete it. `operator copies` recognizes
+/// such a token by this text.
+const REVOCATION_PENDING: &str = "revocation pending";
+
+/// What the status of a copy says about all its conflicts; none if it has none.
 pub fn summary(view: &View, scope: &CopyScope, shows_names: bool) -> Option<String> {
+    match (summary_to_settle(view, scope, shows_names), summary_of_revocations(view, scope)) {
+        (Some(to_settle), Some(revocations)) => Some(format!("{to_settle}; {revocations}")),
+        (to_settle, revocations) => to_settle.or(revocations),
+    }
+}
+
+/// Describes the revocations that the source has not made yet. They need no decision.
+pub fn summary_of_revocations(view: &View, scope: &CopyScope) -> Option<String> {
+    let source = &view.copies().streams().get(scope)?.settings.source;
+    let count = pending_revocations(view, scope).count();
+    let tokens = if count == 1 { "revoked token" } else { "revoked tokens" };
+    (count > 0)
+        .then(|| format!("{source} has yet to delete {count} {tokens}, and is asked until it does"))
+}
+
+/// Describes the conflicts that an operator must settle.
+pub fn summary_to_settle(view: &View, scope: &CopyScope, shows_names: bool) -> Option<String> {
     let stream = view.copies().streams().get(scope)?;
-    let count = view.copies().conflicts(scope).count();
-    let names = view.copies().conflicts(scope).map(|(id, conflict)| {
+    let count = conflicts_to_settle(view, scope).count();
+    let names = conflicts_to_settle(view, scope).map(|(id, conflict)| {
         let (kind, name) = kind_and_name(view, id, conflict);
         format!("{kind} {name}")
     });
@@ -40,10 +63,26 @@ pub fn summary(view: &View, scope: &CopyScope, shows_names: bool) -> Option<Stri
              `tribune operator copies`"
         )),
         false => Some(format!(
-            "{count} {rows} from {source}{names}. All other changes arrive. Settle this with \
-             `tribune operator copies`"
+            "{count} {rows} from {source}{names}. This does not hold up other changes. Settle \
+             this with `tribune operator copies`"
         )),
     }
+}
+
+fn conflicts_to_settle<'a>(
+    view: &'a View,
+    scope: &'a CopyScope,
+) -> impl Iterator<Item = (&'a RowId, &'a Conflict)> {
+    let copies = view.copies();
+    copies.conflicts(scope).filter(move |(_, conflict)| !awaits_primary(copies, conflict))
+}
+
+fn pending_revocations<'a>(
+    view: &'a View,
+    scope: &'a CopyScope,
+) -> impl Iterator<Item = (&'a RowId, &'a Conflict)> {
+    let copies = view.copies();
+    copies.conflicts(scope).filter(move |(_, conflict)| awaits_primary(copies, conflict))
 }
 
 /// True for a former primary whose rows the new one has copied only without lineage. A new cluster
@@ -71,10 +110,13 @@ pub(crate) fn some_names(names: impl Iterator<Item = impl Display>) -> String {
 }
 
 /// The conflicts of all copies, or those that `is_wanted` chooses.
+///
+/// Pending revocations come last, and count only if they are shown. So a reader can subtract them
+/// from the count to get the number of rows to settle.
 pub fn list(view: &View, rights: &Rights, is_wanted: &dyn Fn(&RowId) -> bool) -> Differences {
     let mut all = Differences::default();
     for (scope, stream) in view.copies().streams() {
-        for (id, conflict) in view.copies().conflicts(scope).filter(|(id, _)| is_wanted(id)) {
+        for (id, conflict) in conflicts_to_settle(view, scope).filter(|(id, _)| is_wanted(id)) {
             let held = view.copied_row(id).map(|held| held.row);
             let other = conflict.other.as_ref().map(|other| &other.row);
             let (state, copy, source) = match conflict.kind {
@@ -89,7 +131,26 @@ pub fn list(view: &View, rights: &Rights, is_wanted: &dyn Fn(&RowId) -> bool) ->
             add(&mut all, view, rights, Sides { id, state, source_name, copy, source });
         }
     }
+    for (scope, stream) in view.copies().streams() {
+        for (id, conflict) in pending_revocations(view, scope) {
+            if is_wanted(id) && is_shown(&all, rights, id) {
+                let sides = Sides {
+                    id,
+                    state: REVOCATION_PENDING,
+                    source_name: &stream.settings.source,
+                    copy: None,
+                    source: conflict.other.as_ref().map(|token| &token.row),
+                };
+                add(&mut all, view, rights, sides);
+            }
+        }
+    }
     all
+}
+
+/// True if the list has room for a row, and the caller may read it.
+fn is_shown(all: &Differences, rights: &Rights, id: &RowId) -> bool {
+    all.rows.len() < ROWS_MAX && need(id, Access::Read).is_none_or(|need| rights.allows(need))
 }
 
 /// One row in two datacenters.
@@ -103,8 +164,7 @@ pub(crate) struct Sides<'a> {
 
 pub(crate) fn add(all: &mut Differences, view: &View, rights: &Rights, sides: Sides<'_>) {
     all.count += 1;
-    if all.rows.len() < ROWS_MAX && need(sides.id, Access::Read).is_none_or(|it| rights.allows(it))
-    {
+    if is_shown(all, rights, sides.id) {
         let (kind, name) = name_of(sides.id, sides.copy.or(sides.source));
         all.rows.push(Difference {
             kind,

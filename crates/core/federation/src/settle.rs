@@ -1,5 +1,6 @@
 //! Ends conflicts as an operator has decided: the copy takes the source's rows, or the source the
 //! copy's.
+//! Invariant: the copy never takes back a token whose revocation is pending.
 
 use std::collections::BTreeSet;
 
@@ -15,6 +16,7 @@ use tribune_state::{Command, Rights};
 
 use crate::Site;
 use crate::differences::{kind_and_name, may_be_promoted_early, need};
+use crate::logins::awaits_primary;
 use crate::parts::{Parts, batches};
 use crate::plan::with_kept_name;
 use crate::site::command;
@@ -30,6 +32,11 @@ pub enum SettleError {
         "the source has deleted {0}. Name it to bring it back, or settle it with -keep=source first"
     )]
     Deleted(String),
+    #[error(
+        "{0} is revoked, and -keep=source cannot undo that. There is nothing to settle: the \
+         primary deletes the token when it answers"
+    )]
+    Revoked(String),
     #[error(
         "{0} was promoted before this datacenter was upgraded, so its new rows look like deleted \
          ones. Settle each row by name"
@@ -62,11 +69,11 @@ pub enum SettleError {
     Denied(#[from] Denial),
 }
 
-/// The rows that a settlement names.
+/// The rows that a settlement names. For the source's side, it skips pending revocations.
 ///
 /// # Errors
 /// If a name matches no conflict, or the caller may not write one of the rows, or a deleted row
-/// would return without being named.
+/// would return without being named. Also if a skipped revocation is named, or is all there is.
 pub fn choose(
     site: Site<'_>,
     rights: &Rights,
@@ -77,14 +84,24 @@ pub fn choose(
     let (mut chosen, mut unknown) = (BTreeSet::new(), BTreeSet::from_iter(names));
     let is_for_all = unknown.remove(&ALL_ROWS.to_owned()) || names.is_empty();
     let takes_unnamed = settlement.keep == Side::Copy && names.is_empty();
+    let mut skipped = None;
     for (scope, stream) in copies.streams() {
         let is_unrelated = takes_unnamed && may_be_promoted_early(site.view, scope);
         for (id, conflict) in copies.conflicts(scope) {
             let own = [label(site, id, conflict), kind_and_name(site.view, id, conflict).1];
-            if !is_for_all && !own.iter().any(|own| names.contains(own)) {
+            let is_named = own.iter().any(|own| names.contains(own));
+            if !is_for_all && !is_named {
                 continue;
             }
             need(id, Access::Write).map_or(Ok(()), |need| rights.require(need))?;
+            if settlement.keep == Side::Source && awaits_primary(copies, conflict) {
+                let refusal = SettleError::Revoked(label(site, id, conflict));
+                if is_named {
+                    return Err(refusal);
+                }
+                skipped = Some(refusal);
+                continue;
+            }
             let is_deleted =
                 conflict.kind == ConflictKind::Replaced && site.view.copied_row(id).is_none();
             if takes_unnamed && is_deleted {
@@ -97,7 +114,13 @@ pub fn choose(
             chosen.insert(id.clone());
         }
     }
-    unknown.first().map_or(Ok(chosen), |name| Err(SettleError::Unknown((*name).clone())))
+    if let Some(name) = unknown.first() {
+        return Err(SettleError::Unknown((*name).clone()));
+    }
+    match skipped {
+        Some(refusal) if chosen.is_empty() => Err(refusal),
+        _ => Ok(chosen),
+    }
 }
 
 /// Checks that the source gets the policies and roles of the chosen rows too: they may deny.
@@ -278,6 +301,10 @@ pub fn for_copy(
 ) -> Vec<Command> {
     let mut changes = Vec::new();
     for (id, conflict) in conflicts(site, scope, chosen) {
+        // A token may have been revoked since it was chosen.
+        if awaits_primary(site.view.copies(), conflict) {
+            continue;
+        }
         match (conflict.kind, keep, &conflict.other) {
             (ConflictKind::Replaced, ..) => {}
             (_, Side::Copy, _) => continue,

@@ -64,6 +64,10 @@ export default {
   'it does not answer gossip': '它不响应 gossip',
   'it answers late': '它响应过慢',
   'it lacks the last {count} entries of the log': '它缺少日志的最后 {count} 条记录',
+  'it is {count} seconds ahead': '它快了 {count} 秒',
+  'it is {count} seconds behind': '它慢了 {count} 秒',
+  'it is valid from {time}, so a clock is or was wrong':
+    '它从 {time} 起生效，说明有时钟现在或曾经不准',
   'it is full, or almost full': '磁盘已满或将满',
   'it does not finish writes': '磁盘写入无法完成',
   'it is read-only, or the data directory was removed': '磁盘为只读，或数据目录已被删除',
@@ -151,8 +155,12 @@ export default {
     '{name} 在本数据中心升级之前已被提升，或丢失了数据，因此只复制其撤销操作。{cause}。请查看 `tribune operator copies`',
   '{name} has lost its data, or is another cluster, so only its revocations are copied. {cause}. Restore it from a backup, or see `tribune operator copies`':
     '{name} 丢失了数据，或是另一个集群，因此只复制其撤销操作。{cause}。请从备份恢复它，或查看 `tribune operator copies`',
-  '{cause} from {name}. All other changes arrive. Settle this with `tribune operator copies`':
-    '与 {name} 相比，{cause}。其他变更均正常到达。请用 `tribune operator copies` 处理',
+  '{cause} from {name}. This does not hold up other changes. Settle this with `tribune operator copies`':
+    '与 {name} 相比，{cause}。这不会阻碍其他变更。请用 `tribune operator copies` 处理',
+  '{name} has yet to delete {cause}, and is asked until it does':
+    '{name} 尚未删除 {cause}，将持续请求直至删除',
+  '{count} revoked token': '{count} 个已撤销的令牌',
+  '{count} revoked tokens': '{count} 个已撤销的令牌',
   '{count} row differs': '有 {count} 条数据不一致',
   '{count} rows differ': '有 {count} 条数据不一致',
 

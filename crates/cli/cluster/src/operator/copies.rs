@@ -20,6 +20,7 @@ that their source lacks. It keeps them until you decide. Without -keep, this
 shows them for all datacenters, and exits with 2 if there are any. With -keep,
 it settles the rows of one datacenter: all, or the ones that you name. '*'
 names each of them, for the cases in which the command asks for names.
+A token whose revocation is pending is shown too, but needs no decision.
 
     $ {program} operator copies
     $ {program} operator copies -datacenter=west -keep=copy
@@ -57,6 +58,8 @@ datacenter that lags behind another, or has only some of the tokens.
 /// A copy that lags less may be storing a change.
 const STOPPED_LAG_MS: u64 = 1000;
 const COPIES_ROUTE: &str = "/v1/operator/copies";
+/// The state that servers give to a revoked token which the primary has not deleted yet.
+const REVOCATION_PENDING: &str = "revocation pending";
 
 fn decode<T: DeserializeOwned>(value: Value, failure: &str) -> Result<T, Failure> {
     serde_json::from_value(value).map_err(|error| Failure::text(format!("{failure}: {error}")))
@@ -108,13 +111,7 @@ fn list(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
         }
     }
     show(console, as_json, all.as_slice(), |all| all.iter().map(describe).collect());
-    let differing = all.iter().filter(|differences| differences.count > 0);
-    errors.extend(differing.map(|Differences { datacenter, count, .. }| {
-        format!(
-            "Settle {} with -datacenter={datacenter} and -keep=copy or -keep=source",
-            rows(*count)
-        )
-    }));
+    errors.extend(all.iter().flat_map(advice));
     if errors.is_empty() {
         if !as_json {
             console.line("No copy keeps a row that differs from its source");
@@ -123,6 +120,28 @@ fn list(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     }
     let code = if all.iter().any(|differences| differences.count > 0) { 2 } else { 1 };
     Err(Failure { code, ..Failure::multiline(errors.join("\n")) })
+}
+
+/// What the operator should do about the listed rows of one datacenter.
+fn advice(differences: &Differences) -> Vec<String> {
+    let datacenter = &differences.datacenter;
+    let pending: Vec<&Difference> =
+        differences.rows.iter().filter(|row| row.state == REVOCATION_PENDING).collect();
+    let mut lines = Vec::new();
+    if let Some(Difference { source, .. }) = pending.first() {
+        lines.push(format!(
+            "Pending revocations need no decision: {datacenter} rejects these tokens, and \
+             {source} deletes them when it answers"
+        ));
+    }
+    let count = differences.count.saturating_sub(pending.len());
+    if count > 0 {
+        lines.push(format!(
+            "Settle {} with -datacenter={datacenter} and -keep=copy or -keep=source",
+            rows(count)
+        ));
+    }
+    lines
 }
 
 /// The listed differences of these copies may be out of date.

@@ -1,6 +1,6 @@
 //! The global tokens of auth methods. Every datacenter calls its method `jobs`.
 
-use tribune_api::operator::copies::Side;
+use tribune_api::operator::copies::{Settlement, Side};
 use tribune_state::acl::MethodDetails;
 use tribune_state::copies::ConflictKind::{OnlyHere, OnlyThere, Replaced};
 use tribune_state::copies::{DELETED_METHODS_MAX, RowId, method_was_deleted_here};
@@ -9,7 +9,8 @@ use tribune_state::{Refusal, Restore};
 
 use super::*;
 use crate::logins::{RemainingTokens, remaining_tokens};
-use crate::settle;
+use crate::settle::SettleError;
+use crate::{differences, settle};
 
 fn create_method(datacenter: &mut Datacenter, name: &str) {
     let details = MethodDetails {
@@ -91,6 +92,49 @@ fn a_former_primary_ends_the_tokens_of_its_method_at_once_and_then_in_the_primar
     assert!(west.has_token(1));
     assert_eq!(remaining_tokens(east.site(), "jobs"), None);
     assert_eq!(east.conflicts(), []);
+}
+
+#[test]
+fn a_pending_revocation_is_reported_but_not_as_a_row_to_settle() {
+    let (mut east, _) = after_promotion();
+    delete_method(&mut east, "jobs");
+    let scope = CopyScope::Access;
+    assert_eq!(differences::summary_to_settle(&east.view, &scope, true), None);
+    assert_eq!(
+        differences::summary(&east.view, &scope, true).unwrap(),
+        "west has yet to delete 1 revoked token, and is asked until it does"
+    );
+    let listed = differences::list(&east.view, &Rights::All, &|_| true);
+    assert_eq!(listed.count, 1);
+    assert_eq!(listed.rows[0].state, "revocation pending");
+}
+
+#[test]
+fn keeping_the_source_cannot_undo_a_pending_revocation() {
+    let (mut east, mut west) = after_login();
+    promote(&mut west);
+    east.create(token(4));
+    follow_claim_of(&mut east, &west);
+    east.copy(&west);
+    delete_method(&mut east, "jobs");
+    let [revoked, other] = [3, 4].map(|number| RowId::acl(AclKind::Token, &id(number)));
+    let choose = |east: &Datacenter, names: &[&str]| {
+        let names = names.iter().map(ToString::to_string).collect();
+        settle::choose(east.site(), &Rights::All, &Settlement { keep: Side::Source, names })
+    };
+    let refusal = Err(SettleError::Revoked(format!("token/{}", id(3))));
+    assert_eq!(choose(&east, &[]), Ok([other.clone()].into()));
+    assert_eq!(choose(&east, &["*"]), Ok([other.clone()].into()));
+    assert_eq!(choose(&east, &[&id(3)]), refusal);
+
+    let both = [revoked, other].into();
+    east.write_all(settle::for_copy(east.site(), &CopyScope::Access, &both, Side::Source));
+    assert!(!east.has_token(3));
+    assert!(!east.has_token(4));
+    assert_eq!(choose(&east, &[]), refusal);
+
+    copy_and_revoke(&mut east, &mut west);
+    assert!(!west.has_token(3));
 }
 
 #[test]

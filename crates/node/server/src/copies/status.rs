@@ -118,13 +118,14 @@ pub(crate) fn states(server: &Server) -> Vec<CopyState> {
     let mut others_failure = failure_of_others(server, true);
     let state = |(scope, source): (CopyScope, String)| {
         let Condition { lag, failure } = condition(server, &now, (&scope, &source), None);
+        let revocations = differences::summary_of_revocations(&now.view, &scope);
         CopyState {
             subject: subject(&scope),
             source,
             follows_primary: !matches!(scope, CopyScope::Keys(_)),
             behind_since_ms: lag.map(|lag| now_ms.saturating_sub(whole_ms(lag))),
-            failure: failure.or_else(|| others_failure.take()),
-            differences: summary(&now, &scope, None),
+            failure: failure.or_else(|| others_failure.take()).or(revocations),
+            differences: differences::summary_to_settle(&now.view, &scope, false),
         }
     };
     now.site().sources().into_iter().map(state).collect()

@@ -203,6 +203,8 @@ pub fn settle(world: &mut World, place: usize, is_final: bool) -> RuleResult {
             Err(SettleError::Deleted(_) | SettleError::Unrelated(_)) => {
                 choose(all.iter().map(name).collect())
             }
+            // A pending revocation ends by itself.
+            Err(SettleError::Revoked(_)) => Ok(BTreeSet::new()),
             chosen => chosen,
         }
     });

@@ -45,6 +45,12 @@ fn a_deletion_without_the_primary_says_so_and_ends_the_tokens_when_it_returns() 
     let line = format!("acl auth-method delete -http-addr={} -token=root -name=jobs", client.http);
     let refusal = try_run(folder.path(), &line).unwrap_err();
     assert_has(&refusal, "the auth method is deleted, but 1 of its tokens may still work");
+    let copies = format!("operator copies -http-addr={} -token=root -datacenter=dc1", client.http);
+    let listed = try_run(folder.path(), &copies).unwrap_err();
+    assert_has(&listed, "Pending revocations need no decision");
+    assert!(!listed.contains("Settle"), "{listed}");
+    let refusal = try_run(folder.path(), &format!("{copies} -keep=source")).unwrap_err();
+    assert_has(&refusal, "-keep=source cannot undo that");
     assert!(!token.works(home.http));
 
     let far = far_command.start().unwrap();
