@@ -101,6 +101,22 @@ fn the_slot_of_a_vanished_holder_stays_taken_for_its_lock_delay() {
 }
 
 #[test]
+fn a_contender_whose_session_has_ended_does_not_start_its_program() {
+    let agent = start(&AgentCommand::dev(program_path()));
+    let holders = [hold(&agent, 2), hold(&agent, 2)];
+    let of_holders = sessions(&agent);
+    let mut waiter = spawn_lock(&agent, 2, "echo runs");
+    // Each of the three has a key, and the fourth is `.lock`.
+    let keys = || output(&agent, "kv get -keys job/").map(|keys| keys.lines().count());
+    wait_until_equal("the keys", &Some(4), || Ok(keys())).unwrap();
+    let session = sessions(&agent).into_iter().find(|id| !of_holders.contains(id)).unwrap();
+    output(&agent, &format!("session destroy {session}")).unwrap();
+    tribune_os::posix::kill_process(holders[0].1, Signal::KILL).unwrap();
+    assert_eq!(waiter.wait().unwrap().code(), Some(1));
+    assert_eq!(waiter.log(), format!("Lock acquisition failed: session {session:?} is lost\n"));
+}
+
+#[test]
 fn the_program_ends_when_lock_is_killed() {
     let agent = start(&AgentCommand::dev(program_path()));
     let (holder, job) = hold(&agent, 1);

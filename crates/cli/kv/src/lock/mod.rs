@@ -93,8 +93,7 @@ impl Holding {
 }
 
 fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
-    let holders_max = flags.text_or("n", "1").parse().ok().filter(|limit| *limit > 0);
-    let holders_max = holders_max.ok_or(Failure::text("Lock holder limit must be positive"))?;
+    let holders_max = parse_holders_max(flags.text_or("n", "1"))?;
     let (prefix, words) = match flags.words.as_slice() {
         [prefix, dashes, words @ ..] if dashes == "--" && !words.is_empty() => (prefix, words),
         [prefix, words @ ..] if words.first().is_some_and(|word| word != "--") => (prefix, words),
@@ -120,6 +119,18 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
         wait_max: wait_max.filter(|time| !time.is_zero()).unwrap_or(Duration::MAX),
     };
     runtime()?.block_on(hold_and_run(console, flags, &wanted, words))
+}
+
+fn parse_holders_max(text: &str) -> Result<usize, Failure> {
+    let Ok(number) = text.parse::<isize>() else {
+        return Err(Failure::text(format!(
+            "invalid value {text:?} for flag -n: expected a number, as in -n=2"
+        )));
+    };
+    if number <= 0 {
+        return Err(Failure::text("Lock holder limit must be positive"));
+    }
+    Ok(number.unsigned_abs())
 }
 
 async fn hold_and_run(
@@ -230,6 +241,15 @@ impl Wanted {
             Holding::Slot(slot) => return slot.release(self).await,
             Holding::Lock(guard) => guard.release().await?,
         }
+        match self.delete_unused_key().await {
+            // The lock is free, and the next contender can use the key as it is.
+            Err(error) if error.is_transient() => Ok(false),
+            result => result,
+        }
+    }
+
+    /// Returns false if the key stays because somebody else uses it.
+    async fn delete_unused_key(&self) -> Result<bool, Error> {
         match self.client.kv().get(&self.key).await? {
             Some(pair) if pair.session.is_empty() && pair.flags == LOCK_FLAGS => {
                 self.client.kv().delete_cas(&self.key, pair.modify_index).await

@@ -3,6 +3,7 @@
 //! check-and-set.
 //! Invariant: a slot becomes free only when its holder takes itself off the list, or when the
 //! lock-delay of its session has passed. A holder that is cut off stops within that time.
+//! A contender counts as a holder only once it has read the list with itself and its own key.
 //!
 //! Source: Consul 2.1 documentation, "Distributed semaphore".
 
@@ -36,6 +37,9 @@ const LEAVE_ATTEMPTS_MAX: usize = 100;
 struct Semaphore {
     limit: usize,
     holders: BTreeMap<String, bool>,
+    /// The sessions that hold a key below the prefix. A session that has ended holds none.
+    #[serde(skip)]
+    contenders: BTreeSet<String>,
     /// The holders that have lost their own key. Their programs may still be running.
     #[serde(skip)]
     vanished: BTreeSet<String>,
@@ -70,8 +74,8 @@ impl Semaphore {
             let limits = format!("lock: {}, local: {}", found.limit, wanted.holders_max);
             return Err(Error::Invalid(format!("semaphore limit conflict ({limits})")));
         }
-        let with_key: BTreeSet<&String> = answer.value.iter().map(|pair| &pair.session).collect();
-        let without_key = found.holders.keys().filter(|holder| !with_key.contains(holder));
+        found.contenders = answer.value.iter().map(|pair| pair.session.clone()).collect();
+        let without_key = found.holders.keys().filter(|holder| !found.contenders.contains(*holder));
         found.vanished = without_key.cloned().collect();
         found.index = answer.meta.index;
         Ok(found)
@@ -170,16 +174,17 @@ impl Slot {
     pub async fn release(self, wanted: &Wanted) -> Result<bool, Error> {
         // If the session ended first, the next holder would wait for its lock-delay.
         let left = leave(wanted, self.0.id()).await;
-        self.0.destroy().await?;
-        match left {
-            // The slot becomes free with the lock-delay, so the command has still succeeded.
-            Err(error) if error.is_transient() => Ok(false),
-            result => result,
+        let destroyed = self.0.destroy().await;
+        // Either step frees the slot, so the command has succeeded if one of them has.
+        match (left, destroyed) {
+            (Ok(is_list_deleted), _) => Ok(is_list_deleted),
+            (Err(error), Ok(())) if error.is_transient() => Ok(false),
+            (Err(error), _) => Err(error),
         }
     }
 }
 
-/// True once the session has a slot; false if the time is over.
+/// True once the session has a slot; false if the time is over. Fails if the session has ended.
 async fn compete(wanted: &Wanted, session: &str) -> Result<bool, Error> {
     let value = Value::default().flags(SEMAPHORE_FLAGS);
     wanted.client.kv().acquire(contender_key(wanted, session), value, session).await?;
@@ -191,6 +196,9 @@ async fn compete(wanted: &Wanted, session: &str) -> Result<bool, Error> {
         let attempt = async {
             let mut found = Semaphore::read(wanted, index, left.min(wait)).await?;
             index = found.index;
+            if !found.contenders.contains(session) {
+                return Err(Error::SessionLost(session.to_owned()));
+            }
             if found.is_held_by(session) {
                 // An earlier write was applied, although its response was lost.
                 return Ok(true);
@@ -199,10 +207,17 @@ async fn compete(wanted: &Wanted, session: &str) -> Result<bool, Error> {
             wait = if found.vanished.is_empty() { CHANGE_WAIT } else { RETRY_PAUSE };
             found.remove_stopped(wanted, session).await?;
             found.holders.insert(session.to_owned(), true);
-            Ok::<_, Error>(found.holders.len() <= found.limit && found.store(wanted).await?)
+            if found.holders.len() > found.limit || !found.store(wanted).await? {
+                return Ok(false);
+            }
+            // The write succeeds even if the session has just ended. A transaction could check the
+            // session, but the command would then need a second endpoint to be allowed.
+            let confirmed = Semaphore::read(wanted, 0, CHANGE_WAIT).await?;
+            Ok::<_, Error>(confirmed.is_held_by(session))
         };
         match attempt.await {
             Ok(false) if !left.is_zero() => {}
+            Err(error @ Error::SessionLost(_)) => return Err(error),
             Err(error) if error.is_transient() && !left.is_zero() => sleep(RETRY_PAUSE).await,
             result => return result,
         }
