@@ -3,10 +3,9 @@
 //! Invariant: no more than `OUTPUT_BYTES_MAX` of its output is held, however much it writes.
 
 use std::io;
-use std::process::{ExitStatus, Stdio};
+use std::process::ExitStatus;
 use std::time::Duration;
 
-use tokio::io::AsyncWriteExt as _;
 use tokio::process::Command;
 
 use super::Change;
@@ -58,37 +57,19 @@ impl Exec {
         }
     }
 
-    /// Runs the program for a change with the streams and the process group of this one, and
-    /// without a time limit. Dropping the future kills the program.
-    ///
-    /// # Errors
-    /// The program cannot be started.
-    pub async fn run_in_front(&self, change: &Change) -> io::Result<ExitStatus> {
-        let mut command = self.command(change);
-        let spawned = command.stdin(Stdio::piped()).kill_on_drop(true).spawn();
-        let mut child = spawned.map_err(|error| self.failed(&error))?;
-        let stdin = child.stdin.take();
-        let input = [change.json(), b"\n".to_vec()].concat();
-        let write = async {
-            if let Some(mut stdin) = stdin {
-                // A program that does not read its input closes the pipe: no error.
-                let _ = stdin.write_all(&input).await;
-            }
-        };
-        tokio::join!(child.wait(), write).0
-    }
-
     fn program(&self) -> &str {
         self.args.first().map_or("", String::as_str)
     }
 
-    fn command(&self, change: &Change) -> Command {
+    /// The command for a change. Whoever starts it must write the value to its input.
+    pub fn command(&self, change: &Change) -> Command {
         let mut command = Command::new(self.program());
         command.args(self.args.iter().skip(1)).env("CONSUL_INDEX", &change.index);
         command
     }
 
-    fn failed(&self, error: &io::Error) -> io::Error {
+    /// Adds the name of the program to the error of its start.
+    pub fn failed(&self, error: &io::Error) -> io::Error {
         io::Error::new(error.kind(), format!("cannot run {:?}: {error}", self.program()))
     }
 }

@@ -259,19 +259,6 @@ async fn background_processes_of_a_handler_do_not_delay_it() {
     assert_eq!(ran.output, b"done\n");
 }
 
-#[tokio::test]
-async fn a_foreground_program_gets_the_change_and_its_exit_code_is_returned() {
-    let path = std::env::temp_dir().join(format!("tribune-front-{}", std::process::id()));
-    let line = format!("cat > {}; exit 4", path.display());
-    let exec = Exec { args: Exec::in_shell(&line), timeout: Exec::TIMEOUT };
-    let status = exec.run_in_front(&change(json!({"a": 1}))).await.unwrap();
-    let read = std::fs::read_to_string(&path).unwrap();
-    let _ = std::fs::remove_file(&path);
-    assert_eq!((status.code(), read.as_str()), (Some(4), "{\"a\":1}\n"));
-    let missing = Exec { args: vec!["/nosuch/program".into()], timeout: Exec::TIMEOUT };
-    assert!(missing.run_in_front(&change(json!(1))).await.is_err());
-}
-
 proptest! {
     #[test]
     fn any_block_is_a_watch_or_an_error(

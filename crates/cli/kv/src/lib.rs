@@ -22,6 +22,7 @@ pub mod steps;
 pub mod sync;
 pub mod undo;
 pub mod watch;
+mod watch_handler;
 
 use tribune_cli_base::{Command, Console, Failure};
 

@@ -7,10 +7,13 @@ use serde_json::{Map, Value, json};
 use tribune_api::operator::datacenter::ALL_DATACENTERS;
 use tribune_cli_base::console::runtime;
 use tribune_cli_base::output::json;
+use tribune_cli_base::signals::Signals;
 use tribune_cli_base::{Command, Console, Failure, Flag, Parsed, Run, WordRule};
 use tribune_client::Client;
 use tribune_client::feed::Feed;
-use tribune_watch::{Exec, Runner, WatchPlan};
+use tribune_watch::{Change, Exec, Runner, WatchPlan};
+
+use crate::watch_handler::{self, HandlerEnd};
 
 pub const COMMAND: Command = Command {
     name: "watch",
@@ -21,6 +24,7 @@ Watches keys, services, nodes, checks or events. Without a program it prints
 the current data as JSON and exits. With a program it runs the program at once
 and at every change. The program reads the JSON from its standard input and
 the index from CONSUL_INDEX. The command exits when the program fails.
+Signals are passed on to the program.
 
     $ {program} watch -type=key -key=web/motd
     $ {program} watch -type=service -service=web -passingonly=1 ./reload.sh
@@ -76,8 +80,11 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     let first =
         if is_for_all { console.client(&flags.without("datacenter"))? } else { client.clone() };
     console.wait(first.status().leader(), "Error querying Consul agent")?;
-    let program = program(console, flags);
-    runtime()?.block_on(follow(console, plan, &client, program))
+    let runner = Runner::new(plan);
+    match program(console, flags) {
+        Some(program) => runtime()?.block_on(follow(console, runner, &client, &program)),
+        None => runtime()?.block_on(show_once(console, runner, &client)),
+    }
 }
 
 fn run_feed(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
@@ -159,36 +166,57 @@ fn program(console: &Console, flags: &Parsed) -> Option<Exec> {
     (!words.is_empty()).then_some(Exec { args, timeout: Exec::TIMEOUT })
 }
 
-async fn follow(
+async fn show_once(
     console: &mut Console,
-    plan: WatchPlan,
+    mut runner: Runner,
     client: &Client,
-    program: Option<Exec>,
 ) -> Result<(), Failure> {
-    let mut runner = Runner::new(plan);
     loop {
-        let change = match runner.next_over_http(client).await {
-            Ok(change) => change,
+        match runner.next_over_http(client).await {
+            Ok(change) => {
+                json(console, &change.value);
+                return Ok(());
+            }
             Err(error) => {
                 console.error(&format!("Watch errored: {error}"));
-                // Without a program a final error ends the command; a watch tries again.
-                if program.is_none() && !error.is_transient() {
+                if !error.is_transient() {
                     return Err(Failure::code(1));
                 }
-                continue;
             }
+        }
+    }
+}
+
+/// Runs the program at each change, until it fails or a signal ends the command.
+async fn follow(
+    console: &mut Console,
+    mut runner: Runner,
+    client: &Client,
+    program: &Exec,
+) -> Result<(), Failure> {
+    let mut signals = Signals::listen()?;
+    loop {
+        let change = tokio::select! {
+            biased;
+            _ = signals.next() => return Ok(()),
+            change = next_change(console, &mut runner, client) => change,
         };
-        let Some(program) = &program else {
-            json(console, &change.value);
-            return Ok(());
+        let why = match watch_handler::run(program, &change, &mut signals).await {
+            Ok(HandlerEnd::Stopped) => return Ok(()),
+            Ok(HandlerEnd::Exited(status)) if status.success() => continue,
+            Ok(HandlerEnd::Exited(status)) => how_ended(status),
+            Err(error) => error.to_string(),
         };
-        match program.run_in_front(&change).await {
-            Ok(status) if status.success() => {}
-            Ok(status) => {
-                let how = how_ended(status);
-                return Err(Failure::text(format!("Error executing handler: {how}")));
-            }
-            Err(error) => return Err(Failure::text(format!("Error executing handler: {error}"))),
+        return Err(Failure::text(format!("Error executing handler: {why}")));
+    }
+}
+
+/// Reports each error, and tries again.
+async fn next_change(console: &mut Console, runner: &mut Runner, client: &Client) -> Change {
+    loop {
+        match runner.next_over_http(client).await {
+            Ok(change) => return change,
+            Err(error) => console.error(&format!("Watch errored: {error}")),
         }
     }
 }

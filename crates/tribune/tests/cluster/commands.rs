@@ -4,9 +4,11 @@ use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt as _;
 use std::process::Stdio;
 
-use tribune_testkit::{Agent, wait_until_equal};
+use tribune_os::posix::Pid;
+use tribune_os::process::is_running;
+use tribune_testkit::{Agent, AgentCommand, Process, Signal, wait_until_equal};
 
-use crate::{program, server, start, temp_dir};
+use crate::{program, program_path, server, start, temp_dir};
 
 /// The output of a command; none if it fails.
 pub fn output(agent: &Agent, line: &str) -> Option<String> {
@@ -120,4 +122,29 @@ fn bash_completes_commands_and_flags() {
             .unwrap();
         assert_eq!(String::from_utf8_lossy(&done.stdout).trim(), next);
     }
+}
+
+fn spawn_watch(agent: &Agent, handler: &str) -> Process {
+    let address = format!("-http-addr={}", agent.http);
+    let mut watch = program(&["watch", &address, "-type=key", "-key=absent", handler]);
+    Process::spawn("watch", watch.env("SHELL", "sh"), None).expect("it starts")
+}
+
+#[test]
+fn watch_gives_the_value_to_its_handler_and_exits_when_that_fails() {
+    let agent = start(&AgentCommand::dev(program_path()));
+    let mut watch = spawn_watch(&agent, "cat; exit 4");
+    assert_eq!(watch.wait().unwrap().code(), Some(1));
+    assert_eq!(watch.log(), "null\nError executing handler: exit status 4\n");
+}
+
+#[test]
+fn a_signal_to_watch_ends_its_handler_and_the_children_of_that() {
+    let agent = start(&AgentCommand::dev(program_path()));
+    let mut watch = spawn_watch(&agent, "sh -c 'echo $$ runs; exec sleep 90'; true");
+    watch.wait_for_log("runs").unwrap();
+    let id = watch.log().split(' ').next().unwrap().parse().unwrap();
+    watch.signal(Signal::TERM).unwrap();
+    assert!(watch.wait().unwrap().success());
+    assert!(!is_running(Pid::from_raw(id).unwrap()));
 }

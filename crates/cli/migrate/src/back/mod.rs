@@ -415,28 +415,30 @@ async fn undo(
     let mut stops = Requests::new(flags.given("stop-command"), "stop");
     let (began, time_max) = (Instant::now(), crate::timeout(flags, stops.is_by_hand())?);
     let is_stopped = |_: &String, liveness| liveness == Liveness::Stopped;
-    loop {
-        let running = stops
-            .ask_for_rest(console, &journal.servers, flags.list("stopped"), is_stopped)
-            .await?;
-        // With the pool's key, any agent can draw them in until they have stopped.
-        let report = self::report(tribune, journal.progress).await;
-        let report = report.inspect_err(|_| stops.cancel())?;
-        check(&report, contact_in_pool(&report, &watched), journal.progress)
-            .inspect_err(|_| stops.cancel())?;
-        let Some(names) = running else { break };
-        if began.elapsed() > time_max {
-            stops.cancel();
-            return Err(Failure::text(format!("The undo is not complete: {names} may still run")));
+    let stopping = async {
+        loop {
+            let running = stops
+                .ask_for_rest(console, &journal.servers, flags.list("stopped"), is_stopped)
+                .await?;
+            // With the pool's key, any agent can draw them in until they have stopped.
+            let report = self::report(tribune, journal.progress).await?;
+            check(&report, contact_in_pool(&report, &watched), journal.progress)?;
+            let Some(names) = running else { return Ok(()) };
+            if began.elapsed() > time_max {
+                let why = format!("The undo is not complete: {names} may still run");
+                return Err(Failure::text(why));
+            }
+            sleep(POLL_INTERVAL).await;
         }
-        sleep(POLL_INTERVAL).await;
-    }
+    };
+    let outcome = crate::interruptible(stopping).await;
+    outcome.inspect_err(|_| stops.cancel())?;
     let stopped = journal.servers.keys().chain(flags.list("stopped"));
     tribune.set(Mode::Serving, stopped.cloned().collect()).await?;
     directory.remove(JOURNAL)?;
     directory.remove(EXTRA_FILE)?;
     stops.finish(console).await;
-    tribune.await_offer().await?;
+    crate::interruptible(tribune.await_offer()).await?;
     console.line("Tribune's servers serve the datacenter. Keep all of Consul's servers stopped.");
     Ok(())
 }

@@ -1,0 +1,113 @@
+//! Runs the program of `watch` for one change, and forwards signals to it.
+//! Invariant: a signal ends the command only after the program has ended.
+
+use std::convert::Infallible;
+use std::future::pending;
+use std::io::{self, IsTerminal as _};
+use std::process::{ExitStatus, Stdio};
+use std::time::Duration;
+
+use tokio::io::AsyncWriteExt as _;
+use tokio::process::{Child, ChildStdin, Command};
+use tokio::time::timeout;
+use tribune_cli_base::signals::Signals;
+use tribune_os::posix::{Pid, Signal, kill_process};
+use tribune_os::process::Processes;
+use tribune_watch::{Change, Exec};
+
+/// The time for the program to end after a signal, as in `lock`. It then gets SIGKILL.
+const STOP_TIME_MAX: Duration = Duration::from_secs(5);
+
+pub(crate) enum HandlerEnd {
+    /// The program has exited by itself.
+    Exited(ExitStatus),
+    /// A signal has asked the command to end, and the program is gone.
+    Stopped,
+}
+
+/// Runs the program without a time limit. It writes to the output of this process.
+pub(crate) async fn run(
+    program: &Exec,
+    change: &Change,
+    signals: &mut Signals,
+) -> io::Result<HandlerEnd> {
+    let started = Handler::start(program.command(change));
+    let mut handler = started.map_err(|error| program.failed(&error))?;
+    let stdin = handler.child.stdin.take();
+    tokio::select! {
+        biased;
+        never = write_input(stdin, change) => match never {},
+        end = handler.supervise(signals) => end,
+    }
+}
+
+async fn write_input(stdin: Option<ChildStdin>, change: &Change) -> Infallible {
+    if let Some(mut stdin) = stdin {
+        let mut input = change.json();
+        input.push(b'\n');
+        // A program may close its input without reading it.
+        let _ = stdin.write_all(&input).await;
+    }
+    pending().await
+}
+
+struct Handler {
+    child: Child,
+    /// None at a terminal. There the program stays in the process group of this command, so that
+    /// it can ask for a password, and gets Ctrl-C and Ctrl-Z from the terminal.
+    processes: Option<Processes>,
+}
+
+impl Handler {
+    fn start(mut command: Command) -> io::Result<Handler> {
+        command.stdin(Stdio::piped());
+        if io::stdin().is_terminal() {
+            return Ok(Handler { child: command.spawn()?, processes: None });
+        }
+        let (child, processes) = Processes::spawn(&mut command, false)?;
+        Ok(Handler { child, processes: Some(processes) })
+    }
+
+    async fn supervise(&mut self, signals: &mut Signals) -> io::Result<HandlerEnd> {
+        loop {
+            let signal = tokio::select! {
+                biased;
+                signal = signals.next_any() => signal,
+                status = self.child.wait() => return status.map(HandlerEnd::Exited),
+            };
+            self.send(signal);
+            if ![Signal::USR1, Signal::USR2].contains(&signal) {
+                break;
+            }
+        }
+        if timeout(STOP_TIME_MAX, self.ended()).await.is_err() {
+            self.send(Signal::KILL);
+            // A program of another user may survive even this signal.
+            let _ = timeout(STOP_TIME_MAX, self.ended()).await;
+        }
+        Ok(HandlerEnd::Stopped)
+    }
+
+    fn send(&self, signal: Signal) {
+        if let Some(processes) = &self.processes {
+            processes.send(signal);
+            return;
+        }
+        // The terminal has sent these signals to the program too.
+        if [Signal::INT, Signal::QUIT].contains(&signal) {
+            return;
+        }
+        if let Some(id) = self.child.id().and_then(|id| Pid::from_raw(id.cast_signed())) {
+            // The program may have just exited.
+            let _ = kill_process(id, signal);
+        }
+    }
+
+    async fn ended(&mut self) {
+        // After an error, there is no child left to wait for.
+        let _ = self.child.wait().await;
+        if let Some(processes) = &self.processes {
+            processes.ended().await;
+        }
+    }
+}
