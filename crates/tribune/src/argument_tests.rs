@@ -31,7 +31,9 @@ fn every_command_refuses_a_surplus_word_or_warns_of_it() {
         }
         words.push("stray".to_owned());
         match command.word_rule {
-            WordRule::AsInUsage | WordRule::FlagsAnywhere => {
+            WordRule::AsInUsage
+            | WordRule::FlagsAnywhere
+            | WordRule::Tolerated { reads_as_order: true, .. } => {
                 assert!(read(command, &words).is_err(), "{name}");
             }
             WordRule::Tolerated { .. } => {
@@ -65,7 +67,7 @@ fn no_command_drops_a_flag_after_a_word_in_silence() {
 #[test]
 fn the_flags_that_make_a_word_harmful_exist() {
     for command in commands_with_flags() {
-        let WordRule::Tolerated { unless_given } = command.word_rule else { continue };
+        let WordRule::Tolerated { unless_given, .. } = command.word_rule else { continue };
         for name in unless_given {
             assert!(command.flags.iter().any(|flag| flag.name == *name), "{}", command.name);
         }
@@ -77,7 +79,11 @@ fn a_word_that_would_change_the_effect_is_refused_before_any_request() {
     for (line, expected_code) in [
         ("maint -enable web", 1),
         ("maint -enable -reason new version -service=web", 1),
+        ("operator backup now", 1),
+        ("operator certificates renew", 1),
         ("operator certificates rotate", 1),
+        ("services register -name=web -tag a b", 1),
+        ("lock -n jobs echo hi", 1),
         ("operator raft transfer-leader server-2", 1),
         ("operator autopilot set-config -cleanup-dead-servers false", 1),
         ("join 127.0.0.1 -wan", 1),

@@ -21,15 +21,30 @@ pub enum WordRule {
     /// The words are the command line of another program.
     Program,
     /// The command takes no words, but existing scripts may pass some. A word gets a warning.
-    /// It is refused instead if it was meant as a flag, or if one of these flags is given. This is
-    /// not for new commands.
-    Tolerated { unless_given: &'static [&'static str] },
+    /// It is refused instead if it was meant as a flag, or if it asks for an action that the
+    /// command does not perform. This is not for new commands.
+    Tolerated {
+        /// With one of these flags, every word is refused.
+        unless_given: &'static [&'static str],
+        /// True if the command only shows something, although its name can be read as an order.
+        /// Then any word asks for an action, as in `operator backup now`, unless it means "show".
+        reads_as_order: bool,
+    },
 }
 
 impl WordRule {
     /// For an old command that no stray word can make harmful.
-    pub const TOLERATED: WordRule = WordRule::Tolerated { unless_given: &[] };
+    pub const TOLERATED: WordRule =
+        WordRule::Tolerated { unless_given: &[], reads_as_order: false };
 }
+
+/// Whoever adds one of these words to a command expects it to change something else.
+const ACTION_WORDS: [&str; 11] = [
+    "delete", "disable", "enable", "remove", "renew", "reset", "restart", "revoke", "rotate",
+    "stop", "upgrade",
+];
+/// These words ask a command only to show something.
+const SHOWING_WORDS: [&str; 6] = ["all", "get", "info", "list", "show", "status"];
 
 /// The arguments of a command that may run.
 #[derive(Debug)]
@@ -69,8 +84,8 @@ fn read_by_rule(command: &Command, arguments: &[String]) -> Result<CommandLine, 
         WordRule::CountedByCommand => {
             warnings.extend(flag_note.map(|note| format!("Warning: {note}")));
         }
-        WordRule::Tolerated { unless_given } => {
-            if !are_words_harmless(&known, &flags, last_flag, unless_given) {
+        WordRule::Tolerated { unless_given, reads_as_order } => {
+            if !are_words_harmless(&known, &flags, last_flag, unless_given, reads_as_order) {
                 // The usage line names no word, so this refuses them.
                 require_usage(command, &flags.words, flag_note)?;
             }
@@ -87,6 +102,7 @@ fn are_words_harmless(
     flags: &Parsed,
     last_flag: &str,
     risky_flags: &[&str],
+    reads_as_order: bool,
 ) -> bool {
     if let Some(is_on) = intended_bool(known, last_flag, &flags.words) {
         // In `-wan true`, the ignored word agrees with the flag. In `-wan false`, it does not.
@@ -96,8 +112,16 @@ fn are_words_harmless(
     if flags.words.iter().all(String::is_empty) {
         return true;
     }
+    if flags.words.iter().any(|word| asks_for_action(word, reads_as_order)) {
+        return false;
+    }
     let is_risky = risky_flags.iter().any(|name| flags.text(name).is_some());
     !is_risky && !flags.words.iter().any(|word| is_meant_as_flag(known, word))
+}
+
+/// True if the user would take the success of the command for the success of an action.
+fn asks_for_action(word: &str, reads_as_order: bool) -> bool {
+    if reads_as_order { !SHOWING_WORDS.contains(&word) } else { ACTION_WORDS.contains(&word) }
 }
 
 /// The line on standard error for a word that has no effect.
@@ -227,15 +251,30 @@ mod tests {
 
     #[test]
     fn an_empty_word_is_harmless() {
-        let word_rule = WordRule::Tolerated { unless_given: &["on"] };
+        let word_rule = WordRule::Tolerated { unless_given: &["on"], reads_as_order: false };
         let command = Command { arguments: "[options]", flags: FLAGS, word_rule, ..Command::LOCAL };
         let line = read(&command, &["-on".to_owned(), String::new()]);
         assert!(line.is_ok_and(|line| line.warnings.len() == 1));
     }
 
     #[test]
+    fn a_word_that_asks_for_an_action_is_refused() {
+        for (reads_as_order, line, expected) in [
+            (false, "renew", Verdict::Refused),
+            (false, "now", Verdict::Warned),
+            (true, "now", Verdict::Refused),
+            (true, "file.snap", Verdict::Refused),
+            (true, "status", Verdict::Warned),
+            (true, "-on true", Verdict::Warned),
+        ] {
+            let rule = WordRule::Tolerated { unless_given: &[], reads_as_order };
+            assert_eq!(verdict(rule, "[options]", line), expected, "{line}");
+        }
+    }
+
+    #[test]
     fn only_a_harmless_word_is_tolerated() {
-        let rule = WordRule::Tolerated { unless_given: &["on"] };
+        let rule = WordRule::Tolerated { unless_given: &["on"], reads_as_order: false };
         for (line, expected) in [
             ("-on", Verdict::Accepted),
             ("web", Verdict::Warned),

@@ -1,5 +1,7 @@
 //! `services`: registers services of files and flags with the agent.
 
+use std::path::Path;
+
 use serde_json::{Map, Value, json};
 use tribune_cli_base::{Command, Console, Failure, Flag, Parsed, Run};
 use tribune_config::{AgentArgs, Machine, services};
@@ -53,6 +55,12 @@ fn given(
         (Some(service), true) => Ok(vec![service]),
         (None, false) => read(&flags.words),
         (Some(_), false) => {
+            if let Some(word) = flags.words.iter().find(|word| !may_be_definition(word)) {
+                return Err(Failure::text(format!(
+                    "{word:?} is neither a definition file nor the value of a flag. Write \
+                     -flag=value for each value, and quote a value with spaces"
+                )));
+            }
             let text = format!("Service {command} requires arguments or -id, not both.");
             Err(Failure::text(text))
         }
@@ -62,6 +70,12 @@ fn given(
             Err(Failure::text(text))
         }
     }
+}
+
+/// True if a word was probably meant as a file or a directory of service definitions.
+fn may_be_definition(word: &str) -> bool {
+    let path = Path::new(word);
+    path.exists() || path.extension().is_some_and(|ending| ending == "hcl" || ending == "json")
 }
 
 /// All services of the files, in their order.

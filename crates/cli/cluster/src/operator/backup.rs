@@ -9,12 +9,13 @@ pub const COMMAND: Command = Command {
     synopsis: "Shows the last scheduled backup",
     help: "
 Shows when the last scheduled backup succeeded. The exit code is 2 if there is
-none or it is late, so that a check can run this command.
+none or it is late, so that a check can run this command. To take a backup
+now, use `{program} snapshot save`.
 
     $ {program} operator backup
 ",
     flags: &[FORMAT_FLAG],
-    word_rule: WordRule::TOLERATED,
+    word_rule: WordRule::Tolerated { unless_given: &[], reads_as_order: true },
     run: Run::Flags(run),
     ..Command::FOR_SERVERS
 };

@@ -30,7 +30,10 @@ change nothing unless every datacenter can follow.
         Flag::bool("local-only", "List only the keys of this datacenter."),
         Flag::uint("relay-factor", "How many other agents relay each response, from 0 to 5."),
     ],
-    word_rule: WordRule::Tolerated { unless_given: &["install", "use", "remove"] },
+    word_rule: WordRule::Tolerated {
+        unless_given: &["install", "use", "remove"],
+        reads_as_order: false,
+    },
     run: Run::Flags(run),
     ..Command::FOR_AGENT
 };
