@@ -56,6 +56,10 @@ and replication. It names each broken link, and then exits with 2.
 const ROUTE: &str = "/v1/operator/datacenter/";
 /// `-format=json` has all causes.
 const CAUSES_SHOWN_MAX: usize = 3;
+/// The agent's error for a silent datacenter.
+const NO_ANSWER: &str = "no server answers";
+/// The count of servers and the round-trip time come from gossip, which notices a failure later.
+const NO_ANSWER_BUT_ALIVE: &str = "no server answers, although gossip still counts some as alive";
 
 fn read<T: DeserializeOwned>(
     console: &mut Console,
@@ -95,6 +99,7 @@ fn tables(all: &[DatacenterStatus]) -> String {
             Some(report) if is_disputed && !report.primary.is_empty() => "the primary is disputed",
             Some(report) if report.replication.iter().all(|copy| copy.error.is_empty()) => "ok",
             Some(_) => "see its copies",
+            None if error == NO_ANSWER && *alive_servers > 0 => NO_ANSWER_BUT_ALIVE,
             None => error,
         };
         let primary = report.as_ref().map(|it| it.primary.clone()).filter(|it| !it.is_empty());

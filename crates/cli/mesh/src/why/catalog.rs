@@ -4,6 +4,7 @@ use std::fmt::Display;
 
 use serde::de::DeserializeOwned;
 use tribune_api::health::{CheckServiceNode, HealthCheck};
+use tribune_api::service::panic_threshold::is_maintenance;
 use tribune_mesh_model::codec::Opaque;
 use tribune_mesh_model::entry::Entry;
 use tribune_mesh_model::stream::{NOTE_START, XdsClient};
@@ -157,8 +158,45 @@ pub(super) fn failing_check(
 
 /// The worst check of an instance, in words.
 pub(super) fn fault(instance: &CheckServiceNode) -> String {
+    // A sidecar's alias check fails too during maintenance, but lacks the reason.
+    if let Some(check) = instance.checks.iter().find(|check| is_maintenance(&check.check_id)) {
+        let reason = first_line(&check.notes);
+        return format!("the instance on {} is in maintenance{reason}", instance.node.node);
+    }
     let check = failing_check(instance, false).or(failing_check(instance, true));
     let HealthCheck { name, status, output, .. } = check.cloned().unwrap_or_default();
-    let output = output.lines().next().map(|line| format!(": {line:.200}")).unwrap_or_default();
+    let output = first_line(&output);
     format!("the check {name:?} on {} is {status}{output}", instance.node.node)
+}
+
+/// The start of a check's text, to append to a message. It is empty if the check has no text.
+fn first_line(text: &str) -> String {
+    // An alias check ends in a colon if the check that it follows has no output.
+    let line = text.lines().next().unwrap_or_default().trim_end_matches([':', ' ']);
+    if line.is_empty() { String::new() } else { format!(": {line:.200}") }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn maintenance_is_named_with_its_reason_instead_of_the_alias_check() {
+        let mut sidecar = CheckServiceNode::default();
+        sidecar.node.node = "n1".to_owned();
+        sidecar.checks.push(HealthCheck {
+            name: "alias".to_owned(),
+            status: "critical".to_owned(),
+            output: "Aliased check failing: ".to_owned(),
+            ..HealthCheck::default()
+        });
+        assert_eq!(fault(&sidecar), "the check \"alias\" on n1 is critical: Aliased check failing");
+        sidecar.checks.push(HealthCheck {
+            check_id: "_service_maintenance:api".to_owned(),
+            status: "critical".to_owned(),
+            notes: "new version".to_owned(),
+            ..HealthCheck::default()
+        });
+        assert_eq!(fault(&sidecar), "the instance on n1 is in maintenance: new version");
+    }
 }

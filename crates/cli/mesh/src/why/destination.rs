@@ -31,6 +31,8 @@ pub(super) struct Callee<'a> {
 struct Choice<'a> {
     callee: Callee<'a>,
     is_first: bool,
+    /// True if it gets the traffic only because no other target is ready.
+    is_drained: bool,
 }
 
 /// What the catalog says about one target of a failover.
@@ -54,10 +56,11 @@ pub(super) fn find<'a>(
     let mut counts = Vec::new();
     let mut notes = Vec::new();
     for failover in &way.choices {
-        let Choice { callee, is_first } = choose(catalog, destination, failover)?;
+        let Choice { callee, is_first, is_drained } = choose(catalog, destination, failover)?;
+        let state = if is_drained { "drained, as a last resort," } else { "healthy" };
         let how = if is_first { "" } else { " by failover" };
         counts.push(format!(
-            "{} healthy for {}{how}",
+            "{} {state} for {}{how}",
             callee.healthy.len(),
             target_name(callee.target)
         ));
@@ -79,12 +82,15 @@ fn choose<'a>(
     let mut unconfirmed = None;
     let mut faults = Vec::new();
     for (position, target) in failover.iter().enumerate() {
-        let choice =
-            |healthy| Choice { callee: Callee { target, healthy }, is_first: position == 0 };
+        let choice = |healthy| Choice {
+            callee: Callee { target, healthy },
+            is_first: position == 0,
+            is_drained: false,
+        };
         match state_of(catalog, target) {
             TargetState::Ready(healthy) => return Ok(choice(healthy)),
             TargetState::Drained(healthy) => {
-                drained.get_or_insert(choice(healthy));
+                drained.get_or_insert(Choice { is_drained: true, ..choice(healthy) });
             }
             TargetState::Unconfirmed(why) => {
                 unconfirmed.get_or_insert(target);

@@ -52,8 +52,8 @@ pub(super) enum RemovalError {
     #[error("there is no such datacenter")]
     Unknown,
     #[error(
-        "its server {0} is alive. Stop its servers, and wait until `tribune operator \
-         datacenters` counts none as alive"
+        "its server {0} is alive according to gossip, which needs some time to notice a failure. \
+         Stop its servers, and wait until `tribune operator datacenters` counts none as alive"
     )]
     Alive(String),
     #[error("this server is stopping")]
