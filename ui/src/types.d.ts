@@ -89,7 +89,13 @@ type RouteRow = {
   Action: string;
   Closed: boolean;
 };
-type RouteWarning = { Service: string; Subject: string; Problem: string; Effect: string };
+type RouteWarning = {
+  Service: string;
+  Subject: string;
+  Problem: string;
+  Effect: string;
+  Instances?: string;
+};
 type FrontDoor = {
   Listeners: { Name: string; Address: string }[];
   Problems: string[];

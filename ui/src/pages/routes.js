@@ -43,7 +43,7 @@ const routeColumns = () => [
 /** @returns {Column<RouteWarning>[]} */
 const warningColumns = () => [
   { title: t('service'), cell: (row) => [serviceAnchor(row.Service), note(row.Subject)] },
-  { title: t('warning'), cell: (row) => user(row.Problem, TEXT_MAX) },
+  { title: t('warning'), cell: (row) => [user(row.Problem, TEXT_MAX), note(row.Instances)] },
   {
     title: t('route'),
     cell: ({ Effect }) =>

@@ -88,7 +88,7 @@ impl Examiner {
             let has_obstacles = !found.failures.is_empty() || !found.delays.is_empty();
             let is_lasting = had_obstacles && has_obstacles;
             had_obstacles = has_obstacles;
-            report(&self.edge.table(), if is_lasting { found } else { Obstacles::default() })
+            report(&self.edge, if is_lasting { found } else { Obstacles::default() })
         })
     }
 
@@ -115,11 +115,15 @@ impl Examiner {
 }
 
 /// None if all is well.
-fn report(table: &Table, Obstacles { failures, delays }: Obstacles) -> Option<RoutingReport> {
+fn report(edge: &Edge, Obstacles { failures, delays }: Obstacles) -> Option<RoutingReport> {
+    let table = edge.table();
+    let left_out = edge.left_out_instances();
+    // The two parts are cut separately, so that a long warning still names its instances.
+    let describe = |warning: &Warning| cut(&warning.to_string()) + &cut(&left_out.suffix(warning));
     let mut refused_tags = BTreeMap::new();
-    for warning in refusals(table) {
+    for warning in refusals(&table) {
         if refused_tags.len() < TROUBLES_MAX {
-            refused_tags.entry(cut(&warning.service)).or_insert_with(|| cut(&warning.to_string()));
+            refused_tags.entry(cut(&warning.service)).or_insert_with(|| describe(warning));
         }
     }
     if failures.is_empty() && delays.is_empty() && refused_tags.is_empty() {

@@ -46,6 +46,7 @@ impl Observer {
 
     pub fn routes(&self, query: &RoutesQuery) -> RoutesReport {
         let Listing { mut routes, mut warnings } = explain::listing(&self.edge.table());
+        self.edge.left_out_instances().name_in(&mut warnings);
         let mut certificates = self.certificates();
         let search = query.search.to_lowercase();
         let has = |text: &String| text.to_lowercase().contains(&search);
@@ -99,7 +100,8 @@ impl Observer {
                 *value = self.without_trusted_hops(value);
             }
         }
-        let explanation = explain::explain(&table, &question)?;
+        let mut explanation = explain::explain(&table, &question)?;
+        self.edge.left_out_instances().name_in(&mut explanation.warnings);
         let listener = self.listeners.iter().find(|(name, _)| *name == explanation.listener);
         let listen = listener.map(|(_, address)| address.to_string()).unwrap_or_default();
         let mut report = UrlReport { listen, problems: self.problems(), ..UrlReport::default() };
@@ -306,6 +308,33 @@ mod tests {
         observer.edge.set_service("blue", Vec::new(), &left);
         let [problem] = <[String; 1]>::try_from(ask(&observer, "http://a/").problems).unwrap();
         assert!(problem.starts_with("the instances of blue are on nodes whose agents have left"));
+    }
+
+    #[tokio::test]
+    async fn instances_that_are_left_out_are_named_in_warnings_and_in_the_status() {
+        let observer = observer(&json!({ "listen": ":80", "routes_from_tags": true }));
+        let mut rows = vec![SharedRow::new(row("web", "urlprefix-a/"))];
+        for id in ["b", "c", "d", "e"] {
+            let mut bad = row("web", "urlprefix-a/ alow=ip:10.0.0.0/8");
+            bad.service.id = id.to_owned();
+            rows.push(SharedRow::new(bad));
+        }
+        observer.edge.set_service("web", rows, &BTreeSet::new());
+
+        let names = r#""b" on "node", "c" on "node", "d" on "node" and 1 more"#;
+        let warnings = observer.routes(&RoutesQuery::default()).warnings;
+        assert_eq!(warnings[0].instances, names);
+        assert!(warnings[0].text.ends_with(&format!("are left out: {names}")), "{warnings:?}");
+        assert_eq!(ask(&observer, "http://a/").explanation.warnings, warnings);
+
+        let status = observer.edge.status(([127, 0, 0, 1], 80).into());
+        let out =
+            |id: &str| &status[0].instances.iter().find(|instance| instance.id == id).unwrap().out;
+        assert_eq!(out("web"), "");
+        assert!(
+            out("e").starts_with(r#"its tags cannot be used: the option "alow""#),
+            "{status:?}"
+        );
     }
 
     #[test]

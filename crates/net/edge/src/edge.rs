@@ -12,7 +12,8 @@ use tribune_api::balancing::{BalancedInstance, BalancedService};
 use tribune_balancer::Selection;
 use tribune_balancer::proxy::Rules;
 use tribune_cert_store::CertificateStore;
-use tribune_routes::model::BackendKey;
+use tribune_routes::explain::LeftOutInstances;
+use tribune_routes::model::{BackendKey, Effect, Warning};
 use tribune_routes::settings::Listener;
 use tribune_routes::table::{Changes, Table};
 
@@ -165,8 +166,19 @@ impl Edge {
 
     /// Each service with its instances. `listen` is the address under which they are reported.
     pub fn status(&self, listen: SocketAddr) -> Vec<BalancedService> {
-        let slots = lock(&self.state).backends.slots();
-        status::of(&slots, listen, &self.shared.routing.load().config.balancer)
+        let state = lock(&self.state);
+        let slots = state.backends.slots();
+        let left_out_rows = state.backends.left_out_rows(&state.routing.table);
+        let left_out = left_out_rows.iter().filter_map(status::of_left_out).collect();
+        drop(left_out_rows);
+        drop(state);
+        status::of(&slots, left_out, listen, &self.shared.routing.load().config.balancer)
+    }
+
+    /// The instances that the warnings of the table leave out.
+    pub fn left_out_instances(&self) -> LeftOutInstances {
+        let state = lock(&self.state);
+        state.backends.left_out_instances(&state.routing.table)
     }
 
     /// None if no route has this backend.
@@ -218,16 +230,25 @@ impl State {
         changes.services_resolved.iter().for_each(|service| self.backends.mark_stale(service));
         self.fill_backends();
         shared.routing.store(Arc::new(self.routing.clone()));
-        for warning in &changes.warnings {
-            match warning.service.is_empty() {
-                true => tracing::warn!(%warning, "a setting of a load balancer has no effect"),
-                false => {
-                    tracing::warn!(%warning, "a load balancer cannot follow a tag as it is written")
-                }
-            }
-        }
+        self.log_warnings(&changes.warnings);
         if !changes.tls_hosts_set.is_empty() || !changes.tls_hosts_removed.is_empty() {
             self.tls_host_changes.send_replace(());
+        }
+    }
+
+    fn log_warnings(&self, warnings: &[Warning]) {
+        let left_out = if warnings.iter().any(|warning| warning.effect == Effect::InstanceLeftOut) {
+            self.backends.left_out_instances(&self.routing.table)
+        } else {
+            LeftOutInstances::default()
+        };
+        for warning in warnings {
+            if warning.service.is_empty() {
+                tracing::warn!(%warning, "a setting of a load balancer has no effect");
+            } else {
+                let warning = format!("{warning}{}", left_out.suffix(warning));
+                tracing::warn!(%warning, "a load balancer cannot follow a tag as it is written");
+            }
         }
     }
 }

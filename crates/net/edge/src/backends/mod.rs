@@ -21,14 +21,15 @@ use tribune_balancer::proxy::router::{Backend, now};
 use tribune_balancer::proxy::{Instances, Refusal};
 use tribune_balancer::route::BY_HOST;
 use tribune_balancer::{Selection, Target};
+use tribune_routes::explain::LeftOutInstances;
 use tribune_routes::model::{BackendKey, Subset};
 use tribune_routes::table::Table;
 
 use self::families::Families;
 pub use self::feed::Feed;
-use self::rows::Declaring;
 pub(crate) use self::rows::Rows;
 pub use self::rows::SharedRow;
+use self::rows::{Declaring, LeftOutRow};
 use self::source::Demand;
 pub use self::source::Source;
 use crate::config::Config;
@@ -138,6 +139,21 @@ impl Backends {
 
     pub fn declaring_services(&self) -> Vec<String> {
         self.declared.keys().cloned().collect()
+    }
+
+    /// The instances of all services that the table leaves out.
+    pub fn left_out_rows<'a>(&'a self, table: &'a Table) -> Vec<LeftOutRow<'a>> {
+        self.declared.iter().flat_map(|(service, rows)| rows.left_out(service, table)).collect()
+    }
+
+    pub fn left_out_instances(&self, table: &Table) -> LeftOutInstances {
+        let mut instances = LeftOutInstances::default();
+        for LeftOutRow { row, warnings } in self.left_out_rows(table) {
+            for warning in warnings {
+                instances.add(warning, &row.service.id, &row.node.node);
+            }
+        }
+        instances
     }
 
     /// None if the service is gone.

@@ -7,7 +7,7 @@ use tribune_api::health::{CheckServiceNode, STATUS_CRITICAL};
 use tribune_api::service::panic_threshold::PANIC_THRESHOLD;
 use tribune_balancer::Selection;
 use tribune_balancer::proxy::router::now;
-use tribune_routes::model::BackendKey;
+use tribune_routes::model::{BackendKey, Warning};
 use tribune_routes::table::{Registration, Table};
 
 #[derive(Default)]
@@ -36,6 +36,12 @@ pub(super) struct Declaring<'a> {
     pub instances: &'a [&'a CheckServiceNode],
     /// All rows of their service.
     pub among: &'a Rows,
+}
+
+/// An instance that gets no requests from tags, because of its own tags.
+pub(crate) struct LeftOutRow<'a> {
+    pub row: &'a CheckServiceNode,
+    pub warnings: &'a [Warning],
 }
 
 impl SharedRow {
@@ -90,6 +96,20 @@ impl Rows {
     /// The backends that the tags of each row declare.
     pub fn declarations<'a>(&self, service: &str, table: &'a Table) -> Vec<&'a [BackendKey]> {
         self.rows.iter().map(|shared| table.declared_backends(service, &shared.0.tags)).collect()
+    }
+
+    pub fn left_out<'a>(&'a self, service: &str, table: &'a Table) -> Vec<LeftOutRow<'a>> {
+        let by_tags = table.left_out_tags(service);
+        let mut left_out = Vec::new();
+        if by_tags.is_empty() {
+            return left_out;
+        }
+        for shared in &self.rows {
+            if let Some(warnings) = by_tags.get(&*shared.0.tags).copied() {
+                left_out.push(LeftOutRow { row: shared.row(), warnings });
+            }
+        }
+        left_out
     }
 
     /// The rows of each backend in their [declarations](Rows::declarations).

@@ -9,7 +9,7 @@ use tribune_balancer::LoadBalancer;
 use tribune_balancer::route::BY_HOST;
 use tribune_routes::model::Subset;
 
-use super::Slot;
+use super::{LeftOutRow, Slot};
 
 #[derive(Default)]
 struct Report {
@@ -21,8 +21,22 @@ struct Report {
     counted: BTreeSet<(usize, usize, Option<u16>)>,
 }
 
+/// Describes an instance that is left out, and returns it with the name of its service.
+pub(crate) fn of_left_out(left_out: &LeftOutRow<'_>) -> Option<(String, BalancedInstance)> {
+    let warning = left_out.warnings.first()?;
+    let instance = BalancedInstance {
+        node: left_out.row.node.node.clone(),
+        id: left_out.row.service.id.clone(),
+        address: left_out.row.address(),
+        out: format!("its tags cannot be used: {}", warning.problem),
+        ..BalancedInstance::default()
+    };
+    Some((warning.service.clone(), instance))
+}
+
 pub(crate) fn of(
     slots: &[Arc<Slot>],
+    left_out: Vec<(String, BalancedInstance)>,
     listen: SocketAddr,
     balancer: &LoadBalancer,
 ) -> Vec<BalancedService> {
@@ -49,6 +63,13 @@ pub(crate) fn of(
             for instance in instances {
                 report.add(instance, Arc::as_ptr(family).addr(), key.port);
             }
+        }
+    }
+    for (service, instance) in left_out {
+        let report = reports.entry(service).or_default();
+        // The routes of the settings ignore tags, so they may still use the instance.
+        if !report.positions.contains_key(&(instance.node.clone(), instance.id.clone())) {
+            report.instances.push(instance);
         }
     }
     let describe =

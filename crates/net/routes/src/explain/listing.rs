@@ -51,6 +51,9 @@ pub struct WarningRow {
     pub problem: String,
     /// What has become of the route: `served`, `closed` or `dropped`.
     pub effect: String,
+    /// The first few instances that it leaves out, and the number of the others.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub instances: String,
     /// All of the above in one line.
     pub text: String,
 }
@@ -108,6 +111,7 @@ impl WarningRow {
             subject: warning.subject.clone(),
             problem: warning.problem.to_string(),
             effect: effect.to_owned(),
+            instances: String::new(),
             text: warning.to_string(),
         }
     }

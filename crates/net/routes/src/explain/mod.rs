@@ -1,6 +1,7 @@
 //! The table for people: a listing of all routes, and what would happen to one request.
 //! Invariant: both contain no secret, and use the same lookup, rewrites and redirects as the proxy.
 
+mod left_out;
 mod listing;
 mod question;
 mod rivals;
@@ -10,6 +11,7 @@ mod tests;
 use serde::{Deserialize, Serialize};
 use tribune_balancer::matcher::host;
 
+pub use self::left_out::LeftOutInstances;
 pub use self::listing::{BackendRow, Listing, RouteRow, WarningRow, listing};
 pub use self::question::{Question, QuestionError};
 pub use self::rivals::Rival;

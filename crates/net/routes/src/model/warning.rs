@@ -39,6 +39,15 @@ pub enum Problem {
     AmbiguousReference(String),
     #[error("the service that defines {0:?} is not in the balancer's setting traefik_shared_from")]
     NotShared(String),
+    #[error("no router uses this middleware, so it protects nothing")]
+    UnusedProtection,
+    #[error(
+        "this router has no rule, so its middlewares apply only to the default rule; add a rule, \
+         or correct the router's name"
+    )]
+    MiddlewaresWithoutRule,
+    #[error("a tag starts with {found:?} instead of {expected:?}, so it is ignored")]
+    MisspelledPrefix { found: String, expected: String },
     #[error("the chain {0:?} is too long, or contains itself")]
     EndlessChain(String),
     #[error("the balancer needs the setting {0} for this")]

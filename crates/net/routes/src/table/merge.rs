@@ -3,9 +3,10 @@
 //! The route of a healthy instance comes before the others.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
-use super::guards;
 use super::yielding::Standing;
+use super::{Entry, guards};
 use crate::model::{
     Action, Condition, Effect, Forward, Origin, Priority, Problem, Route, Share, Transport, Warning,
 };
@@ -24,6 +25,20 @@ pub(super) struct MatchKey {
 pub(super) struct Candidate {
     pub route: Route,
     pub standing: Standing,
+}
+
+/// The route for one spelling of a path. Two routes that do the same count as one.
+pub(super) struct Choice<'a>(pub Option<&'a Arc<Entry>>);
+
+impl PartialEq for Choice<'_> {
+    fn eq(&self, other: &Self) -> bool {
+        match (self.0, other.0) {
+            (Some(one), Some(other)) => {
+                one.id == other.id || does_the_same(&one.route, &other.route)
+            }
+            (one, other) => one.is_none() && other.is_none(),
+        }
+    }
 }
 
 impl MatchKey {

@@ -37,7 +37,7 @@ use self::index::Index;
 pub use self::maps::FixedHashMap;
 use self::maps::{OrdMap, OrdSet};
 use self::memory::Demands;
-use self::merge::{Candidate, MatchKey};
+use self::merge::{Candidate, Choice, MatchKey};
 use self::names::Names;
 use self::resolve::{Inputs, Resolved, Trial};
 pub use self::service::Registration;
@@ -226,6 +226,14 @@ impl Table {
         match (self.services.get(service), self.resolved.get(service)) {
             (Some(service), Some(resolved)) => service.backends(tags, &resolved.left_out),
             _ => &[],
+        }
+    }
+
+    /// The tags of a service's instances that are left out, each with the warnings that say why.
+    pub fn left_out_tags(&self, service: &str) -> BTreeMap<&[String], &[Warning]> {
+        match (self.services.get(service), self.resolved.get(service)) {
+            (Some(service), Some(resolved)) => resolved.left_out_tags(service),
+            _ => BTreeMap::new(),
         }
     }
 
@@ -471,20 +479,6 @@ impl Changes {
     /// Backends and hosts change only together with routes.
     pub fn is_empty(&self) -> bool {
         self.routes_added.is_empty() && self.routes_removed.is_empty() && self.warnings.is_empty()
-    }
-}
-
-/// The route for one spelling of a path. Two routes that do the same count as one.
-struct Choice<'a>(Option<&'a Arc<Entry>>);
-
-impl PartialEq for Choice<'_> {
-    fn eq(&self, other: &Self) -> bool {
-        match (self.0, other.0) {
-            (Some(one), Some(other)) => {
-                one.id == other.id || merge::does_the_same(&one.route, &other.route)
-            }
-            (one, other) => one.is_none() && other.is_none(),
-        }
     }
 }
 

@@ -9,7 +9,9 @@ use std::sync::Arc;
 use super::claims;
 use super::maps::{OrdMap, OrdSet};
 use super::service::Service;
-use crate::model::{Action, Condition, Effect, Middleware, Origin, Problem, Warning};
+use crate::model::{
+    Action, Condition, Effect, Middleware, Origin, Part, Problem, Reference, Warning,
+};
 use crate::settings::TagSettings;
 
 #[derive(Clone, Default)]
@@ -182,6 +184,49 @@ impl Names {
                 .any(|(one, next)| !one.is_like(next))
             {
                 warnings.extend(definers.keys().filter_map(|service| ambiguity(name, service)));
+            }
+        }
+        warnings
+    }
+
+    /// Warns about each protecting middleware of a service that no router uses, whether directly or
+    /// through a chain. The routers of other services count too.
+    pub fn unused_protections(
+        &self,
+        service_name: &str,
+        service: &Service,
+        left_out: &BTreeSet<usize>,
+    ) -> Vec<Warning> {
+        let versions = service.declarations(left_out);
+        let mut version_warnings = versions.iter().flat_map(|version| &version.warnings);
+        if version_warnings.any(|warning| warning.effect == Effect::Dropped) {
+            // A router that could not be read may use any of them, and it has its own warning.
+            return Vec::new();
+        }
+        let mut unused = BTreeMap::<&str, Vec<&Part>>::new();
+        for (name, middleware) in versions.iter().flat_map(|version| &version.middlewares) {
+            unused.entry(name.as_str()).or_default().extend(&middleware.parts);
+        }
+
+        let routes = versions.iter().flat_map(|version| &version.routes);
+        let mut used_parts: Vec<&Part> = routes.flat_map(|route| &route.parts).collect();
+        while let Some(part) = used_parts.pop() {
+            if let Part::Middleware(Reference::Catalog(name)) = part {
+                used_parts.extend(unused.remove(name.as_str()).unwrap_or_default());
+            }
+        }
+
+        let mut warnings = Vec::new();
+        for (name, parts) in unused {
+            let protects =
+                parts.iter().any(|part| matches!(part, Part::Step(step) if step.protects()));
+            if protects && !self.users.contains_key(&Name::Middleware(name.to_owned())) {
+                warnings.push(Warning {
+                    service: service_name.to_owned(),
+                    subject: name.to_owned(),
+                    problem: Problem::UnusedProtection,
+                    effect: Effect::Served,
+                });
             }
         }
         warnings

@@ -28,6 +28,10 @@ pub(super) struct Resolved {
     pub foreign_names: BTreeSet<Name>,
     /// The positions of the service's versions whose instances belong to no backend.
     pub left_out: BTreeSet<usize>,
+    /// The warnings about each version that is left out for its faults, by its position.
+    fault_warnings: BTreeMap<usize, Vec<Warning>>,
+    /// The warning about the versions that are left out because they do not fit into the memory.
+    memory_warning: Option<Warning>,
     /// The allowance that all its routes need.
     pub demand_bytes: usize,
 }
@@ -136,6 +140,24 @@ impl Resolved {
             && self.demand_bytes == 0
     }
 
+    /// The sets of tags that are left out, each with the warnings that say why.
+    pub fn left_out_tags<'a>(
+        &'a self,
+        service: &'a Service,
+    ) -> BTreeMap<&'a [String], &'a [Warning]> {
+        let mut left_out = BTreeMap::new();
+        if self.fault_warnings.is_empty() && self.memory_warning.is_none() {
+            return left_out;
+        }
+        for (tags, position) in service.tag_sets() {
+            if position.is_none_or(|position| self.left_out.contains(&position)) {
+                let faults = position.and_then(|position| self.fault_warnings.get(&position));
+                left_out.insert(tags, faults.map_or(self.memory_warning.as_slice(), Vec::as_slice));
+            }
+        }
+        left_out
+    }
+
     /// Resolves each version, and leaves out the ones that are too large or have harmful faults.
     fn choose_versions<'a>(
         &mut self,
@@ -152,15 +174,18 @@ impl Resolved {
             .into_iter()
             .partition(|(position, _)| is_down || service.is_healthy(*position));
 
-        let oldest_first: Vec<(usize, &Assessment)> = deciding
+        let mut oldest_first: Vec<(usize, &Assessment)> = service
+            .oldest_first()
             .iter()
-            .rev()
-            .map(|(position, version)| (*position, &version.assessment))
+            .filter_map(|position| Some((*position, &deciding.get(position)?.assessment)))
             .collect();
+        // Unhealthy versions decide only if the healthy ones have no routes, so they come first.
+        oldest_first.sort_by_key(|(position, _)| service.is_healthy(*position));
         for (position, warnings) in faults::leave_out(inputs.name, &oldest_first) {
             deciding.remove(&position);
             self.left_out.insert(position);
-            self.warnings.extend(warnings);
+            self.warnings.extend(warnings.iter().cloned());
+            self.fault_warnings.insert(position, warnings);
         }
         StayingVersions { deciding, unhealthy, is_down }
     }
@@ -183,12 +208,14 @@ impl Resolved {
         self.foreign_names = resolver.foreign_names;
         self.demand_bytes = inputs.service.demand_bytes.max(resolver.budget.demand_bytes());
         if self.demand_bytes > inputs.allowance_bytes {
-            self.warnings.insert(Warning {
+            let over_budget = Warning {
                 service: inputs.name.to_owned(),
                 subject: String::new(),
                 problem: Problem::OverBudget,
                 effect: Effect::InstanceLeftOut,
-            });
+            };
+            self.warnings.insert(over_budget.clone());
+            self.memory_warning = Some(over_budget);
         }
         versions
     }

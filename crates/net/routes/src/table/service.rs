@@ -17,7 +17,8 @@ use crate::tags::{self, PatternRoom};
 #[derive(Clone, Copy, Debug)]
 pub struct Registration<'a> {
     pub tags: &'a [String],
-    /// The index of its last change. If healthy instances disagree, the highest one counts.
+    /// The index of its last change. If healthy instances disagree, the highest one counts. The
+    /// lowest index among the instances of a version is the age of that version.
     pub index: u64,
     /// False if one of its checks is critical.
     pub is_healthy: bool,
@@ -28,6 +29,8 @@ pub(super) struct Service {
     by_tags: BTreeMap<Vec<String>, TagSet>,
     /// The different things that the instances declare: the healthy first, then the latest.
     versions: Vec<Arc<Version>>,
+    /// The positions of all versions, in the order of their earliest registrations.
+    oldest_first: Vec<usize>,
     /// How many of the versions have a healthy instance.
     healthy_count: usize,
     /// The regular expressions of all versions.
@@ -39,6 +42,8 @@ pub(super) struct Service {
 struct TagSet {
     /// The highest among its healthy instances, or among all if it has none.
     index: u64,
+    /// The lowest index among all its instances.
+    first_index: u64,
     is_healthy: bool,
     /// The position of its version. None if that does not fit into the memory.
     position: Option<usize>,
@@ -88,6 +93,13 @@ impl Service {
         allowance_bytes: usize,
         old: Option<&Service>,
     ) -> Service {
+        let mut first_indexes = BTreeMap::new();
+        for instance in instances {
+            let first_index = first_indexes.entry(instance.tags).or_insert(instance.index);
+            *first_index = instance.index.min(*first_index);
+        }
+        let first_index_of = |tags: &[String]| first_indexes.get(tags).copied().unwrap_or_default();
+
         let mut latest_first = instances.to_vec();
         latest_first
             .sort_by_key(|instance| (!instance.is_healthy, Reverse(instance.index), instance.tags));
@@ -98,12 +110,11 @@ impl Service {
         // new instance cannot displace them.
         let mut sets: Vec<_> = latest_first.into_iter().map(|instance| (instance, None)).collect();
         let mut reader = VersionReader::new(name, settings, allowance_bytes, old);
-        for equally_healthy in
-            sets.chunk_by_mut(|(one, _), (other, _)| one.is_healthy == other.is_healthy)
-        {
-            for (instance, version) in equally_healthy.iter_mut().rev() {
-                *version = reader.read(instance.tags);
-            }
+        let mut in_memory_order: Vec<_> = sets.iter_mut().rev().collect();
+        in_memory_order
+            .sort_by_key(|(instance, _)| (!instance.is_healthy, first_index_of(instance.tags)));
+        for (instance, version) in in_memory_order {
+            *version = reader.read(instance.tags);
         }
 
         let demand_bytes = reader.budget.demand_bytes();
@@ -113,8 +124,10 @@ impl Service {
             let position = version.map(|NumberedVersion { number, version }| {
                 *positions.entry(number).or_insert_with(|| service.add_version(version, is_healthy))
             });
-            service.by_tags.insert(tags.to_vec(), TagSet { index, is_healthy, position });
+            let set = TagSet { index, first_index: first_index_of(tags), is_healthy, position };
+            service.by_tags.insert(tags.to_vec(), set);
         }
+        service.oldest_first = positions_by_age(&service.by_tags);
         service
     }
 
@@ -134,17 +147,32 @@ impl Service {
         version.map_or(&[], |version| &version.backends)
     }
 
-    /// One for each set of tags.
+    /// Each set of tags with the position of its version, or None if it was too large to read.
+    pub fn tag_sets(&self) -> impl Iterator<Item = (&[String], Option<usize>)> {
+        self.by_tags.iter().map(|(tags, set)| (tags.as_slice(), set.position))
+    }
+
+    /// The earliest and the latest registration of each set of tags, which is enough to read the
+    /// same service again.
     pub fn registrations(&self) -> Vec<Registration<'_>> {
-        self.by_tags
-            .iter()
-            .map(|(tags, set)| Registration { tags, index: set.index, is_healthy: set.is_healthy })
-            .collect()
+        let mut registrations = Vec::new();
+        for (tags, set) in &self.by_tags {
+            for index in [set.first_index, set.index] {
+                registrations.push(Registration { tags, index, is_healthy: set.is_healthy });
+            }
+        }
+        registrations
+    }
+
+    /// The positions of all versions, in the order of their earliest registrations.
+    pub fn oldest_first(&self) -> &[usize] {
+        &self.oldest_first
     }
 
     pub fn declares_the_same(&self, other: &Service) -> bool {
         self.healthy_count == other.healthy_count
             && self.demand_bytes == other.demand_bytes
+            && self.oldest_first == other.oldest_first
             && self.versions == other.versions
     }
 
@@ -171,9 +199,13 @@ impl Service {
     /// All versions with their positions: the healthy ones first, and the oldest first among
     /// versions of equal health.
     pub fn in_memory_order(&self) -> Vec<(usize, &Declarations)> {
-        let declarations = self.versions.iter().map(|version| &version.declarations);
-        let mut all: Vec<_> = declarations.enumerate().collect();
-        all.sort_by_key(|(position, _)| (!self.is_healthy(*position), Reverse(*position)));
+        let mut all = Vec::new();
+        for position in self.oldest_first.iter().copied() {
+            all.extend(
+                self.versions.get(position).map(|version| (position, &version.declarations)),
+            );
+        }
+        all.sort_by_key(|(position, _)| !self.is_healthy(*position));
         all
     }
 
@@ -297,6 +329,14 @@ impl Version {
         let routes = routes.map(|route| (route.origin.clone(), route.condition.clone()));
         (self.backends.clone(), routes.collect())
     }
+}
+
+/// Orders the versions by their earliest registrations, so scaling one up does not make it newer.
+fn positions_by_age(by_tags: &BTreeMap<Vec<String>, TagSet>) -> Vec<usize> {
+    let mut sets: Vec<&TagSet> = by_tags.values().collect();
+    sets.sort_by_key(|set| (set.first_index, Reverse(set.position)));
+    let mut seen = BTreeSet::new();
+    sets.iter().filter_map(|set| set.position).filter(|position| seen.insert(*position)).collect()
 }
 
 /// Chooses the latest usable definition of each name, or the latest if none is usable. So a bad tag

@@ -40,6 +40,11 @@ fn warnings(table: &Table) -> Vec<Warning> {
         warnings.extend(group.warnings.iter().cloned());
     }
     warnings.extend(table.names.warnings());
+    for (name, resolved) in &table.resolved {
+        if let Some(service) = table.services.get(name) {
+            warnings.extend(table.names.unused_protections(name, service, &resolved.left_out));
+        }
+    }
 
     let serving = table.entries().filter(|entry| !entry.standing.is_down);
     warnings.extend(cookies::warnings(serving.map(|entry| &entry.route)));

@@ -2,8 +2,8 @@
 
 use serde_json::json;
 
-use super::{destination, register, register_with_health, request, strings, table};
-use crate::model::{Effect, Step};
+use super::{destination, register, register_with_health, request, settings, strings, table};
+use crate::model::{Effect, Problem, Step};
 use crate::table::Table;
 
 const ENABLE: &str = "traefik.enable=true";
@@ -119,6 +119,22 @@ fn of_two_versions_that_hurt_each_other_the_older_one_stays() {
 }
 
 #[test]
+fn scaling_up_the_older_version_does_not_make_it_the_newer_one() {
+    let admin = "traefik.http.routers.admin.rule=Host(`b`)";
+    let old: &[&str] = &[ENABLE, RULE, admin, "traefik.http.routers.admin.middlewares=unknown"];
+    let canary: &[&str] = &[ENABLE, RULE, TYPO, admin];
+    let mut table = table(json!({}));
+    register(&mut table, "web", &[old, canary, old]);
+    assert!(is_left_out(&table, canary) && !is_left_out(&table, old));
+
+    table.set_settings(settings(json!({})));
+    assert!(is_left_out(&table, canary) && !is_left_out(&table, old));
+
+    register(&mut table, "web", &[canary, old]);
+    assert!(is_left_out(&table, old) && !is_left_out(&table, canary));
+}
+
+#[test]
 fn a_fixed_route_leaves_out_the_older_and_the_newer_versions_that_have_its_fault() {
     let closed = "urlprefix-a/admin auth=unknown";
     let old: &[&str] = &["urlprefix-a/", closed];
@@ -214,4 +230,20 @@ fn a_bad_middleware_of_one_service_gives_way_only_to_a_good_one_of_its_kind() {
             assert!(table.warnings().iter().any(|warning| warning.service == bad_service), "{bad}");
         }
     }
+}
+
+#[test]
+fn a_protection_gets_a_warning_until_a_router_of_any_service_uses_it() {
+    let chain = "traefik.http.middlewares.c.chain.middlewares=m";
+    let uses_chain = "traefik.http.routers.web.middlewares=c";
+    let mut table = table(json!({}));
+    register(&mut table, "gate", &[&[ENABLE, GATE_RULE, OFFICE_ONLY, chain]]);
+    let [warning] = table.warnings() else { panic!("{:?}", table.warnings()) };
+    assert_eq!((warning.subject.as_str(), &warning.problem), ("m", &Problem::UnusedProtection));
+    assert_eq!(warning.effect, Effect::Served, "any other effect is a problem in `status`");
+
+    register(&mut table, "web", &[&[ENABLE, RULE, uses_chain]]);
+    assert!(table.warnings().is_empty());
+    register(&mut table, "web", &[]);
+    assert_eq!(table.warnings().len(), 1);
 }

@@ -51,6 +51,9 @@ fn the_newest_instances_that_do_not_fit_are_left_out_and_a_small_one_still_serve
     let serves = |tags: &Vec<String>| !table.declared_backends("web", tags).is_empty();
     let serving: Vec<bool> = instances.iter().map(serves).collect();
     assert_eq!(serving, [true, true, false, false, false, true]);
+    let left_out = table.left_out_tags("web");
+    assert_eq!(left_out.len(), 3);
+    assert!(left_out.values().all(|warnings| warnings[0].problem == Problem::OverBudget));
     assert!(is_over_budget(&table, "web"));
 }
 

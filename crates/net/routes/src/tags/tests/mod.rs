@@ -136,6 +136,32 @@ fn slips_that_fabio_accepts_are_not_silent() {
 }
 
 #[test]
+fn slips_that_traefik_accepts_are_not_silent() {
+    let rule = "traefik.http.routers.a.rule=Host(`a`)";
+    for (tag, expected) in [
+        ("traefik.http.routers.b.middlewares=m", r#""b": this router has no rule"#),
+        ("traefik.http.routers.a.middlewares", "it has no value"),
+        (" traefik.http.routers.a.middlewares=m", r#"starts with " traefik" instead"#),
+        ("treafik.http.routers.a.middlewares=m", r#"starts with "treafik" instead"#),
+    ] {
+        let Declarations { routes, warnings, .. } = declared(&["traefik.enable=true", rule, tag]);
+        assert!(!routes.iter().any(is_closed), "{tag}");
+        assert!(warnings[0].to_string().contains(expected), "{warnings:?}");
+    }
+    let second_proxy = ["traefik2.enable=true", "traefik2.http.routers.a.middlewares=m"];
+    let tags = [["traefik.enable=true", rule], second_proxy].concat();
+    assert!(!has_complaint(&declared(&tags)));
+}
+
+#[test]
+fn a_missing_option_shows_the_tag_that_may_be_its_misspelling() {
+    let typo = "traefik.http.middlewares.m.ipallowlist.sourcerang";
+    let middlewares = declared(&["traefik.enable=true", &format!("{typo}=10.0.0.1")]).middlewares;
+    let [Part::Closed(problem)] = middlewares["m"].parts.as_slice() else { panic!() };
+    assert!(problem.to_string().ends_with(&format!("is {typo:?} a typo?")), "{problem}");
+}
+
+#[test]
 fn options_say_how_to_talk_to_instances() {
     let split = |action: &Action| match action {
         Action::Forward(forward) => forward.splits[0].clone(),

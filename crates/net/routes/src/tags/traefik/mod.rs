@@ -12,6 +12,7 @@ mod protection;
 mod routers;
 mod rule;
 mod services;
+mod typos;
 mod version1;
 
 use std::collections::BTreeMap;
@@ -19,7 +20,7 @@ use std::collections::BTreeMap;
 use self::names::{Protocol, normalized};
 use self::options::Options;
 pub(super) use self::options::without_prefix;
-use super::reader::{Reader, invalid};
+use super::reader::Reader;
 use crate::model::{Action, BackendKey, Declarations, Effect, Forward, Part, Problem, Subset};
 
 /// The tags below `http` or `tcp`, by the names that they define.
@@ -48,6 +49,8 @@ pub(super) fn read(reader: &Reader<'_>, tags: &[String], declared: &mut Declarat
     };
     let mut http = Section::read(Protocol::Http, all.take_below("http"));
     let mut tcp = Section::read(Protocol::Tcp, all.take_below("tcp"));
+    typos::check_prefixes(reader, tags);
+    typos::check_routers(reader, &http.routers);
     let udp = all.take_below("udp");
     if !udp.is_empty() {
         reader.warn("", Problem::Unsupported(udp.name("")), Effect::Dropped);
@@ -96,7 +99,7 @@ impl Instance {
             None => {
                 let reason = "it is missing; add this tag with the value true, or set the \
                               balancer's traefik_enable_by_default";
-                return Err(invalid(&all.name("enable"), reason));
+                return Err(all.invalid("enable", reason));
             }
         }
         let is_mesh = all.flag("consulcatalog.connect")?;

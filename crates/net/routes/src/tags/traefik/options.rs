@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use tribune_api::duration::GoDuration;
 
+use super::typos::resembles;
 use crate::model::{Effect, Problem, is_token};
 use crate::settings::TagSettings;
 use crate::tags::reader::{ROUTING_TAG_BYTES_MAX, Reader, invalid, shortened, too_long};
@@ -32,6 +33,12 @@ impl<'a> Options<'a> {
         for tag in tags {
             let Some(rest) = without_prefix(tag, reader.settings) else { continue };
             let (key, value) = rest.split_once('=').unwrap_or((rest, ""));
+            if !rest.contains('=') {
+                // A secret value may follow another separator, so the warning stops there.
+                let option = key.split([':', ' ']).next().unwrap_or_default();
+                let reason = "it has no value, so add an equals sign and the value";
+                reader.warn("", invalid(&format!("{parent}.{option}"), reason), Effect::Served);
+            }
             let entry =
                 Entry { key, value: Some(value).filter(|_| tag.len() <= ROUTING_TAG_BYTES_MAX) };
             let new_value = entry.value;
@@ -115,7 +122,7 @@ impl<'a> Options<'a> {
     }
 
     pub fn required(&mut self, key: &str) -> Result<&'a str, Problem> {
-        self.text(key)?.ok_or_else(|| invalid(&self.name(key), "it is missing, so add this tag"))
+        self.text(key)?.ok_or_else(|| self.invalid(key, "it is missing, so add this tag"))
     }
 
     /// `expected` describes the values that `parse` accepts.
@@ -130,7 +137,18 @@ impl<'a> Options<'a> {
     }
 
     pub fn expected(&self, key: &str, what: &str) -> Problem {
-        invalid(&self.name(key), format!("set it to {what}"))
+        self.invalid(key, &format!("set it to {what}"))
+    }
+
+    /// A missing or invalid option. The problem shows an unread tag that may be its misspelling.
+    pub fn invalid(&self, key: &str, reason: &str) -> Problem {
+        let option = self.name(key);
+        match self.entries.iter().find(|entry| resembles(entry.key, key)) {
+            Some(typo) if !self.has(key) => {
+                invalid(&option, format!("{reason}; is {:?} a typo?", self.name(typo.key)))
+            }
+            _ => invalid(&option, reason),
+        }
     }
 
     pub fn optional_flag(&mut self, key: &str) -> Result<Option<bool>, Problem> {

@@ -1,0 +1,64 @@
+//! Adds the names of instances to the warnings that leave them out. A table knows only sets of
+//! tags, so whoever has the instances supplies their names.
+
+use std::collections::BTreeMap;
+use std::fmt;
+
+use super::WarningRow;
+use crate::model::Warning;
+
+/// The instances that are left out, by the text of the warning that says why.
+#[derive(Default)]
+pub struct LeftOutInstances {
+    by_warning: BTreeMap<String, InstanceNames>,
+}
+
+#[derive(Default)]
+struct InstanceNames {
+    first: Vec<String>,
+    count: usize,
+}
+
+impl LeftOutInstances {
+    pub fn add(&mut self, warning: &Warning, id: &str, node: &str) {
+        let names = self.by_warning.entry(warning.to_string()).or_default();
+        names.count += 1;
+        if names.first.len() < NAMED_INSTANCES_MAX {
+            names.first.push(format!("{:?} on {:?}", shortened(id), shortened(node)));
+        }
+    }
+
+    /// What to append to the text of a warning. It is empty if the warning leaves nobody out.
+    pub fn suffix(&self, warning: &Warning) -> String {
+        let names = self.by_warning.get(&warning.to_string());
+        names.map(|names| format!(": {names}")).unwrap_or_default()
+    }
+
+    pub fn name_in(&self, rows: &mut [WarningRow]) {
+        for row in rows {
+            if let Some(names) = self.by_warning.get(&row.text) {
+                row.instances = names.to_string();
+                row.text = format!("{}: {names}", row.text);
+            }
+        }
+    }
+}
+
+impl fmt::Display for InstanceNames {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        out.write_str(&self.first.join(", "))?;
+        if self.count > self.first.len() {
+            write!(out, " and {} more", self.count - self.first.len())?;
+        }
+        Ok(())
+    }
+}
+
+fn shortened(name: &str) -> String {
+    name.chars().take(NAME_CHARS_MAX).collect()
+}
+
+/// A warning stays one line, however many instances a deployment has.
+const NAMED_INSTANCES_MAX: usize = 3;
+/// Enough for the ids that Nomad generates.
+const NAME_CHARS_MAX: usize = 100;
