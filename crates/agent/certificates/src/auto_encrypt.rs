@@ -1,7 +1,8 @@
 //! A client agent gets its certificate from the servers. It asks for a new one, with a new key, at
-//! half of its life, when another root signs, and when a server refuses it.
+//! half of its life, while it is not valid, when another root signs, and when a server refuses it.
 //!
-//! Invariant: the key never leaves the agent.
+//! Invariants: the key never leaves the agent. A certificate that is valid by the agent's clock is
+//! never replaced by one that is not.
 //! Source: Consul 2.1 documentation, "Encryption parameters".
 
 use std::io;
@@ -23,7 +24,7 @@ use tribune_cluster::{Cluster, ClusterError, Consistency, Read, Wait};
 use tribune_config::RuntimeConfig;
 use tribune_disk::private_file;
 use tribune_pki::built_in::CertificateRequest;
-use tribune_pki::{CertificateInfo, OwnCertificate, built_in};
+use tribune_pki::{CertificateInfo, EarlyCertificate, OwnCertificate, Validity, built_in};
 use tribune_rpc::PortAccess;
 use tribune_state::{Caller, Index, Source, query};
 
@@ -37,7 +38,11 @@ const RETRY_DELAY_MAX: Duration = Duration::from_secs(5);
 /// Shorter waits are usual while a cluster starts.
 const SILENT_DELAY_MAX: Duration = Duration::from_secs(1);
 /// How often the agent reads the clock, which may be set.
-const CLOCK_INTERVAL: Duration = Duration::from_secs(60);
+const CLOCK_INTERVAL: Duration = Duration::from_secs(5);
+/// With a wrong clock every certificate looks due, so two renewals are at least this far apart.
+const RENEWAL_PAUSE: Duration = Duration::from_secs(10);
+/// The longest wait of one request for the roots.
+const ROOTS_WAIT_MAX: Duration = Duration::from_secs(600);
 
 pub struct AutoEncrypt {
     pub config: RuntimeConfig,
@@ -72,11 +77,23 @@ impl AutoEncrypt {
         });
         // The configuration may have other names now, so the saved one only bridges the start.
         self.own.0.send_replace(saved.map(|(own, _)| own));
+        let mut early = EarlyCertificate::default();
+        let mut has_warned = false;
         loop {
-            self.renew().await;
+            self.renew(&mut early).await;
+            let is_valid = self.has_valid_certificate();
+            if is_valid {
+                tracing::info!("got a certificate from the servers");
+            } else if !has_warned {
+                tracing::warn!(
+                    "got a certificate from the servers, but it is not valid by this machine's \
+                     clock: check the time here and on the servers"
+                );
+            }
+            has_warned = !is_valid;
             let Some(used) = expiry::of_auto_encrypt(&self.own) else { continue };
             tokio::select! {
-                () = half_of_life(&used.info) => {}
+                () = await_due(&used.info) => {}
                 () = self.other_root(&used.info.issuer) => {}
                 () = self.port.certificate_refused.notified() => {}
                 () = self.token_lost() => {}
@@ -88,9 +105,9 @@ impl AutoEncrypt {
     }
 
     /// Returns with a new certificate.
-    async fn renew(&self) {
+    async fn renew(&self, early: &mut EarlyCertificate<String>) {
         let (mut delay, mut reported) = (RETRY_DELAY_MIN, String::new());
-        while let Err(why) = self.request().await {
+        while let Err(why) = self.request(early).await {
             if delay > SILENT_DELAY_MAX && reported != why.reason() {
                 // A certificate that is not renewed expires, whatever the reason is.
                 if why.is_cluster_not_ready() && self.own.0.borrow().is_none() {
@@ -103,10 +120,14 @@ impl AutoEncrypt {
             sleep(delay).await;
             delay = RETRY_DELAY_MAX.min(delay * 2);
         }
-        tracing::info!("got a certificate from the servers");
     }
 
-    async fn request(&self) -> Result<(), NoCertificate> {
+    fn has_valid_certificate(&self) -> bool {
+        let used = expiry::of_auto_encrypt(&self.own);
+        used.is_some_and(|used| Validity::of(&used.info).contains(now_s()))
+    }
+
+    async fn request(&self, early: &mut EarlyCertificate<String>) -> Result<(), NoCertificate> {
         let (key, signing_request) =
             built_in::new_key().map_err(|why| NoCertificate::Other(why.to_string()))?;
         let (node, security) = (&self.config.node, &self.config.security);
@@ -122,6 +143,15 @@ impl AutoEncrypt {
         };
         let pem = self.agent.request_certificate(&request).await? + &key;
         let damaged = || NoCertificate::Other("a server sent a damaged certificate".to_owned());
+        let (_, info) = parse(pem.as_bytes()).ok_or_else(damaged)?;
+        let pem = match early.choose(pem.clone(), Validity::of(&info), now_s()) {
+            Ok(valid) => valid,
+            Err(why) if self.has_valid_certificate() => {
+                return Err(NoCertificate::Other(why.to_string()));
+            }
+            // There is nothing to lose, and the servers accept it if the wrong clock is ours.
+            Err(_) => pem,
+        };
         let (own, _) = parse(pem.as_bytes()).ok_or_else(damaged)?;
         self.own.0.send_replace(Some(own));
         let Some(file) = self.file() else { return Ok(()) };
@@ -151,7 +181,7 @@ impl AutoEncrypt {
     async fn other_root(&self, issuer: &str) {
         let (cluster, mut index): (&dyn Cluster, _) = (&self.agent, Index(0));
         loop {
-            let wait = (index.0 > 0).then_some(Wait { index, max: 10 * CLOCK_INTERVAL });
+            let wait = (index.0 > 0).then_some(Wait { index, max: ROOTS_WAIT_MAX });
             let read = Read { wait, source: Source::Agent, ..Read::default() };
             let Ok(roots) = cluster.read(query::ca_roots(), read).await else {
                 sleep(RETRY_DELAY_MAX).await;
@@ -173,13 +203,14 @@ impl AutoEncrypt {
     }
 }
 
-async fn half_of_life(certificate: &CertificateInfo) {
+/// Returns when the clock is outside the first half of the certificate's life.
+async fn await_due(certificate: &CertificateInfo) {
     let renew_at_s = built_in::renew_at_s(certificate.not_before_s, certificate.not_after_s);
-    // A clock that is far ahead must not cause one request after the other.
     let half_s = u64::try_from(certificate.not_after_s - renew_at_s).unwrap_or_default();
-    sleep(CLOCK_INTERVAL.min(Duration::from_secs(half_s / 2))).await;
-    while let Ok(left_s @ 1..) = u64::try_from(renew_at_s - now_s()) {
-        sleep(CLOCK_INTERVAL.min(Duration::from_secs(left_s))).await;
+    sleep(RENEWAL_PAUSE.min(Duration::from_secs(half_s / 2))).await;
+    while (certificate.not_before_s..renew_at_s).contains(&now_s()) {
+        let time_left = Duration::from_secs(renew_at_s.abs_diff(now_s()));
+        sleep(time_left.min(CLOCK_INTERVAL)).await;
     }
 }
 

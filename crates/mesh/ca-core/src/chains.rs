@@ -113,6 +113,14 @@ pub fn reusable_chain(
     (must_wait && is_trusted).then_some(chain)
 }
 
+/// True if the secondary's certificate from the primary's active root is not valid yet, as when the
+/// primary's clock was ahead. The secondary keeps it only until it gets one that is valid.
+pub fn has_early_signer(site: CaSite<'_>, primary_trust: &Trust) -> bool {
+    let Some(primary_root) = primary_trust.active() else { return false };
+    let chain = signing_chain(site);
+    chain.first().is_some_and(|pem| site.is_issued_by(pem, primary_root) && site.is_early(pem))
+}
+
 /// The chain of a secondary whose certificate, `signer`, comes from the primary's active root.
 pub fn chain_for_intermediate(
     site: CaSite<'_>,

@@ -60,6 +60,11 @@ impl<'a> CaSite<'a> {
         }
     }
 
+    /// True for a certificate that is not valid yet.
+    pub fn is_early(self, pem: &str) -> bool {
+        self.reader.read(pem).is_some_and(|facts| self.now_s < facts.not_before_s)
+    }
+
     /// True in the second half of the life of a certificate that this CA has made.
     pub(crate) fn is_past_half_life(self, not_before_s: i64, not_after_s: i64) -> bool {
         self.now_s >= made_at_s(not_before_s).midpoint(not_after_s)

@@ -388,17 +388,41 @@ fn a_restore_keeps_the_later_roots_of_the_same_ca_and_none_of_another() {
 }
 
 #[test]
-fn a_clock_that_is_briefly_ahead_replaces_no_root() {
+fn a_date_alone_replaces_a_root_only_after_a_week() {
     let mut east = Datacenter::new("a");
-    east.service_life_s = 1000;
-    east.agent_life_s = 1000;
     let mut renewal = RootRenewal::default();
-    let looks = [(0, YEAR_S), (50, YEAR_S), (60, 0), (110, YEAR_S), (200, YEAR_S), (210, YEAR_S)];
-    let verdicts = looks.map(|(second, wall_s)| {
+    let looks = [(0, YEAR_S), (6, YEAR_S), (7, 0), (8, YEAR_S), (14, YEAR_S), (15, YEAR_S)];
+    let verdicts = looks.map(|(day, wall_s)| {
         east.wall_s = wall_s;
-        renewal.is_due(east.site(), Duration::from_secs(second))
+        renewal.is_due(east.site(), Duration::from_hours(24 * day))
     });
     assert_eq!(verdicts, [false, false, false, false, false, true]);
+}
+
+#[test]
+fn a_root_is_replaced_at_once_when_the_cluster_has_run_for_half_of_its_life() {
+    let mut east = Datacenter::new("a");
+    east.wall_s = YEAR_S * 6 / 10;
+    assert!(!RootRenewal::default().is_due(east.site(), Duration::ZERO));
+
+    let at = LogIndex(east.store.at().0 + 1);
+    let stamp = Stamp { wall_ms: east.wall_s.unsigned_abs() * 1000, ..Stamp::default() };
+    let command = Command::System(SystemCommand::Barrier);
+    east.store.apply(&Entry { at, stamp, command });
+    east.view = east.store.view();
+    assert!(RootRenewal::default().is_due(east.site(), Duration::ZERO));
+}
+
+#[test]
+fn a_secondary_asks_again_for_a_certificate_that_is_not_valid_yet() {
+    let primary_trust = Datacenter::new("a").view.trust();
+    let mut west = Datacenter::new("w");
+    let held = Trust { chain: vec![certificate("sec-1", "a")], ..primary_trust.clone() };
+    west.change(MeshCa { primary: Some(held), ..MeshCa::default() }, None);
+    assert!(!chains::has_early_signer(west.site(), &primary_trust));
+
+    west.wall_s = -1;
+    assert!(chains::has_early_signer(west.site(), &primary_trust));
 }
 
 fn root_ttl(text: &str, is_from_files: bool) -> SharedSettings {

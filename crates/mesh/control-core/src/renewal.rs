@@ -7,6 +7,8 @@ const PAUSE_MS_MAX: u64 = 8000;
 #[derive(Clone, Debug, Default)]
 pub struct Renewal {
     due_ms: u64,
+    /// The date at which `due_ms` was chosen.
+    planned_at_ms: u64,
     /// The id of the active root for which that time was chosen.
     root: String,
     has_failed: bool,
@@ -17,7 +19,17 @@ impl Renewal {
     pub fn after_signing(root: &str, end_s: u64, now_ms: u64, random: u64) -> Renewal {
         let life_ms = (end_s * 1000).saturating_sub(now_ms);
         let wait_ms = life_ms * 6 / 10 + below(random, life_ms * 3 / 10);
-        Renewal { due_ms: now_ms + wait_ms.max(1000), root: root.to_owned(), has_failed: false }
+        Renewal {
+            due_ms: now_ms + wait_ms.max(1000),
+            planned_at_ms: now_ms,
+            root: root.to_owned(),
+            has_failed: false,
+        }
+    }
+
+    /// True at the planned time, and also if the clock was set back to before the plan was made.
+    pub fn is_due(&self, now_ms: u64) -> bool {
+        !(self.planned_at_ms..self.due_ms).contains(&now_ms)
     }
 
     pub fn due_ms(&self) -> u64 {
@@ -38,6 +50,7 @@ impl Renewal {
     /// The old certificate stays in use. True for the first failure, which is worth a warning.
     pub fn postpone(&mut self, now_ms: u64, random: u64) -> bool {
         self.due_ms = now_ms + below(random, PAUSE_MS_MAX);
+        self.planned_at_ms = now_ms;
         !std::mem::replace(&mut self.has_failed, true)
     }
 
@@ -66,5 +79,16 @@ mod tests {
                 assert!(Renewal::busy_pause_ms(now_ms, random) < 8000);
             }
         }
+    }
+
+    #[test]
+    fn a_plan_from_a_clock_that_was_ahead_is_due_at_once() {
+        let mut renewal = Renewal::after_signing("root", 9100, 9_000_000, 0);
+        assert!(!renewal.is_due(9_000_000));
+        assert!(renewal.is_due(1000));
+
+        renewal.postpone(1000, 500);
+        assert!(!renewal.is_due(1499));
+        assert!(renewal.is_due(1500));
     }
 }

@@ -1,20 +1,21 @@
 //! The certificates of this agent's services. One is renewed while somebody asks or waits for it.
 //!
-//! Invariant: the agent makes the key, and no server sees it.
+//! Invariants: the agent makes the key, and no server sees it. Nobody gets a certificate that is
+//! not valid by the agent's clock, so a proxy never gives up a good one for it.
 
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
-use tribune_base::clock::{wall_ms, whole_ms};
+use tribune_base::clock::{now_s, wall_ms, whole_ms};
 use tribune_base::entropy::random_u64;
 use tribune_base::task::{BoxFuture, Task, boxed};
 use tribune_cluster::ClusterError;
 use tribune_cluster::server_call::{LeafRequest, MeshCall, MeshOutcome};
 use tribune_cluster::shared_answer::Rows;
 use tribune_mesh_control_core::Renewal;
-use tribune_pki::{CertificateInfo, built_in, keys};
+use tribune_pki::{CertificateInfo, EarlyCertificate, Validity, WrongDate, built_in, keys};
 use tribune_state::acl::Resource;
 use tribune_state::cache::Cache;
 use tribune_state::connect::Trust;
@@ -24,6 +25,8 @@ use crate::{ControlError, MeshControl};
 
 /// While a server is at its limit, a request is repeated for this long.
 const BUSY_TIME_MAX: Duration = Duration::from_secs(60);
+/// A wait for a renewal reads the clock this often, because the clock may be set.
+const CLOCK_INTERVAL: Duration = Duration::from_secs(5);
 /// The cache keeps at least half of these: more services than one machine has.
 const LEAVES_MAX: usize = 8192;
 
@@ -40,6 +43,7 @@ pub struct Leaf {
     pub key: Secret<String>,
     pub info: CertificateInfo,
     pub index: u64,
+    validity: Validity,
     /// The roots when it was signed, and the index of that moment.
     signed_under: Trust,
     signed_at: Index,
@@ -62,6 +66,7 @@ struct Slot {
     leaf: watch::Sender<Option<Arc<Leaf>>>,
     /// Whoever holds it may renew.
     renewal: tokio::sync::Mutex<Renewal>,
+    early: Mutex<EarlyCertificate<Arc<Leaf>>>,
 }
 
 /// # Errors
@@ -81,12 +86,12 @@ pub fn current<'a>(
         let slot = control.memory.leaves.slot(&key);
         let roots = control.read(&Caller::Anonymous, query::trust()).await?;
         let mut renewal = slot.renewal.lock().await;
-        let old = slot.leaf.borrow().clone().filter(|old| wall_ms() / 1000 < old.end_s());
+        let old = slot.leaf.borrow().clone().filter(|old| old.validity.contains(now_s()));
         if let Some(old) = &old {
             follow_root(&mut renewal, control, old, &old.newest_trust(&roots)).await;
         }
         let (leaf, is_new) = match old {
-            Some(old) if wall_ms() < renewal.due_ms() => (old, false),
+            Some(old) if !renewal.is_due(wall_ms()) => (old, false),
             old => match sign(control, caller, &key, &slot).await {
                 Ok(leaf) => {
                     let root = active_id(&leaf.signed_under);
@@ -97,17 +102,24 @@ pub fn current<'a>(
             },
         };
         let new_roots = control.change(&Caller::Anonymous, Query::Trust, roots.shared());
-        let time_left = Duration::from_millis(renewal.due_ms().saturating_sub(wall_ms()));
+        let due = await_due(renewal.clone());
         let mut renewed_by_others = slot.leaf.subscribe();
         let change = boxed(async move {
             tokio::select! {
                 () = new_roots => {}
-                () = sleep(time_left) => {}
+                () = due => {}
                 Ok(()) = renewed_by_others.changed() => {}
             }
         });
         Ok(CurrentLeaf { trust: leaf.newest_trust(&roots), leaf, is_new, change })
     })
+}
+
+async fn await_due(renewal: Renewal) {
+    while !renewal.is_due(wall_ms()) {
+        let time_left = Duration::from_millis(renewal.due_ms().saturating_sub(wall_ms()));
+        sleep(time_left.min(CLOCK_INTERVAL)).await;
+    }
 }
 
 /// A certificate whose root is gone is renewed at once.
@@ -146,8 +158,10 @@ async fn sign(
         LeafRequest { service: service.clone(), host_names: host_names.clone(), signing_request };
     let Signature { pem, trust, index } = sign_request(control, caller, &request).await?;
     let info = CertificateInfo::parse_pem(pem.as_bytes()).pop();
+    let info = info.ok_or(ClusterError::UnknownRequest)?;
     let leaf = Arc::new(Leaf {
-        info: info.ok_or(ClusterError::UnknownRequest)?,
+        validity: validity_of(&info, &trust),
+        info,
         chain: pem + &trust.chain.concat(),
         key: Secret::new(keys::sec1(&key).unwrap_or(key)),
         // A signature is not a write, but a client that waits needs a higher index.
@@ -155,8 +169,19 @@ async fn sign(
         signed_under: trust,
         signed_at: index,
     });
-    slot.leaf.send_replace(Some(leaf.clone()));
-    Ok(leaf)
+    slot.adopt(leaf).map_err(|why| match control.cluster.current_server() {
+        Some(server) => ControlError::failed(format!("cannot use the server {server}: {why}")),
+        None => ControlError::failed(why),
+    })
+}
+
+fn validity_of(leaf: &CertificateInfo, trust: &Trust) -> Validity {
+    let signer =
+        trust.chain.first().and_then(|pem| CertificateInfo::parse_pem(pem.as_bytes()).pop());
+    match signer {
+        Some(signer) => Validity::of(leaf).below(&signer),
+        None => Validity::of(leaf),
+    }
 }
 
 /// A certificate, with the roots and the index at its signing.
@@ -209,6 +234,17 @@ impl Leaf {
     fn newest_trust(&self, read: &Rows<Trust>) -> Trust {
         let is_newer = read.shared().answer().index > self.signed_at;
         if is_newer { Trust::clone(read) } else { self.signed_under.clone() }
+    }
+}
+
+impl Slot {
+    /// Switches to a valid certificate, which is `new` unless that has the wrong date.
+    fn adopt(&self, new: Arc<Leaf>) -> Result<Arc<Leaf>, WrongDate> {
+        let validity = new.validity.clone();
+        let mut early = self.early.lock().unwrap_or_else(PoisonError::into_inner);
+        let leaf = early.choose(new, validity, now_s())?;
+        self.leaf.send_replace(Some(leaf.clone()));
+        Ok(leaf)
     }
 }
 

@@ -11,11 +11,13 @@ mod self_check;
 mod server_port;
 pub mod signatures;
 mod signing_request;
+mod validity;
 mod verifiers;
 
 pub use self::authority::{Authority, AuthorityError, LeafSpec, LeafUse, PemPair, RootSpec};
 pub use self::certificate::{CertificateInfo, OwnCertificate, key_id, server_name};
 pub use self::signing_request::RequestedNames;
+pub use self::validity::{EarlyCertificate, Validity, WrongDate};
 pub use self::verifiers::{CheckVerifier, ClientVerifier, LaterVerifier};
 pub use crate::handshake_errors::TlsFault;
 pub use crate::self_check::trial;

@@ -151,6 +151,10 @@ impl PortTls {
                 by_built_in().and(Err(TlsFault::NotServer))
             }
             (Err(TlsFault::OtherCa), _) if *has_auto_encrypt => by_built_in(),
+            // The wrong date may be that of a cross-signature, which this server does not need.
+            (Err(TlsFault::Expired), Purpose::Requests) if *has_auto_encrypt => {
+                by_built_in().or(Err(TlsFault::Expired))
+            }
             (Err(fault), _) => Err(fault),
         };
         let needs_none = is_open && (purpose == Purpose::Requests || roots.is_empty());
@@ -212,5 +216,45 @@ impl Default for PortTls {
     #[expect(clippy::expect_used, reason = "the provider has suites for all versions")]
     fn default() -> PortTls {
         PortTls::new(PortTlsSettings::default()).expect("the default settings")
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use rcgen::{CertificateParams, DistinguishedName, DnType, KeyPair};
+
+    use super::*;
+    use crate::built_in::{self, CertificateRequest};
+
+    #[test]
+    fn a_cross_signature_from_the_future_locks_no_agent_out() {
+        let life = Duration::from_hours(1);
+        let root = built_in::new_root(uuid::Uuid::nil(), life).unwrap();
+        let (_, signing_request) = built_in::new_key().unwrap();
+        let request = CertificateRequest { signing_request, ..CertificateRequest::default() };
+        let pem = built_in::sign(&root, &request, life).unwrap();
+        let leaf = CertificateDer::from_pem_slice(pem.as_bytes()).unwrap();
+
+        let mut early = CertificateParams::default();
+        early.not_before = rcgen::date_time_ymd(3000, 1, 1);
+        early.distinguished_name = DistinguishedName::new();
+        let root_name = CertificateInfo::parse(&leaf).unwrap().issuer;
+        early.distinguished_name.push(DnType::CommonName, root_name);
+        let early = early.self_signed(&KeyPair::generate().unwrap()).unwrap();
+        let chain = [leaf, early.der().clone()];
+
+        let settings = PortTlsSettings {
+            verifies_incoming: true,
+            has_auto_encrypt: true,
+            ..PortTlsSettings::default()
+        };
+        let tls = PortTls::new(settings).unwrap();
+        let roots = [Arc::new(root)];
+        let admit = |now| tls.admit(Some(&chain[..]), Purpose::Requests, now, &roots);
+        assert!(matches!(admit(UnixTime::now()), Ok(PeerRole::Node(_))));
+        let later = Duration::from_secs(UnixTime::now().as_secs()) + 2 * life;
+        assert_eq!(admit(UnixTime::since_unix_epoch(later)), Err(TlsFault::Expired));
     }
 }

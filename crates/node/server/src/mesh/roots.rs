@@ -28,6 +28,8 @@ const INTERVAL: Duration = Duration::from_millis(250);
 const QUIET_TIME_MAX: Duration = Duration::from_secs(60);
 /// The roots are also compared at least this many times in the life of a certificate.
 const COMPARISONS_PER_LIFE: u32 = 4;
+/// The pause between two requests while this datacenter's certificate is not valid yet.
+const EARLY_SIGNER_PAUSE: Duration = Duration::from_secs(5);
 /// Datacenters that start together need a moment to find each other.
 const WARN_AFTER: Duration = Duration::from_secs(15);
 
@@ -102,7 +104,9 @@ async fn round(server: &Server, is_primary: bool) -> Result<(), MeshError> {
     };
     sleep(began.elapsed().min(INTERVAL)).await;
     let leaf_life = ca::settings(server, &server.view()).lifetimes.leaf;
-    let max = QUIET_TIME_MAX.min(leaf_life / COMPARISONS_PER_LIFE);
+    let is_early = chains::has_early_signer(ca::site(server, &server.view()), &trust);
+    let quiet_time = if is_early { EARLY_SIGNER_PAUSE } else { QUIET_TIME_MAX };
+    let max = quiet_time.min(leaf_life / COMPARISONS_PER_LIFE);
     let wait = Some(Wait { index: trust.shared().answer().index, max });
     tokio::select! {
         changed = primary.ask(Query::Trust, Read { wait, ..Read::of(&token) }) => drop(changed?),
@@ -125,7 +129,10 @@ async fn wanted(
     theirs.active().ok_or("the primary datacenter has no root yet")?;
     let kept = chains::reusable_chain(ca::site(server, view), theirs, is_awaited);
     let kept = kept.map(|chain| Trust { roots: theirs.roots.clone(), chain });
-    if kept.is_some() && kept == view.mesh_ca().primary {
+    let is_stored = kept.is_some() && kept == view.mesh_ca().primary;
+    let wants_earlier_signer =
+        now.site().is_leader && chains::has_early_signer(ca::site(server, view), theirs);
+    if is_stored && !wants_earlier_signer {
         return Ok(None);
     }
     if !now.site().is_leader {
@@ -133,7 +140,7 @@ async fn wanted(
             "this datacenter's leader has not stored the primary's roots: see its log".into()
         );
     }
-    if kept.is_some() {
+    if kept.is_some() && !is_stored {
         return Ok(kept);
     }
     let request = signing::signing_request(rotation::active_root(view)?);
@@ -143,6 +150,11 @@ async fn wanted(
         && view.mesh_ca().primary.is_none()
         && !now.site().was_primary();
     match ask_primary(server, source, call, token.clone()).await {
+        Ok(MeshOutcome::Signed { pem, .. })
+            if is_stored && ca::site(server, view).is_early(&pem) =>
+        {
+            Ok(None)
+        }
         Ok(MeshOutcome::Signed { pem, trust, .. }) => {
             let chain = chains::chain_for_intermediate(ca::site(server, view), pem, &trust);
             Ok(Some(Trust { chain, roots: trust.roots }))
