@@ -68,6 +68,12 @@ function ofServers({ Kind, Node = '' }) {
         next: t('Start the servers that have failed, or repair the links to them.'),
         href,
       };
+    case 'clock-differs':
+      return {
+        what: rich('The clock of the server {name} differs from the others.', { name }),
+        next: t('Correct its clock, because it dates and checks certificates and tokens.'),
+        href,
+      };
     case 'server-unhealthy':
       return {
         what: rich('The server {name} is not healthy.', { name }),
@@ -407,7 +413,7 @@ function ofFrontDoors({ Kind, Severity, Service = '', Nodes }) {
       };
     case 'balancer-tags':
       return {
-        what: rich('A load balancer on {names} refuses routes of {name}.', values),
+        what: rich('A load balancer on {names} refuses tags of {name}.', values),
         next: t('Correct the tags of the service, or the settings of the balancer.'),
         href: serviceLink(Service),
       };
@@ -449,6 +455,12 @@ function ofUpkeep({ Kind, Severity, Cause, Datacenter = '', Expires = '', Count 
           : rich('The root of the built-in CA is valid until {day}.', { day }),
         why: t('The leader has not replaced it at half of its life.'),
         next: t('Replace the root. If that fails, the error says why.'),
+        href,
+      };
+    case 'ca-not-valid-yet':
+      return {
+        what: t('The root of the built-in CA is not valid yet.'),
+        next: t('Check the clocks of the servers. Once they are right, replace the root.'),
         href,
       };
     case 'old-root-kept':

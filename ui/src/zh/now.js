@@ -13,6 +13,10 @@ export default {
     '请启动故障的服务器，或修复与它们的连接。',
   'The server {name} is not healthy.': '服务器 {name} 不健康。',
   'Start or repair it before you stop any other server.': '请先启动或修复它，再停止其他服务器。',
+  'The clock of the server {name} differs from the others.':
+    '服务器 {name} 的时钟与其他服务器不一致。',
+  'Correct its clock, because it dates and checks certificates and tokens.':
+    '请校正它的时钟，因为证书和令牌的签发与校验都依赖该时钟。',
   'The disk of the server {name} needs attention.': '服务器 {name} 的磁盘需要处理。',
   'Free some space or repair the disk. The server’s log has the details.':
     '请释放空间或修复磁盘。详情见该服务器的日志。',
@@ -106,8 +110,8 @@ export default {
   'A load balancer on {names} cannot serve some or all of its routes.':
     '{names} 上的负载均衡器有部分或全部路由无法提供服务。',
   'A load balancer on {names} may be out of date.': '{names} 上的负载均衡器的数据可能已过时。',
-  'A load balancer on {names} refuses routes of {name}.':
-    '{names} 上的负载均衡器拒绝了 {name} 的路由。',
+  'A load balancer on {names} refuses tags of {name}.':
+    '{names} 上的负载均衡器拒绝了 {name} 的标签。',
   'Correct the tags of the service, or the settings of the balancer.':
     '请更正该服务的标签或负载均衡器的设置。',
   'Fix the cause. The balancer tries again by itself.': '请排除原因，负载均衡器会自动重试。',
@@ -118,6 +122,9 @@ export default {
   'The leader has not replaced it at half of its life.': 'leader 未在其有效期过半时更换它。',
   'Replace the root. If that fails, the error says why.':
     '请更换根证书。如果失败，错误信息会说明原因。',
+  'The root of the built-in CA is not valid yet.': '内置 CA 的根证书尚未生效。',
+  'Check the clocks of the servers. Once they are right, replace the root.':
+    '请检查各服务器的时钟。确认无误后，请更换根证书。',
   'An old root of the built-in CA stays trusted for {name}.':
     '内置 CA 的旧根证书因 {name} 而仍受信任。',
   'That datacenter does not answer, and may still use the root.':

@@ -26,7 +26,7 @@ use tribune_http_api::ApiHandle;
 use tribune_http_api::api::parts::{AgentParts, Membership, Security};
 use tribune_http_endpoints::operator::autopilot::first_settings;
 use tribune_local_services::Local;
-use tribune_membership::{consul_agents, free_space, own_cluster, self_registration};
+use tribune_membership::{clock_offset, consul_agents, free_space, own_cluster, self_registration};
 use tribune_metrics::Registry;
 use tribune_pki::built_in;
 use tribune_pki::built_in::Lifetimes;
@@ -100,6 +100,9 @@ impl Participant {
             let announce = shutdown.clone().run_until_cancelled_owned(announce);
             tasks.spawn(boxed(async { announce.await.unwrap_or_default() }));
         }
+        let offset = clock_offset::announce(pool.clone(), server.watch_clock_offset());
+        let offset = shutdown.clone().run_until_cancelled_owned(offset);
+        tasks.spawn(boxed(async { offset.await.unwrap_or_default() }));
         let offer = consul_agents::run_on_server(pool.clone(), server.clone(), config.clone());
         let offer = shutdown.clone().run_until_cancelled_owned(offer);
         tasks.spawn(boxed(async { offer.await.unwrap_or_default() }));

@@ -6,6 +6,7 @@
 #![deny(clippy::indexing_slicing, clippy::string_slice)]
 
 mod certificate_refusals;
+pub mod clock_offset;
 pub mod consul_agents;
 pub mod free_space;
 mod gossip_keys;

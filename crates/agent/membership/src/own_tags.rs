@@ -6,14 +6,15 @@ use std::collections::BTreeMap;
 
 use tribune_gossip::Tags;
 use tribune_replica::agents::{
-    CERTIFICATE_END, CERTIFIED_AGENT, CUT_OFF, ENVOY, LOW_SPACE, REFUSED_TOKEN, SILENT_PROXIES,
-    STREAMING_AGENT, UNCERTIFIED_AGENT,
+    CERTIFICATE_END, CERTIFIED_AGENT, CLOCK_OFFSET, CUT_OFF, ENVOY, LOW_SPACE, REFUSED_TOKEN,
+    SILENT_PROXIES, STREAMING_AGENT, UNCERTIFIED_AGENT,
 };
 
 /// In the order in which they get the room that is left.
-const OPTIONAL_TAGS: [&str; 9] = [
+const OPTIONAL_TAGS: [&str; 10] = [
     CUT_OFF,
     LOW_SPACE,
+    CLOCK_OFFSET,
     REFUSED_TOKEN,
     CERTIFICATE_END,
     ENVOY,

@@ -175,6 +175,8 @@ pub struct RunningAgent {
     pub has_refused_token: bool,
     /// True if it is a client agent that reaches no server.
     pub is_cut_off: bool,
+    /// The seconds by which the clock of a server is ahead of the leader's; 0 if they agree.
+    pub clock_offset_s: i64,
     pub is_server: bool,
     pub is_of_other_cluster: bool,
     /// The `bootstrap_expect` of a server that has one.

@@ -53,7 +53,8 @@ impl Dependency {
 }
 
 impl History {
-    /// To be called with all facts, in their order.
+    /// To be called with all facts, in their order. Times from a clock that was ahead are moved to
+    /// the present.
     pub fn observe(&mut self, facts: &Facts) {
         let now_ms = facts.now_ms;
         let has_leader = facts.leader.absence.is_none();
@@ -61,7 +62,7 @@ impl History {
         let unhealthy = facts.leader.servers.iter().flatten().filter(|server| !server.is_healthy);
         let unhealthy = unhealthy.map(|server| {
             let since_ms = self.unhealthy_since_ms.get(&server.name).copied();
-            (server.name.clone(), since_ms.unwrap_or(now_ms))
+            (server.name.clone(), since_ms.unwrap_or(now_ms).min(now_ms))
         });
         self.unhealthy_since_ms = unhealthy.collect();
 
@@ -69,7 +70,7 @@ impl History {
         let since = findings.iter().map(|finding| {
             let id = finding.id();
             let since_ms = self.since_ms(&id).or(finding.since_ms).unwrap_or(now_ms);
-            (id, since_ms)
+            (id, since_ms.min(now_ms))
         });
         self.since_ms = since.collect();
 

@@ -10,6 +10,7 @@
 pub mod balancers;
 mod calls;
 mod catalog;
+mod clocks;
 mod configuration;
 mod consul_agents;
 mod cut_off;
@@ -32,6 +33,7 @@ mod wording;
 use std::collections::BTreeMap;
 
 pub use self::catalog::notable_checks;
+pub use self::clocks::next_clock_offset_s;
 pub use self::configuration::failed_rollouts;
 use self::facts::Facts;
 use self::finding::Finding;
@@ -74,6 +76,7 @@ fn find(facts: &Facts, history: &History, viewer: Viewer<'_>) -> Vec<Finding> {
     let mut findings = catalog::find(facts, viewer);
     cut_off::add(&mut findings, facts, history.is_forming(facts), viewer);
     servers::add(&mut findings, facts, history, viewer);
+    findings.extend(clocks::find(facts, viewer));
     findings.extend(datacenters::find(facts, history, viewer));
     calls::add(&mut findings, facts, history, viewer);
     findings.extend(consul_agents::find(facts, viewer));

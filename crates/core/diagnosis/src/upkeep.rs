@@ -22,6 +22,7 @@ pub(crate) fn find(facts: &Facts, viewer: Viewer<'_>) -> Vec<Finding> {
     if viewer.is_operator() {
         findings.extend(certificates(facts));
         findings.extend(root(facts));
+        findings.extend(early_root(facts));
         findings.extend(kept_roots(&facts.federation));
         findings.extend(backup(facts));
     }
@@ -53,6 +54,17 @@ fn root(facts: &Facts) -> Option<Finding> {
         expiring(ProblemKind::CaExpiring, &day, facts.now_ms)
             .because("the leader has not replaced it at half of its life")
     })
+}
+
+/// The leader does not replace such a root by itself, because its own clock may be the wrong one.
+fn early_root(facts: &Facts) -> Option<Finding> {
+    let root = facts.view.connect().active()?;
+    if root.not_before_s <= (facts.now_ms / 1000).cast_signed() {
+        return None;
+    }
+    let start = GoTime::from_unix_secs(root.not_before_s);
+    let finding = Finding::critical(ProblemKind::CaNotValidYet, "");
+    Some(finding.because(&format!("it is valid from {start}, so a clock is or was wrong")))
 }
 
 /// Reports each silent datacenter that keeps an old root trusted. This is not folded into the

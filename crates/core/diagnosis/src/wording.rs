@@ -8,7 +8,7 @@ use crate::report::ProblemKind::{self, *};
 use crate::report::{Area, Problem, Severity, Subject, UncheckedReason};
 
 pub(crate) fn summary(problem: &Problem) -> String {
-    let Subject { service, node, check, datacenter, prefix, expires, .. } = &problem.subject;
+    let Subject { service, node, check, datacenter, prefix, .. } = &problem.subject;
     let (count, total, nodes) = (problem.count, problem.total, &problem.nodes);
     let share = format!("{service}: {count} of {}", counted(total, "instance"));
     let verb = |one: &'static str, many: &'static str| if count == 1 { one } else { many };
@@ -23,6 +23,7 @@ pub(crate) fn summary(problem: &Problem) -> String {
         ConsulAgentsUnserved => "Not all servers serve Consul's agents.".to_owned(),
         ConsulAgentStreams => format!("Consul's agent on {node} tries to stream."),
         ConsulAgentCertificate => format!("Consul's agent on {node} needs a certificate."),
+        ClockDiffers => format!("The clock of the server {node} differs from the others."),
         ServerUnhealthy => format!("The server {node} is not healthy."),
         DiskFailing => format!("The disk of the server {node} needs attention."),
         TooFewServers => "The datacenter has too few servers.".to_owned(),
@@ -59,15 +60,10 @@ pub(crate) fn summary(problem: &Problem) -> String {
         RolloutFailed => format!("The staged rollout of {prefix:?} has failed."),
         CopyFailing => format!("Copying from the datacenter {datacenter} does not keep up."),
         CopyDiffers => format!("Some copied rows differ from those in {datacenter}."),
-        CertificateExpiring if problem.severity == Severity::Critical => {
-            format!("A certificate of {} has expired or expires today: {expires}.", problem.nodes)
-        }
-        CaExpiring if problem.severity == Severity::Critical => {
-            format!("The root of the built-in CA has expired or expires today: {expires}.")
-        }
-        CertificateExpiring => format!("A certificate of {nodes} is valid until {expires}."),
+        CertificateExpiring => of_expiring(problem, &format!("A certificate of {nodes}")),
         BalancerFailing | BalancerTags | BalancerCertificate => of_balancer(problem),
-        CaExpiring => format!("The root of the built-in CA is valid until {expires}."),
+        CaExpiring => of_expiring(problem, "The root of the built-in CA"),
+        CaNotValidYet => "The root of the built-in CA is not valid yet.".to_owned(),
         OldRootKept => format!("An old root of the built-in CA stays trusted for {datacenter}."),
         BackupFailed => "The last backup failed.".to_owned(),
         BackupLate => "Backups are late.".to_owned(),
@@ -80,11 +76,19 @@ pub(crate) fn summary(problem: &Problem) -> String {
     }
 }
 
+fn of_expiring(problem: &Problem, certificate: &str) -> String {
+    let expires = &problem.subject.expires;
+    match problem.severity {
+        Severity::Critical => format!("{certificate} has expired or expires today: {expires}."),
+        Severity::Warning => format!("{certificate} is valid until {expires}."),
+    }
+}
+
 fn of_balancer(problem: &Problem) -> String {
     let start = format!("A load balancer on {}", problem.nodes);
     match (problem.kind, problem.severity) {
         (BalancerCertificate, _) => of_balancer_certificate(problem),
-        (BalancerTags, _) => format!("{start} refuses routes of {}.", problem.subject.service),
+        (BalancerTags, _) => format!("{start} refuses tags of {}.", problem.subject.service),
         (_, Severity::Critical) => format!("{start} cannot serve some or all of its routes."),
         (_, Severity::Warning) => format!("{start} may be out of date."),
     }
@@ -121,6 +125,7 @@ pub(crate) fn next_step(kind: ProblemKind) -> &'static str {
         ConsulAgentCertificate => {
             "After a rebuild, restore the backup. Otherwise, find its name in the servers' logs."
         }
+        ClockDiffers => "Correct its clock, because it dates and checks certificates and tokens.",
         ServerUnhealthy => "Start or repair it before you stop any other server.",
         DiskFailing => "Free some space or repair the disk. The server's log has the details.",
         TooFewServers => {
@@ -150,6 +155,7 @@ pub(crate) fn next_step(kind: ProblemKind) -> &'static str {
             "Fix the cause. The balancer tries again by itself."
         }
         CaExpiring => "Replace the root. If that fails, the error says why.",
+        CaNotValidYet => "Check the clocks of the servers. Once they are right, replace the root.",
         OldRootKept => "Bring that datacenter back. If it is gone for good, remove it.",
         BackupFailed => "Repair the destination. The leader tries again within a minute.",
         BackupLate => "Give every server the same backup block, and read the leader's log.",
@@ -200,7 +206,7 @@ pub(crate) fn command(problem: &Problem, remote: Option<&str>) -> Option<String>
         RolloutFailed => of_servers("kv steps", &[prefix]),
         CopyDiffers => of_servers("operator copies", &[]),
         CertificateExpiring => of_agent("operator certificates"),
-        CaExpiring if remote.is_none() => of_agent("operator certificates -rotate"),
+        CaExpiring | CaNotValidYet if remote.is_none() => of_agent("operator certificates -rotate"),
         OldRootKept => of_servers("operator remove-datacenter", &[datacenter]),
         BackupFailed | BackupLate => of_servers("operator backup", &[]),
         NodeMaintenance => of_agent("maint -disable"),

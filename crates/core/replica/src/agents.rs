@@ -71,6 +71,9 @@ pub const CUT_OFF: &str = "tribune_cut_off";
 /// Set while the disk of a server has almost no free space.
 pub const LOW_SPACE: &str = "tribune_low_space";
 
+/// On a server whose clock differs from the leader's: the seconds by which it is ahead.
+pub const CLOCK_OFFSET: &str = "tribune_clock";
+
 /// On an agent with proxies of the mesh: the proxies that report no calls.
 pub const SILENT_PROXIES: &str = "tribune_silent";
 

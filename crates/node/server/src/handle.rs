@@ -363,6 +363,11 @@ impl Server {
         self.shared.disk.subscribe()
     }
 
+    /// The seconds by which this server's clock is ahead of the leader's; 0 if they agree.
+    pub fn watch_clock_offset(&self) -> watch::Receiver<i64> {
+        self.profile.calls.diagnosis.clock_offset_s.subscribe()
+    }
+
     /// Changes when another server leads, or none.
     pub fn watch_leader(&self) -> watch::Receiver<()> {
         self.shared.agents.news.subscribe()

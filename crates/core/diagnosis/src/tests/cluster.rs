@@ -303,6 +303,14 @@ fn the_minute_before_a_root_was_made_is_no_part_of_its_life() {
 }
 
 #[test]
+fn a_root_from_the_future_is_critical() {
+    let mut world = world_with_root(3600);
+    world.now_ms -= 61_000;
+    let problem = world.expect(&["critical: The root of the built-in CA is not valid yet."]);
+    assert_eq!(problem.command, "tribune operator certificates -rotate");
+}
+
+#[test]
 fn a_root_is_a_problem_long_after_it_had_to_be_replaced() {
     let mut world = world_with_root(8 * 24 * 3600);
     world.now_ms += 5 * DAY_MS;

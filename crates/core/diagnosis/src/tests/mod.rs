@@ -2,6 +2,7 @@
 
 mod balancers;
 mod catalog;
+mod clocks;
 mod cluster;
 mod consul_agents;
 mod denials;

@@ -1,21 +1,22 @@
 //! Collects the facts of a diagnosis from this server's state, its gossip pools and the leader.
 
+use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use tokio::time::timeout;
-use tribune_base::clock::wall_ms;
+use tribune_base::clock::{now_s, wall_ms};
 use tribune_cluster::{ClusterError, ClusterStatus as _, MemberStatus, Signal, SignalOutcome};
 use tribune_diagnosis::facts::{
     ConsulFacts, DiskFault, Facts, FederationFacts, LeaderFacts, OtherDatacenter, RunningAgent,
     ServerHealth,
 };
 use tribune_diagnosis::report::UncheckedReason;
-use tribune_diagnosis::{failed_rollouts, notable_checks};
+use tribune_diagnosis::{failed_rollouts, next_clock_offset_s, notable_checks};
 use tribune_gossip::Member;
 use tribune_mesh_model::intention::Verdict;
 use tribune_replica::agents::{
-    CERTIFICATE_END, CUT_OFF, ENVOY, LOW_SPACE, REFUSED_TOKEN, STREAMING_AGENT, UNCERTIFIED_AGENT,
-    server_address,
+    CERTIFICATE_END, CLOCK_OFFSET, CUT_OFF, ENVOY, LOW_SPACE, REFUSED_TOKEN, STREAMING_AGENT,
+    UNCERTIFIED_AGENT, server_address,
 };
 use tribune_replica::clusters::{ClusterTag, OtherServers};
 use tribune_replica::consul_members::{Census, Rivals, awaits_data, is_consul};
@@ -56,11 +57,15 @@ async fn of_current_leader(server: &Server) -> LeaderFacts {
 }
 
 async fn ask_leader(server: &Server) -> LeaderFacts {
+    let asked_at_s = now_s();
     let (members, failures, calls) = tokio::join!(
         ask(server, Signal::Members { is_stale: false }),
         ask(server, Signal::Failures),
         ask(server, Signal::Calls(PairSelection::Failing)),
     );
+    if let Ok(SignalOutcome::Calls(list)) = &calls {
+        compare_clocks(server, &(asked_at_s..=now_s()), list.now_s.cast_signed());
+    }
     LeaderFacts {
         absence: None,
         last_contact_ms: server.contact().last_contact_ms,
@@ -76,6 +81,15 @@ async fn ask_leader(server: &Server) -> LeaderFacts {
             SignalOutcome::Calls(list) => Ok(calls::troubled(&server.view(), &list.pairs)),
             _ => Err(UncheckedReason::OldServers),
         }),
+    }
+}
+
+fn compare_clocks(server: &Server, own_s: &RangeInclusive<i64>, leader_s: i64) {
+    let offset_s = &server.profile.calls.diagnosis.clock_offset_s;
+    let announced_s = *offset_s.borrow();
+    let next_s = next_clock_offset_s(announced_s, own_s, leader_s);
+    if next_s != announced_s {
+        offset_s.send_replace(next_s);
     }
 }
 
@@ -146,6 +160,7 @@ fn agents(server: &Server, view: &View) -> Vec<RunningAgent> {
         has_envoy: member.tags.get(ENVOY).is_some(),
         has_refused_token: member.tags.get(REFUSED_TOKEN).is_some(),
         is_cut_off: member.tags.get(CUT_OFF).is_some(),
+        clock_offset_s: member.tags.get(CLOCK_OFFSET).and_then(|tag| tag.parse().ok()).unwrap_or(0),
         is_server: server_address(member).is_some(),
         is_of_other_cluster: !own_cluster.is_nil()
             && ClusterTag::of(member).cluster().is_some_and(|of| of.id != own_cluster),

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use arc_swap::ArcSwapOption;
 use bytes::Bytes;
+use tokio::sync::watch;
 use tokio::time::Instant;
 use tribune_diagnosis::facts::{Facts, Probe};
 use tribune_diagnosis::report::Diagnosis;
@@ -27,6 +28,8 @@ pub struct DiagnosisState {
     pub(super) memory: tokio::sync::Mutex<Memory>,
     /// By the name of the other datacenter.
     pub(super) probes: Mutex<BTreeMap<String, Probe>>,
+    /// How far the clock was ahead of the leader's when that last answered; 0 if they agreed.
+    pub(crate) clock_offset_s: watch::Sender<i64>,
     /// That of the last round, with nothing hidden.
     pub(super) whole: ArcSwapOption<Diagnosis>,
 }

@@ -1,0 +1,21 @@
+//! Tells the gossip pool while the clock of a server differs from the leader's. Only the diagnosis
+//! reads this tag.
+
+use std::sync::Arc;
+
+use tokio::sync::watch;
+use tribune_replica::agents::CLOCK_OFFSET;
+
+use crate::LanPool;
+
+/// Runs until this agent has left the pool, or its server has stopped.
+pub async fn announce(pool: Arc<LanPool>, mut offsets_s: watch::Receiver<i64>) {
+    loop {
+        let offset_s = *offsets_s.borrow_and_update();
+        let tag = (offset_s != 0).then(|| offset_s.to_string());
+        let result = pool.set_tags([(CLOCK_OFFSET, tag.as_deref())]).await;
+        if result.is_err() || offsets_s.changed().await.is_err() {
+            return;
+        }
+    }
+}
