@@ -3,6 +3,7 @@
 
 use std::sync::Arc;
 
+use serde::Serialize;
 use tribune_api::operator::keys::{Certificate, Certificates};
 use tribune_api::time::GoTime;
 use tribune_base::clock::now_s;
@@ -15,10 +16,26 @@ use tribune_pki::CertificateInfo;
 use tribune_replica::agents::CERTIFICATE_END;
 use tribune_state::{Caller, query};
 
+/// [`Certificates`] is part of the Rust client, so it cannot get another field.
+#[derive(Serialize)]
+#[serde(rename_all = "PascalCase")]
+struct Listing {
+    #[serde(flatten)]
+    list: Certificates,
+    /// The serial number of the built-in CA's root that signs, if the list has its roots.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    signing_root: Option<String>,
+}
+
 pub async fn list(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     let mut used = api.security.tls.certificates();
+    let mut signing_root = None;
     if api.config.role.server && api.config.security.signs_certificates {
         let roots = lookup::ask(&api, &Caller::Anonymous, query::ca_roots()).await?;
+        let active = roots.iter().find(|root| root.active);
+        let active =
+            active.and_then(|root| CertificateInfo::parse_pem(root.root_cert.as_bytes()).pop());
+        signing_root = active.map(|root| root.serial);
         let roots =
             roots.iter().flat_map(|root| CertificateInfo::parse_pem(root.root_cert.as_bytes()));
         let (usage, is_ca) = ("auto_encrypt", true);
@@ -30,7 +47,8 @@ pub async fn list(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
         Some((member.name.to_string(), member.tags.get(CERTIFICATE_END)?.to_owned()))
     });
     let certificates = used.into_iter().map(shown).collect();
-    let answer = Certificates { certificates, expiring_nodes: expiring.collect() };
+    let list = Certificates { certificates, expiring_nodes: expiring.collect() };
+    let answer = Listing { list, signing_root };
     Ok(Reply::json(&answer, api.layout(&call.params)))
 }
 

@@ -1,5 +1,6 @@
 //! `operator certificates`: when certificates end.
 
+use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use tribune_api::operator::keys::{Certificate, Certificates};
 use tribune_cli_base::output::{FORMAT_FLAG, show, table, wants_json};
@@ -11,7 +12,8 @@ pub const COMMAND: Command = Command {
     synopsis: "Shows when certificates expire",
     help: "
 Shows each certificate that the agent uses, and the other nodes that have one
-that expires soon.
+that expires soon. A server also shows the roots of the built-in CA, and marks
+the one that signs.
 
     $ {program} operator certificates
 ",
@@ -28,6 +30,16 @@ that expires soon.
 };
 
 const ROUTE: &str = "/v1/operator/certificates";
+
+#[derive(Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+struct Listing {
+    #[serde(flatten)]
+    list: Certificates,
+    /// The serial number of the built-in CA's root that signs. Earlier releases do not send it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    signing_root: Option<String>,
+}
 
 fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     let (as_json, client) = (wants_json(flags)?, console.client(flags)?);
@@ -47,11 +59,18 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     Ok(())
 }
 
-fn text(Certificates { certificates, expiring_nodes }: &Certificates) -> String {
+fn text(listing: &Listing) -> String {
+    let Certificates { certificates, expiring_nodes } = &listing.list;
     let row = |cells: [&str; 6]| cells.map(str::to_owned).to_vec();
     let line = |found: &Certificate| {
         let (kind, end) = (if found.is_ca { "CA" } else { "own" }, found.not_after.to_string());
-        let file = if found.file.is_empty() { "(renewed by itself)" } else { &found.file };
+        let file = if !found.file.is_empty() {
+            found.file.as_str()
+        } else if listing.signing_root.as_ref() == Some(&found.serial_number) {
+            "(renewed by itself) (signs now)"
+        } else {
+            "(renewed by itself)"
+        };
         row([&found.usage, kind, &found.subject, &end, &found.status, file])
     };
     let mut rows = vec![row(["Usage", "Kind", "Subject", "Expires", "Status", "File"])];
@@ -66,4 +85,20 @@ fn text(Certificates { certificates, expiring_nodes }: &Certificates) -> String 
         text += &table(&nodes.collect::<Vec<_>>());
     }
     text
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn the_root_that_signs_is_marked_at_the_end_of_its_row() {
+        let root = |serial: &str| json!({ "IsCA": true, "SerialNumber": serial });
+        let response = json!({ "Certificates": [root("01"), root("02")], "SigningRoot": "02" });
+        let shown = text(&serde_json::from_value(response).unwrap());
+        let marks: Vec<bool> = shown.lines().map(|row| row.ends_with("(signs now)")).collect();
+        assert_eq!(marks, [false, false, true]);
+    }
 }
