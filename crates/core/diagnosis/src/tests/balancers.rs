@@ -66,7 +66,7 @@ fn front_doors_that_refuse_the_tags_of_a_service_have_one_problem() {
     for node in ["1", "2"] {
         report(&mut world, node, r#"{"RefusedTags": {"web": "closed"}, "OfALaterVersion": 1}"#);
     }
-    let problem = world.expect(&["warning: A load balancer on 1, 2 refuses routes of web."]);
+    let problem = world.expect(&["warning: A load balancer on 1, 2 refuses tags of web."]);
     assert_eq!((&*problem.cause, &*problem.command), ("closed", "tribune lb routes"));
 }
 
