@@ -219,6 +219,8 @@ impl Store {
         if self.tables.has_safety_rules() {
             self.tables.sessions.lock_delays.record(self.tables.system.running_ms(), &events);
         }
+        // Servers of all versions compare this hash, so an entry must keep its outcome and its
+        // events, including their number and order. Only a new level may change them.
         self.fold(&(index, &outcome, &events));
         (AppliedEntry { outcome, index, events }, keys)
     }

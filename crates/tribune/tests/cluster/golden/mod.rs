@@ -1,6 +1,7 @@
 //! Data directories and backups of all formats can be opened.
 
 mod mesh;
+mod replay;
 
 use std::path::{Path, PathBuf};
 
