@@ -1,7 +1,7 @@
 //! The certificates of this agent's services. One is renewed while somebody asks or waits for it.
 //!
-//! Invariants: the agent makes the key, and no server sees it. Nobody gets a certificate that is
-//! not valid by the agent's clock, so a proxy never gives up a good one for it.
+//! Invariants: the agent makes the key, and no server sees it. A certificate that is not valid
+//! by the agent's clock never replaces one that has not expired.
 
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
@@ -86,7 +86,7 @@ pub fn current<'a>(
         let slot = control.memory.leaves.slot(&key);
         let roots = control.read(&Caller::Anonymous, query::trust()).await?;
         let mut renewal = slot.renewal.lock().await;
-        let old = slot.leaf.borrow().clone().filter(|old| old.validity.contains(now_s()));
+        let old = slot.leaf.borrow().clone().filter(|old| !old.has_expired());
         if let Some(old) = &old {
             follow_root(&mut renewal, control, old, &old.newest_trust(&roots)).await;
         }
@@ -96,6 +96,9 @@ pub fn current<'a>(
                 Ok(leaf) => {
                     let root = active_id(&leaf.signed_under);
                     *renewal = Renewal::after_signing(root, leaf.end_s(), wall_ms(), random_u64());
+                    if !leaf.validity.contains(now_s()) {
+                        ask_again_soon(&mut renewal, service);
+                    }
                     (leaf, true)
                 }
                 Err(error) => (keep(&mut renewal, service, old, error)?, false),
@@ -130,6 +133,15 @@ async fn follow_root(renewal: &mut Renewal, control: &MeshControl, leaf: &Leaf, 
         let spread_ms = status.map_or(0, |status| whole_ms(status.rotation_spread));
         renewal.follow_root(active_id(trust), spread_ms, wall_ms(), random_u64());
     }
+}
+
+fn ask_again_soon(renewal: &mut Renewal, service: &str) {
+    renewal.postpone(wall_ms(), random_u64());
+    tracing::warn!(
+        service,
+        "a service's certificate is not valid yet by this machine's clock: check the time here and \
+         on the servers, and see `tribune status`"
+    );
 }
 
 /// The old certificate stays in use after a failure, unless that is a denial.
@@ -226,6 +238,10 @@ fn active_id(trust: &Trust) -> &str {
 }
 
 impl Leaf {
+    fn has_expired(&self) -> bool {
+        wall_ms() / 1000 >= self.end_s()
+    }
+
     pub(crate) fn end_s(&self) -> u64 {
         self.info.not_after_s.unsigned_abs()
     }
@@ -239,10 +255,17 @@ impl Leaf {
 
 impl Slot {
     /// Switches to a valid certificate, which is `new` unless that has the wrong date.
+    ///
+    /// A service that has no certificate also takes one that is not valid yet, because its peers
+    /// accept that one if the wrong clock is this machine's.
     fn adopt(&self, new: Arc<Leaf>) -> Result<Arc<Leaf>, WrongDate> {
-        let validity = new.validity.clone();
+        let has_certificate = self.leaf.borrow().as_ref().is_some_and(|old| !old.has_expired());
         let mut early = self.early.lock().unwrap_or_else(PoisonError::into_inner);
-        let leaf = early.choose(new, validity, now_s())?;
+        let leaf = match early.choose(new.clone(), new.validity.clone(), now_s()) {
+            Ok(valid) => valid,
+            Err(why) if has_certificate || new.has_expired() => return Err(why),
+            Err(_) => new,
+        };
         self.leaf.send_replace(Some(leaf.clone()));
         Ok(leaf)
     }
@@ -258,5 +281,45 @@ impl Leaves {
             all.insert(key.clone(), slot.clone(), 1 + (host_bytes >> 10));
             slot
         })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const HOUR_S: i64 = 3600;
+
+    /// Offers a certificate that lives for ten hours, and returns whether the slot switches to it.
+    fn adopts(slot: &Slot, starts_in_hours: i64) -> bool {
+        let not_before_s = now_s() + starts_in_hours * HOUR_S;
+        let info = CertificateInfo {
+            subject: "web".to_owned(),
+            issuer: "root".to_owned(),
+            serial: "01".to_owned(),
+            not_before_s,
+            not_after_s: not_before_s + 10 * HOUR_S,
+            uris: Vec::new(),
+        };
+        let leaf = Arc::new(Leaf {
+            chain: String::new(),
+            key: Secret::new(String::new()),
+            validity: Validity::of(&info),
+            info,
+            index: 1,
+            signed_under: Trust::default(),
+            signed_at: Index(1),
+        });
+        slot.adopt(leaf.clone()).is_ok_and(|adopted| Arc::ptr_eq(&adopted, &leaf))
+    }
+
+    #[test]
+    fn a_certificate_from_the_future_is_used_only_while_there_is_no_other() {
+        let slot = Slot::default();
+        assert!(!adopts(&slot, -20), "an expired one is useless");
+        assert!(adopts(&slot, 2), "an early one is better than none");
+        assert!(!adopts(&slot, 3), "a later one would never become valid");
+        assert!(adopts(&slot, -1));
+        assert!(!adopts(&slot, 2), "the valid one stays");
     }
 }
