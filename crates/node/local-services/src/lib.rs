@@ -222,14 +222,9 @@ impl Local {
         latest.find(|service| service.name.as_str().eq_ignore_ascii_case(name)).cloned()
     }
 
-    /// All checks, for a request about several services.
+    /// All checks, grouped by their service.
     pub fn checks_by_service(&self) -> ChecksByService {
         ChecksByService::new(self.published.borrow().checks.values())
-    }
-
-    /// The checks of one service and the node's own checks, by id. This visits all checks.
-    pub fn checks_concerning(&self, service_id: &str) -> Vec<Arc<CheckRow>> {
-        self.checks_by_service().concerning(service_id)
     }
 
     /// Signals changes of services and checks.

@@ -149,7 +149,7 @@ async fn a_registered_service_is_in_the_catalog_and_its_check_runs() {
     assert!(view.catalog().service(&"node1".into(), &"s".into()).is_some());
     assert_eq!(agent.local.service("s").unwrap().port, 80);
     agent.until("service:s", "passing").await;
-    assert_eq!(agent.local.checks_concerning("s").len(), 1);
+    assert_eq!(agent.local.checks_by_service().concerning("s").len(), 1);
     agent.local.request(Request::DeregisterService("s".into())).await.unwrap();
     assert!(agent.local.services().is_empty() && agent.local.service("s").is_none());
     agent.stop().await;

@@ -255,7 +255,8 @@ pub async fn health_by_id(api: Arc<Api>, call: Call) -> Result<Reply, HttpError>
     let rights = access::rights(&api, &call.caller).await?;
     if let Some(service) = local.service(&id) {
         rights.require(Resource::Service.read(&service.service))?;
-        let found = health(&api, &local.checks_concerning(&id), &service);
+        let checks = local.checks_by_service().concerning(&id);
+        let found = health(&api, &checks, &service);
         return Ok(print(&api, &call, Ok(&found.aggregated_status), &found));
     }
     let aggregated_status = STATUS_CRITICAL.to_owned();
