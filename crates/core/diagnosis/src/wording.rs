@@ -162,7 +162,10 @@ pub(crate) fn next_step(kind: ProblemKind) -> &'static str {
         CheckFlapping => "Find out why it changes, or raise its failures_before_critical.",
         ReleasesDiffer => "Finish the upgrade, servers first.",
         NodeMaintenance | ServiceMaintenance => "When the work is done, end it on that node.",
-        ServiceDrained => "When the work is done, end the drain on the page of the service.",
+        ServiceDrained => {
+            "When the work is done, end the drain in the web UI, or with PUT \
+             /v1/node/drain/NODE?service-id=ID&enable=false."
+        }
         Other => "",
     }
 }
