@@ -6,7 +6,7 @@ use std::fmt;
 
 use tribune_api::visible;
 
-/// One mistake, as a text for the user. Line breaks in the text that it quotes are escaped.
+/// One mistake, described for the user. Line breaks in the text that it quotes are escaped.
 #[derive(Clone, Debug, PartialEq, thiserror::Error)]
 pub enum ConfigError {
     /// A source cannot be read. No rules are checked, because its settings are missing.

@@ -74,7 +74,8 @@ policy to deny.
 };
 
 fn explain(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
-    let (requests, mut params) = (Requests::new(console, flags)?, question(flags)?);
+    let requests = Requests::new(console, flags)?;
+    let mut params = question(flags)?;
     let accessor =
         flags.given("accessor-id").map(|id| requests.whole_id(Noun::Token, id)).transpose()?;
     params.extend(accessor.as_deref().map(|id| ("accessor", id)));

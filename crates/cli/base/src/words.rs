@@ -21,8 +21,8 @@ pub enum WordRule {
     /// The words are the command line of another program.
     Program,
     /// The command takes no words, but existing scripts may pass some. A word gets a warning.
-    /// It is refused instead if it was meant as a flag, or if it asks for an action that the
-    /// command does not perform. This is not for new commands.
+    /// The word is refused instead if it was meant as a flag, or if it asks for an action that the
+    /// command does not perform. New commands must not use this rule.
     Tolerated {
         /// With one of these flags, every word is refused.
         unless_given: &'static [&'static str],
@@ -33,7 +33,7 @@ pub enum WordRule {
 }
 
 impl WordRule {
-    /// For an old command that no stray word can make harmful.
+    /// The rule for an old command that no stray word can make harmful.
     pub const TOLERATED: WordRule =
         WordRule::Tolerated { unless_given: &[], reads_as_order: false };
 }

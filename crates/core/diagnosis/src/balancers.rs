@@ -45,7 +45,8 @@ pub struct RoutingReport {
     pub failures: Vec<String>,
     /// Why its routes, instances or certificate for the mesh may be out of date.
     pub delays: Vec<String>,
-    /// By service: why one of its routes is closed, or a route or an instance is left out.
+    /// Maps each service to the reason why one of its routes is closed, or why a route or an
+    /// instance is left out.
     pub refused_tags: BTreeMap<String, String>,
 }
 

@@ -54,7 +54,8 @@ impl RootReport {
         }
     }
 
-    /// For a report of the primary: the datacenters that may lack its active root.
+    /// Returns the datacenters that may lack the primary's active root. Call this on the primary's
+    /// report.
     pub fn lagging_except(&self, except: &str) -> Vec<String> {
         let mut lagging = self.datacenters.clone();
         lagging.retain(|name, root| name != except && *root != self.active);

@@ -1,4 +1,4 @@
-//! Decides when the leader looks at the roots, and when it replaces the active one.
+//! Decides when the leader checks the roots, and when it replaces the active one.
 
 use std::time::Duration;
 
@@ -9,16 +9,16 @@ use crate::site::made_at_s;
 
 /// With long-lived certificates, the leader still notices a new datacenter within this time.
 const INTERVAL_MAX: Duration = Duration::from_secs(10);
-/// The leader looks this often in the life of a certificate, so that holds end on time.
-const LOOKS_PER_LIFE: u32 = 50;
+/// The leader checks the roots this many times in a certificate's life, so that holds end on time.
+const CHECKS_PER_LIFE: u32 = 50;
 /// A root may be older than the running time says, as after a restore or a long downtime. The date
 /// alone replaces it once it has looked overdue for this long, or for a part of a short life.
 const OVERDUE_TIME_MAX: Duration = Duration::from_hours(7 * 24);
 const OVERDUE_PARTS_OF_LIFE: u32 = 20;
 
-/// The pause between two looks of the leader.
+/// Returns how long the leader waits between two checks of the roots.
 pub fn interval(site: CaSite<'_>) -> Duration {
-    INTERVAL_MAX.min(shorter_life(site) / LOOKS_PER_LIFE)
+    INTERVAL_MAX.min(shorter_life(site) / CHECKS_PER_LIFE)
 }
 
 /// Watches the age of the active root. A new leader starts with the default.

@@ -48,7 +48,7 @@ impl<'a> CaSite<'a> {
         self.view.system().level >= LEVEL_EXPIRY
     }
 
-    /// True if the datacenter's own roots are those of the mesh, as they are in the primary.
+    /// True if the mesh uses this datacenter's own roots, as it does if this is the primary.
     pub fn owns_mesh_roots(self) -> bool {
         self.has_mesh && self.view.mesh_ca().primary.is_none()
     }

@@ -56,7 +56,8 @@ struct Member {
     expected_until_s: u64,
     /// True if it had an old configuration when it left.
     has_left_behind: bool,
-    /// For the tokens of the record: when their last connection ended, or the agent started.
+    /// Maps each token of the record to the time when its last connection ended, or when the agent
+    /// started.
     token_left_s: BTreeMap<[u8; 32], u64>,
 }
 

@@ -24,7 +24,7 @@ pub enum FailoverRank {
     Drained,
     /// The servers of its datacenter do not answer, so its instances may be gone.
     Unconfirmed,
-    /// Its terminating gateway runs, but the service behind the gateway has no healthy instance.
+    /// The terminating gateway runs, but the service behind it has no healthy instance.
     Failing,
 }
 

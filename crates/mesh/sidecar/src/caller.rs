@@ -1,7 +1,7 @@
 //! Calls into the mesh from a program that has no plan: a load balancer with `mesh_service`. Its
 //! owner follows the agent's leaf certificate and roots, and passes on each response.
 //!
-//! Invariant: its connections have the same lifetime as those of a sidecar.
+//! Invariant: a caller's connections have the same lifetime as a sidecar's connections.
 
 use std::sync::Arc;
 

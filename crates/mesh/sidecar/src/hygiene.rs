@@ -25,7 +25,7 @@ pub(crate) struct Hygiene {
 enum Treatment {
     Keep,
     Clean,
-    /// The client is told to repeat its request in the clean form.
+    /// The sidecar redirects the client to the clean form of its request.
     Redirect,
     Reject,
 }

@@ -93,7 +93,7 @@ impl Instance {
         }
     }
 
-    /// Its id without the name of its node.
+    /// Returns the instance's id without the name of its node.
     pub(crate) fn service_id(&self) -> &str {
         let id = self.id.strip_prefix(&*self.node).and_then(|id| id.strip_prefix('/'));
         id.unwrap_or(&self.id)

@@ -76,8 +76,9 @@ pub enum ServerCall {
     SignAgent(Box<CertificateRequest>),
     /// As `Mode`, but a cluster may begin to serve although it has received no data.
     ForceMode(ModeChange),
-    /// As `ExecuteForWatch`, for the upstream of a proxy. It needs no leader, and the failover
-    /// follows the health of the service behind sidecars and gateways.
+    /// Executes a prepared query for the upstream of a proxy, like `ExecuteForWatch`. The call
+    /// needs no leader, and the failover follows the health of the service behind sidecars and
+    /// gateways.
     ExecuteForProxy(Box<Execute>),
 }
 

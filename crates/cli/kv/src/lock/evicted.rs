@@ -43,7 +43,7 @@ impl Sighting {
 #[derive(Default)]
 pub(super) struct EvictedHolders {
     last_sighting: Option<Sighting>,
-    /// For each session, the time at which its program has stopped at the latest.
+    /// The latest time by which each session's program has stopped.
     deadlines: BTreeMap<String, Instant>,
 }
 

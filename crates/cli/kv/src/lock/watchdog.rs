@@ -70,7 +70,8 @@ impl Watchdog {
         self.process.id().cast_signed()
     }
 
-    /// Never waits. If the watchdog cannot be told, the next call tries again.
+    /// Sends the new deadline to the watchdog without waiting. If the write fails, the next call
+    /// tries again.
     pub fn postpone(&mut self, deadline: Duration) {
         if deadline == self.sent_deadline {
             return;

@@ -41,9 +41,9 @@ enum TargetState {
     Ready(Vec<CheckServiceNode>),
     /// These proxies take calls only while no other target is ready.
     Drained(Vec<CheckServiceNode>),
-    /// Its servers do not answer, for this reason. Proxies keep its last known instances.
+    /// The target's servers do not answer, for this reason. Proxies keep its last known instances.
     Unconfirmed(String),
-    /// It can take no calls, for this reason.
+    /// The target cannot take calls, for this reason.
     Failing(String),
 }
 

@@ -186,7 +186,8 @@ fn start(folder: &Path, datacenter: &str) -> io::Result<(TemporaryServer, Client
             "serf_wan": -1, "dns": -1, "grpc_tls": -1,
         },
     });
-    let (file, log) = (folder.join("config.json"), File::create(folder.join(LOG))?);
+    let file = folder.join("config.json");
+    let log = File::create(folder.join(LOG))?;
     private_file::write(&file, config.to_string().as_bytes())?;
     let client =
         Config { token: Some(Token::new(token)), ..Config::new(format!("127.0.0.1:{http}")) };

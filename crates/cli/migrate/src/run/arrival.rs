@@ -34,7 +34,7 @@ const SERVED_PATH: &str = "/v1/operator/consul-agents";
 #[derive(Debug)]
 struct ExpectedAgent {
     name: String,
-    /// Its address, unless another agent has the same one.
+    /// The agent's address, unless another agent has the same one.
     own_ip: Option<IpAddr>,
     is_alive: bool,
 }

@@ -1,4 +1,4 @@
-//! Compares the security settings of the new servers with those of Consul's running servers. Files
+//! Compares the new servers' security settings with the settings of Consul's running servers. Files
 //! alone prove nothing: they may be another agent's, and lack what a command line has set.
 //!
 //! Invariant: each setting is the same, or a finding says that it differs or cannot be read.

@@ -44,7 +44,7 @@ pub(super) enum DefaultToken {
     Known(Token),
     /// The server has a token that its cluster does not know, as is usual before the restore.
     Unresolved,
-    /// The server has not told whether it has a token.
+    /// The server has not reported whether it has a token.
     Unknown,
 }
 

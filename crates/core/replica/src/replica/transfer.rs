@@ -28,7 +28,7 @@ const ELECTION_TIMEOUTS_MAX: u32 = 3;
 const BETTER_FACTOR: u32 = 4;
 /// A server keeps up if it stores an entry in fewer ticks than this, which is two seconds.
 const DELAY_TICKS_MAX: u32 = 20;
-/// As a limit for delays, this accepts every server.
+/// A delay limit that accepts every server.
 const ANY_DELAY: u32 = u32::MAX;
 /// A leader whose disk is almost full, but still stores entries, measures the disks at most this
 /// often, because each probe takes some of the remaining space.

@@ -15,7 +15,7 @@ const PRUNE_HOLDS_ABOVE: usize = 128;
 /// The ledger lists at most this many datacenters, which is more than one WAN pool can carry.
 const DATACENTERS_MAX: usize = 4096;
 
-/// For each other datacenter: the id of the last active root that it is known to have learned.
+/// Maps each other datacenter to the id of the last active root that it is known to have learned.
 pub type Confirmations = BTreeMap<String, Option<String>>;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

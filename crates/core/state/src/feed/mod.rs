@@ -245,7 +245,7 @@ pub enum ResetCause {
     /// The journal does not reach back to its position, or the cluster has lost that state.
     TooOld,
     Rights,
-    /// Its position is in another cluster, or is ahead of the leader.
+    /// The reader's position is in another cluster, or is ahead of the leader.
     UnknownPosition,
 }
 

@@ -7,7 +7,7 @@ use hyper::{Response, StatusCode};
 use crate::selection::Selection;
 use crate::settings::LoadBalancer;
 
-/// What a client is told if the router denies its request after that has begun.
+/// The message that a client receives if the router denies a request that is already in progress.
 pub(in crate::proxy) const REVOKED_TEXT: &str = "access denied: the permissions have changed";
 
 /// Why a request has no answer of an instance.

@@ -8,8 +8,8 @@ use std::sync::Arc;
 
 use regex::bytes::{Regex, RegexBuilder};
 
-/// It matches anywhere in a string, unless it has anchors. A clone shares the compiled form and
-/// the memory that a search needs.
+/// A regular expression that matches anywhere in a string, unless it has anchors. A clone shares
+/// the compiled form and the memory that a search needs.
 #[derive(Clone, Debug)]
 pub struct Pattern {
     regex: Arc<Regex>,

@@ -36,7 +36,7 @@ pub(super) fn of_route(route: &Route) -> usize {
     ROUTE_BYTES + ROUTE_COPIES * copy_bytes + counter_bytes + key_count * MAP_ENTRY_BYTES
 }
 
-/// For one use of a step in a route.
+/// Estimates the bytes that one use of a step in a route needs.
 pub(super) fn of_step(step: &Step) -> usize {
     let server_bytes = if matches!(step, Step::ForwardAuth(_)) { BACKEND_BYTES } else { 0 };
     ROUTE_COPIES * (size_of::<Step>() + step.heap_bytes()) + server_bytes

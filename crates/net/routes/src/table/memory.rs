@@ -12,7 +12,7 @@ use crate::model::Problem;
 #[derive(Clone)]
 pub(super) struct Demands {
     allowance_bytes: usize,
-    /// By the next power of two, so that a change need not look at every service.
+    /// Demands are grouped by the next power of two, so that a change need not visit every service.
     classes: BTreeMap<usize, DemandClass>,
 }
 
@@ -151,5 +151,5 @@ impl Budget {
 const SERVICE_ROUTE_BYTES_MAX: usize = 128 << 20;
 /// Enough for a few ordinary routes, however many services there are.
 const SERVICE_ROUTE_BYTES_MIN: usize = 64 << 10;
-/// For all services that need more than the smallest allowance.
+/// The memory that is shared by all services that need more than the smallest allowance.
 const ALL_ROUTE_BYTES_MAX: usize = 256 << 20;

@@ -16,9 +16,9 @@ use crate::settings::TagSettings;
 
 #[derive(Clone, Default)]
 pub(super) struct Names {
-    /// For each name, by the service that defines it. Left-out instances count here too.
+    /// The definitions of each name, keyed by the defining service. Left-out instances count too.
     definitions: OrdMap<Name, OrdMap<String, Arc<Definition>>>,
-    /// By service: how its definitions differ without its left-out instances.
+    /// Records how each service's definitions differ without its left-out instances.
     corrections: OrdMap<String, Arc<Corrections>>,
     /// The services that use a name without defining it.
     users: OrdMap<Name, OrdSet<String>>,

@@ -47,7 +47,7 @@ pub(super) struct Inputs<'a> {
 }
 
 /// Finds the versions of a service that may not supply definitions, because they are left out.
-/// It uses the definitions of all instances, so its result does not depend on any other trial.
+/// A trial uses the definitions of all instances, so its result does not depend on any other trial.
 #[derive(Default)]
 pub(super) struct Trial {
     pub left_out: BTreeSet<usize>,
@@ -220,7 +220,7 @@ impl Resolved {
         versions
     }
 
-    /// For a version whose routes do not count.
+    /// Adds only the warnings of a version whose routes do not count.
     fn add_warnings_of(&mut self, version: ResolvedVersion<'_>, settings: &Settings) {
         self.warnings.extend(version.declarations.warnings.iter().cloned());
         for route in version.routes {

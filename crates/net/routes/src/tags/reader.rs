@@ -108,7 +108,7 @@ pub(super) fn is_of_host_name(letter: char) -> bool {
 pub(super) const ROUTING_TAG_BYTES_MAX: usize = 8 * 1024;
 /// For one instance. Compiling them is the slowest part of reading tags.
 pub(super) const TAG_PATTERNS_MAX: usize = 64;
-/// For one instance, since one tag can have thousands of unknown words. Beyond this, only a route
-/// that is left out gets a warning.
+/// Limits the warnings for one instance, since one tag can have thousands of unknown words. Beyond
+/// this limit, only a route that is left out gets a warning.
 const TAG_WARNINGS_MAX: usize = 1024;
 const QUOTED_CHARS_MAX: usize = 200;

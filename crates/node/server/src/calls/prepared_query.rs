@@ -36,7 +36,8 @@ enum Purpose {
     Lookup,
     /// Instances keep the order of the catalog, so that a watch sees only real changes.
     Watch,
-    /// As for a watch, and the failover follows the health of the service behind the proxies.
+    /// Instances keep the order of the catalog, and the failover follows the health of the service
+    /// behind the proxies.
     Upstream,
 }
 

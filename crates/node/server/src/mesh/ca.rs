@@ -186,7 +186,7 @@ async fn cross_sign(
         Ok(chain) => return Ok(chain),
         Err(lagging) => lagging,
     };
-    // They may have learned the active root since the leader last asked them.
+    // The lagging datacenters may have learned the active root since the leader last asked them.
     ledger::survey(server, lagging.0).await?;
     Ok(plan(&newest_view(server).await?)?)
 }

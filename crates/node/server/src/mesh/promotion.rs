@@ -14,12 +14,12 @@ use tribune_state::{Caller, Command, Secret, View};
 
 use super::{MeshError, MeshHost, ask_datacenter, ca, ledger, propose};
 
-/// What becomes of the settings if this datacenter takes over those of the primary.
+/// The CA settings that result if this datacenter takes over the primary's settings.
 struct SettingsAfterPromotion {
     /// The `Config` afterwards; none if it stays as it is.
     config: Option<RawConfig>,
     settings: CaSettings,
-    /// For the operator: the settings that would be lost.
+    /// The settings that would be lost, described for the operator.
     conflicts: Vec<String>,
 }
 

@@ -25,9 +25,9 @@ pub struct Datacenter {
     pub promotion: Promotion,
     pub outage: Option<Outage>,
     pub clock_ahead_until: Duration,
-    /// For each signer and chain, when the last service's certificate that uses them expires.
+    /// Maps each signer and chain to the expiry of the last service certificate that uses them.
     pub service_leaves: BTreeMap<LeafForm, Duration>,
-    /// For each root's id, when the last certificate of a client agent below it expires.
+    /// Maps each root's id to the expiry of the last client agent certificate below that root.
     pub agent_leaves: BTreeMap<String, Duration>,
     pub backup: Option<View>,
 }

@@ -124,7 +124,7 @@ fn a_misspelled_protection_closes_its_fabio_route() {
 }
 
 #[test]
-fn slips_that_fabio_accepts_are_not_silent() {
+fn mistakes_that_fabio_accepts_are_not_silent() {
     for (tag, expected) in
         [("urlprefix-a/ weight=10", "0.1"), ("urlprefix-a/,urlprefix-b/", "comma")]
     {
@@ -136,7 +136,7 @@ fn slips_that_fabio_accepts_are_not_silent() {
 }
 
 #[test]
-fn slips_that_traefik_accepts_are_not_silent() {
+fn mistakes_that_traefik_accepts_are_not_silent() {
     let rule = "traefik.http.routers.a.rule=Host(`a`)";
     for (tag, expected) in [
         ("traefik.http.routers.b.middlewares=m", r#""b": this router has no rule"#),

@@ -1,4 +1,4 @@
-//! Warns about slips that Traefik accepts in silence, although they can leave a route without its
+//! Warns about mistakes that Traefik silently accepts, although they can leave a route without its
 //! protection. The routes stay as they are in Traefik.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -45,15 +45,15 @@ pub(super) fn check_routers(reader: &Reader<'_>, routers: &BTreeMap<String, Opti
     }
 }
 
-/// True if a word is the expected one, apart from case, surrounding spaces and a few slips.
+/// True if a word is the expected one, apart from case, surrounding spaces and a few typos.
 pub(super) fn resembles(word: &str, expected: &str) -> bool {
-    let slips_max = SLIPS_MAX.min(expected.len() / BYTES_PER_SLIP);
+    let typos_max = TYPOS_MAX.min(expected.len() / BYTES_PER_TYPO);
     let word = word.trim();
-    word.len().abs_diff(expected.len()) <= slips_max
-        && edit_distance(&word.to_lowercase(), &expected.to_lowercase()) <= slips_max
+    word.len().abs_diff(expected.len()) <= typos_max
+        && edit_distance(&word.to_lowercase(), &expected.to_lowercase()) <= typos_max
 }
 
-/// More slips would make the names of different options resemble each other.
-const SLIPS_MAX: usize = 2;
-/// A short word such as `rule` may have only one slip.
-const BYTES_PER_SLIP: usize = 3;
+/// More typos would make the names of different options resemble each other.
+const TYPOS_MAX: usize = 2;
+/// A short word such as `rule` may have only one typo.
+const BYTES_PER_TYPO: usize = 3;
