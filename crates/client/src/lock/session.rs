@@ -184,6 +184,9 @@ pub(super) const RETRY_PAUSE: Duration = Duration::from_millis(250);
 /// By then the servers have ended the session, unless they are away as well.
 const RETRY_TIME_MAX: Duration = Duration::from_secs(60 * 60);
 /// Most programs drop a lost lock within this time, and the next one can have it at once.
-const STOP_TIME: Duration = Duration::from_secs(1);
+///
+/// It must exceed the second after which `tribune lock` kills its program: if the key was deleted,
+/// the next holder starts as soon as this session has ended.
+const STOP_TIME: Duration = Duration::from_secs(2);
 /// Short, so that a lost connection is noticed soon.
 const CHANGE_WAIT: Duration = Duration::from_secs(5);
