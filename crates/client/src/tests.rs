@@ -3,6 +3,7 @@
 
 use std::collections::BTreeMap;
 use std::error::Error as _;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -528,6 +529,26 @@ async fn a_release_succeeds_if_the_key_becomes_free_although_its_writes_report_e
             let is_slow = request.line.contains("release=") || request.line.contains("/destroy/");
             let answer = server.answer(request).await;
             if is_slow { respond(500, 0, "No cluster leader") } else { answer }
+        }
+    })
+    .await;
+    let held = soon(fake.client().lock("l").acquire()).await.unwrap();
+    soon(held.release()).await.unwrap();
+}
+
+#[tokio::test]
+async fn a_release_that_an_election_has_dropped_is_repeated() {
+    let server = LockServer::new();
+    let has_leader = Arc::new(AtomicBool::new(false));
+    let fake = Fake::new(move |request| {
+        let server = server.clone();
+        let is_release = request.line.contains("release=");
+        let is_dropped = is_release && !has_leader.swap(true, Ordering::Relaxed);
+        async move {
+            if is_dropped {
+                return respond(500, 0, "No cluster leader");
+            }
+            server.answer(request).await
         }
     })
     .await;

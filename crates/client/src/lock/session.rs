@@ -121,14 +121,30 @@ async fn free(lock: &Lock, session: &str, time_max: Duration) -> Result<bool, Er
 }
 
 /// Gives up a key that the session still holds. A server stops waiting for a slow write that may
-/// yet succeed, so after such an error the key itself shows the outcome.
+/// yet succeed, so after such an error the key itself shows the outcome. The write may also have
+/// been dropped, as in an election, so it is repeated meanwhile.
 async fn free_patiently(lock: &Lock, session: &str, time_max: Duration) -> Result<bool, Error> {
     match free(lock, session, time_max).await {
         Err(error @ Error::Status { .. }) if error.is_transient() => {
-            let freed = watch_until_lost(lock.clone(), session.to_owned());
-            timeout(time_max, freed).await.map(|()| true).or(Err(error))
+            tokio::select! {
+                biased;
+                () = watch_until_lost(lock.clone(), session.to_owned()) => Ok(true),
+                repeated = timeout(time_max, repeat_free(lock, session, time_max)) => {
+                    repeated.map(|()| true).or(Err(error))
+                }
+            }
         }
         result => result,
+    }
+}
+
+/// Repeats the write that gives up the key until it succeeds. The caller limits the time.
+async fn repeat_free(lock: &Lock, session: &str, time_max: Duration) {
+    loop {
+        sleep(RETRY_PAUSE).await;
+        if free(lock, session, time_max).await.is_ok() {
+            return;
+        }
     }
 }
 
