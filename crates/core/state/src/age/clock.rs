@@ -83,6 +83,11 @@ impl AgeClock {
         self.last_stamp_ms = None;
     }
 
+    /// True if the last entry had no command.
+    pub(crate) fn is_interrupted(&self) -> bool {
+        self.last_stamp_ms.is_none()
+    }
+
     fn add_mark(&mut self, mark: AgeMark) {
         let marks = Arc::make_mut(&mut self.marks);
         marks.push(mark);

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use super::position::halves;
 use super::{Batch, Change, FeedQuery, FeedTopic, Position, ResetCause, Row, Scope, TopicIndex};
 use crate::acl::{Rights, RowFilter};
+use crate::age::AgeClock;
 use crate::catalog::CatalogBody;
 use crate::ids::Index;
 use crate::kv::KvBody;
@@ -20,7 +21,7 @@ pub(crate) fn answer(view: &View, query: &FeedQuery, rights: &Rights) -> Option<
     let [cluster, _] = halves(cluster_id.as_fields().0);
     let scope = Scope { cluster, rights: rights.fingerprint() };
     let epoch = epoch_hashes(view, view.index()).next().unwrap_or_default();
-    let end = Position { index: view.index(), place: None, scope: Some(scope), epoch };
+    let end = Position { index: settled_index(view), place: None, scope: Some(scope), epoch };
     let reading = Reading { view, query, rights };
     let batch = Batch { end, expires_ms: rights.expires_ms(), ..Batch::default() };
     let Some(after) = query.after else { return reading.snapshot(ResetCause::Start, batch) };
@@ -34,7 +35,7 @@ pub(crate) fn answer(view: &View, query: &FeedQuery, rights: &Rights) -> Option<
         Some(known) if known.cluster != scope.cluster => ResetCause::UnknownPosition,
         Some(known) if known.rights != scope.rights => ResetCause::Rights,
         Some(_) if !has_passed_through(view, after) => ResetCause::TooOld,
-        None if is_ahead => ResetCause::UnknownPosition,
+        None if after.index > view.index() => ResetCause::UnknownPosition,
         _ if view.journal().reaches(after, end.index) => {
             return Some(reading.changes(after, batch));
         }
@@ -47,6 +48,13 @@ pub(crate) fn answer(view: &View, query: &FeedQuery, rights: &Rights) -> Option<
     };
     let (index, batch) = reading.snapshot(cause, batch)?;
     Some((index.max(waking_index), batch))
+}
+
+/// The newest index whose epoch is final. The empty entry of an election moves to the new epoch
+/// with the next entry, so a position at its index would then look like a lost write.
+fn settled_index(view: &View) -> Index {
+    let is_last_empty = view.system().age_clock.as_ref().is_some_and(AgeClock::is_interrupted);
+    Index(view.index().0.saturating_sub(u64::from(is_last_empty)))
 }
 
 /// True if the present state follows from the state at a position, with no write lost. A batch

@@ -262,6 +262,24 @@ fn an_election_resets_no_reader() {
 }
 
 #[test]
+fn a_read_between_an_election_and_its_epoch_causes_no_reset() {
+    for election_count in [1, 2] {
+        let mut store = with_epochs();
+        let topic = FeedTopic::Key("a".into());
+        put(&mut store, "a", 1);
+        for _ in 0..election_count {
+            store.skip(crate::LogIndex(store.at().0 + 1));
+        }
+        let between = read(&store, &feed(&topic, None, false)).1.end;
+        let command = begin_epoch(&store.view(), 1 << 40).unwrap();
+        apply(&mut store, command);
+        put(&mut store, "a", 2);
+        let (_, batch) = read(&store, &feed(&topic, Some(between), false));
+        assert_eq!((batch.snapshot.is_some(), batch.changes.len()), (false, 1));
+    }
+}
+
+#[test]
 fn a_reader_that_has_seen_lost_writes_wakes_and_is_never_continued() {
     let topic = FeedTopic::Key("a".into());
     for (was_restarted, lost_writes) in [(false, 1), (false, 5), (true, 5)] {
