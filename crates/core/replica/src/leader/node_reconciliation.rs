@@ -97,6 +97,8 @@ pub(crate) struct PoolNodes {
     /// True from a start after a long downtime until this server first leads. The catalog may then
     /// be as old as that downtime.
     pub doubts_catalog: bool,
+    /// When the nodes of a doubted catalog are first compared, before `compare_at`.
+    early_compare_at: Option<Duration>,
     /// The catalog is compared once the entry at this index is applied.
     written_through: u64,
     /// Nodes that were registered after their agents had left, and when they are compared. The
@@ -136,9 +138,9 @@ impl PoolNodes {
         self.queue = self.members.keys().cloned().collect();
         // Other agents may still have to find this server. After a long downtime they get only a
         // moment, because their machines may have lost power too.
-        let grace = if self.doubts_catalog { RETURN_TIME } else { COMPARE_INTERVAL };
+        self.early_compare_at = self.doubts_catalog.then_some(now + RETURN_TIME);
         self.doubts_catalog = false;
-        self.compare_at = now + grace;
+        self.compare_at = now + COMPARE_INTERVAL;
         // The log may have lost what this server wrote as an earlier leader.
         self.written_through = 0;
         self.has_datacenter = false;
@@ -237,6 +239,11 @@ impl PoolNodes {
         if view.at().0 < self.written_through {
             return None;
         }
+        if self.early_compare_at.take_if(|at| *at <= now).is_some() {
+            self.queue.extend(nodes_to_fail_early(view));
+            // A node that fails now has a whole interval to return before it is removed.
+            self.compare_at = now + COMPARE_INTERVAL;
+        }
         if now >= self.compare_at {
             self.compare_at = now + COMPARE_INTERVAL;
             self.queue.extend(view.catalog().all_nodes().map(|node| node.node.folded()));
@@ -269,6 +276,16 @@ impl PoolNodes {
     pub fn written(&mut self, index: u64) {
         self.written_through = index;
     }
+}
+
+/// The nodes that lose nothing by a comparison which comes too early, in lower case. A failure ends
+/// the sessions of a node, and a node that has failed already would be removed.
+fn nodes_to_fail_early(view: &View) -> Vec<NodeName> {
+    let with_sessions: BTreeSet<NodeName> =
+        view.sessions().iter().map(|session| session.node.folded()).collect();
+    let names = view.catalog().all_nodes().map(|node| &node.node);
+    let alive = names.filter(|name| health(view, name) == Some(&CheckStatus::Passing));
+    alive.map(NodeName::folded).filter(|name| !with_sessions.contains(name)).collect()
 }
 
 /// The commands for nodes that name another datacenter than that of the leader. The name of a
@@ -609,6 +626,26 @@ mod tests {
         leader.nodes.begin(leader.now);
         leader.run_after(RETURN_TIME);
         assert_eq!(leader.node("restored"), agent("", true), "only the first term is in doubt");
+    }
+
+    #[test]
+    fn a_long_downtime_ends_no_session_and_removes_no_node_early() {
+        let mut leader = Leader::default();
+        leader.register("Holder", true);
+        let create = SessionCreate { node: "Holder".into(), ..SessionCreate::default() };
+        leader.apply(Command::Session(SessionCommand::Create(create)));
+        let failed = NodeRow { node: "failed".into(), ..NodeRow::default() };
+        leader.register("failed", true);
+        leader.apply(Command::Catalog(register(failed, false, None)));
+        leader.nodes.doubts_catalog = true;
+        leader.nodes.begin(leader.now);
+        leader.run_after(RETURN_TIME);
+        assert_eq!(leader.node("Holder"), agent("", true));
+        assert_eq!(leader.node("failed"), agent("", false));
+
+        leader.run_after(COMPARE_INTERVAL);
+        assert_eq!(leader.node("Holder"), agent("", false));
+        assert_eq!(leader.node("failed"), None);
     }
 
     #[test]
