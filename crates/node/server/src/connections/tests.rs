@@ -25,6 +25,8 @@ struct TestServer {
     connections: Connections,
     inbox: JobQueue,
     registry: Registry,
+    /// Without its sender, the server would leave the pool and stop looking for other servers.
+    _pool: watch::Sender<Members>,
 }
 
 fn with_tls(settings: PortTlsSettings) -> Arc<PortAccess> {
@@ -60,7 +62,7 @@ fn start_with(
         let tags = [("role", "consul"), ("dc", "dc1"), ("port", &port)];
         member(&other.to_string(), *other, &tags)
     });
-    let (_, members) = watch::channel(members.collect());
+    let (pool, members) = watch::channel(members.collect());
     let datacenter = "dc1".to_owned();
     let (_, knows_pool) = watch::channel(false);
     let config = RpcConfig { listener, members, knows_pool, datacenter, access };
@@ -68,7 +70,7 @@ fn start_with(
     let (agents, _) = mpsc::channel(1);
     let connections = Connections::start(id, config, sender, agents, &registry, disk).unwrap();
     connections.introduce(&message(id, 0, 0, 0));
-    TestServer { id, address, connections, inbox, registry }
+    TestServer { id, address, connections, inbox, registry, _pool: pool }
 }
 
 /// The system gives its port to no other socket, so a restarted server can bind it again.
