@@ -59,13 +59,8 @@ pub fn remaining_tokens(site: Site<'_>, method: &str) -> Option<RemainingTokens>
     (count > 0).then_some(RemainingTokens::EarlierVersion { count })
 }
 
-/// The next deletions that the primary must make. There are none before the secondary has compared
-/// its tokens with the primary's, because only that shows which of them the primary has issued.
+/// The next deletions that the primary must make.
 pub(crate) fn revocations(site: Site<'_>) -> Vec<Command> {
-    let stream = site.view.copies().streams().get(&CopyScope::Access);
-    if stream.is_none_or(|stream| stream.cursor.is_none()) {
-        return Vec::new();
-    }
     let deletions = awaited(site.view.copies()).filter_map(|(id, _)| match id {
         RowId::Acl(kind, accessor) => Some(AclCommand::Delete(*kind, accessor.clone())),
         RowId::Entry(_) | RowId::Key(_) => None,

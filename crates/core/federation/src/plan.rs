@@ -7,8 +7,8 @@ use std::sync::Arc;
 use tribune_state::acl::{ANONYMOUS_ID, AclKind, AclRow, Details};
 use tribune_state::backup::tokens::kept_name;
 use tribune_state::copies::{
-    Conflict, ConflictKind, CopiedRow, CopyProgress, CopyScope, Era, IntentionId, Lineage,
-    RowChange, RowId, RowVersion, SourceChanges, SourceHead, VersionedRow, method_was_deleted_here,
+    Conflict, ConflictKind, CopiedRow, CopyProgress, CopyScope, IntentionId, Lineage, RowChange,
+    RowId, RowVersion, SourceChanges, SourceHead, VersionedRow,
 };
 use tribune_state::level::LEVEL_EXPIRY;
 use tribune_state::secret::HIDDEN;
@@ -54,7 +54,6 @@ impl CopyPlan {
             site,
             comparison,
             was_owner,
-            source_era: answer.head.position.era(),
             deleted_method_tokens,
             plan: CopyPlan::default(),
         };
@@ -232,7 +231,6 @@ struct Planner<'a> {
     comparison: Comparison<'a>,
     /// True if the source has copied from this datacenter.
     was_owner: bool,
-    source_era: Era,
     /// The tokens here whose auth method the source has deleted.
     deleted_method_tokens: BTreeSet<RowId>,
     plan: CopyPlan,
@@ -242,8 +240,10 @@ impl Planner<'_> {
     fn compare(&mut self, id: &RowId, source: AtSource<'_>) -> Result<(), CopyError> {
         let (site, copy) = (self.site, self.site.view.copied_row(id));
         if copy.is_none() && self.awaits_revocation(id, source) {
-            if let AtSource::Present(theirs) = source {
-                self.review_revocation(id, theirs);
+            if let AtSource::Present(theirs) = source
+                && !has_hidden_secret(&theirs.row)
+            {
+                self.name(id, false, Some(theirs));
             }
             return Ok(());
         }
@@ -287,19 +287,6 @@ impl Planner<'_> {
                 copies.conflict(id).is_some_and(|named| logins::awaits_primary(copies, named))
             }
             AtSource::Deleted(_) => false,
-        }
-    }
-
-    /// Queues the revocation of a token, or takes the token back if the source has issued it. After
-    /// a restore from the source's backup, this datacenter takes that source's logins for its own.
-    fn review_revocation(&mut self, id: &RowId, theirs: &VersionedRow) {
-        let is_mistake = theirs.version.created.era() == self.source_era
-            && method_was_deleted_here(self.site.view.copies(), theirs);
-        let has_secret = !has_hidden_secret(&theirs.row);
-        if is_mistake {
-            self.follow(id, None, has_secret.then_some(theirs), None);
-        } else if has_secret {
-            self.name(id, false, Some(theirs));
         }
     }
 

@@ -354,13 +354,13 @@ fn a_restore_of_the_primary_undoes_no_logout_but_leaves_other_tokens_to_the_oper
 }
 
 #[test]
-fn a_restored_secondary_revokes_no_token_of_the_primary_before_its_first_comparison() {
+fn a_token_that_a_restored_secondary_has_revoked_never_returns() {
     let (mut east, mut west) = after_login();
     west.restore(&east);
     delete_method(&mut west, "jobs");
     copy_and_revoke(&mut west, &mut east);
-    assert!(east.has_token(3));
-    assert!(west.has_token(3));
+    assert!(!east.has_token(3));
+    assert!(!west.has_token(3));
     assert_eq!(west.conflicts(), []);
     assert_eq!(remaining_tokens(west.site(), "jobs"), None);
 }

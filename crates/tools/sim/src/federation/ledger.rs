@@ -102,12 +102,6 @@ impl Ledger {
         self.unrecorded[place] = self.present(place).map(|(_, serial)| serial).collect();
     }
 
-    /// A row that a datacenter has removed may come back.
-    pub fn allow_return(&mut self, place: usize, row: &RowId) {
-        let holdings = self.held[place].iter().filter(|(cell, _)| cell.row == *row);
-        self.revived.extend(holdings.map(|(_, holding)| holding.serial));
-    }
-
     pub fn observe(
         &mut self,
         now: Duration,

@@ -88,15 +88,6 @@ fn delete_method(world: &mut World, place: usize) -> RuleResult {
     {
         handover.ended_tokens.extend(rows_before.difference(&rows_after).cloned());
     }
-    // A secondary that was restored from the primary's backup may remove tokens of the primary. It
-    // takes them back when it has compared them.
-    if !world.datacenters[place].lead().is_primary() {
-        for token in rows_before.difference(&rows_after) {
-            if world.promises.logins.issuers.get(token).is_some_and(|issuer| *issuer != place) {
-                world.ledger.allow_return(place, token);
-            }
-        }
-    }
     let now = world.now();
     for token in world.promises.logins.note_deletion(place, now) {
         check_absence(world, place, &token)?;

@@ -60,8 +60,6 @@ pub struct Logins {
     /// The tokens that must end when their datacenter deletes its auth method.
     open: Vec<OpenLogin>,
     pub ended: Vec<EndedLogin>,
-    /// The datacenter that has issued each token.
-    pub issuers: BTreeMap<RowId, usize>,
     /// True for each datacenter whose data was ever replaced.
     has_lost_data: [bool; 3],
 }
@@ -84,7 +82,6 @@ pub struct EndedLogin {
 impl Logins {
     pub fn note_login(&mut self, issuer: usize, token: RowId) {
         let predates_restores = !self.has_lost_data[issuer];
-        self.issuers.insert(token.clone(), issuer);
         self.open.push(OpenLogin { token, issuer, predates_restores });
     }
 
