@@ -56,6 +56,9 @@ pub struct Ledger {
     successors: BTreeMap<u64, BTreeSet<Successor>>,
     /// The writes that were deleted in the same ways.
     deleted: BTreeSet<u64>,
+    /// For each deny that a datacenter has skipped because it had a deny already, the writes with
+    /// which clients have replaced that other deny there afterwards.
+    overrides: BTreeMap<u64, BTreeSet<u64>>,
     /// The writes that a client has replaced or deleted.
     ended_by_client: BTreeSet<u64>,
     /// The rows that somebody has deleted by their id, whichever write they held.
@@ -170,6 +173,9 @@ impl Ledger {
             if cause == Cause::Server {
                 self.check(last, change)?;
             }
+            if cause == Cause::Client {
+                self.note_overrides(last, change);
+            }
             self.replace(last.serial, serial, None);
             self.ended_by_client.extend((cause == Cause::Client).then_some(last.serial));
         }
@@ -193,6 +199,22 @@ impl Ledger {
             self.held[place].insert(cell.clone(), holding);
         }
         Ok(())
+    }
+
+    /// A copy obeys its source's deny by keeping a deny of its own for the same caller. A client
+    /// that later replaces the kept deny in that datacenter therefore replaces both.
+    fn note_overrides(&mut self, last: Holding, change: &Change<'_>) {
+        let Some(new) = change.serial else { return };
+        let was_denied = change.cell.caller.is_some() && last.is_present && denies(last.serial);
+        if !was_denied {
+            return;
+        }
+        let kept = Successor { serial: last.serial, kept_in: Some(change.place) };
+        for (skipped, successors) in &self.successors {
+            if denies(*skipped) && successors.contains(&kept) {
+                self.overrides.entry(*skipped).or_default().insert(new);
+            }
+        }
     }
 
     fn check(&self, last: Holding, change: &Change<'_>) -> RuleResult {
@@ -237,7 +259,11 @@ impl Ledger {
 
     /// True if a client has put the new write in the place of the old one, directly or not.
     pub fn has_replaced(&self, old: u64, new: u64) -> bool {
-        new > old && self.leads_over(old, &|next| next.kept_in.is_none(), &|it| it == new)
+        let leads_to_new = |from: u64| {
+            self.leads_over(from, &|next| next.kept_in.is_none(), &|serial| serial == new)
+        };
+        let mut overrides = self.overrides.get(&old).into_iter().flatten().copied();
+        new > old && (leads_to_new(old) || overrides.any(leads_to_new))
     }
 
     /// True if a write, or one that has replaced it, is wanted.
