@@ -190,7 +190,13 @@ impl Follower {
         &self.status
     }
 
-    /// True if a pause, or a read that waits, must end.
+    /// True if the step under way must end once the follower is outdated. A restore can replace the
+    /// rows at any time, so no step may hold on to a status which says that they are current.
+    pub fn is_interruptible(&self) -> bool {
+        self.status.behind_since.is_none()
+    }
+
+    /// True if a pause, or a step that [`Follower::is_interruptible`], must end.
     pub fn is_outdated(&self, site: Site<'_>) -> bool {
         self.basis.as_ref() != Some(&self.basis(site))
     }

@@ -377,3 +377,35 @@ fn a_primary_that_was_restored_from_the_former_one_does_not_pass_for_the_issuer(
     copy_and_revoke(&mut east, &mut west);
     assert!(!west.has_token(3));
 }
+
+#[test]
+fn a_restore_ends_a_good_status_while_revocations_are_under_way() {
+    let (mut east, west) = after_promotion();
+    let backup = east.clone();
+    delete_method(&mut east, "jobs");
+    let mut follower = Follower::new(CopyScope::Access, "west", Duration::ZERO);
+    let mut input = FollowInput::Woken;
+    loop {
+        input = match follower.step(east.site(), input) {
+            FollowStep::Revoke(_) if follower.status().behind_since.is_none() => break,
+            FollowStep::Revoke(_) => FollowInput::RevocationsSent,
+            FollowStep::Ask(query, None) => FollowInput::Changes(Some(west.answer(query))),
+            FollowStep::Store(commands) => {
+                east.write_all(commands);
+                FollowInput::Stored(true)
+            }
+            FollowStep::Pause(_) => FollowInput::Woken,
+            other => panic!("{other:?} with {:?}", follower.status()),
+        };
+    }
+    assert!(follower.is_interruptible());
+    let read = follower.step(east.site(), FollowInput::RevocationsSent);
+    assert!(matches!(read, FollowStep::Ask(_, None)));
+    assert!(follower.is_interruptible());
+
+    east.restore(&backup);
+    assert!(follower.is_outdated(east.site()));
+    assert!(matches!(follower.step(east.site(), FollowInput::Woken), FollowStep::Ask(_, None)));
+    assert!(follower.status().behind_since.is_some());
+    assert!(!follower.is_interruptible());
+}

@@ -67,6 +67,7 @@ impl Copy<'_> {
     ) -> Result<FollowInput, CopyError> {
         let Copy { server, scope, source } = *self;
         let token = SiteNow::of(server).site().token();
+        let is_interruptible = follower.is_interruptible();
         let outdated = async |interval| {
             while !follower.is_outdated(SiteNow::of(server).site()) {
                 sleep(interval).await;
@@ -77,7 +78,7 @@ impl Copy<'_> {
                 changes = changes(server, source, query, &token, wait) => {
                     FollowInput::Changes(changes.map_err(source_error)?)
                 }
-                () = outdated(POLL_INTERVAL), if wait.is_some() => FollowInput::Woken,
+                () = outdated(POLL_INTERVAL), if is_interruptible => FollowInput::Woken,
             },
             FollowStep::AskEarlier(waits) => {
                 let there: Arc<dyn Cluster> = link(server, source).await.map_err(source_error)?;
@@ -103,7 +104,13 @@ impl Copy<'_> {
             }
             FollowStep::Revoke(deletions) => {
                 let sending = revoke(server, source, deletions, token);
-                if let Ok(Err(why)) = timeout(REVOCATION_WAIT_MAX, sending).await {
+                let sent = tokio::select! {
+                    sent = timeout(REVOCATION_WAIT_MAX, sending) => sent,
+                    () = outdated(POLL_INTERVAL), if is_interruptible => {
+                        return Ok(FollowInput::Woken);
+                    }
+                };
+                if let Ok(Err(why)) = sent {
                     tracing::debug!(source, %why, "cannot revoke the tokens of ended logins");
                 }
                 FollowInput::RevocationsSent

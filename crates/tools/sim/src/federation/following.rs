@@ -76,8 +76,11 @@ fn advance(
         running.current_as_of = read_at;
     }
     (running.step, id.step) = (random, random);
+    let is_interruptible = running.follower.is_interruptible();
     running.wait = match step {
-        FollowStep::Ask(_, Some(_)) => Wait::Read(number),
+        FollowStep::Ask(..) if is_interruptible => Wait::Read(number),
+        // The deletions that are under way may still arrive.
+        FollowStep::Revoke(_) if is_interruptible => Wait::Pause,
         FollowStep::Pause(_) => Wait::Pause,
         _ => Wait::Busy,
     };
