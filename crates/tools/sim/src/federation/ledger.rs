@@ -59,6 +59,9 @@ pub struct Ledger {
     /// For each deny that a datacenter has skipped because it had a deny already, the writes with
     /// which clients have replaced that other deny there afterwards.
     overrides: BTreeMap<u64, BTreeSet<u64>>,
+    /// For each datacenter, the denies that a settlement has replaced there, and the writes that
+    /// the operator has chosen instead. A deny leaves the map when the datacenter holds it again.
+    settled_denies: [BTreeMap<u64, u64>; 3],
     /// The writes that a client has replaced or deleted.
     ended_by_client: BTreeSet<u64>,
     /// The rows that somebody has deleted by their id, whichever write they held.
@@ -98,6 +101,7 @@ impl Ledger {
         };
         let cells = rows.flat_map(|it| cells(&it.row));
         self.held[place] = cells.map(|(cell, serial)| (cell, holding(serial))).collect();
+        self.settled_denies[place].clear();
     }
 
     /// The data of a datacenter has come from a backup without lineage.
@@ -179,6 +183,7 @@ impl Ledger {
             self.replace(last.serial, serial, None);
             self.ended_by_client.extend((cause == Cause::Client).then_some(last.serial));
         }
+        self.note_settled_deny(last, change);
         // A datacenter that has lost the end of its log applies a repeated creation again.
         let is_created = cell.is_token() && last.is_none_or(|last| !last.is_present);
         if cause == Cause::Settlement
@@ -214,6 +219,18 @@ impl Ledger {
             if denies(*skipped) && successors.contains(&kept) {
                 self.overrides.entry(*skipped).or_default().insert(new);
             }
+        }
+    }
+
+    /// Remembers that an operator has given up a deny, until the datacenter holds it again.
+    fn note_settled_deny(&mut self, last: Option<Holding>, change: &Change<'_>) {
+        let Some(new) = change.serial.filter(|_| change.cell.caller.is_some()) else { return };
+        let settled = &mut self.settled_denies[change.place];
+        settled.remove(&new);
+        if change.cause == Cause::Settlement
+            && let Some(last) = last.filter(|last| last.is_present && denies(last.serial))
+        {
+            settled.insert(last.serial, new);
         }
     }
 
@@ -264,6 +281,14 @@ impl Ledger {
         };
         let mut overrides = self.overrides.get(&old).into_iter().flatten().copied();
         new > old && (leads_to_new(old) || overrides.any(leads_to_new))
+    }
+
+    /// True if a datacenter had a deny, and an operator has chosen the held write there instead, or
+    /// one that the held write has replaced.
+    pub fn has_settled(&self, place: usize, deny: u64, held: u64) -> bool {
+        self.settled_denies[place]
+            .get(&deny)
+            .is_some_and(|chosen| *chosen == held || self.has_replaced(*chosen, held))
     }
 
     /// True if a write, or one that has replaced it, is wanted.

@@ -132,11 +132,13 @@ fn check_revocations(
             continue;
         }
         let holds = match (theirs.is_present, cell.caller.is_some()) {
-            // A former primary may have had the deny, and have replaced it.
+            // A former primary may have had the deny, and have replaced it. An operator may also
+            // have settled a conflict in the copy against the deny.
             (true, true) => {
                 !rows::denies(theirs.serial)
                     || rows::denies(serial)
                     || world.ledger.has_replaced(theirs.serial, serial)
+                    || world.ledger.has_settled(copy, theirs.serial, serial)
             }
             (false, true) => serial != theirs.serial || rows::denies(serial),
             (is_present, false) => is_present || !cell.is_token(),
