@@ -31,6 +31,8 @@ pub struct Handover {
     pub writes: BTreeMap<Cell, u64>,
     /// The tokens that have ended since then, because the former primary deleted their auth method.
     pub ended_tokens: BTreeSet<RowId>,
+    /// True if the promoted datacenter has turned to a third one that is a primary too.
+    pub has_rival: bool,
 }
 
 impl Promises {

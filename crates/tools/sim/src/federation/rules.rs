@@ -29,19 +29,33 @@ pub fn note_handover(world: &mut World, from: usize, claim: &Claim) {
         && let Some(claim) = world.promises.planned.take_if(|planned| planned == claim)
     {
         let (at, writes) = (world.now(), owned_writes(world, from));
+        let ended_tokens = BTreeSet::new();
         world.promises.handover =
-            Some(Handover { from, claim, at, writes, ended_tokens: BTreeSet::new() });
+            Some(Handover { from, claim, at, writes, ended_tokens, has_rival: false });
+    }
+}
+
+/// Notes if the promoted datacenter is about to take the rows of a second primary, instead of those
+/// that were handed over.
+fn note_rival(world: &mut World, place: usize) {
+    let Some(handover) = &mut world.promises.handover else { return };
+    let site = world.datacenters[place].lead();
+    if handover.claim.primary == NAMES[place] && site.claim() == Some(&handover.claim) {
+        let source = place_of(site.primary());
+        let is_third = source != place && source != handover.from;
+        handover.has_rival |= is_third && world.datacenters[source].lead().is_primary();
     }
 }
 
 /// A datacenter's arrangement has changed.
 pub fn check_handover(world: &mut World, place: usize) -> RuleResult {
+    note_rival(world, place);
     let site = world.datacenters[place].lead();
     let has_taken_over = |claim: &Claim| site.is_primary() && site.claim() == Some(claim);
     let is_early = world.promises.planned.as_ref().is_some_and(has_taken_over);
     let handover = world.promises.handover.take_if(|it| has_taken_over(&it.claim));
     hold(ONE_OWNER, !is_early, || format!("{} is the primary before the handover", NAMES[place]))?;
-    let Some(Handover { from, claim, at, mut writes, ended_tokens }) = handover else {
+    let Some(Handover { from, claim, at, mut writes, ended_tokens, has_rival }) = handover else {
         return Ok(());
     };
     let old = world.datacenters[from].lead();
@@ -51,7 +65,9 @@ pub fn check_handover(world: &mut World, place: usize) -> RuleResult {
     hold(ONE_OWNER, !old.is_primary(), || format!("{} and {}", NAMES[from], NAMES[place]))?;
     let scopes = [CopyScope::Access, CopyScope::Entries];
     let is_connected = |scope: &CopyScope| connected_since(world, place, from, scope) < at;
-    if !scopes.iter().all(is_connected) {
+    // A rival has replaced the old primary, whose last writes then become conflicts. The ledger
+    // still checks that none of them vanishes without a report.
+    if has_rival || !scopes.iter().all(is_connected) {
         return Ok(());
     }
     world.stats.count("planned promotions checked", 1);
