@@ -196,7 +196,7 @@ impl Follower {
         self.status.behind_since.is_none()
     }
 
-    /// True if a pause, or a step that [`Follower::is_interruptible`], must end.
+    /// True if a pause or an interruptible step must end.
     pub fn is_outdated(&self, site: Site<'_>) -> bool {
         self.basis.as_ref() != Some(&self.basis(site))
     }

@@ -224,7 +224,10 @@ impl Ledger {
 
     /// Remembers that an operator has given up a deny, until the datacenter holds it again.
     fn note_settled_deny(&mut self, last: Option<Holding>, change: &Change<'_>) {
-        let Some(new) = change.serial.filter(|_| change.cell.caller.is_some()) else { return };
+        if change.cell.caller.is_none() {
+            return;
+        }
+        let Some(new) = change.serial else { return };
         let settled = &mut self.settled_denies[change.place];
         settled.remove(&new);
         if change.cause == Cause::Settlement
