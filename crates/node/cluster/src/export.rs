@@ -7,15 +7,13 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::stream::{self, BoxStream, StreamExt as _};
 use serde::{Deserialize, Serialize};
-use tokio::sync::{Semaphore, mpsc, oneshot};
+use tokio::sync::{OwnedSemaphorePermit, mpsc, oneshot};
 use tribune_base::background;
 use tribune_base::task::boxed;
 use tribune_state::View;
 
 use crate::ClusterError;
 
-/// The most backups of a server at a time. Each keeps the rows that were replaced since its start.
-pub const EXPORTS_MAX: usize = 8;
 /// A backup ends if its reader takes no part for this time.
 const EXPORT_PAUSE_MAX: Duration = Duration::from_secs(60);
 const PART_BYTES: usize = 256 << 10;
@@ -37,9 +35,13 @@ pub struct ExportHead {
 }
 
 impl Export {
-    pub async fn of(view: View, term: u64, has_secrets: bool) -> Result<Export, ClusterError> {
-        static RUNNING: Semaphore = Semaphore::const_new(EXPORTS_MAX);
-        let permit = RUNNING.try_acquire().map_err(|_| ClusterError::Overloaded)?;
+    /// Starts to encode the rows of a view, and holds the permit for as long as it holds the view.
+    pub async fn of(
+        view: View,
+        term: u64,
+        has_secrets: bool,
+        permit: OwnedSemaphorePermit,
+    ) -> Result<Export, ClusterError> {
         let ((encoder, mut encoded), (counted, bytes)) = (mpsc::channel(1), oneshot::channel());
         let index = view.index().0;
         let started = background::spawn("export", move || {

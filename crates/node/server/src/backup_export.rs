@@ -5,7 +5,7 @@ use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use futures_util::StreamExt as _;
-use tribune_cluster::export::{EXPORTS_MAX, Export};
+use tribune_cluster::export::Export;
 use tribune_cluster::{Cluster as _, ClusterError, Read};
 use tribune_replica::requests::ServerAccess as _;
 use tribune_rpc::agent_message::{ExportStep, Reply};
@@ -14,6 +14,8 @@ use tribune_state::acl::{Caller, Resource};
 
 use super::Server;
 
+/// The most backups of a server at a time. Each keeps the rows that were replaced since its start.
+pub(crate) const EXPORTS_MAX: usize = 8;
 /// How often a server that is behind compares its state with that of the leader's answer.
 const CATCH_UP_INTERVAL: Duration = Duration::from_millis(20);
 
@@ -28,14 +30,16 @@ pub(super) async fn begin(server: &Server, read: Read) -> Result<Export, Cluster
         }
         tokio::time::sleep(CATCH_UP_INTERVAL).await;
     }
-    // Without access control, anybody can save a backup.
     let view = server.view();
     // Without access control anybody may save a backup, so it has the CA only if a mesh needs it.
     // Tokens show that the data is from a closed cluster, whose secrets stay hidden.
     let has_mesh =
         view.mesh_endpoint_count() + view.entries().count() > 0 || view.mesh_ca().config.is_some();
     let needs_ca = has_mesh && view.acl().all().next().is_none();
-    Export::of(view, shared.role().term, shared.acl().settings.is_enabled || needs_ca).await
+    let has_secrets = shared.acl().settings.is_enabled || needs_ca;
+    let permit = server.export_permits.clone().try_acquire_owned();
+    let permit = permit.map_err(|_| ClusterError::Overloaded)?;
+    Export::of(view, shared.role().term, has_secrets, permit).await
 }
 
 /// The backups of one client agent, each with its id and the offset of its next part.

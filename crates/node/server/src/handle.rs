@@ -7,7 +7,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use futures_util::TryFutureExt as _;
-use tokio::sync::{oneshot, watch};
+use tokio::sync::{Semaphore, oneshot, watch};
 use tribune_base::clock::whole_ms;
 use tribune_base::entropy::random_u64;
 use tribune_client_agent::federation::Federation;
@@ -63,6 +63,8 @@ pub struct Server {
     /// True while Consul's servers in the pool could elect a leader. It mirrors the pool's duty,
     /// which is behind a lock, because reads and DNS queries check it.
     pub(crate) has_rivals: Arc<AtomicBool>,
+    /// Each running backup holds one of these permits.
+    pub(crate) export_permits: Arc<Semaphore>,
 }
 
 /// The address and other properties of a server.

@@ -7,7 +7,7 @@ use std::sync::mpsc::{Sender, channel};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
-use tokio::sync::{mpsc, oneshot};
+use tokio::sync::{Semaphore, mpsc, oneshot};
 use tribune_agent_core::{Downtime, HEARTBEAT_FILE, Heartbeat};
 use tribune_base::clock::{Clock, wall_ms};
 use tribune_base::entropy::random_u64;
@@ -30,6 +30,7 @@ use super::client_agents::accepted::ClientConnections;
 use super::disk_thread::DiskThread;
 use super::handle::{Profile, Server};
 use super::identity::{Identity, IdentityError};
+use crate::backup_export::EXPORTS_MAX;
 use crate::connections::{AGENTS_WAITING_MAX, Connections, RpcConfig};
 use crate::fatal_errors::ServerFailure;
 use crate::job_queue::{JobSender, ReplicaJob, queue};
@@ -241,6 +242,7 @@ pub fn start(
         profile,
         metrics: metrics.requests,
         has_rivals: Arc::default(),
+        export_permits: Arc::new(Semaphore::new(EXPORTS_MAX)),
     };
     register_gauges(&server, &config.metrics);
     let agents = Some(ClientConnections(accepted));

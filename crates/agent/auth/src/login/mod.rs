@@ -38,11 +38,16 @@ const LOGINS_MAX: usize = 512;
 pub struct Logins {
     providers: Providers,
     datacenter: String,
+    permits: Semaphore,
 }
 
 impl Logins {
     pub fn new(datacenter: &str) -> Logins {
-        Logins { providers: Providers::default(), datacenter: datacenter.to_owned() }
+        Logins {
+            providers: Providers::default(),
+            datacenter: datacenter.to_owned(),
+            permits: Semaphore::new(LOGINS_MAX),
+        }
     }
 }
 
@@ -60,9 +65,8 @@ impl Authenticator for Logins {
         server: &'a dyn Cluster,
         login: Login,
     ) -> Pending<'a, Result<LoginOutcome, ClusterError>> {
-        static RUNNING: Semaphore = Semaphore::const_new(LOGINS_MAX);
         Box::pin(async move {
-            let _permit = RUNNING.try_acquire().map_err(|_| ClusterError::Overloaded)?;
+            let _permit = self.permits.try_acquire().map_err(|_| ClusterError::Overloaded)?;
             let Login { method: name, meta, step } = login;
             let Some(row) = read(server, AclQuery::Get(AclKind::Method, name.clone())).await?.pop()
             else {

@@ -9,7 +9,7 @@ use tribune_http_server::memory::{Reservation, Transfer};
 use tribune_http_server::reply::{ANSWER_BYTES_FREE, ANSWERS_BYTES_MAX};
 use tribune_mesh_rules::OVER_LIMIT;
 
-use super::memory_budgets::Budgets;
+use super::budgets::Budgets;
 use crate::error::ANSWERS_BUSY;
 use crate::{Api, Call, HttpError};
 

@@ -2,11 +2,11 @@
 
 pub mod answer_memory;
 pub mod balancers;
+mod budgets;
 pub mod cached_reads;
 pub mod events;
 pub mod fragments;
 pub mod lifecycle;
-mod memory_budgets;
 mod metrics;
 pub mod parts;
 pub mod relays;
@@ -40,9 +40,9 @@ use self::lifecycle::{Lifecycle, LongWork};
 use self::metrics::HttpMetrics;
 use self::parts::{AgentParts, Membership, Monitoring, Security};
 use crate::HttpError;
+use crate::api::budgets::Budgets;
 use crate::api::cached_reads::CachedReads;
 use crate::api::fragments::Fragments;
-use crate::api::memory_budgets::Budgets;
 use crate::meta::Meta;
 use crate::options::Options;
 use crate::route::{Route, UI_PATTERN};

@@ -6,7 +6,6 @@
 use std::fmt::Write as _;
 use std::sync::Arc;
 
-use tokio::sync::Semaphore;
 use tribune_state::acl::Resource;
 use tribune_state::catalog::{CheckRow, CheckStatus, Instance, NodeInfo};
 use tribune_state::summary::First;
@@ -19,17 +18,14 @@ use crate::{Api, HttpError, access, lookup};
 const CHECKS_MAX: usize = 8;
 /// The page shortens longer texts, such as tags or keys.
 const TEXT_CHARS_MAX: usize = 200;
-/// Pages that are rendered at a time; others wait.
-const PAGES_MAX: usize = 4;
-
-static PAGES: Semaphore = Semaphore::const_new(PAGES_MAX);
 
 /// The content of the page.
 ///
 /// # Errors
 /// If the cluster fails a request.
 pub(super) async fn content(api: &Api, caller: &Caller) -> Result<String, HttpError> {
-    let _turn = PAGES.acquire().await.map_err(|error| HttpError::internal(error.to_string()))?;
+    let permit = api.budgets.no_script_pages.acquire().await;
+    let _permit = permit.map_err(|error| HttpError::internal(error.to_string()))?;
     let summary = lookup::ask(api, caller, query::summary()).await?;
     let rights = access::rights(api, caller).await?;
     let mut html = String::new();

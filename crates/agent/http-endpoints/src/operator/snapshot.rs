@@ -6,7 +6,7 @@ use std::sync::Arc;
 use futures_util::TryStreamExt as _;
 use hyper::StatusCode;
 use hyper::header::HeaderValue;
-use tokio::sync::{Semaphore, SemaphorePermit};
+use tokio::sync::OwnedSemaphorePermit;
 use tokio_util::io::{StreamReader, SyncIoBridge};
 use tribune_api::duration::GoDuration;
 use tribune_api::operator::backup::{BackupStatus, RestoreReport, STANDBY_WARNING};
@@ -28,9 +28,6 @@ use tribune_state::{Index, Key, Refusal, query};
 
 use crate::kv::audited_keys::ChangedKeys;
 use crate::kv::held;
-
-/// The most archives that an agent unpacks at a time.
-const RESTORES_MAX: usize = 2;
 
 /// Source: Consul 2.1 documentation, "Snapshots API"; transcripts/status/paths.txt.
 pub async fn save(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
@@ -112,10 +109,9 @@ async fn read_archive(
     api: &Api,
     body: RequestBody,
     scope: RestoreScope,
-) -> Result<io::Result<(CheckedArchive, SemaphorePermit<'static>)>, HttpError> {
-    static RUNNING: Semaphore = Semaphore::const_new(RESTORES_MAX);
+) -> Result<io::Result<(CheckedArchive, OwnedSemaphorePermit)>, HttpError> {
     let busy = |_| HttpError::busy("other restores are in progress: try again later");
-    let permit = RUNNING.try_acquire().map_err(busy)?;
+    let permit = api.budgets.restores.clone().try_acquire_owned().map_err(busy)?;
     let data_dir = api.config.role.data_dir.clone().filter(|_| !api.config.dev);
     let folder = data_dir.unwrap_or_else(std::env::temp_dir);
     let mut body = SyncIoBridge::new(StreamReader::new(body.into_parts()));

@@ -58,6 +58,18 @@ async fn a_move_learns_that_a_refused_restore_is_not_worth_repeating() {
     assert_eq!(restore(&server, "", &orphan).await.0, StatusCode::INTERNAL_SERVER_ERROR);
 }
 
+#[tokio::test]
+async fn restores_through_one_agent_do_not_count_against_another() {
+    let busy = TestServer::start("").await;
+    let idle = TestServer::start("").await;
+    let permits = &busy.api.budgets.restores;
+    let count = u32::try_from(permits.available_permits()).unwrap();
+    let _running = permits.try_acquire_many(count).unwrap();
+
+    assert_eq!(restore(&busy, "", &[]).await.0, StatusCode::TOO_MANY_REQUESTS);
+    assert_eq!(restore(&idle, "", &[]).await.0, StatusCode::OK);
+}
+
 /// A new token lasts at least a minute, so a restore brings its end closer.
 #[tokio::test]
 async fn an_agent_learns_when_a_token_expires_and_then_finds_none() {

@@ -1,7 +1,9 @@
-//! The memory that clients share: for long targets, bodies and answers.
+//! What the clients of one agent share: the memory for long targets, bodies and answers, and the
+//! permits for expensive requests.
 
 use std::sync::Arc;
 
+use tokio::sync::Semaphore;
 use tribune_http_server::body::BODIES_BYTES_MAX;
 use tribune_http_server::memory::{MemoryBudget, Reservation, Transfer};
 use tribune_http_server::reply::{ANSWER_BYTES_FREE, ANSWER_ROOM_TIME_MAX, ANSWERS_BYTES_MAX};
@@ -10,19 +12,29 @@ use crate::error::{ANSWERS_BUSY, HttpError};
 
 /// The memory budget for all requests with a long target.
 const TARGETS_BYTES_MAX: usize = 64 << 20;
+/// The most archives that an agent unpacks at a time. Further restores are refused.
+const RESTORES_MAX: usize = 2;
+/// The most pages for browsers without scripts that an agent renders at a time. Others wait.
+const NO_SCRIPT_PAGES_MAX: usize = 4;
 
 #[derive(Clone)]
 pub struct Budgets {
     pub targets: Arc<MemoryBudget>,
     pub bodies: Arc<MemoryBudget>,
     pub answers: Arc<MemoryBudget>,
+    pub restores: Arc<Semaphore>,
+    pub no_script_pages: Arc<Semaphore>,
 }
 
 impl Budgets {
     pub fn new() -> Budgets {
-        let [targets, bodies, answers] =
-            [TARGETS_BYTES_MAX, BODIES_BYTES_MAX, ANSWERS_BYTES_MAX].map(MemoryBudget::new);
-        Budgets { targets, bodies, answers }
+        Budgets {
+            targets: MemoryBudget::new(TARGETS_BYTES_MAX),
+            bodies: MemoryBudget::new(BODIES_BYTES_MAX),
+            answers: MemoryBudget::new(ANSWERS_BYTES_MAX),
+            restores: Arc::new(Semaphore::new(RESTORES_MAX)),
+            no_script_pages: Arc::new(Semaphore::new(NO_SCRIPT_PAGES_MAX)),
+        }
     }
 
     /// Reserves memory for an answer of about so many bytes, before the answer is made. Otherwise
