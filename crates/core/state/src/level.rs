@@ -77,8 +77,12 @@ pub const LEVEL_ADDRESSES: Level = Level(17);
 /// - The CA keeps a ledger of what depends on each root, and a restore keeps the later roots.
 pub const LEVEL_EXPIRY: Level = Level(18);
 
+/// At this level, an entry touches the instances of a node only once, however many of the node's
+/// checks it changes. That needs a level because events are part of the chain hash.
+pub const LEVEL_SINGLE_TOUCH: Level = Level(19);
+
 /// The highest level that this program can apply.
-pub const LEVEL_MAX: Level = LEVEL_EXPIRY;
+pub const LEVEL_MAX: Level = LEVEL_SINGLE_TOUCH;
 
 /// State of a level that this program does not know: a later program wrote it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize, thiserror::Error)]

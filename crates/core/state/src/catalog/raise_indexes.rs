@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use super::rows::ServiceRow;
 use crate::event::Event;
 use crate::ids::{NodeName, ServiceName};
+use crate::level::LEVEL_SINGLE_TOUCH;
 use crate::store::Writer;
 
 /// An instance was added, removed or changed: call it for the row before and for the row after,
@@ -44,6 +45,11 @@ pub(super) fn touch_checked(writer: &mut Writer<'_>, row: &ServiceRow) {
 
 /// A node's row or one of its own checks changed, which changes every instance on it.
 pub(super) fn touch_instances_on(writer: &mut Writer<'_>, node: &NodeName) {
+    // Once for each entry is enough: an instance that the entry adds later is touched on its own.
+    let is_first_touch = writer.touched_nodes.insert(node.folded());
+    if !is_first_touch && writer.tables.system.level >= LEVEL_SINGLE_TOUCH {
+        return;
+    }
     let rows = || writer.tables.catalog.services_on(node);
     let services: BTreeSet<_> = rows().map(|row| row.service.folded()).collect();
     let destinations: BTreeSet<_> = rows().filter_map(|row| row.connect_destination()).collect();
@@ -59,4 +65,46 @@ pub(super) fn touch_instances_on(writer: &mut Writer<'_>, node: &NodeName) {
 fn touch_mesh(writer: &mut Writer<'_>, service: ServiceName) {
     writer.tables.catalog.indexes.set_connect(&service, writer.index);
     writer.events.push(Event::MeshTouched { service });
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::node::put_node;
+    use super::super::rows::{CheckRow, NodeRow};
+    use super::super::write::{put_check, put_service};
+    use super::*;
+    use crate::ids::Index;
+    use crate::level::{LEVEL_EXPIRY, Level};
+    use crate::store::Tables;
+
+    /// Writes three checks of a node with two instances in one entry, and counts the touches.
+    fn count_touches(level: Level) -> usize {
+        let node = NodeName::from("n1");
+        let mut tables = Tables::default();
+        tables.system.level = level;
+        let mut writer = Writer::new(&mut tables, Index(1));
+        put_node(&mut writer, &NodeRow { node: node.clone(), ..NodeRow::default() }).unwrap();
+        for name in ["web", "db"] {
+            let row = ServiceRow { service: name.into(), ..ServiceRow::default() };
+            put_service(&mut writer, &node, &row).unwrap();
+        }
+
+        let mut writer = Writer::new(&mut tables, Index(2));
+        for id in ["disk", "load", "memory"] {
+            let row = CheckRow { id: id.into(), ..CheckRow::default() };
+            put_check(&mut writer, &node, &row).unwrap();
+        }
+        let is_touch = |event: &&Event| matches!(event, Event::ServiceTouched { .. });
+        writer.events.iter().filter(is_touch).count()
+    }
+
+    #[test]
+    fn many_checks_of_a_node_touch_each_instance_once() {
+        assert_eq!(count_touches(LEVEL_SINGLE_TOUCH), 2);
+    }
+
+    #[test]
+    fn the_events_of_an_earlier_level_stay_as_they_were() {
+        assert_eq!(count_touches(LEVEL_EXPIRY), 6);
+    }
 }

@@ -1,5 +1,6 @@
 //! All tables of the state, and the writer through which an entry changes them.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use crate::age::AgeClock;
@@ -7,7 +8,7 @@ use crate::backup::BackupTables;
 use crate::connect::ConnectTables;
 use crate::copies::{CopyTables, RowId};
 use crate::event::Event;
-use crate::ids::Index;
+use crate::ids::{Index, NodeName};
 use crate::kv::KeyChanges;
 use crate::level::{LEVEL_LOCKS, LEVEL_SAFETY};
 use crate::prepared_query::PreparedTables;
@@ -99,6 +100,8 @@ pub(crate) struct Writer<'a> {
     pub keys: KeyChanges,
     /// The policies, roles and global tokens that have changed, for the copies.
     pub global_rows: Vec<RowId>,
+    /// The nodes whose instances all have this entry's index already.
+    pub touched_nodes: BTreeSet<NodeName>,
 }
 
 impl Writer<'_> {
@@ -109,6 +112,7 @@ impl Writer<'_> {
             events: Vec::new(),
             keys: KeyChanges::new(),
             global_rows: Vec::new(),
+            touched_nodes: BTreeSet::new(),
         }
     }
 
