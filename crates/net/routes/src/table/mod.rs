@@ -39,7 +39,7 @@ use self::maps::{OrdMap, OrdSet};
 use self::memory::Demands;
 use self::merge::{Candidate, Choice, MatchKey};
 use self::names::Names;
-use self::resolve::{Inputs, Resolved, Trial};
+use self::resolve::{Inputs, Resolved, WithdrawnVersions};
 pub use self::service::Registration;
 use self::service::Service;
 pub use self::summary::Summary;
@@ -53,7 +53,7 @@ pub struct Table {
     services: OrdMap<String, Arc<Service>>,
     names: Names,
     /// Only for the services whose versions define names in different ways.
-    trials: OrdMap<String, Arc<Trial>>,
+    withdrawn: OrdMap<String, Arc<WithdrawnVersions>>,
     /// By service. The routes of the settings are under [`OPERATOR`].
     resolved: OrdMap<String, Arc<Resolved>>,
     groups: OrdMap<Arc<MatchKey>, Group>,
@@ -109,7 +109,7 @@ impl Table {
             settings: settings.clone(),
             services: OrdMap::new(),
             names: Names::default(),
-            trials: OrdMap::new(),
+            withdrawn: OrdMap::new(),
             resolved: OrdMap::new(),
             groups: OrdMap::new(),
             http: Index::default(),
@@ -380,7 +380,7 @@ impl Table {
         }
     }
 
-    /// Resolves these services, and the ones that borrow a name which their trials change.
+    /// Resolves these services, and the ones that borrow a name which they withdraw or restore.
     fn resolve_all(
         &mut self,
         stale: &BTreeSet<String>,
@@ -389,7 +389,7 @@ impl Table {
     ) {
         let mut affected = stale.clone();
         for name in stale {
-            affected.extend(self.repeat_trial(name));
+            affected.extend(self.update_withdrawn(name));
         }
         for name in &affected {
             self.resolve(name, keys, changes);
@@ -397,15 +397,15 @@ impl Table {
     }
 
     /// Returns the services that borrow a name whose definition has changed.
-    fn repeat_trial(&mut self, name: &str) -> BTreeSet<String> {
-        let trial = self.inputs(name).and_then(Trial::of).map(Arc::new);
-        match &trial {
-            Some(trial) => self.trials.insert(name.to_owned(), trial.clone()),
-            None => self.trials.remove(name),
+    fn update_withdrawn(&mut self, name: &str) -> BTreeSet<String> {
+        let withdrawn = self.inputs(name).and_then(WithdrawnVersions::of).map(Arc::new);
+        match &withdrawn {
+            Some(withdrawn) => self.withdrawn.insert(name.to_owned(), withdrawn.clone()),
+            None => self.withdrawn.remove(name),
         };
-        let trial = trial.unwrap_or_default();
+        let withdrawn = withdrawn.unwrap_or_default();
         let service = self.services.get(name).cloned().unwrap_or_default();
-        self.names.leave_out(name, &service, &trial.left_out, &self.settings.tags)
+        self.names.leave_out(name, &service, &withdrawn.positions, &self.settings.tags)
     }
 
     fn inputs<'a>(&'a self, name: &'a str) -> Option<Inputs<'a>> {
@@ -420,9 +420,9 @@ impl Table {
 
     /// Adds the keys whose routes have changed, and the new warnings.
     fn resolve(&mut self, name: &str, keys: &mut BTreeSet<Arc<MatchKey>>, changes: &mut Changes) {
-        let trial = self.trials.get(name).cloned().unwrap_or_default();
+        let withdrawn = self.withdrawn.get(name).cloned().unwrap_or_default();
         let new = Arc::new(match self.inputs(name) {
-            Some(inputs) => Resolved::of_service(inputs, &trial),
+            Some(inputs) => Resolved::of_service(inputs, &withdrawn),
             None if name == OPERATOR => Resolved::of_settings(&self.settings),
             None => Resolved::default(),
         });

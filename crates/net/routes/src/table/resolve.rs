@@ -46,11 +46,11 @@ pub(super) struct Inputs<'a> {
     pub allowance_bytes: usize,
 }
 
-/// Finds the versions of a service that may not supply definitions, because they are left out.
-/// A trial uses the definitions of all instances, so its result does not depend on any other trial.
+/// The versions of a service that may not supply definitions, because they are left out. They are
+/// found with the definitions of all instances, so they do not depend on what others withdraw.
 #[derive(Default)]
-pub(super) struct Trial {
-    pub left_out: BTreeSet<usize>,
+pub(super) struct WithdrawnVersions {
+    pub positions: BTreeSet<usize>,
     foreign_names: BTreeSet<Name>,
     demand_bytes: usize,
 }
@@ -92,16 +92,16 @@ struct RouterGuards {
     largest_bytes: usize,
 }
 
-impl Trial {
-    /// None if the service needs no trial, because all its versions define the same.
-    pub fn of(inputs: Inputs<'_>) -> Option<Trial> {
+impl WithdrawnVersions {
+    /// None if all versions of the service define the same.
+    pub fn of(inputs: Inputs<'_>) -> Option<WithdrawnVersions> {
         if inputs.service.has_uniform_definitions() {
             return None;
         }
         let mut resolved = Resolved::default();
         resolved.choose_versions(inputs, Resolver::new(inputs, Suppliers::All, &BTreeSet::new()));
         let Resolved { left_out, foreign_names, demand_bytes, .. } = resolved;
-        Some(Trial { left_out, foreign_names, demand_bytes })
+        Some(WithdrawnVersions { positions: left_out, foreign_names, demand_bytes })
     }
 }
 
@@ -115,9 +115,9 @@ impl Resolved {
         resolved
     }
 
-    pub fn of_service(inputs: Inputs<'_>, trial: &Trial) -> Resolved {
+    pub fn of_service(inputs: Inputs<'_>, withdrawn: &WithdrawnVersions) -> Resolved {
         let settings = inputs.settings;
-        let resolver = Resolver::new(inputs, Suppliers::Staying, &trial.left_out);
+        let resolver = Resolver::new(inputs, Suppliers::Staying, &withdrawn.positions);
         let mut resolved = Resolved::default();
         let staying = resolved.choose_versions(inputs, resolver);
         for version in staying.unhealthy.into_values() {
@@ -126,9 +126,9 @@ impl Resolved {
         resolved.add_versions(staying.deciding, staying.is_down, settings);
         resolved.mark_plain_routers(settings);
 
-        // The table repeats the trial when one of these names or the allowance changes.
-        resolved.foreign_names.extend(trial.foreign_names.iter().cloned());
-        resolved.demand_bytes = resolved.demand_bytes.max(trial.demand_bytes);
+        // The withdrawn versions are found again when one of these names or the allowance changes.
+        resolved.foreign_names.extend(withdrawn.foreign_names.iter().cloned());
+        resolved.demand_bytes = resolved.demand_bytes.max(withdrawn.demand_bytes);
         resolved
     }
 
