@@ -93,7 +93,8 @@ struct RouterGuards {
 }
 
 impl WithdrawnVersions {
-    /// None if all versions of the service define the same.
+    /// None if all versions of the service define the same. These definitions count even if no
+    /// version has room for its routes, so that the routes that borrow them keep their protections.
     pub fn of(inputs: Inputs<'_>) -> Option<WithdrawnVersions> {
         if inputs.service.has_uniform_definitions() {
             return None;

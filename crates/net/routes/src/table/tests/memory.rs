@@ -2,7 +2,7 @@
 
 use serde_json::json;
 
-use super::{destination, register, strings, table};
+use super::{destination, register, request, strings, table};
 use crate::explain::listing;
 use crate::model::Problem;
 use crate::table::Table;
@@ -82,20 +82,66 @@ fn expensive_services_lose_their_routes_before_small_ones_in_any_order() {
     assert!(forward.warnings().is_empty());
 }
 
-#[test]
-fn an_instance_whose_routes_copy_too_much_of_a_middleware_is_left_out_as_a_whole() {
+/// Defines `m`, a middleware of about 400 KB.
+fn large_middleware() -> Vec<String> {
     let value = "x".repeat(8000);
     let header = |number| {
         format!("traefik.http.middlewares.m.headers.customrequestheaders.x{number}={value}")
     };
-    let mut tags: Vec<String> = (0..50).map(header).collect();
-    tags.push("traefik.enable=true".to_owned());
-    for host in ["a", "b", "c"] {
+    (0..50).map(header).collect()
+}
+
+/// Routers that each use the middleware `m` 32 times.
+fn routers_that_repeat_the_middleware(hosts: [&str; 3]) -> Vec<String> {
+    let mut tags = strings(&["traefik.enable=true"]);
+    for host in hosts {
         tags.push(format!("traefik.http.routers.{host}.rule=Host(`{host}`)"));
         tags.push(format!("traefik.http.routers.{host}.middlewares={}", "m,".repeat(32)));
     }
+    tags
+}
+
+#[test]
+fn an_instance_whose_routes_copy_too_much_of_a_middleware_is_left_out_as_a_whole() {
+    let tags = [large_middleware(), routers_that_repeat_the_middleware(["a", "b", "c"])].concat();
     let mut table = table(json!({}));
     set(&mut table, "web", &[tags, strings(&["urlprefix-d/"])]);
     assert_eq!(["a", "d"].map(|host| destination(&table, host, "/")), ["NoRoute", "web"]);
     assert!(is_over_budget(&table, "web"));
+}
+
+#[test]
+fn a_middleware_on_which_all_instances_agree_still_protects_when_their_routes_do_not_fit() {
+    let office_only = "traefik.http.middlewares.office.ipallowlist.sourcerange=192.0.2.0/24";
+    let everybody = "traefik.http.middlewares.office.ipallowlist.sourcerange=0.0.0.0/0";
+    let mut gate =
+        [large_middleware(), routers_that_repeat_the_middleware(["a", "b", "c"])].concat();
+    gate.push(office_only.to_owned());
+    let shop: &[&str] = &[
+        "traefik.enable=true",
+        "traefik.http.routers.shop.rule=Host(`shop`)",
+        "traefik.http.routers.shop.middlewares=office",
+    ];
+    let mut table = table(json!({}));
+    register(&mut table, "shop", &[shop]);
+    set(&mut table, "gate", &[gate]);
+    assert!(is_over_budget(&table, "gate"));
+    assert_eq!(["a", "shop"].map(|host| destination(&table, host, "/")), ["NoRoute", "shop"]);
+    let outsider = request("shop", "/");
+    let route = &table.lookup(&outsider).unwrap().entry.route;
+    assert!(route.steps.iter().any(|step| step.refuses_client(outsider.client)));
+
+    // A weaker definition conflicts with it, and does not replace it.
+    register(&mut table, "other", &[&["traefik.enable=true", everybody]]);
+    assert_eq!(destination(&table, "shop", "/"), "closed");
+}
+
+#[test]
+fn a_service_pays_for_its_copies_of_a_middleware_from_an_instance_that_does_not_fit() {
+    let gate = [large_middleware(), routers_that_repeat_the_middleware(["a", "b", "c"])].concat();
+    let mut table = table(json!({}));
+    set(&mut table, "gate", &[gate]);
+    set(&mut table, "shop", &[routers_that_repeat_the_middleware(["d", "e", "f"])]);
+    assert!(is_over_budget(&table, "gate") && is_over_budget(&table, "shop"));
+    assert_eq!(table.entries().count(), 0);
 }
