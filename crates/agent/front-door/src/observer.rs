@@ -45,8 +45,8 @@ impl Observer {
     }
 
     pub fn routes(&self, query: &RoutesQuery) -> RoutesReport {
-        let Listing { mut routes, mut warnings } = explain::listing(&self.edge.table());
-        self.edge.left_out_instances().name_in(&mut warnings);
+        let left_out = self.edge.left_out_instances();
+        let Listing { mut routes, mut warnings } = explain::listing(&self.edge.table(), &left_out);
         let mut certificates = self.certificates();
         let search = query.search.to_lowercase();
         let has = |text: &String| text.to_lowercase().contains(&search);
@@ -100,8 +100,7 @@ impl Observer {
                 *value = self.without_trusted_hops(value);
             }
         }
-        let mut explanation = explain::explain(&table, &question)?;
-        self.edge.left_out_instances().name_in(&mut explanation.warnings);
+        let explanation = explain::explain(&table, &self.edge.left_out_instances(), &question)?;
         let listener = self.listeners.iter().find(|(name, _)| *name == explanation.listener);
         let listen = listener.map(|(_, address)| address.to_string()).unwrap_or_default();
         let mut report = UrlReport { listen, problems: self.problems(), ..UrlReport::default() };

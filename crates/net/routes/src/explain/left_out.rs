@@ -4,13 +4,12 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
-use super::WarningRow;
 use crate::model::Warning;
 
-/// The instances that are left out, by the text of the warning that says why.
+/// The instances that are left out, by the warning that says why.
 #[derive(Default)]
 pub struct LeftOutInstances {
-    by_warning: BTreeMap<String, InstanceNames>,
+    by_warning: BTreeMap<Warning, InstanceNames>,
 }
 
 #[derive(Default)]
@@ -21,7 +20,7 @@ struct InstanceNames {
 
 impl LeftOutInstances {
     pub fn add(&mut self, warning: &Warning, id: &str, node: &str) {
-        let names = self.by_warning.entry(warning.to_string()).or_default();
+        let names = self.by_warning.entry(warning.clone()).or_default();
         names.count += 1;
         if names.first.len() < NAMED_INSTANCES_MAX {
             names.first.push(format!("{:?} on {:?}", shortened(id), shortened(node)));
@@ -30,17 +29,12 @@ impl LeftOutInstances {
 
     /// What to append to the text of a warning. It is empty if the warning leaves nobody out.
     pub fn suffix(&self, warning: &Warning) -> String {
-        let names = self.by_warning.get(&warning.to_string());
-        names.map(|names| format!(": {names}")).unwrap_or_default()
+        self.names(warning).map(|names| format!(": {names}")).unwrap_or_default()
     }
 
-    pub fn name_in(&self, rows: &mut [WarningRow]) {
-        for row in rows {
-            if let Some(names) = self.by_warning.get(&row.text) {
-                row.instances = names.to_string();
-                row.text = format!("{}: {names}", row.text);
-            }
-        }
+    /// The first few instances that a warning leaves out, and the number of the others.
+    pub(super) fn names(&self, warning: &Warning) -> Option<String> {
+        self.by_warning.get(warning).map(ToString::to_string)
     }
 }
 

@@ -2,6 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
+use super::LeftOutInstances;
 use crate::model::{Action, Effect, Origin, Route, Split, Step, Warning};
 use crate::table::Table;
 
@@ -58,12 +59,16 @@ pub struct WarningRow {
     pub text: String,
 }
 
-pub fn listing(table: &Table) -> Listing {
+pub fn listing(table: &Table, left_out: &LeftOutInstances) -> Listing {
     let mut entries = Vec::from_iter(table.entries());
     entries.sort_by(|one, other| one.rank().cmp(&other.rank()));
     Listing {
         routes: entries.iter().map(|entry| RouteRow::of(&entry.route)).collect(),
-        warnings: table.warnings().iter().map(WarningRow::of).collect(),
+        warnings: table
+            .warnings()
+            .iter()
+            .map(|warning| WarningRow::of(warning, left_out))
+            .collect(),
     }
 }
 
@@ -100,7 +105,7 @@ impl RouteRow {
 }
 
 impl WarningRow {
-    pub(super) fn of(warning: &Warning) -> WarningRow {
+    pub(super) fn of(warning: &Warning, left_out: &LeftOutInstances) -> WarningRow {
         let effect = match warning.effect {
             Effect::Served => "served",
             Effect::Closed => "closed",
@@ -111,8 +116,8 @@ impl WarningRow {
             subject: warning.subject.clone(),
             problem: warning.problem.to_string(),
             effect: effect.to_owned(),
-            instances: String::new(),
-            text: warning.to_string(),
+            instances: left_out.names(warning).unwrap_or_default(),
+            text: format!("{warning}{}", left_out.suffix(warning)),
         }
     }
 }

@@ -83,7 +83,11 @@ struct End {
 
 /// # Errors
 /// If the question has no valid URL, or the balancer has no listener for it.
-pub fn explain(table: &Table, question: &Question) -> Result<Explanation, QuestionError> {
+pub fn explain(
+    table: &Table,
+    left_out: &LeftOutInstances,
+    question: &Question,
+) -> Result<Explanation, QuestionError> {
     let (request, listener) = question.request(table.settings())?;
     let mut walk = Walk {
         request,
@@ -129,7 +133,7 @@ pub fn explain(table: &Table, question: &Question) -> Result<Explanation, Questi
         route: entry.map(|entry| RouteRow::of(&entry.route)),
         steps: walk.steps,
         rivals: rivals::of(table, &request, listener, entry),
-        warnings: warnings(table, &request, entry),
+        warnings: warnings(table, left_out, &request, entry),
     })
 }
 
@@ -261,7 +265,12 @@ fn has_one_path(route: &Route) -> bool {
 }
 
 /// Without a route, any route that was left out may be the missing one.
-fn warnings(table: &Table, request: &Request<'_>, entry: Option<&Entry>) -> Vec<WarningRow> {
+fn warnings(
+    table: &Table,
+    left_out: &LeftOutInstances,
+    request: &Request<'_>,
+    entry: Option<&Entry>,
+) -> Vec<WarningRow> {
     let names_host = |warning: &Warning| match &warning.problem {
         Problem::NotAllowed { value, .. } => host::matches(value, request.host),
         _ => warning.subject.contains(host::name(request.host)),
@@ -279,7 +288,7 @@ fn warnings(table: &Table, request: &Request<'_>, entry: Option<&Entry>) -> Vec<
     let mut all = Vec::from_iter(table.warnings());
     all.retain(|warning| names_host(warning) || concerns(warning));
     all.sort_by_key(|warning| !names_host(warning));
-    all.into_iter().take(ROWS_MAX).map(WarningRow::of).collect()
+    all.into_iter().take(ROWS_MAX).map(|warning| WarningRow::of(warning, left_out)).collect()
 }
 
 /// Of rivals and of warnings. The listing has all.

@@ -27,7 +27,7 @@ fn example() -> Table {
 fn ask(table: &Table, url: &str, client: Option<[u8; 4]>) -> Explanation {
     let question =
         Question { url: url.into(), client: client.map(Into::into), ..Question::default() };
-    explain(table, &question).unwrap()
+    explain(table, &LeftOutInstances::default(), &question).unwrap()
 }
 
 #[test]
@@ -72,7 +72,7 @@ fn the_other_routes_say_why_they_lose() {
 #[test]
 fn the_listing_is_in_order_and_has_no_secret() {
     let table = example();
-    let all = listing(&table);
+    let all = listing(&table, &LeftOutInstances::default());
     let services = Vec::from_iter(all.routes.iter().map(|route| route.service.as_str()));
     assert_eq!(services, ["", "", "", "", "shut", "api", "web"]);
     let json = serde_json::to_string(&all).unwrap();
@@ -86,7 +86,12 @@ fn a_bad_question_gets_an_error() {
     let table = example();
     let error = |url: &str, listener: Option<&str>| {
         let listener = listener.map(String::from);
-        explain(&table, &Question { url: url.into(), listener, ..Question::default() }).unwrap_err()
+        explain(
+            &table,
+            &LeftOutInstances::default(),
+            &Question { url: url.into(), listener, ..Question::default() },
+        )
+        .unwrap_err()
     };
     assert_eq!(error("ftp://a", None), QuestionError::Scheme);
     assert_eq!(error("http://ann:sesame@a/", None), QuestionError::Host);
@@ -123,7 +128,10 @@ fn a_redirect_to_the_same_url_leaves_the_request_to_the_next_route() {
     assert_eq!(ask(&table, "http://r/a", None).status, Some(301));
     let headers = vec![("x-forwarded-proto".to_owned(), "https".to_owned())];
     let question = Question { url: "http://r/a".into(), headers, ..Question::default() };
-    assert_eq!(explain(&table, &question).unwrap().outcome, Outcome::Forward);
+    assert_eq!(
+        explain(&table, &LeftOutInstances::default(), &question).unwrap().outcome,
+        Outcome::Forward
+    );
 }
 
 #[test]
@@ -133,5 +141,31 @@ fn a_fabio_route_is_refused_for_an_address_that_the_request_has_passed() {
     let headers = vec![("x-forwarded-for".to_owned(), "192.0.2.1".to_owned())];
     let client = Some([10, 0, 0, 1].into());
     let question = Question { url: "http://a/".into(), headers, client, ..Question::default() };
-    assert_eq!(explain(&table, &question).unwrap().status, Some(403));
+    assert_eq!(explain(&table, &LeftOutInstances::default(), &question).unwrap().status, Some(403));
+}
+
+/// The newer instance of `shop` is left out, because its router uses an unknown middleware.
+fn shop_with_a_bad_instance() -> Table {
+    let (enable, rule) = ("traefik.enable=true", "traefik.http.routers.site.rule=Host(`a`)");
+    let unknown = "traefik.http.routers.site.middlewares=login";
+    let mut table = table(json!({}));
+    register(&mut table, "shop", &[&[enable, rule], &[enable, rule, unknown]]);
+    table
+}
+
+#[test]
+fn a_warning_names_its_own_instances_and_not_those_of_one_that_reads_the_same() {
+    let table = shop_with_a_bad_instance();
+    let [warning] = table.warnings() else { panic!("{:?}", table.warnings()) };
+    let problem = Problem::Doubtful(warning.problem.to_string());
+    let lookalike = Warning { problem, ..warning.clone() };
+    let mut left_out = LeftOutInstances::default();
+    left_out.add(warning, "shop-2", "n1");
+    left_out.add(&lookalike, "shop-3", "n1");
+
+    let rows = listing(&table, &left_out).warnings;
+    assert_eq!(rows[0].instances, r#""shop-2" on "n1""#);
+    assert_eq!(rows[0].text, format!(r#"{warning}: "shop-2" on "n1""#));
+    let question = Question { url: "http://a/".into(), ..Question::default() };
+    assert_eq!(explain(&table, &left_out, &question).unwrap().warnings, rows);
 }

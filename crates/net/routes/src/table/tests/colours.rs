@@ -6,7 +6,7 @@ use proptest::sample::select;
 use serde_json::json;
 
 use super::{destination, register_with_health, request, table};
-use crate::explain::{Question, explain};
+use crate::explain::{LeftOutInstances, Question, explain};
 use crate::model::{Effect, Request, Route, Step, Transport, Warning};
 use crate::table::Table;
 
@@ -135,7 +135,11 @@ fn a_login_that_is_meant_for_https_keeps_its_priority() {
     let mut table = table(json!({}));
     set(&mut table, "blue", true, &[&secure[..], &admin].concat());
     assert_eq!(["/", "/admin"].map(|path| https_needs_login(&table, path)), [false, true]);
-    let found = explain(&table, &Question { url: "https://a/admin".into(), ..Question::default() });
+    let found = explain(
+        &table,
+        &LeftOutInstances::default(),
+        &Question { url: "https://a/admin".into(), ..Question::default() },
+    );
     assert!(found.unwrap().rivals.iter().any(|rival| rival.reason.contains("protected route")));
 }
 

@@ -3,7 +3,7 @@
 use serde_json::json;
 
 use super::{destination, register, register_with_health, request, table};
-use crate::explain::{Question, explain};
+use crate::explain::{LeftOutInstances, Question, explain};
 use crate::model::{Connection, Effect, Step};
 use crate::table::Table;
 
@@ -255,7 +255,11 @@ fn an_explanation_says_that_a_route_is_down() {
     let mut table = table(json!({}));
     set_router(&mut table, "blue", false, &[RULE, "traefik.http.routers.r.priority=99"]);
     set_router(&mut table, "green", true, &[RULE]);
-    let found = explain(&table, &Question { url: "http://a/".into(), ..Question::default() });
+    let found = explain(
+        &table,
+        &LeftOutInstances::default(),
+        &Question { url: "http://a/".into(), ..Question::default() },
+    );
     assert_eq!(found.unwrap().rivals[0].reason, "it has no healthy instance");
 }
 

@@ -3,7 +3,7 @@
 use serde_json::json;
 
 use super::{destination, register, request, strings, table};
-use crate::explain::listing;
+use crate::explain::{LeftOutInstances, listing};
 use crate::model::Problem;
 use crate::table::Table;
 
@@ -71,7 +71,8 @@ fn expensive_services_lose_their_routes_before_small_ones_in_any_order() {
     for (name, tags) in services.iter().rev() {
         set(&mut backward, name, std::slice::from_ref(tags));
     }
-    assert_eq!(listing(&forward), listing(&backward));
+    let left_out = LeftOutInstances::default();
+    assert_eq!(listing(&forward, &left_out), listing(&backward, &left_out));
     assert_eq!(forward.entries().count(), 1);
     assert_eq!(destination(&forward, "shop", "/"), "shop");
 

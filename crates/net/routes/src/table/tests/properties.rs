@@ -10,7 +10,7 @@ use serde_json::json;
 use tribune_balancer::matcher::path;
 
 use super::{register_with_health, request, settings, table};
-use crate::explain::listing;
+use crate::explain::{LeftOutInstances, listing};
 use crate::model::{
     Action, Condition, Origin, PathMatch, Pattern, Priority, Request, Route, TlsNeeds, Transport,
 };
@@ -130,7 +130,8 @@ proptest! {
         for (service, instances) in BTreeMap::from_iter(changes).iter().rev() {
             set(&mut at_once, service, instances);
         }
-        prop_assert_eq!(listing(&stepwise), listing(&at_once));
+        let left_out = LeftOutInstances::default();
+        prop_assert_eq!(listing(&stepwise, &left_out), listing(&at_once, &left_out));
         prop_assert!(at_once.backends().eq(&backends));
         prop_assert!(at_once.tls_hosts().map(|host| host.name).eq(hosts));
         prop_assert!(stepwise.set_settings(settings(block)).is_empty());
