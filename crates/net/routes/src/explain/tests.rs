@@ -169,3 +169,10 @@ fn a_warning_names_its_own_instances_and_not_those_of_one_that_reads_the_same() 
     let question = Question { url: "http://a/".into(), ..Question::default() };
     assert_eq!(explain(&table, &left_out, &question).unwrap().warnings, rows);
 }
+
+/// Logs and the field `Text` contain this form, so scripts may match it.
+#[test]
+fn a_warning_starts_with_the_service_and_the_name_in_its_tags() {
+    let rows = listing(&shop_with_a_bad_instance(), &LeftOutInstances::default()).warnings;
+    assert!(rows[0].text.starts_with(r#"service "shop", "site": "#), "{}", rows[0].text);
+}
