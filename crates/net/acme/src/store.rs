@@ -215,13 +215,12 @@ mod tests {
     fn a_handshake_without_a_certificate_is_a_visit_only_for_an_awaited_name() {
         let store = Store::attach(&Arc::default());
         store.visits.set_watched(["a.test", "b.test"].into());
-        let visited = || Vec::from_iter(store.visits.visited());
-        assert!(visited().is_empty());
+        assert!(store.visits.visited().is_empty());
         assert!(store.certificate("A.test.").is_none());
         assert!(store.certificate("other.test").is_none());
-        assert_eq!(visited(), ["a.test"]);
+        assert_eq!(store.visits.visited(), ["a.test".to_owned()].into());
         store.visits.forget("a.test");
-        assert!(visited().is_empty());
+        assert!(store.visits.visited().is_empty());
     }
 
     #[test]
