@@ -3,7 +3,7 @@
 
 use std::convert::Infallible;
 use std::future::pending;
-use std::io::{self, IsTerminal as _};
+use std::io;
 use std::process::{ExitStatus, Stdio};
 use std::time::Duration;
 
@@ -12,7 +12,7 @@ use tokio::process::{Child, ChildStdin, Command};
 use tokio::time::timeout;
 use tribune_cli_base::signals::Signals;
 use tribune_os::posix::{Pid, Signal, kill_process};
-use tribune_os::process::Processes;
+use tribune_os::process::{Processes, has_controlling_terminal};
 use tribune_watch::{Change, Exec};
 
 /// The time for the program to end after a signal, as in `lock`. It then gets SIGKILL.
@@ -61,7 +61,7 @@ struct Handler {
 impl Handler {
     fn start(mut command: Command) -> io::Result<Handler> {
         command.stdin(Stdio::piped());
-        if io::stdin().is_terminal() {
+        if has_controlling_terminal() {
             return Ok(Handler { child: command.spawn()?, processes: None });
         }
         let (child, processes) = Processes::spawn(&mut command, false)?;

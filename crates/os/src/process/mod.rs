@@ -23,7 +23,7 @@ use rustix::process::{Pid, Signal, test_kill_process};
 
 pub use self::adoption::Adoption;
 pub use self::family::{POLL_INTERVAL, Processes};
-pub use self::terminal::Interrupt;
+pub use self::terminal::{Interrupt, has_controlling_terminal};
 
 /// The program that shows a URL in the user's browser.
 pub const BROWSER_OPENER: &str = if cfg!(target_os = "macos") { "open" } else { "xdg-open" };

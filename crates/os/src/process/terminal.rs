@@ -4,6 +4,7 @@
 //!
 //! Source: POSIX.1-2017, 11.1.4 "Terminal Access Control", and tcsetpgrp().
 
+use std::fs::File;
 use std::io::{self, IsTerminal as _, stdin};
 use std::time::Duration;
 
@@ -21,6 +22,12 @@ use super::signal_action::{self, TemporaryAction};
 
 /// How often to look for new process groups. Ctrl-C ends their parents without any warning.
 const NOTE_INTERVAL: Duration = Duration::from_millis(250);
+
+/// True if this process has a terminal on which its children can prompt, even if its standard input
+/// and output are redirected.
+pub fn has_controlling_terminal() -> bool {
+    File::open("/dev/tty").is_ok()
+}
 
 /// True if the standard input is the controlling terminal. Any group may read another terminal.
 pub(super) fn has_job_control() -> bool {

@@ -1,13 +1,15 @@
 //! What commands tell an operator about a real server.
 
 use std::ffi::OsStr;
+use std::io::Write as _;
 use std::os::unix::ffi::OsStrExt as _;
-use std::process::Stdio;
+use std::process::{Command, Stdio};
 
 use tribune_os::posix::Pid;
 use tribune_os::process::is_running;
-use tribune_testkit::{Agent, AgentCommand, Process, Signal, wait_until_equal};
+use tribune_testkit::{Agent, AgentCommand, Process, Signal, command, wait_until_equal};
 
+use crate::lock::on_terminal;
 use crate::{program, program_path, server, start, temp_dir};
 
 /// The output of a command; none if it fails.
@@ -86,7 +88,7 @@ fn a_debug_archive_has_profiles_and_no_secrets() {
     assert!(profile.contains(expected) && !profile.contains("take_sample"), "{profile}");
     assert!(agent.get("/debug/pprof/heap?debug=1").unwrap().contains("keys < tables"));
     output(&agent, &format!("debug -duration=10s -output={name}")).expect("an archive");
-    let mut unpack = std::process::Command::new("gzip");
+    let mut unpack = Command::new("gzip");
     let content = unpack.args(["-dc", &format!("{name}.tar.gz")]).output().unwrap().stdout;
     let content = agent.get("/debug/pprof/cmdline").unwrap() + &String::from_utf8_lossy(&content);
     for part in
@@ -113,7 +115,7 @@ fn bash_completes_commands_and_flags() {
     for (line, next) in
         [("sn", "snapshot"), ("kv e", "export"), ("snapshot save -stale -f", "-format")]
     {
-        let mut bash = std::process::Command::new("bash");
+        let mut bash = Command::new("bash");
         let done = bash
             .args(["-c", script])
             .arg(crate::program_path())
@@ -124,27 +126,47 @@ fn bash_completes_commands_and_flags() {
     }
 }
 
-fn spawn_watch(agent: &Agent, handler: &str) -> Process {
+/// `watch` is a command that starts Tribune and has no arguments for it yet.
+fn spawn_watch(mut watch: Command, agent: &Agent, handler: &str) -> Process {
     let address = format!("-http-addr={}", agent.http);
-    let mut watch = program(&["watch", &address, "-type=key", "-key=absent", handler]);
+    watch.args(["watch", &address, "-type=key", "-key=absent", handler]);
     Process::spawn("watch", watch.env("SHELL", "sh"), None).expect("it starts")
 }
 
 #[test]
 fn watch_gives_the_value_to_its_handler_and_exits_when_that_fails() {
     let agent = start(&AgentCommand::dev(program_path()));
-    let mut watch = spawn_watch(&agent, "cat; exit 4");
+    let mut watch = spawn_watch(program(&[]), &agent, "cat; exit 4");
     assert_eq!(watch.wait().unwrap().code(), Some(1));
     assert_eq!(watch.log(), "null\nError executing handler: exit status 4\n");
 }
 
 #[test]
+#[cfg_attr(tribune_portable, ignore = "needs setsid")]
 fn a_signal_to_watch_ends_its_handler_and_the_children_of_that() {
     let agent = start(&AgentCommand::dev(program_path()));
-    let mut watch = spawn_watch(&agent, "sh -c 'echo $$ runs; exec sleep 90'; true");
+    // Like a service, the command has no terminal, even if the tests run in one.
+    let mut detached = command("setsid");
+    detached.arg(program_path());
+    let mut watch = spawn_watch(detached, &agent, "sh -c 'echo $$ runs; exec sleep 90'; true");
     watch.wait_for_log("runs").unwrap();
     let id = watch.log().split(' ').next().unwrap().parse().unwrap();
     watch.signal(Signal::TERM).unwrap();
     assert!(watch.wait().unwrap().success());
     assert!(!is_running(Pid::from_raw(id).unwrap()));
+}
+
+#[test]
+#[ignore = "needs script"]
+fn the_handler_of_watch_can_prompt_although_the_input_is_redirected() {
+    let agent = start(&AgentCommand::dev(program_path()));
+    let watch = format!("{} watch -http-addr={}", program_path().display(), agent.http);
+    // With SIGTTIN ignored, a handler that may not read the terminal fails instead of hanging.
+    let handler = r#"trap "" TTIN; read answer </dev/tty; echo got-$answer; exit 1"#;
+    let line = format!("{watch} -type=key -key=absent '{handler}' </dev/null");
+    let mut script = on_terminal("/bin/sh", &line);
+    let mut keyboard = script.stdin.take().unwrap();
+    keyboard.write_all(b"yes\n").unwrap();
+    let screen = String::from_utf8(script.wait_with_output().unwrap().stdout).unwrap();
+    assert!(screen.contains("got-yes"), "{screen}");
 }

@@ -123,7 +123,7 @@ fn run_restarts_only_after_a_worker_in_another_process_group_has_ended() {
 }
 
 /// Runs a script on a new terminal, with pipes for the keyboard and the screen.
-fn on_terminal(shell: &str, line: &str) -> Child {
+pub fn on_terminal(shell: &str, line: &str) -> Child {
     let mut script = command("script");
     // The `script` of a Mac has no long options, and takes the command after the file.
     if command("script").arg("--version").output().expect("script").status.success() {
