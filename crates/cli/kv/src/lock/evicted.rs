@@ -3,6 +3,8 @@
 //! A deleted key has no lock-delay, so a waiting contender gets the lock before the holder has
 //! stopped its program. The contender therefore follows the key while it waits. If the key was
 //! deleted, it starts its own program only after the sessions of the former holders have ended.
+//! A read shows only the latest state, so a release just before the deletion may go unseen. The
+//! contender then waits needlessly, because it cannot tell that holder from one that still runs.
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;
