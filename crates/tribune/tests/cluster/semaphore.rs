@@ -177,16 +177,77 @@ fn orphans_are_reaped_and_a_daemon_outlives_a_program_that_ends_by_itself() {
     tribune_os::posix::kill_process(daemon, Signal::KILL).unwrap();
 }
 
+/// Listens on a free port, and runs `relay` on a new thread for each connection.
+fn start_relay(relay: impl Fn(TcpStream) -> io::Result<()> + Copy + Send + 'static) -> SocketAddr {
+    let listener = TcpListener::bind("127.0.0.1:0").expect("a free port");
+    let address = listener.local_addr().expect("its address");
+    thread::spawn(move || {
+        for client in listener.incoming().flatten() {
+            thread::spawn(move || relay(client));
+        }
+    });
+    address
+}
+
+/// Connects to the agent, and copies its responses to the client in the background.
+fn connect_for(client: &TcpStream, agent: SocketAddr) -> io::Result<TcpStream> {
+    let server = TcpStream::connect(agent)?;
+    let mut responses = server.try_clone()?;
+    let mut to_client = client.try_clone()?;
+    thread::spawn(move || io::copy(&mut responses, &mut to_client));
+    Ok(server)
+}
+
+/// Passes a connection on to the agent. A request that starts with one of `failing` gets the error
+/// of a cluster without a leader instead.
+fn relay_with_errors(mut client: TcpStream, agent: SocketAddr, failing: &[&str]) -> io::Result<()> {
+    const NO_LEADER: &[u8] =
+        b"HTTP/1.1 500 Internal Server Error\r\nContent-Length: 17\r\n\r\nNo cluster leader";
+    let mut server = connect_for(&client, agent)?;
+    let mut buffer = [0; 4096];
+    while let length @ 1.. = client.read(&mut buffer)? {
+        let request = &buffer[..length];
+        if failing.iter().any(|prefix| request.starts_with(prefix.as_bytes())) {
+            client.write_all(NO_LEADER)?;
+        } else {
+            server.write_all(request)?;
+        }
+    }
+    server.shutdown(Shutdown::Both)
+}
+
+#[test]
+fn a_failed_cleanup_is_an_error_only_if_the_lock_stays_held() {
+    const DELETE_KEY: &str = "DELETE /v1/kv/";
+    const END_SESSION: &str = "PUT /v1/session/destroy/";
+    const CASES: [(usize, &[&str], &str, i32); 4] = [
+        (1, &[DELETE_KEY], "Cleanup aborted", 0),
+        (2, &[DELETE_KEY], "Cleanup aborted", 0),
+        (2, &[END_SESSION], "Cleanup succeeded", 0),
+        (2, &[DELETE_KEY, END_SESSION], "Lock release failed", 1),
+    ];
+    let agent = start(&AgentCommand::dev(program_path()));
+    let address = agent.http;
+    for (number, (limit, failing, message, exit_code)) in CASES.into_iter().enumerate() {
+        let relay = start_relay(move |client| relay_with_errors(client, address, failing));
+        let mut lock = command(program_path());
+        lock.args(["lock", "-verbose", &format!("-n={limit}"), &format!("-http-addr={relay}")]);
+        lock.args(["-shell=false", &format!("job-{number}"), "true"]);
+        let mut holder = Process::spawn("lock", &mut lock, None).unwrap();
+        let status = holder.wait().unwrap();
+        let log = holder.log();
+        assert_eq!(status.code(), Some(exit_code), "-n={limit}, {failing:?}: {log}");
+        assert!(log.contains(message), "-n={limit}, {failing:?}: {log}");
+    }
+}
+
 /// Longer than `lock` waits for a read.
 const SLOW_WRITE_TIME: Duration = Duration::from_secs(6);
 
 /// Passes a connection on to the agent, but holds back each write of `.lock`. If the client hangs
 /// up meanwhile, the write is dropped.
 fn relay_with_slow_writes(mut client: TcpStream, agent: SocketAddr) -> io::Result<()> {
-    let mut server = TcpStream::connect(agent)?;
-    let mut responses = server.try_clone()?;
-    let mut to_client = client.try_clone()?;
-    thread::spawn(move || io::copy(&mut responses, &mut to_client));
+    let mut server = connect_for(&client, agent)?;
     let mut buffer = [0; 4096];
     while let length @ 1.. = client.read(&mut buffer)? {
         let mut request = buffer[..length].to_vec();
@@ -207,15 +268,9 @@ fn relay_with_slow_writes(mut client: TcpStream, agent: SocketAddr) -> io::Resul
 #[ignore = "waits for a slow write"]
 fn a_contender_gets_its_slot_although_writes_are_slow() {
     let agent = start(&AgentCommand::dev(program_path()));
-    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-    let line =
-        format!("lock -n=2 -timeout=8s -http-addr={} job true", listener.local_addr().unwrap());
     let address = agent.http;
-    thread::spawn(move || {
-        for client in listener.incoming().flatten() {
-            thread::spawn(move || relay_with_slow_writes(client, address));
-        }
-    });
+    let relay = start_relay(move |client| relay_with_slow_writes(client, address));
+    let line = format!("lock -n=2 -timeout=8s -http-addr={relay} job true");
     let started = std::time::Instant::now();
     assert!(output(&agent, &line).is_some());
     assert!(started.elapsed() >= SLOW_WRITE_TIME, "the relay has not seen the write");
