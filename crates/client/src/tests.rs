@@ -567,6 +567,21 @@ async fn a_lost_lock_is_reported() {
     assert!(matches!(soon(guard.release()).await, Err(Error::SessionLost(_))));
 }
 
+/// `tribune lock` needs a second to stop its program. After a deletion of the key, the next holder
+/// starts as soon as this session has ended.
+#[tokio::test]
+#[ignore = "waits for two seconds"]
+async fn the_session_of_a_lost_lock_lasts_two_more_seconds() {
+    let server = LockServer::new();
+    let fake = server.fake().await;
+    let held = soon(fake.client().lock("l").acquire()).await.unwrap();
+    let lost_at = Instant::now();
+    server.set_holder(None);
+    soon(held.lost()).await;
+    server.wait_for(|key| key.sessions.is_empty()).await;
+    assert!(lost_at.elapsed() >= Duration::from_secs(2), "{:?}", lost_at.elapsed());
+}
+
 /// A read would wait in vain: nothing changes at the end of a lock-delay.
 #[tokio::test]
 async fn a_free_lock_is_taken_as_soon_as_its_delay_is_over() {
