@@ -95,7 +95,7 @@ pub fn wake_ups(pid: u32) -> io::Result<u64> {
 /// The counter cannot be read.
 pub fn loopback_sent_bytes() -> io::Result<u64> {
     require_linux()?;
-    let bytes = read_lossy("/sys/class/net/lo/statistics/tx_bytes")?;
+    let bytes = fs::read_to_string("/sys/class/net/lo/statistics/tx_bytes")?;
     bytes.trim().parse().map_err(io::Error::other)
 }
 
