@@ -3,8 +3,7 @@
 
 use std::sync::Arc;
 
-use serde::Serialize;
-use tribune_api::operator::keys::{Certificate, Certificates};
+use tribune_api::operator::keys::{Certificate, CertificateListing, Certificates};
 use tribune_api::time::GoTime;
 use tribune_base::clock::now_s;
 use tribune_certificates::expiry::UsedCertificate;
@@ -15,17 +14,6 @@ use tribune_http_server::Reply;
 use tribune_pki::CertificateInfo;
 use tribune_replica::agents::CERTIFICATE_END;
 use tribune_state::{Caller, query};
-
-/// [`Certificates`] is part of the Rust client, so it cannot get another field.
-#[derive(Serialize)]
-#[serde(rename_all = "PascalCase")]
-struct Listing {
-    #[serde(flatten)]
-    list: Certificates,
-    /// The serial number of the built-in CA's root that signs, if the list has its roots.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    signing_root: Option<String>,
-}
 
 pub async fn list(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     let mut used = api.security.tls.certificates();
@@ -48,7 +36,7 @@ pub async fn list(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     });
     let certificates = used.into_iter().map(shown).collect();
     let list = Certificates { certificates, expiring_nodes: expiring.collect() };
-    let answer = Listing { list, signing_root };
+    let answer = CertificateListing::new(list, signing_root);
     Ok(Reply::json(&answer, api.layout(&call.params)))
 }
 

@@ -1,8 +1,7 @@
 //! `operator certificates`: when certificates end.
 
-use serde::{Deserialize, Serialize};
 use serde_json::Value;
-use tribune_api::operator::keys::{Certificate, Certificates};
+use tribune_api::operator::keys::{Certificate, CertificateListing, Certificates};
 use tribune_cli_base::output::{FORMAT_FLAG, show, table, wants_json};
 use tribune_cli_base::{Command, Console, Failure, Flag, Parsed, Run, WordRule};
 use tribune_client::raw;
@@ -31,16 +30,6 @@ the one that signs.
 
 const ROUTE: &str = "/v1/operator/certificates";
 
-#[derive(Serialize, Deserialize)]
-#[serde(rename_all = "PascalCase")]
-struct Listing {
-    #[serde(flatten)]
-    list: Certificates,
-    /// The serial number of the built-in CA's root that signs. Earlier releases do not send it.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    signing_root: Option<String>,
-}
-
 fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     let (as_json, client) = (wants_json(flags)?, console.client(flags)?);
     if flags.bool("rotate") {
@@ -59,7 +48,7 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     Ok(())
 }
 
-fn text(listing: &Listing) -> String {
+fn text(listing: &CertificateListing) -> String {
     let Certificates { certificates, expiring_nodes } = &listing.list;
     let row = |cells: [&str; 6]| cells.map(str::to_owned).to_vec();
     let line = |found: &Certificate| {
@@ -100,5 +89,12 @@ mod tests {
         let shown = text(&serde_json::from_value(response).unwrap());
         let marks: Vec<bool> = shown.lines().map(|row| row.ends_with("(signs now)")).collect();
         assert_eq!(marks, [false, false, true]);
+    }
+
+    #[test]
+    fn a_response_without_a_signing_root_is_printed_as_it_came() {
+        let response = json!({ "Certificates": [], "ExpiringNodes": {} });
+        let listing: CertificateListing = serde_json::from_value(response.clone()).unwrap();
+        assert_eq!(serde_json::to_value(listing).unwrap(), response);
     }
 }

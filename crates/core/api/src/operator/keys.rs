@@ -30,7 +30,7 @@ pub struct PoolKeyring {
     pub num_nodes: usize,
 }
 
-/// The answer of `/v1/operator/certificates`.
+/// The certificates in a [`CertificateListing`]. It also decodes from the whole answer.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct Certificates {
@@ -38,6 +38,25 @@ pub struct Certificates {
     pub certificates: Vec<Certificate>,
     /// The other nodes with a certificate that expires soon, and the day of that.
     pub expiring_nodes: BTreeMap<String, String>,
+}
+
+/// The whole answer of `/v1/operator/certificates`, with the fields that [`Certificates`] lacks.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+#[non_exhaustive]
+pub struct CertificateListing {
+    #[serde(flatten)]
+    pub list: Certificates,
+    /// The serial number of the built-in CA's root that signs, if the list has its roots.
+    /// Earlier releases do not send it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub signing_root: Option<String>,
+}
+
+impl CertificateListing {
+    pub fn new(list: Certificates, signing_root: Option<String>) -> Self {
+        CertificateListing { list, signing_root }
+    }
 }
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
