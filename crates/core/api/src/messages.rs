@@ -195,6 +195,12 @@ pub const SIDECAR_CHECK_LISTENING: &str = "Connect Sidecar Listening";
 pub const ALIAS_NO_CHECKS: &str = "No checks found.";
 pub const ALIAS_PASSING: &str = "All checks passing.";
 
+/// Tribune's own: the error of a silent datacenter in `/v1/operator/datacenters`.
+pub const NO_SERVER_ANSWERS: &str = "no server answers";
+/// Tribune's own: the state of a revoked token that the primary has not deleted yet, in
+/// `/v1/operator/copies`.
+pub const REVOCATION_PENDING: &str = "revocation pending";
+
 // transcripts/connect/ca.txt, connect/off.txt
 pub const PEM_NOT_BOOLEAN: &str = "The 'pem' query parameter must be a boolean value";
 pub const CONNECT_DISABLED: &str = "Connect must be enabled in order to use this endpoint";

@@ -2,6 +2,7 @@
 
 use std::fmt::Display;
 
+use tribune_api::messages::REVOCATION_PENDING;
 use tribune_api::operator::copies::{Difference, Differences};
 use tribune_mesh_model::kind;
 use tribune_mesh_rules::intention::merge;
@@ -18,10 +19,6 @@ const NAMES_MAX: usize = 10;
 /// A list shows this many rows, and this many characters of each.
 const ROWS_MAX: usize = 1000;
 const CONTENT_CHARS_MAX: usize = 1000;
-
-/// The state of a token that only waits for the primary to delete it. `operator copies` recognizes
-/// such a token by this text.
-const REVOCATION_PENDING: &str = "revocation pending";
 
 /// What the status of a copy says about all its conflicts; none if it has none.
 pub fn summary(view: &View, scope: &CopyScope, shows_names: bool) -> Option<String> {

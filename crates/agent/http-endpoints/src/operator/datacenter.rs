@@ -3,6 +3,7 @@
 
 use std::sync::Arc;
 
+use tribune_api::messages::NO_SERVER_ANSWERS;
 use tribune_api::operator::datacenter::DatacenterStatus;
 use tribune_cluster::ClusterError;
 use tribune_cluster::server_call::{CallOutcome, ServerCall};
@@ -32,7 +33,7 @@ pub async fn list(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
             Err(_) if is_cut_off && name != federation.home() => {
                 (None, "unknown: this agent reaches it only through its own servers")
             }
-            Err(_) => (None, "no server answers"),
+            Err(_) => (None, NO_SERVER_ANSWERS),
         };
         let other = found.filter(|_| name != federation.home());
         DatacenterStatus {

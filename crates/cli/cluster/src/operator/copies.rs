@@ -2,6 +2,7 @@
 
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
+use tribune_api::messages::REVOCATION_PENDING;
 use tribune_api::operator::copies::{Difference, Differences, Promotion, Settlement, Side};
 use tribune_api::operator::datacenter::DatacenterStatus;
 use tribune_api::visible;
@@ -58,8 +59,6 @@ datacenter that lags behind another, or has only some of the tokens.
 /// A copy that lags less may be storing a change.
 const STOPPED_LAG_MS: u64 = 1000;
 const COPIES_ROUTE: &str = "/v1/operator/copies";
-/// The state that servers give to a revoked token which the primary has not deleted yet.
-const REVOCATION_PENDING: &str = "revocation pending";
 
 fn decode<T: DeserializeOwned>(value: Value, failure: &str) -> Result<T, Failure> {
     serde_json::from_value(value).map_err(|error| Failure::text(format!("{failure}: {error}")))

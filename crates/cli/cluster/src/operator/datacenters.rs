@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::de::DeserializeOwned;
 use serde_json::Value;
+use tribune_api::messages::NO_SERVER_ANSWERS;
 use tribune_api::operator::datacenter::{DatacenterStatus, LinkState, LinkTest, Replication};
 use tribune_api::visible;
 use tribune_cli_base::http::DATACENTERS_ROUTE;
@@ -56,8 +57,6 @@ and replication. It names each broken link, and then exits with 2.
 const ROUTE: &str = "/v1/operator/datacenter/";
 /// `-format=json` has all causes.
 const CAUSES_SHOWN_MAX: usize = 3;
-/// The agent's error for a silent datacenter.
-const NO_ANSWER: &str = "no server answers";
 /// The count of servers and the round-trip time come from gossip, which notices a failure later.
 const NO_ANSWER_BUT_ALIVE: &str = "no server answers, although gossip still counts some as alive";
 
@@ -99,7 +98,7 @@ fn tables(all: &[DatacenterStatus]) -> String {
             Some(report) if is_disputed && !report.primary.is_empty() => "the primary is disputed",
             Some(report) if report.replication.iter().all(|copy| copy.error.is_empty()) => "ok",
             Some(_) => "see its copies",
-            None if error == NO_ANSWER && *alive_servers > 0 => NO_ANSWER_BUT_ALIVE,
+            None if error == NO_SERVER_ANSWERS && *alive_servers > 0 => NO_ANSWER_BUT_ALIVE,
             None => error,
         };
         let primary = report.as_ref().map(|it| it.primary.clone()).filter(|it| !it.is_empty());
@@ -175,4 +174,28 @@ fn results(tests: &[LinkTest]) -> String {
         }
     }
     lines.iter().map(|line| format!("{}\n", visible::line(line))).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_silent_datacenter_explains_why_some_of_its_servers_count_as_alive() {
+        for (alive_servers, error, expected) in [
+            (0, NO_SERVER_ANSWERS, "no server answers"),
+            (2, NO_SERVER_ANSWERS, "no server answers, although gossip still counts some as alive"),
+            (2, "it runs an earlier version", "it runs an earlier version"),
+        ] {
+            let status = DatacenterStatus {
+                name: "west".to_owned(),
+                servers: 3,
+                alive_servers,
+                error: error.to_owned(),
+                ..DatacenterStatus::default()
+            };
+            let shown = tables(&[status]);
+            assert!(shown.ends_with(&format!("  {expected}\n")), "{shown}");
+        }
+    }
 }
