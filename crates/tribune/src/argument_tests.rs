@@ -3,7 +3,7 @@
 use std::ffi::OsString;
 use std::os::unix::ffi::OsStringExt as _;
 
-use tribune_cli_base::words::{read, words_max};
+use tribune_cli_base::words::{HarmlessWords, read, words_max};
 use tribune_cli_base::{Command, Run, WordRule};
 
 use crate::command_table::COMMANDS;
@@ -33,10 +33,10 @@ fn every_command_refuses_a_surplus_word_or_warns_of_it() {
         match command.word_rule {
             WordRule::AsInUsage
             | WordRule::FlagsAnywhere
-            | WordRule::Tolerated { reads_as_order: true, .. } => {
+            | WordRule::Tolerated(HarmlessWords::Only(_)) => {
                 assert!(read(command, &words).is_err(), "{name}");
             }
-            WordRule::Tolerated { .. } => {
+            WordRule::Tolerated(_) => {
                 let warnings = read(command, &words).unwrap().warnings;
                 assert_eq!(warnings, ["Warning: the argument \"stray\" is ignored"], "{name}");
             }
@@ -67,8 +67,10 @@ fn no_command_drops_a_flag_after_a_word_in_silence() {
 #[test]
 fn the_flags_that_make_a_word_harmful_exist() {
     for command in commands_with_flags() {
-        let WordRule::Tolerated { unless_given, .. } = command.word_rule else { continue };
-        for name in unless_given {
+        let WordRule::Tolerated(HarmlessWords::UnlessGiven(names)) = command.word_rule else {
+            continue;
+        };
+        for name in names {
             assert!(command.flags.iter().any(|flag| flag.name == *name), "{}", command.name);
         }
     }

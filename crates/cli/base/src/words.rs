@@ -20,31 +20,46 @@ pub enum WordRule {
     CountedByCommand,
     /// The words are the command line of another program.
     Program,
-    /// The command takes no words, but existing scripts may pass some. A word gets a warning.
-    /// The word is refused instead if it was meant as a flag, or if it asks for an action that the
-    /// command does not perform. New commands must not use this rule.
-    Tolerated {
-        /// With one of these flags, every word is refused.
-        unless_given: &'static [&'static str],
-        /// True if the command only shows something, although its name can be read as an order.
-        /// Then any word asks for an action, as in `operator backup now`, unless it means "show".
-        reads_as_order: bool,
-    },
+    /// The command takes no words, but existing scripts may pass some. A word gets a warning if it
+    /// is harmless and was not meant as a flag, and is refused otherwise.
+    /// New commands must not use this rule.
+    Tolerated(HarmlessWords),
 }
 
 impl WordRule {
-    /// The rule for an old command that no stray word can make harmful.
-    pub const TOLERATED: WordRule =
-        WordRule::Tolerated { unless_given: &[], reads_as_order: false };
+    /// The usual rule for an old command without words.
+    pub const TOLERATED: WordRule = WordRule::Tolerated(HarmlessWords::AllButActions);
 }
 
-/// Whoever adds one of these words to a command expects it to change something else.
+/// The words that a command can ignore, and still do what the user meant.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum HarmlessWords {
+    /// All except those that ask for an action, as in `operator certificates renew`.
+    AllButActions,
+    /// Like `AllButActions`, but none if one of these flags is given, as in `maint -enable web`.
+    UnlessGiven(&'static [&'static str]),
+    /// Only these words.
+    Only(&'static [&'static str]),
+}
+
+impl HarmlessWords {
+    fn includes(self, word: &str, flags: &Parsed) -> bool {
+        let is_action = ACTION_WORDS.contains(&word);
+        match self {
+            HarmlessWords::AllButActions => !is_action,
+            HarmlessWords::UnlessGiven(names) => {
+                !is_action && names.iter().all(|name| flags.text(name).is_none())
+            }
+            HarmlessWords::Only(words) => words.contains(&word),
+        }
+    }
+}
+
+/// Whoever adds one of these words would take the command's success for that of the action.
 const ACTION_WORDS: [&str; 11] = [
     "delete", "disable", "enable", "remove", "renew", "reset", "restart", "revoke", "rotate",
     "stop", "upgrade",
 ];
-/// These words ask a command only to show something.
-const SHOWING_WORDS: [&str; 6] = ["all", "get", "info", "list", "show", "status"];
 
 /// The arguments of a command that may run.
 #[derive(Debug)]
@@ -84,8 +99,8 @@ fn read_by_rule(command: &Command, arguments: &[String]) -> Result<CommandLine, 
         WordRule::CountedByCommand => {
             warnings.extend(flag_note.map(|note| format!("Warning: {note}")));
         }
-        WordRule::Tolerated { unless_given, reads_as_order } => {
-            if !are_words_harmless(&known, &flags, last_flag, unless_given, reads_as_order) {
+        WordRule::Tolerated(harmless) => {
+            if !can_ignore_words(&known, &flags, last_flag, harmless) {
                 // The usage line names no word, so this refuses them.
                 require_usage(command, &flags.words, flag_note)?;
             }
@@ -97,12 +112,11 @@ fn read_by_rule(command: &Command, arguments: &[String]) -> Result<CommandLine, 
 }
 
 /// True if the command does what the user meant, although it ignores all words.
-fn are_words_harmless(
+fn can_ignore_words(
     known: &[&Flag],
     flags: &Parsed,
     last_flag: &str,
-    risky_flags: &[&str],
-    reads_as_order: bool,
+    harmless: HarmlessWords,
 ) -> bool {
     if let Some(is_on) = intended_bool(known, last_flag, &flags.words) {
         // In `-wan true`, the ignored word agrees with the flag. In `-wan false`, it does not.
@@ -112,16 +126,7 @@ fn are_words_harmless(
     if flags.words.iter().all(String::is_empty) {
         return true;
     }
-    if flags.words.iter().any(|word| asks_for_action(word, reads_as_order)) {
-        return false;
-    }
-    let is_risky = risky_flags.iter().any(|name| flags.text(name).is_some());
-    !is_risky && !flags.words.iter().any(|word| is_meant_as_flag(known, word))
-}
-
-/// True if the user would take the success of the command for the success of an action.
-fn asks_for_action(word: &str, reads_as_order: bool) -> bool {
-    if reads_as_order { !SHOWING_WORDS.contains(&word) } else { ACTION_WORDS.contains(&word) }
+    flags.words.iter().all(|word| harmless.includes(word, flags) && !is_meant_as_flag(known, word))
 }
 
 /// The line on standard error for a word that has no effect.
@@ -251,7 +256,7 @@ mod tests {
 
     #[test]
     fn an_empty_word_is_harmless() {
-        let word_rule = WordRule::Tolerated { unless_given: &["on"], reads_as_order: false };
+        let word_rule = WordRule::Tolerated(HarmlessWords::UnlessGiven(&["on"]));
         let command = Command { arguments: "[options]", flags: FLAGS, word_rule, ..Command::LOCAL };
         let line = read(&command, &["-on".to_owned(), String::new()]);
         assert!(line.is_ok_and(|line| line.warnings.len() == 1));
@@ -259,22 +264,25 @@ mod tests {
 
     #[test]
     fn a_word_that_asks_for_an_action_is_refused() {
-        for (reads_as_order, line, expected) in [
-            (false, "renew", Verdict::Refused),
-            (false, "now", Verdict::Warned),
-            (true, "now", Verdict::Refused),
-            (true, "file.snap", Verdict::Refused),
-            (true, "status", Verdict::Warned),
-            (true, "-on true", Verdict::Warned),
+        let only_status = HarmlessWords::Only(&["status"]);
+        for (harmless, line, expected) in [
+            (HarmlessWords::AllButActions, "renew", Verdict::Refused),
+            (HarmlessWords::AllButActions, "now", Verdict::Warned),
+            (HarmlessWords::UnlessGiven(&["on"]), "renew", Verdict::Refused),
+            (only_status, "now", Verdict::Refused),
+            (only_status, "file.snap", Verdict::Refused),
+            (only_status, "status now", Verdict::Refused),
+            (only_status, "status", Verdict::Warned),
+            (only_status, "-on true", Verdict::Warned),
         ] {
-            let rule = WordRule::Tolerated { unless_given: &[], reads_as_order };
+            let rule = WordRule::Tolerated(harmless);
             assert_eq!(verdict(rule, "[options]", line), expected, "{line}");
         }
     }
 
     #[test]
     fn only_a_harmless_word_is_tolerated() {
-        let rule = WordRule::Tolerated { unless_given: &["on"], reads_as_order: false };
+        let rule = WordRule::Tolerated(HarmlessWords::UnlessGiven(&["on"]));
         for (line, expected) in [
             ("-on", Verdict::Accepted),
             ("web", Verdict::Warned),

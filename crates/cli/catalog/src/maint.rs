@@ -1,5 +1,6 @@
 //! `maint`: puts the node or one of its services into maintenance, and lists those in maintenance.
 
+use tribune_cli_base::words::HarmlessWords;
 use tribune_cli_base::{Command, Console, Failure, Flag, Parsed, Run, WordRule};
 use tribune_client::api::health::HealthCheck;
 use tribune_client::api::messages::{NODE_MAINTENANCE_CHECK, SERVICE_MAINTENANCE_CHECK};
@@ -23,7 +24,7 @@ counts as critical, and clients no longer find it. Without -enable and
         Flag::text("reason", "The reason, which the check shows. With -enable only."),
         Flag::text("service", "The id of a service; the whole node if absent."),
     ],
-    word_rule: WordRule::Tolerated { unless_given: &["enable", "disable"], reads_as_order: false },
+    word_rule: WordRule::Tolerated(HarmlessWords::UnlessGiven(&["enable", "disable"])),
     run: Run::Flags(run),
     ..Command::FOR_AGENT
 };

@@ -2,6 +2,7 @@
 
 use tribune_api::operator::backup::BackupStatus;
 use tribune_cli_base::output::{FORMAT_FLAG, block, show, wants_json};
+use tribune_cli_base::words::HarmlessWords;
 use tribune_cli_base::{Command, Console, Failure, Parsed, Run, WordRule};
 
 pub const COMMAND: Command = Command {
@@ -15,7 +16,10 @@ now, use `{program} snapshot save`.
     $ {program} operator backup
 ",
     flags: &[FORMAT_FLAG],
-    word_rule: WordRule::Tolerated { unless_given: &[], reads_as_order: true },
+    // With any other word, as in `operator backup now`, the user expects a new backup.
+    word_rule: WordRule::Tolerated(HarmlessWords::Only(&[
+        "all", "get", "info", "list", "show", "status",
+    ])),
     run: Run::Flags(run),
     ..Command::FOR_SERVERS
 };

@@ -4,6 +4,7 @@
 
 use serde_json::json;
 use tribune_api::operator::keys::PoolKeyring;
+use tribune_cli_base::words::HarmlessWords;
 use tribune_cli_base::{Command, Console, Failure, Flag, Parsed, Run, WordRule};
 use tribune_client::raw;
 
@@ -30,10 +31,7 @@ change nothing unless every datacenter can follow.
         Flag::bool("local-only", "List only the keys of this datacenter."),
         Flag::uint("relay-factor", "How many other agents relay each response, from 0 to 5."),
     ],
-    word_rule: WordRule::Tolerated {
-        unless_given: &["install", "use", "remove"],
-        reads_as_order: false,
-    },
+    word_rule: WordRule::Tolerated(HarmlessWords::UnlessGiven(&["install", "use", "remove"])),
     run: Run::Flags(run),
     ..Command::FOR_AGENT
 };
