@@ -56,12 +56,12 @@ pub struct Failure {
 impl Failure {
     /// A message of one line. It may quote anything, because line breaks in it are escaped.
     pub fn text(text: impl Into<String>) -> Self {
-        Failure::multiline(message::single_line(&text.into()))
+        Failure::multiline(message::escape_message(&text.into()))
     }
 
     /// The message `context: error`. It has one line, unless the error is a list of errors.
     pub fn of_error(context: &str, error: &dyn Display) -> Self {
-        let context = message::single_line(context);
+        let context = message::escape_message(context);
         let error = message::error_lines(&error.to_string());
         Failure::multiline(format!("{context}: {error}"))
     }

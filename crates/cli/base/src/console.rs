@@ -144,7 +144,7 @@ impl Console {
 
     /// One message to standard error. Line breaks in it are escaped.
     pub fn error(&mut self, text: &str) {
-        let _ = writeln!(self.err, "{}", message::single_line(text));
+        let _ = writeln!(self.err, "{}", message::escape_message(text));
     }
 
     /// A message of several lines to standard error. Unlike [`Console::error`], it keeps line

@@ -9,7 +9,8 @@ const STATUS_START: &str = "Unexpected response code: ";
 const LIST_INTRODUCTIONS: [&str; 2] = ["Request decoding failed: ", "Validation failed: "];
 
 /// Puts an error or a warning on one line, so that text quoted in it cannot forge another.
-pub fn single_line(text: &str) -> String {
+/// Unlike [`visible::line`], which is for values, it drops the line breaks at the end.
+pub fn escape_message(text: &str) -> String {
     visible::line(text.trim_end_matches('\n')).into_owned()
 }
 
@@ -18,7 +19,7 @@ pub fn single_line(text: &str) -> String {
 ///
 /// Source: transcripts/cli/event.txt.
 pub(crate) fn error_lines(error: &str) -> String {
-    as_list(error.trim_end_matches('\n')).unwrap_or_else(|| single_line(error))
+    as_list(error.trim_end_matches('\n')).unwrap_or_else(|| escape_message(error))
 }
 
 fn as_list(error: &str) -> Option<String> {
@@ -57,8 +58,8 @@ mod tests {
             ("no key a\u{2028}b\n\t* c", "no key a\\u{2028}b\\n\\t* c"),
             ("1 error occurred:\n\t* a", "1 error occurred:\\n\\t* a"),
         ] {
-            assert_eq!(single_line(text), expected);
-            assert_eq!(single_line(expected), expected, "a second pass changes nothing");
+            assert_eq!(escape_message(text), expected);
+            assert_eq!(escape_message(expected), expected, "a second pass changes nothing");
         }
     }
 

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use tokio::time::sleep;
 use tribune_cli_base::console::runtime;
 use tribune_cli_base::input::{load, one_word};
-use tribune_cli_base::message::single_line;
+use tribune_cli_base::message::escape_message;
 use tribune_cli_base::{Command, Console, Failure, Flag, Parsed, Run};
 use tribune_client::api::decode::parse::ParseError;
 use tribune_client::api::decode::{DecodeError, Unknown, decode};
@@ -162,7 +162,7 @@ fn failure(keys: &[Key], rest: &[Key], batch: &[Key], error: &Error) -> Failure 
         }
         _ => "You can import the whole file again.",
     };
-    let cause = single_line(&format!("{FAILED} for key {first}: {error}"));
+    let cause = escape_message(&format!("{FAILED} for key {first}: {error}"));
     Failure::multiline(format!("{cause}\n{done} of {total} keys are imported; {others}. {advice}"))
 }
 

@@ -7,7 +7,7 @@ use serde_json::json;
 use tribune_api::json::Base64;
 use tribune_api::kv::KvPair;
 use tribune_api::push::{KeyEdit, PUSH_BYTES_MAX, PUSH_KEYS_MAX, Written};
-use tribune_cli_base::message::single_line;
+use tribune_cli_base::message::escape_message;
 use tribune_cli_base::{Command, Console, Failure, Flag, Parsed, Run, WordRule};
 use tribune_file_sync::folder::{Files, Folder, FolderError, Permissions};
 use tribune_file_sync::folder_prefix;
@@ -114,7 +114,7 @@ fn push(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     check_wait(flags)?;
     let is_in_steps = flags.text("to").or(flags.text("percent")).is_some();
     let (files, hidden) =
-        folder::read(root).map_err(|why| nothing_written(&single_line(&why.to_string())))?;
+        folder::read(root).map_err(|why| nothing_written(&escape_message(&why.to_string())))?;
     // This error has a line for each file, and `values` has escaped each of them.
     let mut values = values(flags, root, files).map_err(|why| nothing_written(&why.to_string()))?;
     let requests = Requests::new(console, flags)?;
@@ -258,7 +258,7 @@ fn refuse_sweeping_delete(prefix: &str, root: &Path, has_files: bool) -> Result<
         }
         _ => return Ok(()),
     };
-    Err(nothing_written(&single_line(&format!("{why}. If you mean that, pass -all"))))
+    Err(nothing_written(&escape_message(&format!("{why}. If you mean that, pass -all"))))
 }
 
 /// `why` may have several lines, so any names in it must already be escaped.
@@ -313,7 +313,7 @@ fn values(flags: &Parsed, root: &Path, files: Files) -> Result<Files, ValuesErro
             })
         });
         if let Err(why) = added {
-            errors.push(single_line(&format!("{}: {why}", root.join(name).display())));
+            errors.push(escape_message(&format!("{}: {why}", root.join(name).display())));
         }
         if values.len() > PUSH_KEYS_MAX || bytes > PUSH_BYTES_MAX {
             return Err(ValuesError::TooLarge);
