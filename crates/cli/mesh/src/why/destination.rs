@@ -9,10 +9,10 @@ use tribune_api::health::CheckServiceNode;
 use tribune_cli_base::Failure;
 use tribune_client::ErrorKind;
 use tribune_mesh_control_core::{FailoverRank, service_health};
-use tribune_mesh_model::ProxyKind;
 use tribune_mesh_model::entry::{StoredEntries as _, TerminatingGateway};
 use tribune_mesh_model::plan::Target;
 use tribune_mesh_model::traffic::Traffic;
+use tribune_mesh_model::{EntryTables, ProxyKind};
 use tribune_mesh_rules::plan::Way;
 use tribune_mesh_rules::warnings;
 use tribune_sidecar::tls::{APPLICATION_PROBE, Identity, Probe};
@@ -33,6 +33,16 @@ struct Choice<'a> {
     is_first: bool,
     /// True if it gets the traffic only because no other target is ready.
     is_drained: bool,
+}
+
+impl Choice<'_> {
+    /// Says how many proxies get the traffic, and why.
+    fn summary(&self) -> String {
+        let count = self.callee.healthy.len();
+        let state = if self.is_drained { "drained, as a last resort," } else { "healthy" };
+        let how = if self.is_first { "" } else { " by failover" };
+        format!("{count} {state} for {}{how}", target_name(self.callee.target))
+    }
 }
 
 /// What the catalog says about one target of a failover.
@@ -56,17 +66,12 @@ pub(super) fn find<'a>(
     let mut counts = Vec::new();
     let mut notes = Vec::new();
     for failover in &way.choices {
-        let Choice { callee, is_first, is_drained } = choose(catalog, destination, failover)?;
-        let state = if is_drained { "drained, as a last resort," } else { "healthy" };
-        let how = if is_first { "" } else { " by failover" };
-        counts.push(format!(
-            "{} {state} for {}{how}",
-            callee.healthy.len(),
-            target_name(callee.target)
-        ));
+        let choice = choose(catalog, destination, failover)?;
+        counts.push(choice.summary());
+        let callee = choice.callee;
         notes
             .append(&mut catalog.check_configuration(&callee.healthy, &callee.target.source.name)?);
-        notes.extend(missing_sni(catalog, &callee));
+        notes.extend(missing_sni(&catalog.entries, &callee));
         callees.push(callee);
     }
     Ok(Passed { result: callees, detail: [vec![counts.join(", ")], notes].concat().join("; ") })
@@ -178,10 +183,10 @@ fn why_no_instance(target: &Target, behind_gateways: &[CheckServiceNode]) -> Str
 }
 
 /// Returns a warning for each gateway that may accept any certificate from the service's CA.
-fn missing_sni(catalog: &Catalog, callee: &Callee<'_>) -> BTreeSet<String> {
+fn missing_sni(stored: &EntryTables, callee: &Callee<'_>) -> BTreeSet<String> {
     let gateways = callee.healthy.iter().filter(|row| service_health::is_gateway(row));
-    let entries = gateways
-        .filter_map(|gateway| catalog.entries.find::<TerminatingGateway>(&gateway.service.service));
+    let entries =
+        gateways.filter_map(|gateway| stored.find::<TerminatingGateway>(&gateway.service.service));
     entries
         .filter_map(|entry| warnings::of_missing_sni_for(&entry, &callee.target.source.name))
         .collect()
@@ -293,4 +298,60 @@ fn address_of(CheckServiceNode { node, service, .. }: &CheckServiceNode) -> Stri
 pub(super) fn target_name(Target { source, subset, .. }: &Target) -> String {
     let subset = if subset.is_empty() { String::new() } else { format!(" ({subset})") };
     format!("{}{subset} in {}", source.name, source.datacenter)
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+    use tribune_mesh_model::entry::Entry;
+    use tribune_mesh_model::kind;
+
+    use super::*;
+
+    fn target(service: &str) -> Target {
+        let mut target = Target::default();
+        service.clone_into(&mut target.source.name);
+        "dc1".clone_into(&mut target.source.datacenter);
+        target
+    }
+
+    fn proxy(kind: &str, service: &str) -> CheckServiceNode {
+        serde_json::from_value(json!({ "Service": { "Kind": kind, "Service": service } })).unwrap()
+    }
+
+    #[test]
+    fn drained_proxies_are_not_counted_as_healthy() {
+        let target = target("db");
+        for (is_first, is_drained, expected) in [
+            (true, false, "2 healthy for db in dc1"),
+            (false, false, "2 healthy for db in dc1 by failover"),
+            (true, true, "2 drained, as a last resort, for db in dc1"),
+            (false, true, "2 drained, as a last resort, for db in dc1 by failover"),
+        ] {
+            let callee = Callee { target: &target, healthy: vec![CheckServiceNode::default(); 2] };
+            assert_eq!(Choice { callee, is_first, is_drained }.summary(), expected);
+        }
+    }
+
+    #[test]
+    fn a_missing_sni_is_noted_once_and_only_for_calls_that_it_affects() {
+        let services = json!([
+            { "Name": "db", "CAFile": "ca.pem" },
+            { "Name": "api", "CAFile": "ca.pem", "SNI": "api.example" },
+        ]);
+        let sent = json!({ "Kind": kind::TERMINATING, "Name": "egress", "Services": services });
+        let mut stored = EntryTables::default();
+        stored.put(Entry::decode(&sent).unwrap().to_row());
+        let notes = |service: &str, healthy: Vec<CheckServiceNode>| {
+            missing_sni(&stored, &Callee { target: &target(service), healthy })
+        };
+        let gateway = proxy(kind::TERMINATING, "egress");
+
+        let of_db = notes("db", vec![gateway.clone(), gateway.clone()]);
+        assert_eq!(of_db.len(), 1);
+        assert!(of_db.first().unwrap().starts_with("set SNI for \"db\": "));
+        assert!(notes("api", vec![gateway]).is_empty());
+        assert!(notes("db", vec![proxy(kind::TERMINATING, "other")]).is_empty());
+        assert!(notes("db", vec![proxy("connect-proxy", "egress")]).is_empty());
+    }
 }
