@@ -19,9 +19,9 @@ pub fn at_risk(view: &View, command: &Command) -> Vec<SessionId> {
         }
         _ => Vec::new(),
     };
-    // A batch may name one node in each of its commands.
-    let nodes: BTreeSet<&NodeName> = nodes.into_iter().collect();
-    nodes.into_iter().flat_map(|node| view.sessions().of_node(node)).collect()
+    // A batch may name the same node in many of its commands, in upper or lower case.
+    let nodes: BTreeSet<NodeName> = nodes.into_iter().map(NodeName::folded).collect();
+    nodes.iter().flat_map(|node| view.sessions().of_node(node)).collect()
 }
 
 fn of_catalog<'a>(view: &'a View, command: &'a CatalogCommand) -> Vec<&'a NodeName> {
@@ -52,4 +52,47 @@ fn is_critical(check: &CheckRow) -> bool {
 
 fn former_name<'a>(view: &'a View, row: &NodeRow) -> Option<&'a NodeName> {
     view.catalog().node_by_id(&row.id).map(|known| &known.node).filter(|name| **name != row.node)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::catalog::{Deregister, Register};
+    use crate::session::{SessionCommand, SessionCreate};
+    use crate::{Entry, LogIndex, Stamp, Store};
+
+    fn write(store: &mut Store, command: Command) {
+        let entry = Entry { at: LogIndex(store.at().0 + 1), stamp: Stamp::default(), command };
+        let _ = store.apply(&entry);
+    }
+
+    fn session_id(number: u128) -> SessionId {
+        SessionId(uuid::Uuid::from_u128(number))
+    }
+
+    fn register(name: &str) -> CatalogCommand {
+        let node = NodeRow { node: name.into(), ..NodeRow::default() };
+        let register =
+            Register { node, skip_node_update: false, service: None, checks: Vec::new() };
+        CatalogCommand::Register(Box::new(register))
+    }
+
+    fn deregister(name: &str) -> CatalogCommand {
+        CatalogCommand::Deregister(Deregister { node: name.into(), ..Deregister::default() })
+    }
+
+    #[test]
+    fn a_batch_puts_each_session_of_the_nodes_that_it_removes_at_risk_once() {
+        let mut store = Store::default();
+        for (number, node) in [(1, "a"), (2, "a"), (3, "b"), (4, "c")] {
+            write(&mut store, Command::Catalog(register(node)));
+            let id = session_id(number);
+            let session = SessionCreate { id, node: node.into(), ..SessionCreate::default() };
+            write(&mut store, Command::Session(SessionCommand::Create(session)));
+        }
+        let batch =
+            vec![deregister("a"), register("b"), deregister("c"), deregister("a"), deregister("A")];
+        let ids = at_risk(&store.view(), &Command::Catalog(CatalogCommand::Batch(batch)));
+        assert_eq!(ids, [1, 2, 4].map(session_id));
+    }
 }
