@@ -890,6 +890,27 @@ fn an_answer_from_a_record_set_has_the_bytes_of_one_that_is_encoded_anew() {
 }
 
 #[test]
+fn a_record_set_keeps_only_the_first_of_equal_additional_records() {
+    let config = config("");
+    let source = source(service_of(1).view(), &config);
+    let asked = request::parse(&request("web.service.consul. SRV +bufsize=4096").0).unwrap();
+    let limits = limits(&asked, Transport::Udp, &config);
+    let mut shuffler = Shuffler::new(1);
+    let Found::Instances(mut reply, basis) = lookup::find(&asked, &source, &mut shuffler) else {
+        panic!("no instances");
+    };
+    let expected = wire::encode(&asked, &reply, limits);
+
+    let additional = &mut reply.answers[0].1;
+    assert!(!additional.is_empty());
+    let repeated = additional.clone();
+    additional.extend(repeated.into_iter().rev());
+    let mut sets = RecordSets::default();
+    sets.insert(&asked, &reply, basis, &source);
+    assert_eq!(sets.answer(&asked, limits, &source, &mut shuffler), Some(expected));
+}
+
+#[test]
 fn a_record_set_ends_with_a_change_of_the_service_or_the_configuration() {
     let (bytes, transport) = request("web.service.consul. SRV");
     let (mut sets, usual) = (RecordSets::default(), config(""));
