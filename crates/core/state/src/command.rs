@@ -99,7 +99,7 @@ fn level_of(command: &Command) -> Level {
         Command::History(HistoryCommand::PurgeDeleted { .. })
         | Command::Push(PushCommand::FinishIf { .. }) => LEVEL_SAFETY,
         Command::History(_) | Command::Push(_) => LEVEL_HISTORY,
-        Command::Connect(ConnectCommand::Record(_)) => LEVEL_EXPIRY,
+        Command::Connect(ConnectCommand::ChangeLedger(_)) => LEVEL_EXPIRY,
         Command::Connect(ConnectCommand::Rotate { .. } | ConnectCommand::Retire(_)) => LEVEL_ROOTS,
         Command::Kv(_)
         | Command::Session(_)

@@ -77,5 +77,5 @@ pub(crate) fn made_at_s(not_before_s: i64) -> i64 {
 
 /// The command that writes a change of the ledger.
 pub fn record(change: LedgerChange) -> Command {
-    Command::Connect(ConnectCommand::Record(Box::new(change)))
+    Command::Connect(ConnectCommand::ChangeLedger(Box::new(change)))
 }

@@ -45,7 +45,7 @@ pub enum ConnectCommand {
     /// The same in a datacenter that has become the primary. It goes on trusting these roots.
     Inherit(Box<CaChange>, Vec<Arc<PublicCaRoot>>),
     /// Changes the ledger, and leaves the roots as they are.
-    Record(Box<LedgerChange>),
+    ChangeLedger(Box<LedgerChange>),
 }
 
 /// The most roots that are trusted at a time.
@@ -79,7 +79,7 @@ pub(crate) fn apply(writer: &mut Writer<'_>, command: &ConnectCommand) -> Outcom
             add(connect, root, index);
         }
         ConnectCommand::Retire(id) => connect.roots.retain(|root| root.active || root.id != *id),
-        ConnectCommand::Record(change) => {
+        ConnectCommand::ChangeLedger(change) => {
             let is_own = |id: &str| connect.roots.iter().any(|root| root.id == id);
             Arc::make_mut(&mut connect.mesh).ledger.apply(change, is_own);
         }
