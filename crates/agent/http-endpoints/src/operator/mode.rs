@@ -1,5 +1,5 @@
-//! `/v1/operator/mode`: whether the cluster serves or is in standby. Consul has no such route,
-//! nor `/v1/operator/consul-agents`, which shows the effect of a change.
+//! `/v1/operator/mode`: whether the cluster serves or is in standby.
+//! `/v1/operator/consul-agents` shows the effect of a change. Consul has neither route.
 
 use std::sync::Arc;
 
