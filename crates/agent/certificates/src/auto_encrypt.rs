@@ -16,7 +16,7 @@ use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::sign::CertifiedKey;
 use tokio::time::sleep;
 use tribune_auth::agent_tokens::AgentAccess;
-use tribune_base::clock::now_s;
+use tribune_base::clock::{now_s, sleep_during};
 use tribune_base::entropy::random_bytes;
 use tribune_base::task::spawn_blocking;
 use tribune_client_agent::{ClientAgent, NoCertificate};
@@ -37,8 +37,6 @@ const RETRY_DELAY_MIN: Duration = Duration::from_millis(100);
 const RETRY_DELAY_MAX: Duration = Duration::from_secs(5);
 /// Shorter waits are usual while a cluster starts.
 const SILENT_DELAY_MAX: Duration = Duration::from_secs(1);
-/// How often the agent reads the clock, which may be set.
-const CLOCK_INTERVAL: Duration = Duration::from_secs(5);
 /// With a wrong clock every certificate looks due, so two renewals are at least this far apart.
 const RENEWAL_PAUSE: Duration = Duration::from_secs(10);
 /// The longest wait of one request for the roots.
@@ -144,14 +142,9 @@ impl AutoEncrypt {
         let pem = self.agent.request_certificate(&request).await? + &key;
         let damaged = || NoCertificate::Other("a server sent a damaged certificate".to_owned());
         let (_, info) = parse(pem.as_bytes()).ok_or_else(damaged)?;
-        let pem = match early.choose(pem.clone(), Validity::of(&info), now_s()) {
-            Ok(valid) => valid,
-            Err(why) if self.has_valid_certificate() => {
-                return Err(NoCertificate::Other(why.to_string()));
-            }
-            // There is nothing to lose, and the servers accept it if the wrong clock is ours.
-            Err(_) => pem,
-        };
+        let pem = early
+            .choose(pem, Validity::of(&info), now_s(), self.has_valid_certificate())
+            .map_err(|why| NoCertificate::Other(why.to_string()))?;
         let (own, _) = parse(pem.as_bytes()).ok_or_else(damaged)?;
         self.own.0.send_replace(Some(own));
         let Some(file) = self.file() else { return Ok(()) };
@@ -208,10 +201,8 @@ async fn await_due(certificate: &CertificateInfo) {
     let renew_at_s = built_in::renew_at_s(certificate.not_before_s, certificate.not_after_s);
     let half_s = u64::try_from(certificate.not_after_s - renew_at_s).unwrap_or_default();
     sleep(RENEWAL_PAUSE.min(Duration::from_secs(half_s / 2))).await;
-    while (certificate.not_before_s..renew_at_s).contains(&now_s()) {
-        let time_left = Duration::from_secs(renew_at_s.abs_diff(now_s()));
-        sleep(time_left.min(CLOCK_INTERVAL)).await;
-    }
+    let to_ms = |date_s: i64| u64::try_from(date_s).unwrap_or_default().saturating_mul(1000);
+    sleep_during(to_ms(certificate.not_before_s)..to_ms(renew_at_s)).await;
 }
 
 /// A certificate with its key.

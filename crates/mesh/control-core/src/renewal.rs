@@ -1,5 +1,7 @@
 //! When the certificate of a service is renewed. `random` is any number from a fair generator.
 
+use std::ops::Range;
+
 /// The longest pause before a request that has failed is repeated.
 const PAUSE_MS_MAX: u64 = 8000;
 
@@ -29,7 +31,12 @@ impl Renewal {
 
     /// True at the planned time, and also if the clock was set back to before the plan was made.
     pub fn is_due(&self, now_ms: u64) -> bool {
-        !(self.planned_at_ms..self.due_ms).contains(&now_ms)
+        !self.waiting_period_ms().contains(&now_ms)
+    }
+
+    /// The period in which the renewal is not due.
+    pub fn waiting_period_ms(&self) -> Range<u64> {
+        self.planned_at_ms..self.due_ms
     }
 
     pub fn due_ms(&self) -> u64 {

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
-use tribune_base::clock::{now_s, wall_ms, whole_ms};
+use tribune_base::clock::{now_s, sleep_during, wall_ms, whole_ms};
 use tribune_base::entropy::random_u64;
 use tribune_base::task::{BoxFuture, Task, boxed};
 use tribune_cluster::ClusterError;
@@ -25,8 +25,6 @@ use crate::{ControlError, MeshControl};
 
 /// While a server is at its limit, a request is repeated for this long.
 const BUSY_TIME_MAX: Duration = Duration::from_secs(60);
-/// A wait for a renewal reads the clock this often, because the clock may be set.
-const CLOCK_INTERVAL: Duration = Duration::from_secs(5);
 /// The cache keeps at least half of these: more services than one machine has.
 const LEAVES_MAX: usize = 8192;
 
@@ -105,7 +103,7 @@ pub fn current<'a>(
             },
         };
         let new_roots = control.change(&Caller::Anonymous, Query::Trust, roots.shared());
-        let due = await_due(renewal.clone());
+        let due = sleep_during(renewal.waiting_period_ms());
         let mut renewed_by_others = slot.leaf.subscribe();
         let change = boxed(async move {
             tokio::select! {
@@ -116,13 +114,6 @@ pub fn current<'a>(
         });
         Ok(CurrentLeaf { trust: leaf.newest_trust(&roots), leaf, is_new, change })
     })
-}
-
-async fn await_due(renewal: Renewal) {
-    while !renewal.is_due(wall_ms()) {
-        let time_left = Duration::from_millis(renewal.due_ms().saturating_sub(wall_ms()));
-        sleep(time_left.min(CLOCK_INTERVAL)).await;
-    }
 }
 
 /// A certificate whose root is gone is renewed at once.
@@ -254,18 +245,16 @@ impl Leaf {
 }
 
 impl Slot {
-    /// Switches to a valid certificate, which is `new` unless that has the wrong date.
-    ///
-    /// A service that has no certificate also takes one that is not valid yet, because its peers
-    /// accept that one if the wrong clock is this machine's.
+    /// Switches to the certificate that [`EarlyCertificate::choose`] picks, unless it has expired:
+    /// the agent never hands out an expired one.
     fn adopt(&self, new: Arc<Leaf>) -> Result<Arc<Leaf>, WrongDate> {
         let has_certificate = self.leaf.borrow().as_ref().is_some_and(|old| !old.has_expired());
         let mut early = self.early.lock().unwrap_or_else(PoisonError::into_inner);
-        let leaf = match early.choose(new.clone(), new.validity.clone(), now_s()) {
-            Ok(valid) => valid,
-            Err(why) if has_certificate || new.has_expired() => return Err(why),
-            Err(_) => new,
-        };
+        let validity = new.validity.clone();
+        let leaf = early.choose(new, validity, now_s(), has_certificate)?;
+        if leaf.has_expired() {
+            return Err(WrongDate::EXPIRED);
+        }
         self.leaf.send_replace(Some(leaf.clone()));
         Ok(leaf)
     }

@@ -1,8 +1,13 @@
 //! The clocks: monotonic time that includes suspend, and wall time.
 
+use std::ops::Range;
 use std::time::Duration;
 
+use tokio::time::sleep;
 use tribune_os::clock::{since_boot, unix_time};
+
+/// A wait for a date reads the wall clock this often, because that clock may be set.
+const WALL_CLOCK_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Time since the node started, on a clock that also runs during suspend.
 #[derive(Clone, Copy, Debug)]
@@ -32,7 +37,41 @@ pub fn now_s() -> i64 {
     i64::try_from(unix_time().as_secs()).unwrap_or(i64::MAX)
 }
 
+/// Waits until the wall clock is outside a period, given in milliseconds since 1970. This also
+/// happens if the clock is set back to before the start of the period.
+pub async fn sleep_during(period_ms: Range<u64>) {
+    loop {
+        let now_ms = wall_ms();
+        if !period_ms.contains(&now_ms) {
+            return;
+        }
+        let time_left = Duration::from_millis(period_ms.end - now_ms);
+        sleep(time_left.min(WALL_CLOCK_INTERVAL)).await;
+    }
+}
+
 /// A time in whole milliseconds.
 pub fn whole_ms(time: Duration) -> u64 {
     u64::try_from(time.as_millis()).unwrap_or(u64::MAX)
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::time::timeout;
+
+    use super::*;
+
+    const DAY_MS: u64 = 24 * 3600 * 1000;
+
+    async fn ends_soon(period_ms: Range<u64>) -> bool {
+        timeout(2 * WALL_CLOCK_INTERVAL, sleep_during(period_ms)).await.is_ok()
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_sleep_lasts_only_while_the_wall_clock_is_within_its_period() {
+        let now_ms = wall_ms();
+        assert!(!ends_soon(now_ms - DAY_MS..now_ms + DAY_MS).await);
+        assert!(ends_soon(now_ms - 2 * DAY_MS..now_ms - DAY_MS).await);
+        assert!(ends_soon(now_ms + DAY_MS..now_ms + 2 * DAY_MS).await);
+    }
 }

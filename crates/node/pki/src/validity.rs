@@ -42,6 +42,11 @@ impl Validity {
 )]
 pub struct WrongDate(&'static str);
 
+impl WrongDate {
+    pub const EXPIRED: WrongDate = WrongDate("has already expired");
+    const EARLY: WrongDate = WrongDate("is not valid yet");
+}
+
 /// Holds a certificate that is not valid yet, while the agent keeps asking for a valid one. Without
 /// it, an agent whose clock is a few minutes behind would refuse every certificate.
 pub struct EarlyCertificate<T>(Option<(Validity, T)>);
@@ -52,12 +57,30 @@ impl<T> Default for EarlyCertificate<T> {
     }
 }
 
-impl<T> EarlyCertificate<T> {
-    /// Returns the new certificate if it is valid, or else the held one if its time has come.
+impl<T: Clone> EarlyCertificate<T> {
+    /// Returns the certificate to switch to: the new one if it is valid, or else the held one if
+    /// its time has come.
+    ///
+    /// An agent that has no usable certificate takes the new one whatever its date. It has nothing
+    /// to lose, and peers accept that certificate if the wrong clock is this machine's.
     ///
     /// # Errors
-    /// If neither is valid. The one that starts first is then held.
-    pub fn choose(&mut self, new: T, validity: Validity, now_s: i64) -> Result<T, WrongDate> {
+    /// If neither is valid, and the agent should keep the certificate that it uses.
+    pub fn choose(
+        &mut self,
+        new: T,
+        validity: Validity,
+        now_s: i64,
+        has_usable_certificate: bool,
+    ) -> Result<T, WrongDate> {
+        match self.choose_valid(new.clone(), validity, now_s) {
+            Err(_) if !has_usable_certificate => Ok(new),
+            chosen => chosen,
+        }
+    }
+
+    /// Fails if neither certificate is valid. The one that starts first is then held.
+    fn choose_valid(&mut self, new: T, validity: Validity, now_s: i64) -> Result<T, WrongDate> {
         if validity.contains(now_s) {
             self.0 = None;
             return Ok(new);
@@ -67,12 +90,12 @@ impl<T> EarlyCertificate<T> {
             return Ok(certificate);
         }
         if validity.not_after_s <= now_s {
-            return Err(WrongDate("has already expired"));
+            return Err(WrongDate::EXPIRED);
         }
         if self.0.as_ref().is_none_or(|(held, _)| validity.not_before_s < held.not_before_s) {
             self.0 = Some((validity, new));
         }
-        Err(WrongDate("is not valid yet"))
+        Err(WrongDate::EARLY)
     }
 }
 
@@ -80,14 +103,14 @@ impl<T> EarlyCertificate<T> {
 mod tests {
     use super::*;
 
-    /// Offers a certificate that lives for 100 seconds, and returns the start of the chosen one.
+    /// The validity of a certificate that lives for 100 seconds.
+    fn validity(issuer: &str, start_s: i64) -> Validity {
+        Validity { issuer: issuer.to_owned(), not_before_s: start_s, not_after_s: start_s + 100 }
+    }
+
+    /// Offers a certificate to an agent that has one, and returns the start of the chosen one.
     fn offer(early: &mut EarlyCertificate<i64>, issuer: &str, [start_s, now_s]: [i64; 2]) -> i64 {
-        let validity = Validity {
-            issuer: issuer.to_owned(),
-            not_before_s: start_s,
-            not_after_s: start_s + 100,
-        };
-        early.choose(start_s, validity, now_s).unwrap_or(REFUSED)
+        early.choose(start_s, validity(issuer, start_s), now_s, true).unwrap_or(REFUSED)
     }
 
     const REFUSED: i64 = -1;
@@ -98,6 +121,14 @@ mod tests {
         assert_eq!(offer(&mut early, "a", [9000, 1000]), REFUSED);
         assert_eq!(offer(&mut early, "a", [900, 1000]), REFUSED);
         assert_eq!(offer(&mut early, "a", [990, 1000]), 990);
+    }
+
+    #[test]
+    fn a_certificate_with_the_wrong_date_is_better_than_none() {
+        let mut early = EarlyCertificate::default();
+        assert_eq!(early.choose("expired", validity("a", 100), 1000, false), Ok("expired"));
+        assert_eq!(early.choose("early", validity("a", 1020), 1000, false), Ok("early"));
+        assert_eq!(early.choose("later", validity("a", 1040), 1020, false), Ok("early"));
     }
 
     #[test]
