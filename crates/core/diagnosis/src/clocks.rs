@@ -1,5 +1,9 @@
 //! Finds the servers whose clocks differ from the others. Each server compares its own clock with
 //! the leader's and announces the offset, so the leader's clock is wrong if most have one.
+//!
+//! The limit is [`BACKDATING_S`]: beyond it, one machine refuses the other's new certificates. The
+//! replica warns at the same limit, but it sees only the dates of writes, so it can neither tell
+//! which clock is wrong nor notice a correction in an idle cluster.
 
 use std::ops::RangeInclusive;
 
@@ -11,8 +15,6 @@ use crate::finding::Finding;
 use crate::report::ProblemKind;
 use crate::viewer::Viewer;
 
-/// If two clocks differ by more than this, one machine refuses the other's new certificates.
-const DIFFERENCE_S_MAX: u64 = BACKDATING_S;
 /// A smaller change of an offset comes from the measurement, and is not worth gossip.
 const CHANGE_S_MIN: u64 = 5;
 
@@ -21,7 +23,7 @@ const CHANGE_S_MIN: u64 = 5;
 pub fn next_clock_offset_s(announced_s: i64, own_s: &RangeInclusive<i64>, leader_s: i64) -> i64 {
     let nearest_s = leader_s.max(*own_s.start()).min(*own_s.end());
     let offset_s = nearest_s.saturating_sub(leader_s);
-    if offset_s.unsigned_abs() <= DIFFERENCE_S_MAX {
+    if offset_s.unsigned_abs() <= BACKDATING_S {
         0
     } else if offset_s.abs_diff(announced_s) < CHANGE_S_MIN {
         announced_s
@@ -39,7 +41,7 @@ pub(crate) fn find(facts: &Facts, viewer: Viewer<'_>) -> Vec<Finding> {
     let usual_s = usual_offset_s(&servers);
     let finding = |server: &&RunningAgent| {
         let ahead_s = server.clock_offset_s.saturating_sub(usual_s);
-        (ahead_s.unsigned_abs() > DIFFERENCE_S_MAX).then(|| wrong_clock(&server.name, ahead_s))
+        (ahead_s.unsigned_abs() > BACKDATING_S).then(|| wrong_clock(&server.name, ahead_s))
     };
     servers.iter().filter_map(finding).collect()
 }
@@ -48,7 +50,7 @@ pub(crate) fn find(facts: &Facts, viewer: Viewer<'_>) -> Vec<Finding> {
 fn usual_offset_s(servers: &[&RunningAgent]) -> i64 {
     let offsets_s = servers.iter().map(|server| server.clock_offset_s);
     let support = |offset_s: &i64| {
-        let agrees = |other_s: &i64| other_s.abs_diff(*offset_s) <= DIFFERENCE_S_MAX;
+        let agrees = |other_s: &i64| other_s.abs_diff(*offset_s) <= BACKDATING_S;
         (offsets_s.clone().filter(agrees).count(), *offset_s == 0)
     };
     offsets_s.clone().max_by_key(support).unwrap_or(0)

@@ -16,9 +16,6 @@ const TICK: Duration = Duration::from_millis(100);
 /// driver does not read both at the same instant.
 const JUMP_MS_MIN: u64 = 2000;
 
-/// If two clocks differ by more than this, one machine refuses the other's new certificates.
-const SKEW_MS_MAX: u64 = BACKDATING_S * 1000;
-
 /// A lag that stays the same for this long comes from the clocks, and not from a delay.
 const STEADY_MS_MIN: u64 = 10_000;
 
@@ -105,6 +102,9 @@ impl Clock {
 ///
 /// An entry from the future proves that a clock is wrong. An entry from the past may only be late,
 /// so it takes two entries that are equally late to show that this clock is ahead.
+///
+/// The problem `clock-differs` has the same limit, [`BACKDATING_S`], but compares the clocks of the
+/// running servers. Only the log shows that a single server, or all of them, went back in time.
 #[derive(Debug, Default)]
 pub(crate) struct ClockSkew {
     last_stamp_ms: u64,
@@ -128,7 +128,7 @@ impl ClockSkew {
         }
         self.last_stamp_ms = stamp_ms;
         let lag_ms = wall_ms.cast_signed().saturating_sub(stamp_ms.cast_signed());
-        if lag_ms.unsigned_abs() <= SKEW_MS_MAX {
+        if lag_ms.unsigned_abs() <= BACKDATING_S * 1000 {
             self.first_late = None;
             self.is_reported = false;
             return None;
@@ -170,6 +170,12 @@ mod tests {
     fn a_clock_behind_the_log_is_reported_at_once_and_again_after_a_repair() {
         assert_eq!(reports(&[(100, 900), (101, 901)]), [-800]);
         assert_eq!(reports(&[(100, 900), (902, 902), (103, 903)]), [-800, -800]);
+    }
+
+    #[test]
+    fn a_difference_of_up_to_a_minute_is_not_reported() {
+        assert_eq!(reports(&[(100, 160)]), [0; 0]);
+        assert_eq!(reports(&[(100, 161)]), [-61]);
     }
 
     #[test]

@@ -37,6 +37,12 @@ fn the_server_whose_clock_differs_from_most_is_reported_even_if_it_leads() {
 }
 
 #[test]
+fn a_difference_of_up_to_a_minute_is_not_announced() {
+    assert_eq!(next_clock_offset_s(0, &(100..=100), 160), 0);
+    assert_eq!(next_clock_offset_s(0, &(100..=100), 161), -61);
+}
+
+#[test]
 fn no_problem_begins_in_the_future_after_a_clock_is_set_back() {
     let mut world = world_with(&[0, 0, 7200]);
     world.now_ms += 3_600_000;
