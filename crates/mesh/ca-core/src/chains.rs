@@ -5,7 +5,7 @@
 use tribune_state::connect::{CaRoot, PublicCaRoot, Trust};
 
 use crate::CaSite;
-use crate::datacenters::{self, Pool, PrimaryReport};
+use crate::datacenters::{self, PrimaryReport, WanDatacenters};
 use crate::site::made_at_s;
 
 /// The start of the name in a secondary datacenter's certificate.
@@ -30,7 +30,7 @@ pub struct LaggingDatacenters(pub Vec<String>);
 /// If the chain would no longer lead to a root that some datacenter has.
 pub fn plan_rotation(
     site: CaSite<'_>,
-    pool: &Pool,
+    pool: &WanDatacenters,
     cross_signature: String,
 ) -> Result<String, LaggingDatacenters> {
     let own = Trust::of_own_roots(site.view.connect());
@@ -57,7 +57,7 @@ pub fn plan_rotation(
 /// The datacenters that have confirmed none of the roots to which `chain` leads.
 fn unreached_datacenters(
     site: CaSite<'_>,
-    pool: &Pool,
+    pool: &WanDatacenters,
     chain: &[String],
     trust: &Trust,
 ) -> Vec<String> {

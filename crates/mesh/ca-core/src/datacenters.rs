@@ -10,7 +10,7 @@ use crate::{CaSite, holds, record};
 
 /// The names of the other datacenters in the WAN pool.
 #[derive(Clone, Debug, Default)]
-pub struct Pool {
+pub struct WanDatacenters {
     /// The datacenters with a server that is alive.
     pub alive: BTreeSet<String>,
     /// Every datacenter in the pool, including one whose servers have all failed.
@@ -74,7 +74,7 @@ impl RootReport {
 }
 
 /// The datacenters of the ledger and of the pool.
-pub fn known(site: CaSite<'_>, pool: &Pool) -> Confirmations {
+pub fn known(site: CaSite<'_>, pool: &WanDatacenters) -> Confirmations {
     let mut known = site.ledger().datacenters.clone();
     for name in &pool.all {
         known.entry(name.clone()).or_default();
@@ -94,7 +94,7 @@ pub struct Enrollment {
 impl Enrollment {
     /// Returns the writes that are due. A failed datacenter is added like any other, but one that
     /// was removed is added again only if it is alive.
-    pub fn step(&mut self, site: CaSite<'_>, pool: &Pool) -> Vec<Command> {
+    pub fn step(&mut self, site: CaSite<'_>, pool: &WanDatacenters) -> Vec<Command> {
         if !site.has_ledger() || !site.has_mesh {
             return Vec::new();
         }
@@ -136,7 +136,11 @@ pub struct PrimaryReport<'a> {
 }
 
 /// The writes that give a secondary the primary's list, which it needs if it is promoted.
-pub fn writes_to_copy(site: CaSite<'_>, pool: &Pool, received: PrimaryReport<'_>) -> Vec<Command> {
+pub fn writes_to_copy(
+    site: CaSite<'_>,
+    pool: &WanDatacenters,
+    received: PrimaryReport<'_>,
+) -> Vec<Command> {
     if !site.has_ledger() {
         return Vec::new();
     }

@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 use tribune_state::Command;
 use tribune_state::connect::{ConnectCommand, LeafKind};
 
-use crate::datacenters::{self, Pool, Reports, RootReport};
+use crate::datacenters::{self, Reports, RootReport, WanDatacenters};
 use crate::{CaSite, holds};
 
 #[derive(Debug)]
@@ -19,7 +19,7 @@ pub struct Retirement {
 }
 
 /// The datacenters whose reports the leader needs now. Most of the time there are none.
-pub fn datacenters_to_ask(site: CaSite<'_>, pool: &Pool) -> Vec<String> {
+pub fn datacenters_to_ask(site: CaSite<'_>, pool: &WanDatacenters) -> Vec<String> {
     if !site.has_ledger() || !site.owns_mesh_roots() {
         return Vec::new();
     }
@@ -33,7 +33,7 @@ pub fn datacenters_to_ask(site: CaSite<'_>, pool: &Pool) -> Vec<String> {
 
 /// The datacenters without whose answer an old root cannot be retired. The list is empty while the
 /// primary still needs all its roots itself.
-pub fn awaited_datacenters(site: CaSite<'_>, pool: &Pool) -> Vec<String> {
+pub fn awaited_datacenters(site: CaSite<'_>, pool: &WanDatacenters) -> Vec<String> {
     if !site.has_ledger() || !site.owns_mesh_roots() || unused_here(site).is_empty() {
         return Vec::new();
     }
@@ -41,7 +41,7 @@ pub fn awaited_datacenters(site: CaSite<'_>, pool: &Pool) -> Vec<String> {
 }
 
 /// Retires the roots that nobody needs, according to reports that have just arrived.
-pub fn decide(site: CaSite<'_>, pool: &Pool, reports: &Reports) -> Retirement {
+pub fn decide(site: CaSite<'_>, pool: &WanDatacenters, reports: &Reports) -> Retirement {
     let mut unused = unused_here(site);
     let mut silent = Vec::new();
     if site.owns_mesh_roots() && !unused.is_empty() {

@@ -12,7 +12,7 @@ use tribune_state::system::SystemCommand;
 use tribune_state::{Command, Entry, Index, LogIndex, Restore, Secret, Stamp, Store, View};
 
 use crate::chains::{self, CROSS_SIGNATURES_MAX, LaggingDatacenters};
-use crate::datacenters::{self, Enrollment, Pool, PrimaryReport, Reports, RootReport};
+use crate::datacenters::{self, Enrollment, PrimaryReport, Reports, RootReport, WanDatacenters};
 use crate::holds::{self, Countdown};
 use crate::promotion::{Handover, SettingsConflict};
 use crate::renewal::RootRenewal;
@@ -125,7 +125,8 @@ impl Datacenter {
 
     fn rotate(&mut self, name: &str) -> Result<(), LaggingDatacenters> {
         let signature = certificate(name, &self.view.connect().active().unwrap().id);
-        let cross_signed = chains::plan_rotation(self.site(), &Pool::default(), signature)?;
+        let cross_signed =
+            chains::plan_rotation(self.site(), &WanDatacenters::default(), signature)?;
         self.change(MeshCa { cross_signed, ..self.view.mesh_ca().clone() }, Some(root(name)));
         Ok(())
     }
@@ -143,7 +144,8 @@ impl Datacenter {
     }
 
     fn meet(&mut self, name: &str) {
-        let pool = Pool { alive: [name.to_owned()].into(), all: [name.to_owned()].into() };
+        let pool =
+            WanDatacenters { alive: [name.to_owned()].into(), all: [name.to_owned()].into() };
         self.apply(Enrollment::default().step(self.site(), &pool));
     }
 
@@ -155,7 +157,9 @@ impl Datacenter {
             self.apply(countdown.step(self.site(), self.now));
             self.countdown = countdown;
             self.apply(datacenters::writes_to_confirm(self.site(), reports));
-            self.apply(retirement::decide(self.site(), &Pool::default(), reports).commands);
+            self.apply(
+                retirement::decide(self.site(), &WanDatacenters::default(), reports).commands,
+            );
         }
     }
 
@@ -246,10 +250,13 @@ fn a_silent_datacenter_keeps_old_roots_until_it_is_removed() {
     let mut east = Datacenter::new("a");
     east.meet("west");
     east.rotate("b").unwrap();
-    assert!(retirement::awaited_datacenters(east.site(), &Pool::default()).is_empty());
+    assert!(retirement::awaited_datacenters(east.site(), &WanDatacenters::default()).is_empty());
     east.lead_alone(100);
-    assert_eq!(retirement::awaited_datacenters(east.site(), &Pool::default()), ["west"]);
-    assert_eq!(retirement::decide(east.site(), &Pool::default(), &Reports::new()).silent, ["west"]);
+    assert_eq!(retirement::awaited_datacenters(east.site(), &WanDatacenters::default()), ["west"]);
+    assert_eq!(
+        retirement::decide(east.site(), &WanDatacenters::default(), &Reports::new()).silent,
+        ["west"]
+    );
     assert_eq!(east.roots(), ["a", "b"]);
     east.apply([record(LedgerChange::RemoveDatacenter("west".to_owned()))]);
     east.lead_alone(1);
@@ -260,7 +267,7 @@ fn a_silent_datacenter_keeps_old_roots_until_it_is_removed() {
 fn a_failed_datacenter_is_listed_until_it_is_removed_even_if_a_signature_comes_first() {
     let mut east = Datacenter::new("a");
     east.sign(LeafKind::Service);
-    let mut pool = Pool { all: ["west".to_owned()].into(), ..Pool::default() };
+    let mut pool = WanDatacenters { all: ["west".to_owned()].into(), ..WanDatacenters::default() };
     let mut enrollment = Enrollment::default();
     east.apply(enrollment.step(east.site(), &pool));
     east.rotate("b").unwrap();
@@ -295,7 +302,7 @@ fn a_rebuilt_primary_holds_the_restored_roots_and_waits_for_the_datacenters_of_i
     rebuilt.restore(&lost.view);
     rebuilt.lead_alone(15);
     assert_eq!(rebuilt.roots(), ["a", "b"]);
-    let pool = Pool { all: ["west".to_owned()].into(), ..Pool::default() };
+    let pool = WanDatacenters { all: ["west".to_owned()].into(), ..WanDatacenters::default() };
     rebuilt.apply(Enrollment::default().step(rebuilt.site(), &pool));
     rebuilt.lead_alone(100);
     assert_eq!(rebuilt.roots(), ["a", "b"]);

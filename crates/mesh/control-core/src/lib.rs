@@ -31,7 +31,7 @@ pub use self::budget::{Budget, Holder, OverBudget, Reservation};
 pub use self::calendar::Calendar;
 pub use self::feed::{Effect, FEED_BYTES_MIN, Feed, FeedStatus, Input, Subject};
 pub use self::planner::AgentFacts;
-pub use self::record::Record;
+pub use self::record::ProxyRecord;
 pub use self::renewal::Renewal;
 pub use self::roster::{Admission, Applicant, ConnectionId, Refusal, Roster, RosterChange};
 pub use self::service_health::FailoverRank;

@@ -10,7 +10,7 @@ use crate::FeedStatus;
 const TOKENS_MAX: usize = 4;
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub struct Record {
+pub struct ProxyRecord {
     pub(crate) registration: Registration,
     /// The newest first.
     pub(crate) tokens: Vec<UsedToken>,
@@ -24,7 +24,7 @@ pub(crate) struct UsedToken {
     pub services: Vec<String>,
 }
 
-impl Record {
+impl ProxyRecord {
     pub(crate) fn find(&self, digest: &[u8; 32]) -> Option<&UsedToken> {
         self.tokens.iter().find(|token| token.digest == *digest)
     }

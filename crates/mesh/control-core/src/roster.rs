@@ -14,7 +14,7 @@ use tribune_state::acl::{Denial, Resource};
 use crate::FeedStatus;
 use crate::calendar::Calendar;
 use crate::connection_index::{ConnectionIndex, IndexKeys};
-use crate::record::{Record, UsedToken};
+use crate::record::{ProxyRecord, UsedToken};
 
 /// More proxies than one machine runs. Beyond that, the ones that have been away longest go.
 const MEMBERS_MAX: usize = 8192;
@@ -48,7 +48,7 @@ pub struct Roster {
 
 #[derive(Debug)]
 struct Member {
-    record: Record,
+    record: ProxyRecord,
     connections: BTreeMap<ConnectionId, Connection>,
     /// When the last connection ended, or the agent started.
     left_s: u64,
@@ -126,8 +126,8 @@ pub enum Refusal {
 
 impl Roster {
     /// For an agent that starts.
-    pub fn restore(records: Vec<Record>, now_s: u64) -> Roster {
-        let member = |record: Record| {
+    pub fn restore(records: Vec<ProxyRecord>, now_s: u64) -> Roster {
+        let member = |record: ProxyRecord| {
             let member = Member::new(record, now_s, now_s + RETURN_AFTER_START_S_MAX);
             (member.record.registration.id.clone(), member)
         };
@@ -139,7 +139,7 @@ impl Roster {
         self.calendar = calendar;
     }
 
-    pub fn records(&self) -> Vec<Record> {
+    pub fn records(&self) -> Vec<ProxyRecord> {
         self.members.values().map(|member| member.record.clone()).collect()
     }
 
@@ -194,7 +194,7 @@ impl Roster {
         self.last_connection += 1;
         let connection = ConnectionId(self.last_connection);
         let member = self.members.entry(id.clone()).or_insert_with(|| {
-            let record = Record { registration: registration.clone(), tokens: Vec::new() };
+            let record = ProxyRecord { registration: registration.clone(), tokens: Vec::new() };
             Member::new(record, now_s, now_s)
         });
         let new = Connection {
@@ -358,7 +358,7 @@ impl Roster {
 }
 
 impl Member {
-    fn new(record: Record, now_s: u64, expected_until_s: u64) -> Member {
+    fn new(record: ProxyRecord, now_s: u64, expected_until_s: u64) -> Member {
         Member {
             token_left_s: record.tokens.iter().map(|token| (token.digest, now_s)).collect(),
             record,

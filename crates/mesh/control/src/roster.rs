@@ -15,7 +15,8 @@ use tribune_base::task::spawn_blocking;
 use tribune_disk::private_file;
 use tribune_local_services::Local;
 use tribune_mesh_control_core::{
-    Admission, Applicant, Calendar, ConnectionId, FeedStatus, Record, Refusal, Roster, RosterChange,
+    Admission, Applicant, Calendar, ConnectionId, FeedStatus, ProxyRecord, Refusal, Roster,
+    RosterChange,
 };
 use tribune_mesh_model::Registration;
 use tribune_mesh_model::stream::{NOTE_START, ProxyState};
@@ -168,7 +169,7 @@ pub async fn restore(
     }
 }
 
-fn read(path: &Path) -> Vec<Record> {
+fn read(path: &Path) -> Vec<ProxyRecord> {
     let records = private_file::read_up_to(path, FILE_BYTES_MAX)
         .and_then(|bytes| Ok(bytes.map(|bytes| serde_json::from_slice(&bytes)).transpose()?));
     records.unwrap_or_else(|error| {
@@ -182,7 +183,7 @@ fn read(path: &Path) -> Vec<Record> {
 }
 
 /// Returns the records if they are saved.
-fn write(path: &Path, records: Vec<Record>) -> Option<Vec<Record>> {
+fn write(path: &Path, records: Vec<ProxyRecord>) -> Option<Vec<ProxyRecord>> {
     let bytes = serde_json::to_vec(&records).map_err(std::io::Error::from);
     if let Err(error) = bytes.and_then(|bytes| private_file::write(path, &bytes)) {
         tracing::warn!(%error, "cannot save the list of proxies: check the agent's disk");

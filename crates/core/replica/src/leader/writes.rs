@@ -68,7 +68,7 @@ pub(crate) struct WriteContext<'a> {
 pub(crate) struct Writes {
     pub admission: Admission,
     /// True if the wall clock has jumped ahead since this server last appended an entry.
-    pub has_clock_jumped: bool,
+    pub has_clock_jumped_ahead: bool,
     proposals: Proposals,
     disk_space: DiskSpace,
     /// Another server is about to lead. Until then, writes for which the disk has no space wait.
@@ -90,7 +90,7 @@ impl Writes {
     pub fn new(admission: Admission) -> Writes {
         Writes {
             admission,
-            has_clock_jumped: false,
+            has_clock_jumped_ahead: false,
             proposals: Proposals::default(),
             disk_space: DiskSpace::Ample,
             takeover_until: Duration::ZERO,
@@ -219,10 +219,10 @@ impl Writes {
         origin: Option<Origin>,
         caller: Caller,
     ) -> Result<(), ClusterError> {
-        if self.has_clock_jumped {
+        if self.has_clock_jumped_ahead {
             // The time across an empty entry does not count towards any age.
             context.consensus.propose(Vec::new()).ok_or(ClusterError::NoLeader)?;
-            self.has_clock_jumped = false;
+            self.has_clock_jumped_ahead = false;
         }
         let bytes = entry.len();
         let position = context.consensus.propose(entry.into());

@@ -145,7 +145,7 @@ impl Replica {
         }
         if let Some(by_ms) = self.state.clock.set_wall(wall_ms) {
             // The age clock ignores a step back by itself.
-            self.state.leadership.tasks.writes.has_clock_jumped |= by_ms > 0;
+            self.state.leadership.tasks.writes.has_clock_jumped_ahead |= by_ms > 0;
             effects.push(Effect::Notice(Notice::ClockJumped { by_ms }));
         }
         let stamp_ms = self.state.log.view().system().stamp_ms;

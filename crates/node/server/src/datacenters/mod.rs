@@ -10,7 +10,7 @@ use tribune_client_agent::federation::Federation;
 use tribune_cluster::Cluster;
 use tribune_gossip::MemberStatus;
 use tribune_gossip_driver::PoolHandle;
-use tribune_mesh_ca_core::datacenters::Pool;
+use tribune_mesh_ca_core::datacenters::WanDatacenters;
 use tribune_rpc::PortAccess;
 use tribune_state::View;
 
@@ -61,8 +61,8 @@ pub(super) enum RemovalError {
 }
 
 /// The other datacenters whose servers have not all left the WAN pool.
-pub(super) fn pool(home: &Home<'_>) -> Pool {
-    let mut names = Pool::default();
+pub(super) fn pool(home: &Home<'_>) -> WanDatacenters {
+    let mut names = WanDatacenters::default();
     let Some((wan, _)) = home.wan else { return names };
     for member in wan.members_outside(home.datacenter) {
         let Some(name) = member.tags.get("dc") else { continue };

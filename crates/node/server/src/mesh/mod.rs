@@ -22,7 +22,7 @@ use tribune_cluster::{Cluster, ClusterError, Consistency, Read, Write};
 use tribune_federation::route::absent_deletion;
 use tribune_mesh_ca::CaError;
 use tribune_mesh_ca_core::chains::LaggingDatacenters;
-use tribune_mesh_ca_core::datacenters::{Pool, RootReport};
+use tribune_mesh_ca_core::datacenters::{RootReport, WanDatacenters};
 use tribune_mesh_rules::gateway;
 use tribune_mesh_rules::write::{self, EntryWrite, WriteError};
 use tribune_state::acl::Resource;
@@ -51,7 +51,7 @@ pub(super) trait MeshHost: Cluster {
     fn site(&self) -> SiteNow;
     /// This one, and all that it knows of.
     fn datacenter_names(&self) -> BTreeSet<String>;
-    fn pool(&self) -> Pool;
+    fn pool(&self) -> WanDatacenters;
     /// True for a row that the primary never had.
     fn is_own(&self, id: &RowId) -> bool;
     /// True if other datacenters may copy its entries.

@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use tribune_mesh_control_core::{
-    AgentFacts, Applicant, ConnectionId, Effect, FailoverRank, Feed, Input, ReadError, Reader,
-    Reading, Record, Renewal, Roster, Subject, Subscription, SubscriptionId, Topic,
+    AgentFacts, Applicant, ConnectionId, Effect, FailoverRank, Feed, Input, ProxyRecord, ReadError,
+    Reader, Reading, Renewal, Roster, Subject, Subscription, SubscriptionId, Topic,
 };
 use tribune_mesh_model::stream::{Certificate, Instances};
 use tribune_state::acl::{Denial, Resource};
@@ -53,7 +53,7 @@ struct Leaf {
 }
 
 impl Agent {
-    pub fn start(records: Vec<Record>, now: Duration) -> Agent {
+    pub fn start(records: Vec<ProxyRecord>, now: Duration) -> Agent {
         let roster = Roster::restore(records, now.as_secs());
         Agent { roster, started_at: now, streams: BTreeMap::new(), leaves: BTreeMap::new() }
     }

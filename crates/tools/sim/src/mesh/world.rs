@@ -4,7 +4,7 @@ use std::fmt::Arguments;
 use std::ops::Range;
 use std::time::Duration;
 
-use tribune_mesh_control_core::{Input, Record, SubscriptionId};
+use tribune_mesh_control_core::{Input, ProxyRecord, SubscriptionId};
 use tribune_mesh_model::WILDCARD;
 use tribune_state::acl::Grant;
 
@@ -49,7 +49,7 @@ pub(super) enum Event {
     Fault,
     Tick,
     /// With what the earlier run has saved.
-    StartAgent(Vec<Record>),
+    StartAgent(Vec<ProxyRecord>),
     Read(StreamId, SubscriptionId),
     Step(StreamId, Input),
 }

@@ -4,7 +4,7 @@ use std::fmt::Arguments;
 use std::time::Duration;
 
 use tribune_mesh_ca_core::CaSite;
-use tribune_mesh_ca_core::datacenters::Pool;
+use tribune_mesh_ca_core::datacenters::WanDatacenters;
 
 use super::certificates::Certificates;
 use super::datacenter::Datacenter;
@@ -95,9 +95,9 @@ impl World {
         others.filter(|other| is_linked(place) && is_linked(*other)).collect()
     }
 
-    pub(super) fn pool(&self, place: usize) -> Pool {
+    pub(super) fn pool(&self, place: usize) -> WanDatacenters {
         let own = &self.datacenters[place];
-        let mut pool = Pool::default();
+        let mut pool = WanDatacenters::default();
         for other in self.datacenters.iter().filter(|other| other.name != own.name) {
             let silent_since = own.outage.iter().chain(&other.outage).map(|outage| outage.since);
             let silent_since = silent_since.min();
