@@ -76,7 +76,7 @@ struct OpenExchange {
     connection: Rc<Connection>,
     response_headers: Arc<HeaderChanges>,
     /// Kept for the access log, and wherever later intentions may have to decide on it.
-    head: Option<Box<Parts>>,
+    head: Option<Parts>,
     is_revoked: Cell<bool>,
     /// The task that serves its stream.
     waker: Cell<Option<Waker>>,
@@ -265,11 +265,11 @@ impl Session for Connection {
             }
         }
         let keeps_head = self.role == Role::Inbound || site.access_log.is_some();
-        let head = request.as_deref().filter(|_| keeps_head).cloned().map(Box::new);
+        let head = request.as_deref().filter(|_| keeps_head).cloned();
         let began = Instant::now();
         let chosen = choose(&site.routes, request, Sender { addresses: self.addresses, origin });
         let Chosen { planned, key, retries, response_headers } =
-            chosen.inspect_err(|why| self.log(head.as_deref(), Some(why.status), began))?;
+            chosen.inspect_err(|why| self.log(head.as_ref(), Some(why.status), began))?;
         let is_for_application = planned.target.source.kind == SourceKind::Address;
         let exchange = Rc::new(OpenExchange {
             connection: self.clone(),
@@ -376,6 +376,6 @@ impl Drop for OpenExchange {
             }
         }
         self.outcome.finish();
-        self.connection.log(self.head.as_deref(), self.status.get(), self.began);
+        self.connection.log(self.head.as_ref(), self.status.get(), self.began);
     }
 }
