@@ -1,4 +1,4 @@
-//! Finds the HTTP APIs of Consul's client agents, through which a move makes its trials.
+//! Finds the HTTP APIs of Consul's client agents, through which a move makes its port tests.
 //!
 //! Invariant: the HTTP clients made here carry no token. Any member of the pool can name any
 //! address, and a client machine must not learn the operator's token.
@@ -59,9 +59,9 @@ pub(super) async fn find(entry: &Client, flags: &Parsed, agents: &[Member]) -> A
         };
         apis.extend(api.map(|api| (agent.name.clone(), api)));
     }
-    let trials =
+    let probes =
         apis.into_iter().map(async |(name, api)| answers(&api).await.then_some((name, api)));
-    join_all(trials).await.into_iter().flatten().collect()
+    join_all(probes).await.into_iter().flatten().collect()
 }
 
 /// Finds the names in `-agent-addr` that would be ignored.

@@ -8,7 +8,7 @@ use tribune_cli_base::{Console, Failure, Parsed};
 
 use super::decision::{Halt, Stage};
 use super::journal::Journal;
-use super::reach::{self, Trials};
+use super::reach::{self, PortTests};
 use super::{agents, gossip, tls};
 use crate::consul::{self, Member};
 use crate::directory::Directory;
@@ -134,10 +134,10 @@ impl Checks<'_> {
 
         let ports = reach::ports(new_servers, &survey.members);
         let acl_leader = survey.token.is_some().then_some(&leader.client);
-        let mut trials = Trials::through_apis(&agent_apis, &ports, acl_leader).await?;
-        trials.add_own_machine(clients, new_servers).await;
+        let mut port_tests = PortTests::through_apis(&agent_apis, &ports, acl_leader).await?;
+        port_tests.add_own_machine(clients, new_servers).await;
         let has_named_agents = !self.flags.list("agent-addr").is_empty();
-        found.extend(trials.findings(clients, &ports, has_named_agents));
+        found.extend(port_tests.findings(clients, &ports, has_named_agents));
 
         found.extend(gossip::check(&leader.client, new_servers, &server_apis).await?);
 

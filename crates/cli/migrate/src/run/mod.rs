@@ -10,10 +10,10 @@ mod journal;
 mod leader;
 mod own_machine;
 mod reach;
+mod temporary_tokens;
 #[cfg(test)]
 mod tests;
 mod tls;
-mod trial_tokens;
 
 use std::net::SocketAddr;
 use std::time::Instant;

@@ -16,7 +16,7 @@ use tribune_client::{Client, Error};
 
 use super::agents::AgentApis;
 use super::own_machine;
-use super::trial_tokens::{self, TrialPolicy};
+use super::temporary_tokens::{self, TemporaryPolicy};
 use crate::consul::{self, AgentInfo, Member};
 use crate::plan::findings::Finding;
 use crate::servers::Servers;
@@ -32,17 +32,17 @@ const TOKEN_ATTEMPTS_MAX: u32 = 3;
 /// The server and gossip ports of the new servers, each with the name of its server.
 pub(super) type Ports = BTreeMap<SocketAddr, String>;
 
-/// The results of all trials, by the names of the agents.
+/// The results of all tests, by the names of the agents.
 #[derive(Debug, Default)]
-pub(super) struct Trials {
-    by_agents: BTreeMap<String, Result<Trial, Untried>>,
+pub(super) struct PortTests {
+    by_agents: BTreeMap<String, Result<PortTest, Untried>>,
     /// The server ports that refuse the address of an agent on this machine.
     by_this_command: BTreeMap<String, Vec<SocketAddr>>,
 }
 
 /// What the joins of one agent have shown.
 #[derive(Debug, Default)]
-struct Trial {
+struct PortTest {
     blocked: Vec<SocketAddr>,
     /// True if a join came from another address than the agent's calls will.
     has_other_source: bool,
@@ -75,34 +75,34 @@ pub(super) fn ports(new_servers: &Servers, pool: &[Member]) -> Ports {
     ports
 }
 
-impl Trials {
+impl PortTests {
     /// `acl_leader` is Consul's leader if the datacenter has access control.
     pub async fn through_apis(
         apis: &AgentApis,
         ports: &Ports,
         acl_leader: Option<&Client>,
-    ) -> Result<Trials, Failure> {
-        let trials = apis
+    ) -> Result<PortTests, Failure> {
+        let tests = apis
             .iter()
             .map(async |(name, api)| (name.clone(), try_agent(name, api, ports, acl_leader).await));
-        let by_agents = join_all(trials).await.into_iter().collect();
+        let by_agents = join_all(tests).await.into_iter().collect();
         if let Some(leader) = acl_leader {
             let cannot = "Cannot delete the temporary tokens of this command from Consul";
-            trial_tokens::delete_all(leader).await.map_err(failed(cannot))?;
+            temporary_tokens::delete_all(leader).await.map_err(failed(cannot))?;
         }
-        Ok(Trials { by_agents, ..Trials::default() })
+        Ok(PortTests { by_agents, ..PortTests::default() })
     }
 
-    /// Adds a trial for each of the agents that run on this machine.
+    /// Adds a test for each of the agents that run on this machine.
     pub async fn add_own_machine(&mut self, agents: &[Member], new_servers: &Servers) {
-        let trials = agents.iter().map(async |agent| {
+        let tests = agents.iter().map(async |agent| {
             let blocked = own_machine::blocked_ports(agent, new_servers).await?;
             Some((agent.name.clone(), blocked))
         });
-        self.by_this_command.extend(join_all(trials).await.into_iter().flatten());
+        self.by_this_command.extend(join_all(tests).await.into_iter().flatten());
     }
 
-    /// An operator who names agents with `-agent-addr` relies on a trial, so one must then succeed.
+    /// An operator who names agents with `-agent-addr` relies on a test, so one must then succeed.
     pub fn findings(&self, agents: &[Member], ports: &Ports, needs_one: bool) -> Vec<Finding> {
         let names = || agents.iter().map(|agent| agent.name.as_str());
         let mut found = Vec::new();
@@ -122,7 +122,7 @@ impl Trials {
             )));
         }
         let elsewhere = || names().filter(|name| !self.by_this_command.contains_key(*name));
-        let untried = listed(elsewhere().filter(|name| self.trial_of(name).is_none()));
+        let untried = listed(elsewhere().filter(|name| self.test_of(name).is_none()));
         if !untried.is_empty() {
             found.push(Finding::unchecked(format!(
                 "These agents have not tried the server port of the new servers: {untried}{cause}. \
@@ -130,7 +130,7 @@ impl Trials {
             )));
         }
         let has_other_source =
-            |name: &&str| self.trial_of(name).is_some_and(|trial| trial.has_other_source);
+            |name: &&str| self.test_of(name).is_some_and(|test| test.has_other_source);
         let rerouted = listed(elsewhere().filter(has_other_source));
         if !rerouted.is_empty() {
             found.push(Finding::unchecked(format!(
@@ -141,19 +141,19 @@ impl Trials {
         found
     }
 
-    fn trial_of(&self, agent: &str) -> Option<&Trial> {
+    fn test_of(&self, agent: &str) -> Option<&PortTest> {
         self.by_agents.get(agent)?.as_ref().ok()
     }
 
     fn is_blocked(&self, agent: &str, port: &SocketAddr) -> bool {
-        self.trial_of(agent).is_some_and(|trial| trial.blocked.contains(port))
+        self.test_of(agent).is_some_and(|test| test.blocked.contains(port))
             || self.by_this_command.get(agent).is_some_and(|blocked| blocked.contains(port))
     }
 
-    /// Returns an addition for a message, which is empty if no trial has failed.
+    /// Returns an addition for a message, which is empty if no test has failed.
     fn first_failure(&self) -> String {
-        let failure = self.by_agents.iter().find_map(|(name, trial)| {
-            let why = trial.as_ref().err()?;
+        let failure = self.by_agents.iter().find_map(|(name, test)| {
+            let why = test.as_ref().err()?;
             Some(format!(" ({name}: {why})"))
         });
         failure.unwrap_or_default()
@@ -165,7 +165,7 @@ async fn try_agent(
     api: &Client,
     ports: &Ports,
     acl_leader: Option<&Client>,
-) -> Result<Trial, Untried> {
+) -> Result<PortTest, Untried> {
     let api = match acl_leader {
         Some(leader) => with_own_token(name, api, leader).await?,
         None => api.clone(),
@@ -176,21 +176,21 @@ async fn try_agent(
     }
     let bind_ip = info.debug_config.bind_ip();
     let joins = ports.keys().map(async |port| (*port, join(&api, *port).await));
-    let mut trial = Trial::default();
+    let mut test = PortTest::default();
     for (port, result) in join_all(joins).await {
         match result? {
-            JoinResult::Blocked => trial.blocked.push(port),
+            JoinResult::Blocked => test.blocked.push(port),
             JoinResult::Connected { source: Some(source) } => {
-                trial.has_other_source |= bind_ip.is_some_and(|bind_ip| bind_ip != source);
+                test.has_other_source |= bind_ip.is_some_and(|bind_ip| bind_ip != source);
             }
             JoinResult::Connected { source: None } => {}
         }
     }
-    Ok(trial)
+    Ok(test)
 }
 
 async fn with_own_token(name: &str, api: &Client, leader: &Client) -> Result<Client, Error> {
-    let policy = TrialPolicy::create(leader, name).await?;
+    let policy = TemporaryPolicy::create(leader, name).await?;
     let mut attempt = 1;
     loop {
         let token = policy.create_token(leader).await?;
@@ -242,16 +242,16 @@ mod tests {
         ([10, 0, 0, 9], 8300).into()
     }
 
-    /// Judges the trials in a fleet with the agents `a` and `b`.
-    fn severities(trials: &Trials, needs_one: bool) -> Vec<Severity> {
+    /// Judges the tests in a fleet with the agents `a` and `b`.
+    fn severities(tests: &PortTests, needs_one: bool) -> Vec<Severity> {
         let agents: Vec<Member> = from_value(json!([{ "Name": "a" }, { "Name": "b" }])).unwrap();
-        let found = trials.findings(&agents, &[(port(), "t1".to_owned())].into(), needs_one);
+        let found = tests.findings(&agents, &[(port(), "t1".to_owned())].into(), needs_one);
         found.iter().map(|finding| finding.severity).collect()
     }
 
-    fn by_agents(trials: Vec<Trial>) -> Trials {
-        let named = ["a", "b"].map(String::from).into_iter().zip(trials.into_iter().map(Ok));
-        Trials { by_agents: named.collect(), ..Trials::default() }
+    fn by_agents(tests: Vec<PortTest>) -> PortTests {
+        let named = ["a", "b"].map(String::from).into_iter().zip(tests.into_iter().map(Ok));
+        PortTests { by_agents: named.collect(), ..PortTests::default() }
     }
 
     #[test]
@@ -270,9 +270,9 @@ mod tests {
 
     #[test]
     fn a_blocked_agent_is_an_obstacle_and_an_untried_one_is_named() {
-        let open = Trial::default;
-        let blocked = Trial { blocked: vec![port()], ..open() };
-        let rerouted = Trial { has_other_source: true, ..open() };
+        let open = PortTest::default;
+        let blocked = PortTest { blocked: vec![port()], ..open() };
+        let rerouted = PortTest { has_other_source: true, ..open() };
         assert_eq!(severities(&by_agents(vec![open(), open()]), false), []);
         assert_eq!(severities(&by_agents(vec![open(), blocked]), false), [Change]);
         assert_eq!(severities(&by_agents(vec![open(), rerouted]), false), [Unchecked]);
@@ -281,15 +281,15 @@ mod tests {
 
     #[test]
     fn a_fleet_without_a_reachable_api_can_move_unless_the_operator_has_named_one() {
-        assert_eq!(severities(&Trials::default(), false), [Unchecked]);
-        assert_eq!(severities(&Trials::default(), true), [Change, Unchecked]);
+        assert_eq!(severities(&PortTests::default(), false), [Unchecked]);
+        assert_eq!(severities(&PortTests::default(), true), [Change, Unchecked]);
     }
 
     #[test]
     fn a_port_that_refuses_only_the_bind_address_is_an_obstacle() {
-        let mut trials = by_agents(vec![Trial::default(), Trial::default()]);
-        trials.by_this_command.insert("a".to_owned(), vec![port()]);
-        assert_eq!(severities(&trials, false), [Change]);
+        let mut tests = by_agents(vec![PortTest::default(), PortTest::default()]);
+        tests.by_this_command.insert("a".to_owned(), vec![port()]);
+        assert_eq!(severities(&tests, false), [Change]);
     }
 
     #[test]
@@ -304,9 +304,9 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn the_api_of_another_agent_is_no_trial() {
+    async fn the_api_of_another_agent_is_not_tested() {
         let api = client(agent(json!({ "/v1/agent/self": { "Config": { "NodeName": "b" } } })));
-        let trial = try_agent("a", &api, &Ports::new(), None).await;
-        assert!(matches!(trial, Err(Untried::OtherAgent(name)) if name == "b"));
+        let test = try_agent("a", &api, &Ports::new(), None).await;
+        assert!(matches!(test, Err(Untried::OtherAgent(name)) if name == "b"));
     }
 }

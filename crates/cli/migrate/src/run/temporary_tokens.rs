@@ -14,12 +14,12 @@ use crate::plan::survey::PolicyLink;
 
 const POLICY_PREFIX: &str = "tribune-migrate-trial-";
 const DESCRIPTION: &str = "Lets `tribune migrate run` try one agent. It is safe to delete";
-/// Longer than a trial in which every connection times out.
+/// Longer than a port test in which every connection times out.
 const TOKEN_TTL: &str = "5m";
 
 /// A policy for one agent, as Consul has stored it.
 #[derive(Deserialize)]
-pub(super) struct TrialPolicy {
+pub(super) struct TemporaryPolicy {
     #[serde(rename = "ID")]
     id: String,
     #[serde(rename = "Name")]
@@ -57,8 +57,8 @@ struct ListedToken {
     description: String,
 }
 
-impl TrialPolicy {
-    pub async fn create(leader: &Client, agent: &str) -> Result<TrialPolicy, Error> {
+impl TemporaryPolicy {
+    pub async fn create(leader: &Client, agent: &str) -> Result<TemporaryPolicy, Error> {
         let policy = NewPolicy {
             name: format!("{POLICY_PREFIX}{}", uuid::Uuid::new_v4()),
             description: DESCRIPTION,
@@ -89,7 +89,7 @@ async fn create<T: DeserializeOwned>(
 
 /// Deletes the tokens and policies of this run, and of earlier ones.
 pub(super) async fn delete_all(leader: &Client) -> Result<(), Error> {
-    let policies: Vec<TrialPolicy> = consul::get(leader, "/v1/acl/policies").await?;
+    let policies: Vec<TemporaryPolicy> = consul::get(leader, "/v1/acl/policies").await?;
     for policy in policies.iter().filter(|policy| policy.name.starts_with(POLICY_PREFIX)) {
         let path = format!("/v1/acl/tokens?policy={}", policy.id);
         let tokens: Option<Vec<ListedToken>> = consul::get(leader, &path).await?;
