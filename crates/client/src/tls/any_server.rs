@@ -4,15 +4,27 @@
 //! The signature of the handshake is not checked either: anybody can make one for a certificate of
 //! their own.
 
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::crypto::{ActiveKeyExchange, CryptoProvider, SupportedKxGroup};
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::{DigitallySignedStruct, Error, NamedGroup, SignatureScheme};
 
-#[derive(Debug)]
-pub(super) struct AnyServer;
+/// A verifier that accepts every server.
+#[derive(Debug, Default)]
+pub struct AnyServer {
+    first_chain: OnceLock<Vec<CertificateDer<'static>>>,
+}
+
+impl AnyServer {
+    /// Returns the certificates that the first server has shown, beginning with its own. They are
+    /// known even if the handshake failed afterwards.
+    #[must_use]
+    pub fn first_chain(&self) -> Option<&[CertificateDer<'static>]> {
+        self.first_chain.get().map(Vec::as_slice)
+    }
+}
 
 /// The provider, for servers that have any key. With TLS 1.2, OpenSSL uses a key only if its client
 /// names the key's curve, whatever curve they exchange keys with.
@@ -64,12 +76,14 @@ const SCHEMES: [SignatureScheme; 16] = [
 impl ServerCertVerifier for AnyServer {
     fn verify_server_cert(
         &self,
-        _: &CertificateDer<'_>,
-        _: &[CertificateDer<'_>],
+        leaf: &CertificateDer<'_>,
+        intermediates: &[CertificateDer<'_>],
         _: &ServerName<'_>,
         _: &[u8],
         _: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
+        let chain = std::iter::once(leaf).chain(intermediates);
+        self.first_chain.get_or_init(|| chain.map(|der| der.clone().into_owned()).collect());
         Ok(ServerCertVerified::assertion())
     }
 

@@ -27,7 +27,7 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 
-use self::any_server::AnyServer;
+pub use self::any_server::AnyServer;
 pub use self::fields::{readable, reissue};
 pub use self::provider::provider;
 use crate::error::{Cause, ErrorKind, is_tls};
@@ -141,7 +141,7 @@ impl Credentials {
                 None => builder.with_root_certificates(roots()),
             }
         } else {
-            builder.dangerous().with_custom_certificate_verifier(Arc::new(AnyServer))
+            builder.dangerous().with_custom_certificate_verifier(Arc::new(AnyServer::default()))
         };
         // `identity` has checked that the key fits.
         let own = self.identity.as_ref().and_then(|identity| certified(identity).ok());

@@ -6,21 +6,21 @@
 
 use std::io;
 use std::net::SocketAddr;
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
+use rustls::ClientConfig;
 use rustls::crypto::ring::default_provider;
-use rustls::pki_types::{CertificateDer, InvalidDnsNameError, ServerName, UnixTime};
+use rustls::pki_types::{CertificateDer, InvalidDnsNameError, ServerName};
 use rustls::server::ParsedCertificate;
-use rustls::{ClientConfig, DigitallySignedStruct, SignatureScheme};
 use tokio::io::AsyncWriteExt as _;
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 use tokio_rustls::TlsConnector;
 use tribune_api::operator::keys::Certificates;
 use tribune_client::Client;
+use tribune_client::tls::AnyServer;
 use tribune_pki::CertificateInfo;
 use x509_parser::extensions::ParsedExtension;
 use x509_parser::parse_x509_certificate;
@@ -180,11 +180,11 @@ impl ServerCertificate {
 
 async fn fetch(address: SocketAddr, datacenter: &str) -> Result<ServerCertificate, HandshakeError> {
     let name = ServerName::try_from(format!("server.{datacenter}.consul"))?;
-    let recorder = Arc::new(ChainRecorder::default());
+    let verifier = Arc::new(AnyServer::default());
     let config = ClientConfig::builder_with_provider(Arc::new(default_provider()))
         .with_safe_default_protocol_versions()?
         .dangerous()
-        .with_custom_certificate_verifier(recorder.clone())
+        .with_custom_certificate_verifier(verifier.clone())
         .with_no_client_auth();
     let handshake = async {
         let mut socket = TcpStream::connect(address).await?;
@@ -194,49 +194,8 @@ async fn fetch(address: SocketAddr, datacenter: &str) -> Result<ServerCertificat
         io::Result::Ok(())
     };
     timeout(HANDSHAKE_TIME_MAX, handshake).await.map_err(io::Error::from)??;
-    let chain = recorder.0.get().ok_or(HandshakeError::NoCertificate)?;
+    let chain = verifier.first_chain().ok_or(HandshakeError::NoCertificate)?;
     ServerCertificate::parse(chain, &name).ok_or(HandshakeError::NoCertificate)
-}
-
-/// Accepts any server, and keeps its certificates even if the handshake fails later.
-#[derive(Debug, Default)]
-struct ChainRecorder(OnceLock<Vec<CertificateDer<'static>>>);
-
-impl ServerCertVerifier for ChainRecorder {
-    fn verify_server_cert(
-        &self,
-        leaf: &CertificateDer<'_>,
-        intermediates: &[CertificateDer<'_>],
-        _: &ServerName<'_>,
-        _: &[u8],
-        _: UnixTime,
-    ) -> Result<ServerCertVerified, rustls::Error> {
-        let chain = std::iter::once(leaf).chain(intermediates);
-        self.0.get_or_init(|| chain.map(|der| der.clone().into_owned()).collect());
-        Ok(ServerCertVerified::assertion())
-    }
-
-    fn verify_tls12_signature(
-        &self,
-        _: &[u8],
-        _: &CertificateDer<'_>,
-        _: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, rustls::Error> {
-        Ok(HandshakeSignatureValid::assertion())
-    }
-
-    fn verify_tls13_signature(
-        &self,
-        _: &[u8],
-        _: &CertificateDer<'_>,
-        _: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, rustls::Error> {
-        Ok(HandshakeSignatureValid::assertion())
-    }
-
-    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        default_provider().signature_verification_algorithms.supported_schemes()
-    }
 }
 
 #[cfg(test)]
