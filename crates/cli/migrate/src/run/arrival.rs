@@ -99,8 +99,9 @@ pub(super) async fn verify(
             expected.iter().filter(|agent| !evidence.has_arrived(agent)).collect();
         if missing.is_empty() {
             let count = expected.len();
-            let text = format!("Requests have worked through {count} of {count} Consul agents.");
-            console.line(&text);
+            console.line(&format!(
+                "Requests have worked through every Consul agent ({count} in total)."
+            ));
             return Ok(());
         }
         if began.elapsed() > time_max {

@@ -195,7 +195,7 @@ def test_a_move_is_no_success_while_an_agent_is_cut_off(sandbox: Sandbox) -> Non
             f"{silent} to arrive",
             timeout=2 * DEADLINE_SECONDS,
         )
-        assert "through 2 of 2 Consul agents" in migration.move(without_api)
+        assert "every Consul agent (2 in total)" in migration.move(without_api)
 
 
 def test_an_agent_that_fails_during_the_move_counts_until_it_leaves(sandbox: Sandbox) -> None:
@@ -221,7 +221,7 @@ def test_a_fleet_moves_although_no_client_agent_can_be_called(sandbox: Sandbox) 
             # Without any server's list of callers, only the agent's coordinate confirms it.
             servers = migration.tribune_servers
             flags = " ".join(f"-server-addr={server.name}=127.0.0.1:1" for server in servers)
-            assert "through 1 of 1 Consul agents" in migration.move(flags)
+            assert "every Consul agent (1 in total)" in migration.move(flags)
 
 
 def test_new_servers_with_another_ca_stop_the_move(sandbox: Sandbox) -> None:
