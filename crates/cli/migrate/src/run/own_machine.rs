@@ -16,14 +16,20 @@ use crate::servers::Servers;
 /// This leaves time for two lost packets.
 const CONNECT_TIME_MAX: Duration = Duration::from_secs(5);
 
-/// Returns the server ports that refuse the agent's address, or None if the agent runs elsewhere.
-pub(super) async fn blocked_ports(agent: &Member, servers: &Servers) -> Option<Vec<SocketAddr>> {
-    let address = agent.gossip_address()?;
-    if !is_of_this_machine(address) {
+/// Returns the server ports that refuse `source`, which is the address from which the agent calls.
+/// Returns None if the agent runs elsewhere.
+pub(super) async fn blocked_ports(
+    agent: &Member,
+    source: IpAddr,
+    servers: &Servers,
+) -> Option<Vec<SocketAddr>> {
+    let advertised = agent.gossip_address()?;
+    let bound = SocketAddr::new(source, advertised.port());
+    if !is_of_this_machine(advertised) || !is_of_this_machine(bound) {
         return None;
     }
     let attempts = servers.values().map(async |server| {
-        let connected = timeout(CONNECT_TIME_MAX, connect(address.ip(), *server)).await;
+        let connected = timeout(CONNECT_TIME_MAX, connect(source, *server)).await;
         let is_open = matches!(connected, Ok(Ok(())));
         (!is_open).then_some(*server)
     });
@@ -64,6 +70,7 @@ mod tests {
             ("t1".to_owned(), open.local_addr().unwrap()),
             ("t2".to_owned(), closed),
         ]);
-        assert_eq!(blocked_ports(&agent, &servers).await, Some(vec![closed]));
+        let source = IpAddr::from([127, 0, 0, 1]);
+        assert_eq!(blocked_ports(&agent, source, &servers).await, Some(vec![closed]));
     }
 }

@@ -44,6 +44,8 @@ pub(super) struct PortTests {
 #[derive(Debug, Default)]
 struct PortTest {
     blocked: Vec<SocketAddr>,
+    /// None if the agent binds all addresses. Its calls then take the same way as its joins.
+    bind_ip: Option<IpAddr>,
     /// True if a join came from another address than the agent's calls will.
     has_other_source: bool,
 }
@@ -96,10 +98,20 @@ impl PortTests {
     /// Adds a test for each of the agents that run on this machine.
     pub async fn add_own_machine(&mut self, agents: &[Member], new_servers: &Servers) {
         let tests = agents.iter().map(async |agent| {
-            let blocked = own_machine::blocked_ports(agent, new_servers).await?;
+            let source = self.bind_ip_of(agent)?;
+            let blocked = own_machine::blocked_ports(agent, source, new_servers).await?;
             Some((agent.name.clone(), blocked))
         });
-        self.by_this_command.extend(join_all(tests).await.into_iter().flatten());
+        let results = join_all(tests).await;
+        self.by_this_command.extend(results.into_iter().flatten());
+    }
+
+    /// Only an agent's API shows its bind address. Without it, the advertised one is assumed.
+    fn bind_ip_of(&self, agent: &Member) -> Option<IpAddr> {
+        match self.test_of(&agent.name) {
+            Some(test) => test.bind_ip,
+            None => agent.gossip_address().map(|address| address.ip()),
+        }
     }
 
     /// An operator who names agents with `-agent-addr` relies on a test, so one must then succeed.
@@ -176,7 +188,7 @@ async fn try_agent(
     }
     let bind_ip = info.debug_config.bind_ip();
     let joins = ports.keys().map(async |port| (*port, join(&api, *port).await));
-    let mut test = PortTest::default();
+    let mut test = PortTest { bind_ip, ..PortTest::default() };
     for (port, result) in join_all(joins).await {
         match result? {
             JoinResult::Blocked => test.blocked.push(port),
@@ -290,6 +302,26 @@ mod tests {
         let mut tests = by_agents(vec![PortTest::default(), PortTest::default()]);
         tests.by_this_command.insert("a".to_owned(), vec![port()]);
         assert_eq!(severities(&tests, false), [Change]);
+    }
+
+    #[tokio::test]
+    async fn an_agent_on_this_machine_is_tested_only_from_the_address_that_it_binds() {
+        let members = json!([{ "Name": "a", "Addr": "127.0.0.1", "Port": 8301 }]);
+        let agents: Vec<Member> = from_value(members).unwrap();
+        let not_listening = tokio::net::TcpSocket::new_v4().unwrap();
+        not_listening.bind(([127, 0, 0, 1], 0).into()).unwrap();
+        let closed = not_listening.local_addr().unwrap();
+        let servers = Servers::from([("t1".to_owned(), closed)]);
+        let binds_all = PortTest::default();
+        let binds_one = PortTest { bind_ip: Some([127, 0, 0, 1].into()), ..PortTest::default() };
+        for (mut tests, is_blocked) in [
+            (by_agents(vec![binds_all]), false),
+            (by_agents(vec![binds_one]), true),
+            (PortTests::default(), true),
+        ] {
+            tests.add_own_machine(&agents, &servers).await;
+            assert_eq!(tests.is_blocked("a", &closed), is_blocked, "{tests:?}");
+        }
     }
 
     #[test]
