@@ -3,6 +3,7 @@
 //! To list the gossip keys, a server asks every member by gossip, and each replies by UDP to the
 //! server's gossip port. That needs no access to the members' HTTP APIs.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use tribune_api::operator::keys::PoolKeyring;
@@ -11,7 +12,10 @@ use tribune_client::{Client, Error};
 use crate::consul;
 
 /// A packet can get lost, and an agent may not have heard of the server yet.
-pub(crate) const ATTEMPTS_MAX: usize = 3;
+const ATTEMPTS_MAX: usize = 3;
+/// Without encryption, Tribune's members do not pass the question on. In a small pool, it then
+/// misses each member about one time in three.
+const UNENCRYPTED_ATTEMPTS_MAX: usize = 8;
 /// If an agent is silent, the server answers only after a time that grows with the pool.
 const ANSWER_TIME_MAX: Duration = Duration::from_secs(60);
 const PATH: &str = "/v1/operator/keyring?local-only=true";
@@ -30,17 +34,77 @@ impl Replies {
         let (Replies::WithKeys(count) | Replies::Failures(count)) = self;
         count
     }
+
+    fn attempts_max(self) -> usize {
+        match self {
+            Replies::WithKeys(_) => ATTEMPTS_MAX,
+            Replies::Failures(_) => UNENCRYPTED_ATTEMPTS_MAX,
+        }
+    }
 }
 
-pub(crate) async fn ask(server: &Client) -> Result<Replies, Error> {
+/// The result of one roll call.
+#[derive(Debug)]
+struct Answer {
+    replies: Replies,
+    /// The server names only the members that have replied with a failure.
+    names: Vec<String>,
+}
+
+/// Adds up roll calls, each of which may have missed other members.
+#[derive(Default)]
+struct Tally {
+    count_max: usize,
+    names: BTreeSet<String>,
+}
+
+impl Tally {
+    /// Returns how many members are known to have replied at least once.
+    fn add(&mut self, answer: Answer) -> Replies {
+        self.names.extend(answer.names);
+        self.count_max = self.count_max.max(answer.replies.count());
+        let count = self.count_max.max(self.names.len());
+        match answer.replies {
+            Replies::WithKeys(_) => Replies::WithKeys(count),
+            Replies::Failures(_) => Replies::Failures(count),
+        }
+    }
+}
+
+/// Repeats the roll call until `is_enough` accepts the replies so far, or the attempts are used up.
+pub(crate) async fn repeat_until(
+    server: &Client,
+    is_enough: impl Fn(Replies) -> bool,
+) -> Result<Replies, Error> {
+    let mut tally = Tally::default();
+    let mut attempt = 1;
+    loop {
+        let replies = tally.add(ask(server).await?);
+        if is_enough(replies) || attempt >= replies.attempts_max() {
+            return Ok(replies);
+        }
+        attempt += 1;
+    }
+}
+
+async fn ask(server: &Client) -> Result<Answer, Error> {
     let body = server.get(PATH).timeout(ANSWER_TIME_MAX).await;
     match body.and_then(|body| consul::decode::<Vec<PoolKeyring>>(PATH, &body)) {
         Ok(pools) => {
             let lan = pools.iter().find(|pool| !pool.wan);
-            Ok(Replies::WithKeys(lan.map_or(0, |pool| pool.num_nodes)))
+            let replies = Replies::WithKeys(lan.map_or(0, |pool| pool.num_nodes));
+            Ok(Answer { replies, names: Vec::new() })
         }
-        Err(error) => replies_in(&error.to_string()).ok_or(error),
+        Err(error) => answer_in(&error.to_string()).ok_or(error),
     }
+}
+
+fn answer_in(error: &str) -> Option<Answer> {
+    let names = error.split("* ").filter_map(|item| {
+        let (name, _) = item.split_once(": Keyring is empty")?;
+        Some(name.to_owned())
+    });
+    Some(Answer { replies: replies_in(error)?, names: names.collect() })
 }
 
 /// Source: answers of Consul 1.8.7.
@@ -76,7 +140,21 @@ mod tests {
             let answer = "HTTP/1.1 200 OK\r\nContent-Length: 16\r\n\r\n[{\"NumNodes\":7}]";
             stream.write_all(answer.as_bytes()).await.map(|()| stream)
         };
-        assert_eq!(tokio::join!(ask(&consul), answer).0.unwrap(), Replies::WithKeys(7));
+        let (asked, _stream) = tokio::join!(ask(&consul), answer);
+        assert_eq!(asked.unwrap().replies, Replies::WithKeys(7));
+    }
+
+    #[test]
+    fn a_member_counts_if_it_has_replied_to_any_roll_call() {
+        let mut tally = Tally::default();
+        for ([first, second], expected) in [(["a", "b"], 2), (["b", "a"], 2), (["a", "c"], 3)] {
+            let error = format!(
+                "3 errors occurred:\n\t* dc1 (LAN) error: 2/4 nodes reported failure\n\
+                 \t* {first}: Keyring is empty (encryption not enabled)\n\
+                 \t* {second}: Keyring is empty (encryption not enabled)\n"
+            );
+            assert_eq!(tally.add(answer_in(&error).unwrap()), Replies::Failures(expected));
+        }
     }
 
     #[test]

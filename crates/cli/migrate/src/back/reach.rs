@@ -116,15 +116,12 @@ impl JoinedServers<'_> {
     async fn check_udp(&self, console: &mut Console, members: &[Member]) -> Result<(), Failure> {
         let is_client = |member: &&Member| !member.is_server() && !member.has_tribune_tag();
         let (total, clients) = (members.len(), members.iter().filter(is_client).count());
-        let mut silent = total;
-        for _ in 0..roll_call::ATTEMPTS_MAX {
-            let replies = roll_call::ask(self.consul).await;
-            let replies =
-                replies.map_err(failed("Cannot check that agents reach Consul's servers"))?;
-            silent = silent.min(total.saturating_sub(replies.count()));
-            if silent == 0 {
-                return Ok(());
-            }
+        let replies = roll_call::repeat_until(self.consul, |replies| replies.count() >= total)
+            .await
+            .map_err(failed("Cannot check that agents reach Consul's servers"))?;
+        let silent = total.saturating_sub(replies.count());
+        if silent == 0 {
+            return Ok(());
         }
         let finding = format!("{silent} of {total} agents do not answer them by UDP");
         if silent >= clients {

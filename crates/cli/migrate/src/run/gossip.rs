@@ -49,22 +49,26 @@ pub(super) async fn check(
 
 async fn test_server(consul_leader: &Client, api: Option<&Client>) -> Result<TestResult, Failure> {
     let Some(api) = api else { return Ok(TestResult::Untested) };
-    let mut attempt = 1;
-    loop {
-        let Ok(Replies::WithKeys(replies)) = roll_call::ask(api).await else {
-            return Ok(TestResult::Untested);
-        };
-        // The new server may already have given up on the members that cannot reach it.
-        let members = consul::members(consul_leader).await?;
-        let alive = members.iter().filter(|member| member.is_alive()).count();
-        if replies >= alive {
-            return Ok(TestResult::AllAnswer);
-        }
-        if attempt == roll_call::ATTEMPTS_MAX {
-            return Ok(TestResult::SomeAreSilent { silent: alive - replies, alive });
-        }
-        attempt += 1;
+    let alive_before = count_alive(consul_leader).await?;
+    let is_decided = |replies: Replies| match replies {
+        Replies::WithKeys(count) => count >= alive_before,
+        Replies::Failures(_) => true,
+    };
+    let Ok(Replies::WithKeys(replies)) = roll_call::repeat_until(api, is_decided).await else {
+        return Ok(TestResult::Untested);
+    };
+    // An agent that has just stopped may be listed as failed by now.
+    let alive = count_alive(consul_leader).await?.min(alive_before);
+    if replies >= alive {
+        return Ok(TestResult::AllAnswer);
     }
+    Ok(TestResult::SomeAreSilent { silent: alive - replies, alive })
+}
+
+/// Asks Consul, because a new server may already have given up on members that cannot reach it.
+async fn count_alive(consul_leader: &Client) -> Result<usize, Failure> {
+    let members = consul::members(consul_leader).await?;
+    Ok(members.iter().filter(|member| member.is_alive()).count())
 }
 
 #[cfg(test)]
