@@ -1,9 +1,11 @@
 """Lost machines and wrong settings. Each test continues where the last one ended."""
 
+import fcntl
 import json
 import uuid
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
+from pathlib import Path
 
 import pytest
 from fleet import leader, running_fleet
@@ -59,6 +61,29 @@ def test_a_retry_join_that_leads_outside_is_refused(migration: Migration) -> Non
 
 
 def test_an_undo_stops_servers_that_were_never_adopted(migration: Migration) -> None:
+    migration.undo_way_back()
+    servers = migration.consul_servers
+    eventually(lambda: not any(server.is_running() for server in servers), "the servers to stop")
+
+
+def is_unlocked(path: Path) -> bool:
+    with path.open() as file:
+        try:
+            fcntl.flock(file, fcntl.LOCK_EX | fcntl.LOCK_NB)
+        except BlockingIOError:
+            return False
+    return True
+
+
+def test_an_interrupted_undo_ends_its_stop_commands(migration: Migration) -> None:
+    migration.start_empty_consul_servers()
+    lock = migration.fleet.sandbox.directory / "stop.lock"
+    # The command interrupts the undo and then hangs. It holds the lock as long as its child runs.
+    hanging = f"exec 9>{lock}; flock -s 9; sleep 3600 & kill -TERM $PPID; wait"
+    undo = f"{PAGE.block('back').rstrip()} -undo -stop-command='{hanging}'"
+    assert "Interrupted" in migration.refusal(undo)
+    eventually(lambda: is_unlocked(lock), "the stop commands to end")
+
     migration.undo_way_back()
     servers = migration.consul_servers
     eventually(lambda: not any(server.is_running() for server in servers), "the servers to stop")
