@@ -221,8 +221,8 @@ fn a_failed_cleanup_is_an_error_only_if_the_lock_stays_held() {
     const DELETE_KEY: &str = "DELETE /v1/kv/";
     const END_SESSION: &str = "PUT /v1/session/destroy/";
     const CASES: [(usize, &[&str], &str, i32); 4] = [
-        (1, &[DELETE_KEY], "Cleanup aborted", 0),
-        (2, &[DELETE_KEY], "Cleanup aborted", 0),
+        (1, &[DELETE_KEY], "the lock is released", 0),
+        (2, &[DELETE_KEY], "the lock is released", 0),
         (2, &[END_SESSION], "Cleanup succeeded", 0),
         (2, &[DELETE_KEY, END_SESSION], "Lock release failed", 1),
     ];

@@ -177,12 +177,11 @@ async fn hold_and_run(
     say(console, "Child terminated, releasing lock");
     let released = match wanted.release(holding).await {
         _ if end == End::LockLost => Err("Lock lost: the program was terminated".to_owned()),
-        Ok(true) => Ok("Cleanup succeeded"),
-        Ok(false) => Ok("Cleanup aborted, lock in use"),
+        Ok(cleanup) => Ok(cleanup.message()),
         Err(why) => Err(format!("Lock release failed: {why}")),
     };
     match released {
-        Ok(text) => say(console, text),
+        Ok(text) => say(console, &text),
         Err(why) if interrupt.is_some() => console.error(&why),
         Err(why) => return Err(Failure::text(why)),
     }
@@ -235,26 +234,44 @@ impl Wanted {
         }
     }
 
-    /// True if the key is deleted too, because nobody else holds it.
-    async fn release(&self, holding: Holding) -> Result<bool, Error> {
+    /// Releases the lock or the slot, and deletes the key unless somebody else uses it.
+    async fn release(&self, holding: Holding) -> Result<Cleanup, Error> {
         match holding {
             Holding::Slot(slot) => return slot.release(self).await,
             Holding::Lock(guard) => guard.release().await?,
         }
         match self.delete_unused_key().await {
             // The lock is free, and the next contender can use the key as it is.
-            Err(error) if error.is_transient() => Ok(false),
+            Err(error) if error.is_transient() => Ok(Cleanup::Failed(error)),
             result => result,
         }
     }
 
-    /// Returns false if the key stays because somebody else uses it.
-    async fn delete_unused_key(&self) -> Result<bool, Error> {
-        match self.client.kv().get(&self.key).await? {
-            Some(pair) if pair.session.is_empty() && pair.flags == LOCK_FLAGS => {
-                self.client.kv().delete_cas(&self.key, pair.modify_index).await
-            }
-            pair => Ok(pair.is_none()),
+    async fn delete_unused_key(&self) -> Result<Cleanup, Error> {
+        let Some(pair) = self.client.kv().get(&self.key).await? else {
+            return Ok(Cleanup::KeyDeleted);
+        };
+        let is_free = pair.session.is_empty() && pair.flags == LOCK_FLAGS;
+        if is_free && self.client.kv().delete_cas(&self.key, pair.modify_index).await? {
+            return Ok(Cleanup::KeyDeleted);
+        }
+        Ok(Cleanup::KeyInUse)
+    }
+}
+
+/// What became of the key after the lock or the slot was released.
+enum Cleanup {
+    KeyDeleted,
+    KeyInUse,
+    Failed(Error),
+}
+
+impl Cleanup {
+    fn message(&self) -> String {
+        match self {
+            Cleanup::KeyDeleted => "Cleanup succeeded".to_owned(),
+            Cleanup::KeyInUse => "Cleanup aborted, lock in use".to_owned(),
+            Cleanup::Failed(error) => format!("Cleanup aborted, but the lock is released: {error}"),
         }
     }
 }

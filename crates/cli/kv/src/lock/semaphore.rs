@@ -21,7 +21,7 @@ use tribune_client::kv::Value;
 use tribune_client::lock::LOCK_SESSION_TTL;
 use tribune_client::{Error, KeepAlive};
 
-use super::Wanted;
+use super::{Cleanup, Wanted};
 
 pub(super) const CHANGE_WAIT: Duration = Duration::from_secs(5);
 pub(super) const RETRY_PAUSE: Duration = Duration::from_millis(250);
@@ -170,15 +170,16 @@ impl Slot {
         self.0.lease_end()
     }
 
-    /// True if the semaphore is deleted too, because nobody else holds it.
-    pub async fn release(self, wanted: &Wanted) -> Result<bool, Error> {
+    /// Frees the slot, and deletes the semaphore unless somebody else holds it.
+    pub async fn release(self, wanted: &Wanted) -> Result<Cleanup, Error> {
         // If the session ended first, the next holder would wait for its lock-delay.
         let left = leave(wanted, self.0.id()).await;
         let destroyed = self.0.destroy().await;
         // Either step frees the slot, so the command has succeeded if one of them has.
         match (left, destroyed) {
-            (Ok(is_list_deleted), _) => Ok(is_list_deleted),
-            (Err(error), Ok(())) if error.is_transient() => Ok(false),
+            (Ok(true), _) => Ok(Cleanup::KeyDeleted),
+            (Ok(false), _) => Ok(Cleanup::KeyInUse),
+            (Err(error), Ok(())) if error.is_transient() => Ok(Cleanup::Failed(error)),
             (Err(error), _) => Err(error),
         }
     }
