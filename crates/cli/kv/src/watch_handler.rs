@@ -3,7 +3,7 @@
 
 use std::convert::Infallible;
 use std::future::pending;
-use std::io;
+use std::io::{self, IsTerminal as _};
 use std::process::{ExitStatus, Stdio};
 use std::time::Duration;
 
@@ -93,8 +93,8 @@ impl Handler {
             processes.send(signal);
             return;
         }
-        // The terminal has sent these signals to the program too.
-        if [Signal::INT, Signal::QUIT].contains(&signal) {
+        // In interactive use these signals come from the keyboard, so the program has them already.
+        if io::stdin().is_terminal() && [Signal::INT, Signal::QUIT].contains(&signal) {
             return;
         }
         if let Some(id) = self.child.id().and_then(|id| Pid::from_raw(id.cast_signed())) {

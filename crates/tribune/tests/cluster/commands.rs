@@ -170,3 +170,16 @@ fn the_handler_of_watch_can_prompt_although_the_input_is_redirected() {
     let screen = String::from_utf8(script.wait_with_output().unwrap().stdout).unwrap();
     assert!(screen.contains("got-yes"), "{screen}");
 }
+
+#[test]
+#[ignore = "needs script"]
+fn watch_forwards_an_interrupt_from_a_script_that_runs_in_a_terminal() {
+    let agent = start(&AgentCommand::dev(program_path()));
+    let watch = format!("{} watch -http-addr={}", program_path().display(), agent.http);
+    let handler = r#"trap "echo got-it; exit" INT; kill -INT $PPID; while sleep 0.1; do :; done"#;
+    let line = format!("{watch} -type=key -key=absent '{handler}' </dev/null");
+    let mut script = on_terminal("/bin/sh", &line);
+    let _keyboard = script.stdin.take();
+    let screen = String::from_utf8(script.wait_with_output().unwrap().stdout).unwrap();
+    assert!(screen.contains("got-it"), "{screen}");
+}
