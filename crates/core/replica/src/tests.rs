@@ -464,7 +464,7 @@ fn the_level_rises_no_further_than_this_program_knows() {
     let Outcome::Refused(why) = rig.write(raise(LEVEL_MAX.0 + 1)) else { panic!("refused") };
     assert_eq!(
         why.to_string(),
-        "the level cannot rise: level 19 is above 18, the highest that this program knows"
+        "the level cannot rise: level 20 is above 19, the highest that this program knows"
     );
     assert_eq!(rig.log.len(), last, "nothing is written");
     assert_eq!(rig.replica.view().system().level, LEVEL_FIRST);
@@ -492,7 +492,7 @@ fn a_log_that_a_later_program_has_written_stops_this_one() {
     assert_eq!(
         why.as_deref(),
         Some(
-            "committed entry 2 raises the level: level 19 is above 18, the highest that this \
+            "committed entry 2 raises the level: level 20 is above 19, the highest that this \
              program knows: run the later version that wrote it"
         )
     );

@@ -259,7 +259,7 @@ mod tests {
         let refused = may_write(LEVEL_FIRST, &raise(Level(LEVEL_MAX.0 + 1))).expect_err("refused");
         assert_eq!(
             refused.to_string(),
-            "the level cannot rise: level 19 is above 18, the highest that this program knows"
+            "the level cannot rise: level 20 is above 19, the highest that this program knows"
         );
     }
 }

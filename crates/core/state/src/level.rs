@@ -79,10 +79,10 @@ pub const LEVEL_EXPIRY: Level = Level(18);
 
 /// At this level, an entry touches the instances of a node only once, however many of the node's
 /// checks it changes. That needs a level because events are part of the chain hash.
-pub const LEVEL_SINGLE_TOUCH: Level = Level(19);
+pub const LEVEL_TOUCH_ONCE_PER_ENTRY: Level = Level(19);
 
 /// The highest level that this program can apply.
-pub const LEVEL_MAX: Level = LEVEL_SINGLE_TOUCH;
+pub const LEVEL_MAX: Level = LEVEL_TOUCH_ONCE_PER_ENTRY;
 
 /// State of a level that this program does not know: a later program wrote it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize, thiserror::Error)]

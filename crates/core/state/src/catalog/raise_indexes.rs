@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use super::rows::ServiceRow;
 use crate::event::Event;
 use crate::ids::{NodeName, ServiceName};
-use crate::level::LEVEL_SINGLE_TOUCH;
+use crate::level::LEVEL_TOUCH_ONCE_PER_ENTRY;
 use crate::store::Writer;
 
 /// An instance was added, removed or changed: call it for the row before and for the row after,
@@ -47,7 +47,7 @@ pub(super) fn touch_checked(writer: &mut Writer<'_>, row: &ServiceRow) {
 pub(super) fn touch_instances_on(writer: &mut Writer<'_>, node: &NodeName) {
     // Once for each entry is enough: an instance that the entry adds later is touched on its own.
     let is_first_touch = writer.touched_nodes.insert(node.folded());
-    if !is_first_touch && writer.tables.system.level >= LEVEL_SINGLE_TOUCH {
+    if !is_first_touch && writer.tables.system.level >= LEVEL_TOUCH_ONCE_PER_ENTRY {
         return;
     }
     let rows = || writer.tables.catalog.services_on(node);
@@ -100,7 +100,7 @@ mod tests {
 
     #[test]
     fn many_checks_of_a_node_touch_each_instance_once() {
-        assert_eq!(count_touches(LEVEL_SINGLE_TOUCH), 2);
+        assert_eq!(count_touches(LEVEL_TOUCH_ONCE_PER_ENTRY), 2);
     }
 
     #[test]
