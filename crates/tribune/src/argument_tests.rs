@@ -67,7 +67,7 @@ fn no_command_drops_a_flag_after_a_word_in_silence() {
 #[test]
 fn the_flags_that_make_a_word_harmful_exist() {
     for command in commands_with_flags() {
-        let WordRule::Tolerated(HarmlessWords::UnlessGiven(names)) = command.word_rule else {
+        let WordRule::Tolerated(HarmlessWords::NoneWithFlags(names)) = command.word_rule else {
             continue;
         };
         for name in names {

@@ -37,7 +37,7 @@ pub enum HarmlessWords {
     /// All except those that ask for an action, as in `operator certificates renew`.
     AllButActions,
     /// Like `AllButActions`, but none if one of these flags is given, as in `maint -enable web`.
-    UnlessGiven(&'static [&'static str]),
+    NoneWithFlags(&'static [&'static str]),
     /// Only these words.
     Only(&'static [&'static str]),
 }
@@ -47,7 +47,7 @@ impl HarmlessWords {
         let is_action = ACTION_WORDS.contains(&word);
         match self {
             HarmlessWords::AllButActions => !is_action,
-            HarmlessWords::UnlessGiven(names) => {
+            HarmlessWords::NoneWithFlags(names) => {
                 !is_action && names.iter().all(|name| flags.text(name).is_none())
             }
             HarmlessWords::Only(words) => words.contains(&word),
@@ -55,7 +55,7 @@ impl HarmlessWords {
     }
 }
 
-/// Whoever adds one of these words would take the command's success for that of the action.
+/// If a command ignored one of these words, its user would think that the action had happened.
 const ACTION_WORDS: [&str; 11] = [
     "delete", "disable", "enable", "remove", "renew", "reset", "restart", "revoke", "rotate",
     "stop", "upgrade",
@@ -256,7 +256,7 @@ mod tests {
 
     #[test]
     fn an_empty_word_is_harmless() {
-        let word_rule = WordRule::Tolerated(HarmlessWords::UnlessGiven(&["on"]));
+        let word_rule = WordRule::Tolerated(HarmlessWords::NoneWithFlags(&["on"]));
         let command = Command { arguments: "[options]", flags: FLAGS, word_rule, ..Command::LOCAL };
         let line = read(&command, &["-on".to_owned(), String::new()]);
         assert!(line.is_ok_and(|line| line.warnings.len() == 1));
@@ -268,7 +268,7 @@ mod tests {
         for (harmless, line, expected) in [
             (HarmlessWords::AllButActions, "renew", Verdict::Refused),
             (HarmlessWords::AllButActions, "now", Verdict::Warned),
-            (HarmlessWords::UnlessGiven(&["on"]), "renew", Verdict::Refused),
+            (HarmlessWords::NoneWithFlags(&["on"]), "renew", Verdict::Refused),
             (only_status, "now", Verdict::Refused),
             (only_status, "file.snap", Verdict::Refused),
             (only_status, "status now", Verdict::Refused),
@@ -282,7 +282,7 @@ mod tests {
 
     #[test]
     fn only_a_harmless_word_is_tolerated() {
-        let rule = WordRule::Tolerated(HarmlessWords::UnlessGiven(&["on"]));
+        let rule = WordRule::Tolerated(HarmlessWords::NoneWithFlags(&["on"]));
         for (line, expected) in [
             ("-on", Verdict::Accepted),
             ("web", Verdict::Warned),

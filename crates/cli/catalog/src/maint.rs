@@ -24,7 +24,7 @@ counts as critical, and clients no longer find it. Without -enable and
         Flag::text("reason", "The reason, which the check shows. With -enable only."),
         Flag::text("service", "The id of a service; the whole node if absent."),
     ],
-    word_rule: WordRule::Tolerated(HarmlessWords::UnlessGiven(&["enable", "disable"])),
+    word_rule: WordRule::Tolerated(HarmlessWords::NoneWithFlags(&["enable", "disable"])),
     run: Run::Flags(run),
     ..Command::FOR_AGENT
 };

@@ -51,7 +51,7 @@ struct Answer {
     names: Vec<String>,
 }
 
-/// Adds up roll calls, each of which may have missed other members.
+/// Adds up roll calls, each of which may have missed different members.
 #[derive(Default)]
 struct Tally {
     count_max: usize,

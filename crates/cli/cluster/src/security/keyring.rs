@@ -31,7 +31,7 @@ change nothing unless every datacenter can follow.
         Flag::bool("local-only", "List only the keys of this datacenter."),
         Flag::uint("relay-factor", "How many other agents relay each response, from 0 to 5."),
     ],
-    word_rule: WordRule::Tolerated(HarmlessWords::UnlessGiven(&["install", "use", "remove"])),
+    word_rule: WordRule::Tolerated(HarmlessWords::NoneWithFlags(&["install", "use", "remove"])),
     run: Run::Flags(run),
     ..Command::FOR_AGENT
 };

@@ -44,7 +44,7 @@ pub(super) struct PortTests {
 #[derive(Debug, Default)]
 struct PortTest {
     blocked: Vec<SocketAddr>,
-    /// None if the agent binds all addresses. Its calls then take the same way as its joins.
+    /// None if the agent binds all addresses. Its calls and joins then share a source address.
     bind_ip: Option<IpAddr>,
     /// True if a join came from another address than the agent's calls will.
     has_other_source: bool,

@@ -47,7 +47,7 @@ pub struct Certificates {
 pub struct CertificateListing {
     #[serde(flatten)]
     pub list: Certificates,
-    /// The serial number of the built-in CA's root that signs, if the list has its roots.
+    /// The serial number of the built-in CA's signing root. None if that CA's roots are not listed.
     /// Earlier releases do not send it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub signing_root: Option<String>,

@@ -1,7 +1,7 @@
 //! Traefik's names are global: a router may use a middleware or a service from the tags of another
 //! service. This keeps who defines and who uses each name, so that a change reaches only its users.
 //! Invariant: a service that may not share a name has no effect on the routes that use it.
-//! Nor has an instance that is left out, unless all versions of its service define the same.
+//! The definitions of a left-out instance count only if all versions of its service have them too.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

@@ -47,7 +47,7 @@ pub(super) struct Inputs<'a> {
 }
 
 /// The versions of a service that may not supply definitions, because they are left out. They are
-/// found with the definitions of all instances, so they do not depend on what others withdraw.
+/// computed from the definitions of all instances, including any that other services withdraw.
 #[derive(Default)]
 pub(super) struct WithdrawnVersions {
     pub positions: BTreeSet<usize>,
@@ -93,8 +93,8 @@ struct RouterGuards {
 }
 
 impl WithdrawnVersions {
-    /// None if all versions of the service define the same. These definitions count even if no
-    /// version has room for its routes, so that the routes that borrow them keep their protections.
+    /// None if all versions of the service have identical definitions. Other services then keep
+    /// the protections that they borrow, even if this service's routes exceed its memory limit.
     pub fn of(inputs: Inputs<'_>) -> Option<WithdrawnVersions> {
         if inputs.service.has_uniform_definitions() {
             return None;
