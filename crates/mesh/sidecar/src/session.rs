@@ -265,7 +265,7 @@ impl Session for Connection {
             }
         }
         let keeps_head = self.role == Role::Inbound || site.access_log.is_some();
-        let head = request.as_deref().filter(|_| keeps_head).cloned();
+        let head = if keeps_head { request.as_deref().cloned() } else { None };
         let began = Instant::now();
         let chosen = choose(&site.routes, request, Sender { addresses: self.addresses, origin });
         let Chosen { planned, key, retries, response_headers } =
