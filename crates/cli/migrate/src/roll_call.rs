@@ -13,8 +13,8 @@ use crate::consul;
 
 /// A packet can get lost, and an agent may not have heard of the server yet.
 const ATTEMPTS_MAX: usize = 3;
-/// Without encryption, Tribune's members do not pass the question on. In a small pool, it then
-/// misses each member about one time in three.
+/// Without encryption, members that run an earlier version of Tribune do not pass the question on.
+/// In a small pool, it then misses each member about one time in three.
 const UNENCRYPTED_ATTEMPTS_MAX: usize = 8;
 /// If an agent is silent, the server answers only after a time that grows with the pool.
 const ANSWER_TIME_MAX: Duration = Duration::from_secs(60);

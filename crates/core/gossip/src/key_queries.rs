@@ -1,8 +1,8 @@
 //! Carries requests about keys to all members, and their answers back. The caller of the pool
 //! carries a request out, since it must save the keys before it answers.
 //!
-//! Invariant: a member that sends or accepts plain text never sends or passes on such a request.
-//! It would show the key, or lend its own key to a stranger's request.
+//! Invariant: a member that sends or accepts plain text never shows a key, and never lends its own
+//! key to a stranger's request.
 
 use std::net::SocketAddr;
 
@@ -11,6 +11,7 @@ use rand_chacha::rand_core::RngCore as _;
 use crate::broadcasts::Topic;
 use crate::dissemination;
 use crate::effect::Effect;
+use crate::keyring::{KeyAction, Keyring};
 use crate::state::State;
 use crate::wire::message::Message;
 use crate::wire::query::{Asker, KeyAnswer, KeyRequest, QueryMessage, QueryResponse, relayed};
@@ -33,8 +34,17 @@ pub(crate) fn ask(state: &mut State, id: u32, request: KeyRequest, relay_factor:
 /// Handles a query that is new to this member. False if it must not be passed on.
 pub(crate) fn on_query(state: &mut State, query: &QueryMessage<'_>) -> bool {
     let Some(request) = KeyRequest::of(query) else { return true };
+    let is_passed_on = may_pass_on(&state.envelope.keyring, request.action);
     state.effects.push(Effect::KeyRequest(query.asker, request));
-    state.envelope.keyring.is_strict()
+    is_passed_on
+}
+
+fn may_pass_on(keyring: &Keyring, action: KeyAction) -> bool {
+    if keyring.keys.is_empty() {
+        // This member has no key to lend, and a request for the list contains none.
+        return action == KeyAction::List;
+    }
+    keyring.is_strict()
 }
 
 pub(crate) fn answer(state: &mut State, asker: Asker, answer: KeyAnswer) {

@@ -72,3 +72,19 @@ fn a_node_that_accepts_plain_text_spreads_no_request_about_keys() {
     let refused = keyring(false, true).keys_after(request.action, &request.key);
     assert_eq!(refused, Err(KeyError::PartlyEncrypted));
 }
+
+#[test]
+fn members_without_keys_pass_on_only_a_request_for_the_list() {
+    for (action, expected) in [(KeyAction::List, NODES), (KeyAction::Install, 1)] {
+        let mut world = World::converged(0, NODES, config);
+        let address = Some(world.nodes[1].address);
+        let asker = Asker { time: 1, id: 7, address, relay_factor: 0 };
+        let query = KeyRequest { action, key: Vec::new() }.encode(&asker, "consul");
+        let envelope = wire::envelope::Envelope::new(DEFAULT_LABEL, Keyring::default());
+        let bytes = envelope.seal_packet(wire::message::Message::User(&query).encode(), [0; 12]);
+        world.step(0, Input::Packet { from: world.nodes[1].address, bytes });
+        world.run(seconds(3.0));
+        let reached = world.nodes.iter().filter(|node| !node.key_requests.is_empty()).count();
+        assert_eq!(reached, expected, "{action:?}");
+    }
+}
