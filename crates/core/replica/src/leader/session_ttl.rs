@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use tribune_state::SessionId;
 use tribune_state::deadlines::Deadlines;
+use tribune_state::session::Risk;
 
 /// A session expires after this multiple of its time to live without a renewal.
 const TTL_MULTIPLIER: u32 = 2;
@@ -55,8 +56,13 @@ impl SessionTtl {
     }
 
     /// Records that the log contains a write that may end sessions.
-    pub fn note_risk(&mut self, ids: Vec<SessionId>, index: u64) {
-        self.at_risk.extend(ids.into_iter().map(|id| (id, index)));
+    pub fn note_risk(&mut self, risk: Risk, index: u64, applied: u64) {
+        if risk.has_unknown_node_id {
+            // This write may rename a node of any write that is not applied yet.
+            self.at_risk.retain(|_, earlier| *earlier > applied);
+            self.at_risk.values_mut().for_each(|earlier| *earlier = index);
+        }
+        self.at_risk.extend(risk.sessions.into_iter().map(|id| (id, index)));
     }
 
     /// Records that the log contains a write that creates a session.
@@ -119,5 +125,18 @@ mod tests {
         assert_eq!(ttl.expired(Duration::from_secs(35), 10), vec![id(1)]);
         assert!(ttl.expired(Duration::from_secs(36), 10).is_empty(), "proposed once");
         assert!(ttl.is_ending(id(1)));
+    }
+
+    #[test]
+    fn a_write_with_an_unknown_node_id_prolongs_the_risks_of_unapplied_writes() {
+        let risk = |sessions, has_unknown_node_id| Risk { sessions, has_unknown_node_id };
+        let mut ttl = SessionTtl::default();
+        ttl.note_risk(risk(vec![id(1)], false), 10, 9);
+        ttl.note_risk(risk(vec![id(2)], true), 11, 10);
+        ttl.note_risk(risk(Vec::new(), true), 12, 10);
+        ttl.note_risk(risk(Vec::new(), false), 13, 10);
+        assert!(!ttl.may_end(id(1), 10));
+        assert!(ttl.may_end(id(2), 11));
+        assert!(!ttl.may_end(id(2), 12));
     }
 }

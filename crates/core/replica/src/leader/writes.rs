@@ -374,8 +374,9 @@ fn note_effects(context: &mut WriteContext<'_>, command: &Command) {
             context.leader_state.sessions.cancel_beginning(*id);
         }
         _ => {
-            let ids = at_risk(context.apply.view(), command);
-            context.leader_state.sessions.note_risk(ids, context.consensus.last_index());
+            let risk = at_risk(context.apply.view(), command);
+            let index = context.consensus.last_index();
+            context.leader_state.sessions.note_risk(risk, index, context.apply.at());
         }
     }
 }

@@ -9,49 +9,90 @@ use crate::catalog::{CatalogCommand, CheckRow, CheckStatus, NodeRow};
 use crate::txn::{TxnOp, Verb};
 use crate::{Command, NodeName, SessionId, View};
 
-/// The sessions of the nodes that a write renames, removes something from, or makes critical.
-pub fn at_risk(view: &View, command: &Command) -> Vec<SessionId> {
-    let nodes = match command {
-        Command::Catalog(command) => of_catalog(view, command),
-        Command::Txn(txn) => txn.ops.iter().filter_map(|op| of_txn(view, op)).collect(),
-        Command::Backup(BackupCommand::Finish { .. }) => {
-            return view.sessions().iter().map(|row| row.id).collect();
-        }
-        _ => Vec::new(),
-    };
-    // A batch may name the same node in many of its commands, in upper or lower case.
-    let nodes: BTreeSet<NodeName> = nodes.into_iter().map(NodeName::folded).collect();
-    nodes.iter().flat_map(|node| view.sessions().of_node(node)).collect()
+/// What a write may do to sessions.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub struct Risk {
+    /// The sessions of the nodes that the write renames, gives another id, removes something from,
+    /// or makes critical.
+    pub sessions: Vec<SessionId>,
+    /// True if the write has a node id that the catalog does not know. If an earlier write in the
+    /// log gives this id to another node, the later write renames that node.
+    pub has_unknown_node_id: bool,
 }
 
-fn of_catalog<'a>(view: &'a View, command: &'a CatalogCommand) -> Vec<&'a NodeName> {
+/// Finds the sessions that a write may end.
+pub fn at_risk(view: &View, command: &Command) -> Risk {
+    let mut search = Search { view, nodes: BTreeSet::new(), has_unknown_node_id: false };
     match command {
-        CatalogCommand::Register(register) => {
-            let failing = register.checks.iter().any(is_critical).then_some(&register.node.node);
-            failing.into_iter().chain(former_name(view, &register.node)).collect()
+        Command::Catalog(command) => search.add_catalog_command(command),
+        Command::Txn(txn) => txn.ops.iter().for_each(|op| search.add_operation(op)),
+        Command::Backup(BackupCommand::Finish { .. }) => {
+            let sessions = view.sessions().iter().map(|row| row.id).collect();
+            return Risk { sessions, has_unknown_node_id: false };
         }
-        CatalogCommand::Deregister(deregister) => vec![&deregister.node],
-        CatalogCommand::Batch(all) => all.iter().flat_map(|one| of_catalog(view, one)).collect(),
+        _ => {}
+    }
+    Risk {
+        sessions: search.nodes.iter().flat_map(|node| view.sessions().of_node(node)).collect(),
+        has_unknown_node_id: search.has_unknown_node_id,
     }
 }
 
-fn of_txn<'a>(view: &'a View, op: &'a TxnOp) -> Option<&'a NodeName> {
-    match op {
-        TxnOp::Node(Verb::Set | Verb::Cas, row) => former_name(view, row),
-        TxnOp::Check(Verb::Set | Verb::Cas, row) => is_critical(row).then_some(&row.node),
-        TxnOp::Node(Verb::Delete | Verb::DeleteCas, row) => Some(&row.node),
-        TxnOp::Check(Verb::Delete | Verb::DeleteCas, row) => Some(&row.node),
-        TxnOp::Service(Verb::Delete | Verb::DeleteCas, node, _) => Some(node),
-        _ => None,
+/// Collects the nodes that a write affects.
+struct Search<'a> {
+    view: &'a View,
+    /// In lower case, because a batch may name the same node in several spellings.
+    nodes: BTreeSet<NodeName>,
+    has_unknown_node_id: bool,
+}
+
+impl Search<'_> {
+    fn add_catalog_command(&mut self, command: &CatalogCommand) {
+        match command {
+            CatalogCommand::Register(register) => {
+                self.add_node_row(&register.node);
+                if register.checks.iter().any(is_critical) {
+                    self.add_node(&register.node.node);
+                }
+            }
+            CatalogCommand::Deregister(deregister) => self.add_node(&deregister.node),
+            CatalogCommand::Batch(all) => all.iter().for_each(|one| self.add_catalog_command(one)),
+        }
+    }
+
+    fn add_operation(&mut self, op: &TxnOp) {
+        match op {
+            TxnOp::Node(Verb::Set | Verb::Cas, row) => self.add_node_row(row),
+            TxnOp::Check(Verb::Set | Verb::Cas, row) if is_critical(row) => {
+                self.add_node(&row.node)
+            }
+            TxnOp::Node(Verb::Delete | Verb::DeleteCas, row) => self.add_node(&row.node),
+            TxnOp::Check(Verb::Delete | Verb::DeleteCas, row) => self.add_node(&row.node),
+            TxnOp::Service(Verb::Delete | Verb::DeleteCas, node, _) => self.add_node(node),
+            _ => {}
+        }
+    }
+
+    /// A node that gets another id counts too, because the next operation may rename it by that id.
+    fn add_node_row(&mut self, row: &NodeRow) {
+        if row.id.is_empty() {
+            return;
+        }
+        match self.view.catalog().node_by_id(&row.id) {
+            Some(owner) if owner.node == row.node => return,
+            Some(owner) => self.add_node(&owner.node),
+            None => self.has_unknown_node_id = true,
+        }
+        self.add_node(&row.node);
+    }
+
+    fn add_node(&mut self, name: &NodeName) {
+        self.nodes.insert(name.folded());
     }
 }
 
 fn is_critical(check: &CheckRow) -> bool {
     check.status == CheckStatus::Critical
-}
-
-fn former_name<'a>(view: &'a View, row: &NodeRow) -> Option<&'a NodeName> {
-    view.catalog().node_by_id(&row.id).map(|known| &known.node).filter(|name| **name != row.node)
 }
 
 #[cfg(test)]
@@ -71,7 +112,11 @@ mod tests {
     }
 
     fn register(name: &str) -> CatalogCommand {
-        let node = NodeRow { node: name.into(), ..NodeRow::default() };
+        register_with_id(name, "")
+    }
+
+    fn register_with_id(name: &str, id: &str) -> CatalogCommand {
+        let node = NodeRow { node: name.into(), id: id.into(), ..NodeRow::default() };
         let register =
             Register { node, skip_node_update: false, service: None, checks: Vec::new() };
         CatalogCommand::Register(Box::new(register))
@@ -81,8 +126,7 @@ mod tests {
         CatalogCommand::Deregister(Deregister { node: name.into(), ..Deregister::default() })
     }
 
-    #[test]
-    fn a_batch_puts_each_session_of_the_nodes_that_it_removes_at_risk_once() {
+    fn store_with_sessions() -> Store {
         let mut store = Store::default();
         for (number, node) in [(1, "a"), (2, "a"), (3, "b"), (4, "c")] {
             write(&mut store, Command::Catalog(register(node)));
@@ -90,9 +134,30 @@ mod tests {
             let session = SessionCreate { id, node: node.into(), ..SessionCreate::default() };
             write(&mut store, Command::Session(SessionCommand::Create(session)));
         }
+        store
+    }
+
+    #[test]
+    fn a_batch_puts_each_session_of_the_nodes_that_it_removes_at_risk_once() {
+        let store = store_with_sessions();
         let batch =
             vec![deregister("a"), register("b"), deregister("c"), deregister("a"), deregister("A")];
-        let ids = at_risk(&store.view(), &Command::Catalog(CatalogCommand::Batch(batch)));
-        assert_eq!(ids, [1, 2, 4].map(session_id));
+        let risk = at_risk(&store.view(), &Command::Catalog(CatalogCommand::Batch(batch)));
+        assert_eq!(risk.sessions, [1, 2, 4].map(session_id));
+        assert!(!risk.has_unknown_node_id);
+    }
+
+    #[test]
+    fn a_node_that_gets_an_id_and_is_renamed_by_it_has_its_sessions_at_risk() {
+        let mut store = store_with_sessions();
+        let batch = vec![register_with_id("b", "x"), register_with_id("renamed", "x")];
+        let command = Command::Catalog(CatalogCommand::Batch(batch));
+        let risk = at_risk(&store.view(), &command);
+        assert_eq!(risk, Risk { sessions: vec![session_id(3)], has_unknown_node_id: true });
+
+        write(&mut store, command);
+        assert!(store.view().sessions().get(session_id(3)).is_none());
+        let unchanged = Command::Catalog(register_with_id("renamed", "x"));
+        assert_eq!(at_risk(&store.view(), &unchanged), Risk::default());
     }
 }
