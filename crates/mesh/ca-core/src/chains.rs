@@ -30,7 +30,7 @@ pub struct LaggingDatacenters(pub Vec<String>);
 /// If the chain would no longer lead to a root that some datacenter has.
 pub fn plan_rotation(
     site: CaSite<'_>,
-    pool: &WanDatacenters,
+    wan: &WanDatacenters,
     cross_signature: String,
 ) -> Result<String, LaggingDatacenters> {
     let own = Trust::of_own_roots(site.view.connect());
@@ -46,7 +46,7 @@ pub fn plan_rotation(
     let is_cut_short = chain.len() > length_max;
     chain.truncate(length_max);
     if is_cut_short && site.owns_mesh_roots() {
-        let lagging = unreached_datacenters(site, pool, &chain, &own);
+        let lagging = unreached_datacenters(site, wan, &chain, &own);
         if !lagging.is_empty() {
             return Err(LaggingDatacenters(lagging));
         }
@@ -57,13 +57,13 @@ pub fn plan_rotation(
 /// The datacenters that have confirmed none of the roots to which `chain` leads.
 fn unreached_datacenters(
     site: CaSite<'_>,
-    pool: &WanDatacenters,
+    wan: &WanDatacenters,
     chain: &[String],
     trust: &Trust,
 ) -> Vec<String> {
     let issuers = chain.iter().filter_map(|pem| issuer(site, pem, trust));
     let reached: Vec<&String> = issuers.map(|root| &root.id).collect();
-    let mut unreached = datacenters::known(site, pool);
+    let mut unreached = datacenters::known(site, wan);
     unreached.retain(|_, confirmed| confirmed.as_ref().is_none_or(|id| !reached.contains(&id)));
     unreached.into_keys().collect()
 }

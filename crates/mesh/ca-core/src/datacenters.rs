@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 use tribune_state::Command;
 use tribune_state::connect::{Confirmations, LeafKind, LedgerChange, Trust};
 
-use crate::{CaSite, holds, record};
+use crate::{CaSite, change_ledger, holds};
 
 /// The names of the other datacenters in the WAN pool.
 #[derive(Clone, Debug, Default)]
@@ -74,9 +74,9 @@ impl RootReport {
 }
 
 /// The datacenters of the ledger and of the pool.
-pub fn known(site: CaSite<'_>, pool: &WanDatacenters) -> Confirmations {
+pub fn known(site: CaSite<'_>, wan: &WanDatacenters) -> Confirmations {
     let mut known = site.ledger().datacenters.clone();
-    for name in &pool.all {
+    for name in &wan.all {
         known.entry(name.clone()).or_default();
     }
     known
@@ -94,16 +94,16 @@ pub struct Enrollment {
 impl Enrollment {
     /// Returns the writes that are due. A failed datacenter is added like any other, but one that
     /// was removed is added again only if it is alive.
-    pub fn step(&mut self, site: CaSite<'_>, pool: &WanDatacenters) -> Vec<Command> {
+    pub fn step(&mut self, site: CaSite<'_>, wan: &WanDatacenters) -> Vec<Command> {
         if !site.has_ledger() || !site.has_mesh {
             return Vec::new();
         }
-        self.enrolled.retain(|name| pool.all.contains(name));
+        self.enrolled.retain(|name| wan.all.contains(name));
         let mut commands = Vec::new();
-        for name in &pool.all {
+        for name in &wan.all {
             if site.ledger().datacenters.contains_key(name) {
                 self.enrolled.insert(name.clone());
-            } else if pool.alive.contains(name) || !self.enrolled.contains(name) {
+            } else if wan.alive.contains(name) || !self.enrolled.contains(name) {
                 commands.push(put(name, None));
             }
         }
@@ -138,7 +138,7 @@ pub struct PrimaryReport<'a> {
 /// The writes that give a secondary the primary's list, which it needs if it is promoted.
 pub fn writes_to_copy(
     site: CaSite<'_>,
-    pool: &WanDatacenters,
+    wan: &WanDatacenters,
     received: PrimaryReport<'_>,
 ) -> Vec<Command> {
     if !site.has_ledger() {
@@ -150,8 +150,8 @@ pub fn writes_to_copy(
     let recorded = &site.ledger().datacenters;
     let mut commands = Vec::new();
     for name in recorded.keys() {
-        if !wanted.contains_key(name) && !pool.all.contains(name) {
-            commands.push(record(LedgerChange::RemoveDatacenter(name.clone())));
+        if !wanted.contains_key(name) && !wan.all.contains(name) {
+            commands.push(change_ledger(LedgerChange::RemoveDatacenter(name.clone())));
         }
     }
     for (name, confirmed_root) in wanted {
@@ -163,5 +163,5 @@ pub fn writes_to_copy(
 }
 
 fn put(name: &str, confirmed_root: Option<String>) -> Command {
-    record(LedgerChange::PutDatacenter { name: name.to_owned(), confirmed_root })
+    change_ledger(LedgerChange::PutDatacenter { name: name.to_owned(), confirmed_root })
 }

@@ -11,7 +11,7 @@ use tribune_state::Command;
 use tribune_state::connect::{LeafKind, LedgerChange, RootUse};
 
 use crate::site::made_at_s;
-use crate::{CaSite, chains, record};
+use crate::{CaSite, chains, change_ledger};
 
 /// The leader writes its progress at least this often, so an election loses no more than this.
 const STEP_MS_MAX: u64 = 3_600_000;
@@ -41,7 +41,7 @@ pub fn before_signing(site: CaSite<'_>, kind: LeafKind) -> Option<Command> {
         Some(_) => full_hold_ms(site, kind),
         None => first_hold_ms(site, kind),
     };
-    Some(record(LedgerChange::Extend { root_use, hold_ms }))
+    Some(change_ledger(LedgerChange::Extend { root_use, hold_ms }))
 }
 
 /// What a leader remembers between its steps. A new leader starts with the default.
@@ -89,7 +89,7 @@ impl Countdown {
                 changes.push(LedgerChange::CountDown { root_use, from_ms: hold_ms, to_ms });
             }
         }
-        changes.into_iter().map(record).collect()
+        changes.into_iter().map(change_ledger).collect()
     }
 
     /// The next value of a hold, once the time of one step has passed.

@@ -17,4 +17,4 @@ mod site;
 #[cfg(test)]
 mod tests;
 
-pub use self::site::{CaSite, CertificateFacts, CertificateReader, record};
+pub use self::site::{CaSite, CertificateFacts, CertificateReader, change_ledger};

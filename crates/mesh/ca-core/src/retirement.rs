@@ -19,12 +19,12 @@ pub struct Retirement {
 }
 
 /// The datacenters whose reports the leader needs now. Most of the time there are none.
-pub fn datacenters_to_ask(site: CaSite<'_>, pool: &WanDatacenters) -> Vec<String> {
+pub fn datacenters_to_ask(site: CaSite<'_>, wan: &WanDatacenters) -> Vec<String> {
     if !site.has_ledger() || !site.owns_mesh_roots() {
         return Vec::new();
     }
     let active = site.view.connect().active().map(|root| root.id.clone());
-    let mut known = datacenters::known(site, pool);
+    let mut known = datacenters::known(site, wan);
     if unused_here(site).is_empty() {
         known.retain(|_, confirmed_root| *confirmed_root != active);
     }
@@ -33,20 +33,20 @@ pub fn datacenters_to_ask(site: CaSite<'_>, pool: &WanDatacenters) -> Vec<String
 
 /// The datacenters without whose answer an old root cannot be retired. The list is empty while the
 /// primary still needs all its roots itself.
-pub fn awaited_datacenters(site: CaSite<'_>, pool: &WanDatacenters) -> Vec<String> {
+pub fn awaited_datacenters(site: CaSite<'_>, wan: &WanDatacenters) -> Vec<String> {
     if !site.has_ledger() || !site.owns_mesh_roots() || unused_here(site).is_empty() {
         return Vec::new();
     }
-    datacenters::known(site, pool).into_keys().collect()
+    datacenters::known(site, wan).into_keys().collect()
 }
 
 /// Retires the roots that nobody needs, according to reports that have just arrived.
-pub fn decide(site: CaSite<'_>, pool: &WanDatacenters, reports: &Reports) -> Retirement {
+pub fn decide(site: CaSite<'_>, wan: &WanDatacenters, reports: &Reports) -> Retirement {
     let mut unused = unused_here(site);
     let mut silent = Vec::new();
     if site.owns_mesh_roots() && !unused.is_empty() {
         let own = RootReport::of(site);
-        for name in datacenters::known(site, pool).into_keys() {
+        for name in datacenters::known(site, wan).into_keys() {
             match reports.get(&name) {
                 Some(report) => unused.retain(|root| !is_needed(root, report, &own)),
                 None => silent.push(name),

@@ -76,6 +76,6 @@ pub(crate) fn made_at_s(not_before_s: i64) -> i64 {
 }
 
 /// The command that writes a change of the ledger.
-pub fn record(change: LedgerChange) -> Command {
+pub fn change_ledger(change: LedgerChange) -> Command {
     Command::Connect(ConnectCommand::ChangeLedger(Box::new(change)))
 }

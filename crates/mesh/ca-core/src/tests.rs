@@ -16,7 +16,7 @@ use crate::datacenters::{self, Enrollment, PrimaryReport, Reports, RootReport, W
 use crate::holds::{self, Countdown};
 use crate::promotion::{Handover, SettingsConflict};
 use crate::renewal::RootRenewal;
-use crate::{CaSite, CertificateFacts, CertificateReader, record, retirement};
+use crate::{CaSite, CertificateFacts, CertificateReader, change_ledger, retirement};
 
 const YEAR_S: i64 = 365 * 86_400;
 
@@ -144,9 +144,8 @@ impl Datacenter {
     }
 
     fn meet(&mut self, name: &str) {
-        let pool =
-            WanDatacenters { alive: [name.to_owned()].into(), all: [name.to_owned()].into() };
-        self.apply(Enrollment::default().step(self.site(), &pool));
+        let wan = WanDatacenters { alive: [name.to_owned()].into(), all: [name.to_owned()].into() };
+        self.apply(Enrollment::default().step(self.site(), &wan));
     }
 
     /// Runs the leader's task for a while, with the same reports each time.
@@ -258,7 +257,7 @@ fn a_silent_datacenter_keeps_old_roots_until_it_is_removed() {
         ["west"]
     );
     assert_eq!(east.roots(), ["a", "b"]);
-    east.apply([record(LedgerChange::RemoveDatacenter("west".to_owned()))]);
+    east.apply([change_ledger(LedgerChange::RemoveDatacenter("west".to_owned()))]);
     east.lead_alone(1);
     assert_eq!(east.roots(), ["b"]);
 }
@@ -267,19 +266,19 @@ fn a_silent_datacenter_keeps_old_roots_until_it_is_removed() {
 fn a_failed_datacenter_is_listed_until_it_is_removed_even_if_a_signature_comes_first() {
     let mut east = Datacenter::new("a");
     east.sign(LeafKind::Service);
-    let mut pool = WanDatacenters { all: ["west".to_owned()].into(), ..WanDatacenters::default() };
+    let mut wan = WanDatacenters { all: ["west".to_owned()].into(), ..WanDatacenters::default() };
     let mut enrollment = Enrollment::default();
-    east.apply(enrollment.step(east.site(), &pool));
+    east.apply(enrollment.step(east.site(), &wan));
     east.rotate("b").unwrap();
     east.lead_alone(100);
-    assert_eq!(enrollment.step(east.site(), &pool), []);
+    assert_eq!(enrollment.step(east.site(), &wan), []);
     assert_eq!(east.roots(), ["a", "b"]);
-    east.apply([record(LedgerChange::RemoveDatacenter("west".to_owned()))]);
-    east.apply(enrollment.step(east.site(), &pool));
+    east.apply([change_ledger(LedgerChange::RemoveDatacenter("west".to_owned()))]);
+    east.apply(enrollment.step(east.site(), &wan));
     east.lead_alone(1);
     assert_eq!(east.roots(), ["b"]);
-    pool.alive.insert("west".to_owned());
-    assert_eq!(enrollment.step(east.site(), &pool).len(), 1, "it has joined again");
+    wan.alive.insert("west".to_owned());
+    assert_eq!(enrollment.step(east.site(), &wan).len(), 1, "it has joined again");
 }
 
 #[test]
@@ -302,8 +301,8 @@ fn a_rebuilt_primary_holds_the_restored_roots_and_waits_for_the_datacenters_of_i
     rebuilt.restore(&lost.view);
     rebuilt.lead_alone(15);
     assert_eq!(rebuilt.roots(), ["a", "b"]);
-    let pool = WanDatacenters { all: ["west".to_owned()].into(), ..WanDatacenters::default() };
-    rebuilt.apply(Enrollment::default().step(rebuilt.site(), &pool));
+    let wan = WanDatacenters { all: ["west".to_owned()].into(), ..WanDatacenters::default() };
+    rebuilt.apply(Enrollment::default().step(rebuilt.site(), &wan));
     rebuilt.lead_alone(100);
     assert_eq!(rebuilt.roots(), ["a", "b"]);
 }

@@ -177,8 +177,7 @@ impl Slot {
         let destroyed = self.0.destroy().await;
         // Either step frees the slot, so the command has succeeded if one of them has.
         match (left, destroyed) {
-            (Ok(true), _) => Ok(Cleanup::KeyDeleted),
-            (Ok(false), _) => Ok(Cleanup::KeyInUse),
+            (Ok(cleanup), _) => Ok(cleanup),
             (Err(error), Ok(())) if error.is_transient() => Ok(Cleanup::Failed(error)),
             (Err(error), _) => Err(error),
         }
@@ -225,20 +224,22 @@ async fn compete(wanted: &Wanted, session: &str) -> Result<bool, Error> {
     }
 }
 
-/// Takes the session off the list. Returns true if no list is left.
-async fn leave(wanted: &Wanted, session: &str) -> Result<bool, Error> {
+/// Takes the session off the list, and deletes the list if that leaves it empty.
+async fn leave(wanted: &Wanted, session: &str) -> Result<Cleanup, Error> {
     for _ in 0..LEAVE_ATTEMPTS_MAX {
         let mut found = Semaphore::read(wanted, 0, CHANGE_WAIT).await?;
         if !found.remove(session) {
-            return Ok(found.modify_index == 0);
+            let is_absent = found.modify_index == 0;
+            return Ok(if is_absent { Cleanup::KeyDeleted } else { Cleanup::KeyInUse });
         }
         // This fails if our session has ended. The next contender then cleans up.
         let _ = found.remove_stopped(wanted, session).await;
         if found.store(wanted).await? {
-            return Ok(found.holders.is_empty());
+            let is_empty = found.holders.is_empty();
+            return Ok(if is_empty { Cleanup::KeyDeleted } else { Cleanup::KeyInUse });
         }
     }
-    Ok(false)
+    Ok(Cleanup::KeyInUse)
 }
 
 /// Tests whether the lock-delay of a vanished holder's key has passed, by locking that key and

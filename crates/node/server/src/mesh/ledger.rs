@@ -8,7 +8,7 @@ use tribune_agent_core::client_agent::DIAL_LONGEST;
 use tribune_cluster::server_call::{MeshCall, MeshOutcome};
 use tribune_cluster::{ClusterError, Read, Write};
 use tribune_mesh_ca_core::datacenters::{self, PrimaryReport, Reports, RootReport};
-use tribune_mesh_ca_core::{holds, record};
+use tribune_mesh_ca_core::{change_ledger, holds};
 use tribune_state::connect::{LeafKind, LedgerChange};
 use tribune_state::{Caller, Command, View, query};
 
@@ -114,7 +114,7 @@ pub(super) async fn forget_here(server: &dyn MeshHost, name: &str) -> Result<(),
     if !server.state().connect().ledger().datacenters.contains_key(name) {
         return Ok(());
     }
-    write(server, vec![record(LedgerChange::RemoveDatacenter(name.to_owned()))]).await
+    write(server, vec![change_ledger(LedgerChange::RemoveDatacenter(name.to_owned()))]).await
 }
 
 pub(super) async fn write(

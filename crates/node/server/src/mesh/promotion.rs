@@ -4,8 +4,8 @@ use serde_json::Value;
 use tribune_cluster::ClusterError;
 use tribune_cluster::server_call::{MeshCall, MeshOutcome};
 use tribune_mesh_ca::{CaSettings, rotation, signing};
+use tribune_mesh_ca_core::change_ledger;
 use tribune_mesh_ca_core::promotion::{self, Handover};
-use tribune_mesh_ca_core::record;
 use tribune_mesh_model::settings::RawConfig;
 use tribune_state::connect::{
     CaChange, ConnectCommand, LedgerChange, MeshCa, SharedSettings, Trust,
@@ -44,7 +44,7 @@ pub(super) async fn fetch_and_store_settings(
     let view = server.state();
     if ca::site(server, &view).has_ledger() && view.connect().ledger().primary_settings != *shared {
         let change = LedgerChange::PutPrimarySettings((*shared).clone());
-        ledger::write(server, vec![record(change)]).await?;
+        ledger::write(server, vec![change_ledger(change)]).await?;
     }
     Ok(*shared)
 }

@@ -2,7 +2,7 @@
 
 use tribune_mesh_ca_core::datacenters::{self, Enrollment, PrimaryReport, Reports, RootReport};
 use tribune_mesh_ca_core::promotion::{self, Handover};
-use tribune_mesh_ca_core::{chains, holds, record, retirement};
+use tribune_mesh_ca_core::{chains, change_ledger, holds, retirement};
 use tribune_state::connect::{CaChange, ConnectCommand, LeafKind, LedgerChange, MeshCa, Trust};
 use tribune_state::{Command, Secret};
 
@@ -71,7 +71,7 @@ pub fn copy_settings(world: &mut World, place: usize) {
     let Some(primary) = reached_primary(world, place) else { return };
     let shared = world.datacenters[primary].shared_settings();
     if world.site(place).ledger().primary_settings != shared {
-        world.datacenters[place].apply([record(LedgerChange::PutPrimarySettings(shared))]);
+        world.datacenters[place].apply([change_ledger(LedgerChange::PutPrimarySettings(shared))]);
     }
 }
 
