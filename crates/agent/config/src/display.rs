@@ -2,7 +2,7 @@
 
 use serde_json::{Map, Value as Json};
 use tribune_api::duration::GoDuration;
-use tribune_balancer::matcher::url::replace_login;
+use tribune_balancer_core::matcher::url::replace_login;
 
 use super::network::cloud::CloudJoin;
 use super::settings::Settings;

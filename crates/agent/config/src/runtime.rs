@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use serde_json::Value as Json;
 use tribune_agent_core::Declarations;
-use tribune_balancer::LoadBalancer;
+use tribune_balancer_core::LoadBalancer;
 use tribune_client::tls::TlsFiles;
 use tribune_file_sync::SyncSettings;
 use tribune_state::Secret;

@@ -4,7 +4,7 @@ use std::error::Error;
 use std::time::Duration;
 
 use tokio::time::error::Elapsed;
-use tribune_balancer::target::RequestResult;
+use tribune_balancer_core::target::RequestResult;
 
 use crate::error::{Cause, ErrorKind};
 

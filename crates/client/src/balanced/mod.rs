@@ -1,5 +1,5 @@
 //! Requests of this program to a service: picks an instance for each one, and learns from the
-//! outcome. The program sends the requests itself, and `tribune_balancer` decides.
+//! outcome. The program sends the requests itself, and `tribune_balancer_core` decides.
 //! Invariant: while the agent cannot be reached, the last known instances stay. They are dropped
 //! when the agent refuses the token, because no deregistration would arrive any more.
 
@@ -17,12 +17,12 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout};
 use tribune_api::catalog::Locality;
 use tribune_api::health::CheckServiceNode;
-use tribune_balancer::retry_budget::RetryBudget;
-pub use tribune_balancer::selection::Prefer;
-use tribune_balancer::selection::{Request, SelectionSettings, hash_of};
-use tribune_balancer::target::OpenRequest;
-pub use tribune_balancer::target::RequestResult;
-use tribune_balancer::{Instance, Policy, Selection, Target};
+use tribune_balancer_core::retry_budget::RetryBudget;
+pub use tribune_balancer_core::selection::Prefer;
+use tribune_balancer_core::selection::{Request, SelectionSettings, hash_of};
+use tribune_balancer_core::target::OpenRequest;
+pub use tribune_balancer_core::target::RequestResult;
+use tribune_balancer_core::{Instance, Policy, Selection, Target};
 
 pub use self::failure::Failure;
 use crate::agent::Agent;

@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use tribune_api::duration::GoDuration;
 use tribune_api::duration::json::as_text;
 use tribune_api::json::is_default;
-use tribune_balancer::limits::{IpNet, Limits};
+use tribune_balancer_core::limits::{IpNet, Limits};
 
 use crate::entry::{
     Balancing, HeaderEdits, HttpMatch, MeshHttp, PassiveHealthCheck, Permission, RouteDestination,

@@ -10,7 +10,7 @@ use std::time::Duration;
 use serde_json::{Map, Value};
 use tribune_api::duration::GoDuration;
 use tribune_api::schema::is_same_field;
-use tribune_balancer::limits::{IpNet, LimitError, Limits, parse_network};
+use tribune_balancer_core::limits::{IpNet, LimitError, Limits, parse_network};
 
 use crate::Protocol;
 use crate::codec::{self, Decoder, Field, Keyword, Mark, Opaque, Word as _, objects};

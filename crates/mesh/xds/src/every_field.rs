@@ -9,7 +9,7 @@ use serde_json::{Map, Value, json};
 use tribune_api::proxy::ConnectProxy;
 use tribune_api::schema::{Schema, Type};
 use tribune_api::service::NodeService;
-use tribune_balancer::limits::Limits;
+use tribune_balancer_core::limits::Limits;
 use tribune_mesh_model::codec::{Field as _, Shape};
 use tribune_mesh_model::entry::Entry;
 use tribune_mesh_model::settings::{Findings, ProxyConfig, UpstreamConfig};

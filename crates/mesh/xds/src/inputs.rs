@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use tribune_api::health::CheckServiceNode;
-use tribune_balancer::{Instance, Selection};
+use tribune_balancer_core::{Instance, Selection};
 use tribune_mesh_model::plan::{Plan, Source};
 use tribune_mesh_model::stream::{Certificate, Instances, REVOKED_WARNING, Update};
 use tribune_mesh_rules::warnings::ONLY_ENVOY;

@@ -2,7 +2,7 @@
 
 use std::borrow::Cow;
 
-use tribune_balancer::matcher::url::{Url, replace_login};
+use tribune_balancer_core::matcher::url::{Url, replace_login};
 
 /// Gives `write` the URL in pieces, with `REDACTED` for the value of each parameter whose name
 /// suggests a secret.

@@ -6,7 +6,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use serde_json::Value as Json;
-use tribune_balancer::LoadBalancer;
+use tribune_balancer_core::LoadBalancer;
 use tribune_routes::model::{Action, InstanceProtocol, Subset};
 use tribune_routes::settings::{self as front_door, SplitBlock};
 use tribune_state::filter::{Filter, FilterError, INSTANCE};
@@ -34,7 +34,7 @@ pub struct FrontDoorConfig {
 #[derive(Debug, thiserror::Error)]
 pub enum BalancerError {
     #[error(transparent)]
-    Balancer(#[from] tribune_balancer::SettingsError),
+    Balancer(#[from] tribune_balancer_core::SettingsError),
     #[error(transparent)]
     FrontDoor(#[from] front_door::SettingsError),
     #[error("filter: {0}")]

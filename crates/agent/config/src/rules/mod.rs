@@ -23,7 +23,7 @@ use tribune_agent_core::RequestError;
 use tribune_api::connect::ENTRY_KINDS;
 use tribune_api::json::decode_base64;
 use tribune_api::{duration, metadata};
-use tribune_balancer::LoadBalancer;
+use tribune_balancer_core::LoadBalancer;
 use tribune_state::acl::SECRET_BYTES_MAX;
 use tribune_watch::Watching;
 

@@ -2,7 +2,7 @@
 
 use std::net::IpAddr;
 
-use tribune_balancer::limits::InvalidNetwork;
+use tribune_balancer_core::limits::InvalidNetwork;
 
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub enum TemplateError {

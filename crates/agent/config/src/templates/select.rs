@@ -3,7 +3,7 @@
 use std::net::IpAddr;
 
 use regex::RegexBuilder;
-use tribune_balancer::limits::parse_network;
+use tribune_balancer_core::limits::parse_network;
 
 use super::blocks;
 use super::error::AddressError;

@@ -5,7 +5,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use tribune_balancer::matcher::path;
+use tribune_balancer_core::matcher::path;
 use tribune_mesh_model::WILDCARD;
 use tribune_mesh_model::condition::{RequestCondition, TextTest};
 use tribune_mesh_model::entry::Permission;

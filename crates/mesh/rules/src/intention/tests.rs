@@ -6,7 +6,7 @@ use proptest::collection::{btree_map, vec};
 use proptest::prelude::*;
 use proptest::sample::select;
 use serde_json::{Value, json};
-use tribune_balancer::matcher::path;
+use tribune_balancer_core::matcher::path;
 
 use super::*;
 use crate::request::Request;

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
-use tribune_balancer::Instance;
+use tribune_balancer_core::Instance;
 
 use crate::inputs::Pool;
 use crate::messages::{Assignment, HealthStatus, address, count, message, split_address};

@@ -76,7 +76,7 @@ mod tests {
             for host in
                 ["a.b", "A.B.:81", "a.b:81", "x.b:80", "x.b:81", "b", "a.ingress.c:1", "axb"]
             {
-                let expected = tribune_balancer::matcher::host::matches(pattern, host);
+                let expected = tribune_balancer_core::matcher::host::matches(pattern, host);
                 assert_eq!(whole.is_match(host), expected, "{pattern} {host}");
             }
         }

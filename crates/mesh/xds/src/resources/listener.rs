@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use tribune_balancer::limits::IpNet;
+use tribune_balancer_core::limits::IpNet;
 use tribune_mesh_model::Protocol;
 use tribune_mesh_model::entry::{EscapedSlashesAction, UnderscoresAction};
 use tribune_mesh_model::plan::{Listener, Plan, Role, Site, Split};

@@ -5,7 +5,7 @@ use base64::engine::general_purpose::STANDARD;
 use hyper::header::{AUTHORIZATION, HeaderName, HeaderValue};
 use hyper::{HeaderMap, Uri};
 use percent_encoding::percent_decode_str;
-use tribune_balancer::matcher::url::Url;
+use tribune_balancer_core::matcher::url::Url;
 use tribune_client::tls::TlsFiles;
 
 use crate::SetupError;

@@ -9,7 +9,7 @@ mod rivals;
 mod tests;
 
 use serde::{Deserialize, Serialize};
-use tribune_balancer::matcher::host;
+use tribune_balancer_core::matcher::host;
 
 pub use self::left_out::LeftOutInstances;
 pub use self::listing::{BackendRow, Listing, RouteRow, WarningRow, listing};

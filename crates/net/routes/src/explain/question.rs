@@ -2,7 +2,7 @@
 
 use std::net::{IpAddr, Ipv4Addr};
 
-use tribune_balancer::matcher::url::Url;
+use tribune_balancer_core::matcher::url::Url;
 
 use crate::model::{Request, Transport};
 use crate::settings::{Listener, Settings};

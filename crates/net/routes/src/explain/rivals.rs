@@ -1,7 +1,7 @@
 //! The other routes for the host of a request, and why each does not get it.
 
 use serde::{Deserialize, Serialize};
-use tribune_balancer::matcher::path;
+use tribune_balancer_core::matcher::path;
 
 use super::{ROWS_MAX, RouteRow};
 use crate::model::{Condition, Priority, Request, Route, Transport};

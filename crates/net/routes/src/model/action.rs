@@ -3,7 +3,7 @@
 use std::fmt;
 use std::time::Duration;
 
-use tribune_balancer::selection::by_weight;
+use tribune_balancer_core::selection::by_weight;
 
 use super::{Problem, Redirect, Rewrite, joined};
 

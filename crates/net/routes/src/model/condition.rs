@@ -4,7 +4,7 @@ use std::borrow::Cow;
 use std::fmt;
 
 use ipnet::IpNet;
-use tribune_balancer::matcher::{host, path};
+use tribune_balancer_core::matcher::{host, path};
 
 use super::{Pattern, Request, joined};
 

@@ -3,8 +3,8 @@
 
 use std::fmt;
 
-use tribune_balancer::matcher::host;
-use tribune_balancer::matcher::url::Url;
+use tribune_balancer_core::matcher::host;
+use tribune_balancer_core::matcher::url::Url;
 
 use super::pattern::{REPLACED_BYTES_MAX, TooLong};
 use super::rewrite::escape;

@@ -5,7 +5,7 @@
 use std::borrow::Cow;
 use std::fmt;
 
-use tribune_balancer::matcher::path;
+use tribune_balancer_core::matcher::path;
 
 use super::pattern::TooLong;
 use super::{Pattern, joined};

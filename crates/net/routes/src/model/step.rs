@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use ipnet::IpNet;
 use tribune_api::duration::GoDuration;
-use tribune_balancer::matcher::url::replace_login;
+use tribune_balancer_core::matcher::url::replace_login;
 
 use super::{BackendKey, Pattern, Redirect, Rewrite, joined};
 

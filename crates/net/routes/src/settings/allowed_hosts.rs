@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use tribune_balancer::matcher::host;
+use tribune_balancer_core::matcher::host;
 
 use super::block::{Block, SettingsError};
 use crate::model::Condition;

@@ -9,7 +9,7 @@ use ipnet::IpNet;
 use serde_json::{Map, Value};
 use tribune_api::duration::GoDuration;
 use tribune_api::suggestions::nearest;
-use tribune_balancer::limits::parse_network;
+use tribune_balancer_core::limits::parse_network;
 
 use crate::model::{Pattern, joined};
 

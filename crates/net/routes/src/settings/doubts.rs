@@ -1,7 +1,7 @@
 //! Finds settings that load but can hardly be meant: routes and hosts that no request matches.
 //! They are warnings, not errors, because earlier versions accepted them.
 
-use tribune_balancer::matcher::host;
+use tribune_balancer_core::matcher::host;
 
 use super::Settings;
 use crate::model::{

@@ -1,7 +1,7 @@
 //! Reads the setting `routes`, and the route that `service` stands for.
 
 use serde_json::Value;
-use tribune_balancer::matcher::host;
+use tribune_balancer_core::matcher::host;
 
 use super::block::{Block, SettingsError};
 use super::certificates::NEEDS_CERTIFICATE;

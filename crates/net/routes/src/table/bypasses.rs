@@ -6,7 +6,7 @@
 use std::collections::BTreeSet;
 use std::net::Ipv4Addr;
 
-use tribune_balancer::matcher::host;
+use tribune_balancer_core::matcher::host;
 
 use super::https_hosts::EVERY_NAME;
 use super::merge::warning;

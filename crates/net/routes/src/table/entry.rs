@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::sync::OnceLock;
 
-use tribune_balancer::matcher::host;
+use tribune_balancer_core::matcher::host;
 
 use super::yielding::Standing;
 use crate::model::{Origin, Route, Transport};

@@ -3,7 +3,7 @@
 //!
 //! Source: the behaviour of Traefik 3.7.1, recorded in `testdata/tags`.
 
-use tribune_balancer::matcher::host;
+use tribune_balancer_core::matcher::host;
 
 use super::Entry;
 use super::maps::OrdMap;

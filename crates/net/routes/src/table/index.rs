@@ -7,7 +7,7 @@ use std::hash::Hasher;
 use std::sync::Arc;
 
 use smallvec::SmallVec;
-use tribune_balancer::matcher::host;
+use tribune_balancer_core::matcher::host;
 
 use super::Entry;
 use super::maps::FixedHashMap;

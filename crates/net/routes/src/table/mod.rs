@@ -30,7 +30,7 @@ use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, OnceLock};
 
-use tribune_balancer::matcher::{host, path};
+use tribune_balancer_core::matcher::{host, path};
 
 pub use self::entry::{Entry, RouteId, TlsHost, is_dns_name};
 use self::index::Index;

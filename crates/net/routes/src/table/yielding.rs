@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use tribune_balancer::matcher::host;
+use tribune_balancer_core::matcher::host;
 
 use super::Entry;
 use super::guards::{has_guards_of, has_shared_guards, is_guarded, is_guarded_like};

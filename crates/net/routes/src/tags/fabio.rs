@@ -3,7 +3,7 @@
 //! Source: Fabio 1.6, "Quickstart", "Config Language" and the pages of its features.
 
 use tribune_api::suggestions::edit_distance;
-use tribune_balancer::limits::parse_network;
+use tribune_balancer_core::limits::parse_network;
 
 use super::reader::{
     ROUTING_TAG_BYTES_MAX, Reader, invalid, is_host_name, is_of_host_name, shortened, too_long,

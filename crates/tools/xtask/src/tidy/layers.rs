@@ -39,9 +39,9 @@ pub fn crate_of(path: &str) -> Option<(&str, &str)> {
 
 /// Whether a file belongs to a crate of the core.
 pub fn is_core(path: &str) -> bool {
-    // The types of the API are both a library and a part of the core.
-    crate_of(path)
-        .is_some_and(|(folder, _)| folder == "core/api" || Layer::of(folder) == Some(Layer::Core))
+    crate_of(path).is_some_and(|(folder, _)| {
+        PURE_LIBRARIES.contains(&folder) || Layer::of(folder) == Some(Layer::Core)
+    })
 }
 
 pub fn judge(files: &[Source]) -> Vec<Complaint> {
@@ -110,10 +110,8 @@ impl<'a> Manifest<'a> {
             let mut allowed = CORE_LIBRARIES.iter().filter(|(folder, _)| *folder == self.folder);
             return !is_pure || allowed.any(|(_, libraries)| libraries.contains(&name));
         };
-        // Without its feature `proxy`, the balancer is pure too.
-        let is_other_pure = is_core(other.path) || other.folder == "net/balancer";
         let needs_pure = is_pure || self.folder == "tools/sim";
-        Layer::of(other.folder) <= Layer::of(self.folder) && (is_other_pure || !needs_pure)
+        Layer::of(other.folder) <= Layer::of(self.folder) && (is_core(other.path) || !needs_pure)
     }
 
     /// The folders of the crates with these names, and of all that they depend on.
@@ -135,6 +133,9 @@ const MOVE_IT: &str = "move what needs it to where it is allowed, or write an AD
 
 /// These crates are not in the folder of a layer: users name two of them, and all layers use `os`.
 const TOP_CRATES: [&str; 3] = ["client", "os", "tribune"];
+
+/// These crates are both published libraries and parts of the core.
+const PURE_LIBRARIES: [&str; 2] = ["core/api", "net/balancer-core"];
 
 /// The start of a crate's folder, and its layer. The first match counts.
 const LAYERS: &[(&str, Layer)] = &[
@@ -216,6 +217,7 @@ const CORE_LIBRARIES: &[(&str, &[&str])] = &[
         "mesh/model",
         &["serde", "serde_json", "derive_more", "percent-encoding", "sha2", "thiserror"],
     ),
+    ("net/balancer-core", &["ipnet", "serde", "serde_json", "thiserror"]),
     ("mesh/rules", &["serde", "derive_more", "sha2", "thiserror"]),
     ("net/routes", &["imbl", "ipnet", "regex", "serde", "serde_json", "smallvec", "thiserror"]),
     ("mesh/ca-core", &["serde", "thiserror"]),

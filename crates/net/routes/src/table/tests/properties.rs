@@ -7,7 +7,7 @@ use proptest::collection::vec;
 use proptest::prelude::*;
 use proptest::sample::select;
 use serde_json::json;
-use tribune_balancer::matcher::path;
+use tribune_balancer_core::matcher::path;
 
 use super::{register_with_health, request, settings, table};
 use crate::explain::{LeftOutInstances, listing};

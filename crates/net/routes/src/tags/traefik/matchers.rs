@@ -3,7 +3,7 @@
 //!
 //! Source: Traefik 2.11, "Routers"; Traefik 3.7, "Rules & Priority".
 
-use tribune_balancer::limits::parse_network;
+use tribune_balancer_core::limits::parse_network;
 
 use super::names::Protocol;
 use super::rule::{Call, Rule};

@@ -5,7 +5,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use tribune_balancer::limits::parse_network;
+use tribune_balancer_core::limits::parse_network;
 
 use super::options::Options;
 use crate::model::{

@@ -148,7 +148,7 @@ impl Limits {
     }
 
     /// The streams on one connection. Their windows must all fit into that of the connection.
-    pub(crate) fn streams_max(&self) -> u32 {
+    pub fn streams_max(&self) -> u32 {
         self.max_streams.min(WINDOW_BYTES_MAX / self.stream_window_bytes.max(1))
     }
 

@@ -189,7 +189,7 @@ impl Reader {
 }
 
 /// True if `Upgrade` offers HTTP/2 or TLS. A proxy declines, since it would not see later requests.
-pub(crate) fn is_ignored_upgrade(protocols: &[u8]) -> bool {
+pub fn is_ignored_upgrade(protocols: &[u8]) -> bool {
     let mut names = protocols.split(|byte| *byte == b',');
     let begins = |name: &[u8], start: &[u8]| {
         name.get(..start.len()).is_some_and(|it| it.eq_ignore_ascii_case(start))

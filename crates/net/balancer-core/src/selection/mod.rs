@@ -243,7 +243,7 @@ impl Selection {
     }
 
     /// True if its instances have been away for too long, and get no more requests.
-    pub(crate) fn has_expired(&self, now: Duration) -> bool {
+    pub fn has_expired(&self, now: Duration) -> bool {
         self.away_until.is_some_and(|until| now >= until)
     }
 
