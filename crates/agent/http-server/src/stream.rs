@@ -12,8 +12,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::time::{Instant, Sleep, sleep};
-use tribune_balancer::request_lines::RequestLines;
-use tribune_balancer::short_write::poll_write_parts;
+use tribune_balancer_core::request_lines::RequestLines;
+use tribune_os::net::short_write::poll_write_parts;
 
 use super::memory::{MemoryBudget, Reservation, Transfer};
 

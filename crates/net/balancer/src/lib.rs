@@ -12,10 +12,6 @@
 
 #[cfg(feature = "proxy")]
 pub mod proxy;
-#[cfg(feature = "proxy")]
-pub mod rounds;
-#[cfg(feature = "proxy")]
-pub mod short_write;
 
 pub use tribune_balancer_core::{
     Instance, Policy, Selection, Target, latency, retry_budget, selection, target,
@@ -24,3 +20,5 @@ pub use tribune_balancer_core::{
 pub use tribune_balancer_core::{LoadBalancer, SettingsError, request_lines, route, settings};
 #[cfg(feature = "rules")]
 pub use tribune_balancer_core::{limits, matcher};
+#[cfg(feature = "proxy")]
+pub use tribune_os::net::{rounds, short_write};

@@ -1,9 +1,13 @@
-//! Sockets, network interfaces and the resolver.
+//! Sockets, cheap ways to write to them, network interfaces and the resolver.
+//!
+//! `tribune-balancer` re-exports `rounds` and `short_write`, so their public items must not change.
 
 #[cfg(feature = "agent")]
 pub mod interfaces;
 #[cfg(feature = "agent")]
 pub mod resolver;
+pub mod rounds;
+pub mod short_write;
 #[cfg(feature = "agent")]
 pub mod sockets;
 pub mod tcp;

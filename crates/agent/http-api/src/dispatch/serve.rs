@@ -10,12 +10,12 @@ use hyper::header::{
     ACCEPT, ACCEPT_ENCODING, CACHE_CONTROL, CONNECTION, EXPECT, HeaderMap, HeaderName, HeaderValue,
 };
 use hyper::{Method, Request, Response};
-use tribune_balancer::rounds;
 use tribune_http_server::body::{IncomingBody, RequestBody};
 use tribune_http_server::memory::{MemoryBudget, Reservation, Transfer};
 use tribune_http_server::params::Params;
 use tribune_http_server::reply::ReplyBody;
 use tribune_http_server::{HangUp, Service};
+use tribune_os::net::rounds;
 
 use crate::error::{ANSWERS_BUSY, TARGETS_BUSY};
 use crate::{Api, Call, HttpError};

@@ -21,7 +21,7 @@ use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 use tracing::{debug, warn};
-use tribune_balancer::request_lines::{Reader, RequestLines};
+use tribune_balancer_core::request_lines::{Reader, RequestLines};
 use tribune_os::net::tcp::is_client_gone;
 
 use super::clients::Clients;
