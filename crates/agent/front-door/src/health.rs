@@ -8,6 +8,7 @@ use tokio::sync::watch;
 use tribune_acme::{Cluster, Reporter, RoutingReport, TROUBLES_MAX};
 use tribune_edge::Edge;
 use tribune_routes::model::{Effect, Warning};
+use tribune_routes::report::Health;
 use tribune_routes::table::Table;
 
 use crate::catalog::CatalogError;
@@ -29,18 +30,6 @@ pub(crate) struct Examiner {
 pub(crate) struct Obstacles {
     pub failures: Vec<String>,
     pub delays: Vec<String>,
-}
-
-/// The state of a front door in numbers.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Health {
-    /// Requests fail, because it cannot read the catalog or has no certificate for the mesh.
-    pub is_failing: bool,
-    /// It cannot update what it has read.
-    pub is_outdated: bool,
-    pub closed_routes: usize,
-    /// The warnings about tags that close a route or leave it out.
-    pub refused_tags: usize,
 }
 
 impl Examiner {

@@ -22,7 +22,6 @@ pub mod instances;
 mod mesh_instances;
 mod observer;
 mod queries;
-pub mod report;
 mod tags;
 
 pub use tribune_acme::{CertificateFile, Cluster, ClusterRequest, FileReporter};
@@ -32,6 +31,5 @@ pub use self::agent_api::{AgentApi, Parts, RemoteAgent};
 pub use self::certificates::CertificateWork;
 pub use self::check::{check, files};
 pub use self::door::{FrontDoor, Place, Ready};
-pub use self::health::Health;
 pub use self::observer::Observer;
 pub use self::queries::QueryLimit;

@@ -9,13 +9,13 @@ use tribune_base::clock::wall_ms;
 use tribune_edge::Edge;
 use tribune_routes::explain::{self, Listing, Outcome, Question, QuestionError, RouteRow};
 use tribune_routes::model::{Action, Origin, Route, Step, Transport, forwarded_addresses};
+use tribune_routes::report::{
+    CertificateRow, Health, ListenerRow, RoutesQuery, RoutesReport, UrlReport, is_ejected,
+};
 use tribune_routes::table::Table;
 
 use crate::certificates::SharedAcme;
-use crate::health::{Examiner, Health, Obstacles};
-use crate::report::{
-    CertificateRow, ListenerRow, RoutesQuery, RoutesReport, UrlReport, is_ejected,
-};
+use crate::health::{Examiner, Obstacles};
 
 /// It shows the listeners of the time when it was made, and everything else as it is now.
 #[derive(Clone)]

@@ -8,6 +8,7 @@
 
 pub mod explain;
 pub mod model;
+pub mod report;
 pub mod settings;
 pub mod table;
 pub mod tags;

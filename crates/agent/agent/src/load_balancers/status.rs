@@ -5,13 +5,13 @@ use hyper::{StatusCode, Uri};
 use tokio::net::TcpListener;
 use tribune_api::json::Layout;
 use tribune_config::runtime::TelemetryConfig;
-use tribune_front_door::report::{ROUTES_PATH, URL_PATH};
 pub use tribune_http_api::api::balancers::Observers;
 use tribune_http_api::{HttpError, ui};
 use tribune_http_server::params::Params;
 use tribune_http_server::reply::TYPE_HTML;
 use tribune_http_server::{Reply, pages};
 use tribune_metrics::Registry;
+use tribune_routes::report::{ROUTES_PATH, URL_PATH};
 use tribune_telemetry::Telemetry;
 
 /// Serves the status of the load balancers of a process without an agent: a page at `/`, JSON at

@@ -5,11 +5,11 @@ use std::sync::Arc;
 use arc_swap::ArcSwap;
 use tribune_api::balancing::{BalancedInstance, BalancedService};
 use tribune_balancer::proxy::Observer;
-use tribune_front_door::report::{RoutesQuery, RoutesReport, UrlReport};
-use tribune_front_door::{Health, Observer as FrontDoorObserver};
+use tribune_front_door::Observer as FrontDoorObserver;
 use tribune_http_server::params::Params;
 use tribune_metrics::{ComputedGauge, Registry, count_as_f64};
 use tribune_routes::explain::{Question, QuestionError};
+use tribune_routes::report::{Health, RoutesQuery, RoutesReport, UrlReport};
 
 use crate::HttpError;
 

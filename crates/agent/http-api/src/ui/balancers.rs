@@ -4,7 +4,7 @@
 use std::fmt::Write as _;
 
 use tribune_api::balancing::{BalancedInstance, BalancedService};
-use tribune_front_door::report::{RoutesQuery, RoutesReport};
+use tribune_routes::report::{RoutesQuery, RoutesReport};
 use tribune_state::summary::First;
 
 use super::no_script_page::{and_more, shown, table};

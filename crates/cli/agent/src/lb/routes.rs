@@ -6,8 +6,8 @@ use tribune_cli_base::{Command, Console, Failure, Flag, Parsed, Run};
 use tribune_client::api::visible;
 use tribune_client::raw::Call;
 use tribune_client::{Client, Config, Error};
-use tribune_front_door::report::{CertificateRow, ROUTES_PATH, RoutesReport};
 use tribune_routes::explain::RouteRow;
+use tribune_routes::report::{CertificateRow, ROUTES_PATH, RoutesReport};
 
 pub const COMMAND: Command = Command {
     name: "lb routes",

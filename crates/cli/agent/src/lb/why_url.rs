@@ -5,8 +5,8 @@ use std::time::{Duration, Instant};
 use tribune_cli_base::output::{FORMAT_FLAG, block, show, wants_json};
 use tribune_cli_base::{Command, Console, Failure, Flag, Parsed, Run};
 use tribune_client::raw::Call;
-use tribune_front_door::report::{URL_PATH, UrlReport};
 use tribune_routes::explain::Outcome;
+use tribune_routes::report::{URL_PATH, UrlReport};
 
 use super::routes::{STATUS_FLAG, ask, certificate};
 

@@ -1,10 +1,11 @@
-//! The responses of the HTTP API about front doors. Consul has no such routes.
-//! Invariant: they contain no secret.
+//! What the HTTP API and the metrics say about front doors. Consul has no such routes.
+//! Invariant: a report contains no secret.
 
 use serde::{Deserialize, Serialize};
 use tribune_api::balancing::{BalancedInstance, BalancedService};
 use tribune_api::time::GoTime;
-use tribune_routes::explain::{Explanation, RouteRow, WarningRow};
+
+use crate::explain::{Explanation, RouteRow, WarningRow};
 
 pub const ROUTES_PATH: &str = "/v1/agent/load-balancers/routes";
 pub const URL_PATH: &str = "/v1/agent/why/url";
@@ -54,6 +55,18 @@ pub struct CertificateRow {
     pub problem: String,
 }
 
+/// The state of a front door in numbers.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Health {
+    /// Requests fail, because it cannot read the catalog or has no certificate for the mesh.
+    pub is_failing: bool,
+    /// It cannot update what it has read.
+    pub is_outdated: bool,
+    pub closed_routes: usize,
+    /// The warnings about tags that close a route or leave it out.
+    pub refused_tags: usize,
+}
+
 /// What one front door would do with a request.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
@@ -94,6 +107,7 @@ impl UrlReport {
     }
 }
 
-pub(crate) fn is_ejected(instance: &BalancedInstance) -> bool {
+/// True if the instance has failed, and gets no requests for a while.
+pub fn is_ejected(instance: &BalancedInstance) -> bool {
     !instance.retry_in.to_std().is_zero()
 }
