@@ -4,6 +4,7 @@
 //! gets it. A balancer that ends completes its requests.
 
 mod in_process;
+mod observers;
 pub(crate) mod plain;
 pub(crate) mod ports;
 pub mod status;
@@ -23,9 +24,10 @@ use tribune_config::runtime::BalancerConfig;
 pub use tribune_front_door::Place;
 use tribune_front_door::{AgentApi, FrontDoor};
 use tribune_http_api::ApiHandle;
-use tribune_http_api::api::balancers::Observers;
+use tribune_http_api::api::balancers::{Observer, Observers};
 
 use self::in_process::InProcess;
+use self::observers::{FrontDoorObserver, PlainObserver};
 use self::plain::Plain;
 pub use self::ports::listen;
 
@@ -204,14 +206,7 @@ impl LoadBalancers {
             }
             self.running.extend(balancer.map(|balancer| Running { setup, balancer }));
         }
-        let (mut plain, mut front_doors) = (Vec::new(), Vec::new());
-        for running in &self.running {
-            match &running.balancer {
-                Balancer::Plain(balancer) => plain.push(balancer.observer()),
-                Balancer::FrontDoor(front_door) => front_doors.push(front_door.observer()),
-            }
-        }
-        self.observers.replace(plain, front_doors);
+        self.observers.replace(self.running_observers());
         self.ending.retain(|ending| !ending.is_finished());
         for Running { mut balancer, .. } in earlier_ones.into_iter().flatten() {
             if let Balancer::FrontDoor(front_door) = &mut balancer {
@@ -220,6 +215,23 @@ impl LoadBalancers {
             self.end(balancer);
         }
         if failures.is_empty() { Ok(()) } else { Err(failures.join("; ").into()) }
+    }
+
+    /// An observer for each running balancer. The plain ones come first.
+    fn running_observers(&self) -> Vec<Box<dyn Observer>> {
+        let mut plain: Vec<Box<dyn Observer>> = Vec::new();
+        let mut front_doors: Vec<Box<dyn Observer>> = Vec::new();
+        for running in &self.running {
+            match &running.balancer {
+                Balancer::Plain(balancer) => {
+                    plain.push(Box::new(PlainObserver(balancer.observer())));
+                }
+                Balancer::FrontDoor(front_door) => {
+                    front_doors.push(Box::new(FrontDoorObserver(front_door.observer())));
+                }
+            }
+        }
+        plain.into_iter().chain(front_doors).collect()
     }
 
     /// Changes a running balancer, or starts one.

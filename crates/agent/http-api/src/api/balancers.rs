@@ -1,11 +1,10 @@
 //! What the load balancers do, for the API and the metrics.
 
+use std::net::SocketAddr;
 use std::sync::Arc;
 
 use arc_swap::ArcSwap;
 use tribune_api::balancing::{BalancedInstance, BalancedService};
-use tribune_balancer::proxy::Observer;
-use tribune_front_door::Observer as FrontDoorObserver;
 use tribune_http_server::params::Params;
 use tribune_metrics::{ComputedGauge, Registry, count_as_f64};
 use tribune_routes::explain::{Question, QuestionError};
@@ -15,12 +14,25 @@ use crate::HttpError;
 
 /// The running load balancers. A clone shows the same ones.
 #[derive(Clone, Default)]
-pub struct Observers(Arc<ArcSwap<Running>>);
+pub struct Observers(Arc<ArcSwap<Vec<Box<dyn Observer>>>>);
 
-#[derive(Default)]
-struct Running {
-    plain: Vec<Observer>,
-    front_doors: Vec<FrontDoorObserver>,
+/// Reads what one running load balancer does. Only a front door has a table of routes, so a plain
+/// balancer returns `None` from the methods about them.
+pub trait Observer: Send + Sync {
+    /// Its services with their instances.
+    fn status(&self) -> Vec<BalancedService>;
+
+    /// One row for each listener, without instances.
+    fn listeners(&self) -> Vec<BalancedService>;
+
+    /// The address of its first listener, and the state of its routes.
+    fn health(&self) -> Option<(SocketAddr, Health)>;
+
+    /// The rows of its table that the query selects.
+    fn routes(&self, query: &RoutesQuery) -> Option<RoutesReport>;
+
+    /// What it would do with a request. Fails if the URL is not valid, or no listener is for it.
+    fn explain(&self, question: &Question) -> Option<Result<UrlReport, QuestionError>>;
 }
 
 impl std::fmt::Debug for Observers {
@@ -30,28 +42,25 @@ impl std::fmt::Debug for Observers {
 }
 
 impl Observers {
-    pub fn replace(&self, plain: Vec<Observer>, front_doors: Vec<FrontDoorObserver>) {
-        self.0.store(Arc::new(Running { plain, front_doors }));
+    /// Reports list the load balancers in this order.
+    pub fn replace(&self, observers: Vec<Box<dyn Observer>>) {
+        self.0.store(Arc::new(observers));
     }
 
     /// The services of all load balancers.
     pub fn status(&self) -> Vec<BalancedService> {
-        let running = self.0.load_full();
-        let of_front_doors = running.front_doors.iter().flat_map(FrontDoorObserver::status);
-        running.plain.iter().flat_map(Observer::status).chain(of_front_doors).collect()
+        self.0.load_full().iter().flat_map(|observer| observer.status()).collect()
     }
 
     /// One row for each load balancer, without instances. It includes those that choose the service
     /// by the host of a request, which have no status before their first one.
     pub fn listeners(&self) -> Vec<BalancedService> {
-        let running = self.0.load_full();
-        let of_front_doors = running.front_doors.iter().flat_map(FrontDoorObserver::listeners);
-        running.plain.iter().filter_map(Observer::listener).chain(of_front_doors).collect()
+        self.0.load_full().iter().flat_map(|observer| observer.listeners()).collect()
     }
 
     /// The table of each front door.
     pub fn tables(&self, query: &RoutesQuery) -> Vec<RoutesReport> {
-        self.0.load_full().front_doors.iter().map(|front_door| front_door.routes(query)).collect()
+        self.0.load_full().iter().filter_map(|observer| observer.routes(query)).collect()
     }
 
     /// The same for the parameters `search`, `offset` and `limit`.
@@ -75,10 +84,11 @@ impl Observers {
     pub fn explain(&self, params: &Params) -> Result<Vec<UrlReport>, HttpError> {
         let (question, mut reports, mut refusal) =
             (question(params)?, Vec::new(), None::<QuestionError>);
-        for front_door in &self.0.load_full().front_doors {
-            match front_door.explain(&question) {
-                Ok(report) => reports.push(report),
-                Err(error) => refusal = Some(error),
+        for observer in self.0.load_full().iter() {
+            match observer.explain(&question) {
+                Some(Ok(report)) => reports.push(report),
+                Some(Err(error)) => refusal = Some(error),
+                None => {}
             }
         }
         if let Some(error) = refusal.filter(|_| reports.is_empty()) {
@@ -99,9 +109,7 @@ impl Observers {
         let balancers = self.clone();
         registry.compute(move |gauges| {
             let running = balancers.0.load_full();
-            for (address, health) in
-                running.front_doors.iter().filter_map(FrontDoorObserver::health)
-            {
+            for (address, health) in running.iter().filter_map(|observer| observer.health()) {
                 let labels = vec![("balancer", address.to_string())];
                 let gauge = |(name, value)| ComputedGauge { name, labels: labels.clone(), value };
                 gauges.extend(health_values(health).map(gauge));

@@ -1,0 +1,56 @@
+//! Shows both kinds of load balancer to the HTTP API, which does not depend on the proxy.
+
+use std::net::SocketAddr;
+
+use tribune_api::balancing::BalancedService;
+use tribune_http_api::api::balancers::Observer;
+use tribune_routes::explain::{Question, QuestionError};
+use tribune_routes::report::{Health, RoutesQuery, RoutesReport, UrlReport};
+
+pub(super) struct PlainObserver(pub tribune_balancer::proxy::Observer);
+
+impl Observer for PlainObserver {
+    fn status(&self) -> Vec<BalancedService> {
+        self.0.status()
+    }
+
+    fn listeners(&self) -> Vec<BalancedService> {
+        self.0.listener().into_iter().collect()
+    }
+
+    fn health(&self) -> Option<(SocketAddr, Health)> {
+        None
+    }
+
+    fn routes(&self, _: &RoutesQuery) -> Option<RoutesReport> {
+        None
+    }
+
+    fn explain(&self, _: &Question) -> Option<Result<UrlReport, QuestionError>> {
+        None
+    }
+}
+
+pub(super) struct FrontDoorObserver(pub tribune_front_door::Observer);
+
+impl Observer for FrontDoorObserver {
+    fn status(&self) -> Vec<BalancedService> {
+        self.0.status()
+    }
+
+    fn listeners(&self) -> Vec<BalancedService> {
+        self.0.listeners().collect()
+    }
+
+    fn health(&self) -> Option<(SocketAddr, Health)> {
+        self.0.health()
+    }
+
+    fn routes(&self, query: &RoutesQuery) -> Option<RoutesReport> {
+        Some(self.0.routes(query))
+    }
+
+    fn explain(&self, question: &Question) -> Option<Result<UrlReport, QuestionError>> {
+        Some(self.0.explain(question))
+    }
+}
