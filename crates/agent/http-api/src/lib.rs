@@ -17,6 +17,7 @@ pub mod filter;
 pub mod lookup;
 pub mod meta;
 pub mod options;
+pub mod read_both;
 pub mod relay;
 pub mod route;
 pub mod ui;

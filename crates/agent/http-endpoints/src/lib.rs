@@ -21,7 +21,6 @@ pub mod list;
 pub mod mesh;
 pub mod operator;
 pub mod prepared_query;
-pub mod read_both;
 mod routes;
 pub mod session;
 pub mod status;

@@ -242,6 +242,7 @@ fn agent_sources() -> Vec<String> {
         "agent/http-server",
         "agent/log",
         "agent/membership",
+        "agent/operations",
         "agent/telemetry",
     ];
     parts.iter().flat_map(|name| sources(&crates.join(name).join("src"))).collect()

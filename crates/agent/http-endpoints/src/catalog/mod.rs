@@ -3,7 +3,6 @@
 //! Invariant: an answer has the headers for its consistency and for the cache.
 
 pub mod register;
-pub mod validation;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -24,6 +23,7 @@ use tribune_http_api::{Api, Call, HttpError, convert, options};
 use tribune_http_server::Reply;
 use tribune_http_server::encode::{encode, encode_with, plain_form};
 use tribune_http_server::reply::ANSWER_BYTES_FREE;
+use tribune_operations::catalog::limit_tags;
 use tribune_state::acl::Resource;
 use tribune_state::catalog::{Catalog, CatalogQuery, ServiceRead, ServiceRow};
 use tribune_state::feed::FeedTopic;
@@ -98,20 +98,6 @@ async fn instances(api: &Arc<Api>, call: &Call, connect: bool) -> Result<Reply, 
 pub fn tags_of(call: &Call) -> Result<Vec<String>, HttpError> {
     limit_tags(call.params.all("tag").map(str::to_owned).collect())
 }
-
-/// # Errors
-/// 400 for more tags than one read may require.
-pub fn limit_tags(tags: Vec<String>) -> Result<Vec<String>, HttpError> {
-    if tags.len() > TAGS_MAX {
-        let text = format!("more than {TAGS_MAX} tags in one request");
-        return Err(HttpError::bad(text));
-    }
-    Ok(tags)
-}
-
-/// The most tags of one read. Each is compared with every instance, and `why` lists the missing
-/// ones for each instance.
-const TAGS_MAX: usize = 64;
 
 /// The query for the instances that a path and its tags select.
 ///

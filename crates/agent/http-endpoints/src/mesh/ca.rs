@@ -6,45 +6,27 @@ use std::sync::Arc;
 
 use hyper::StatusCode;
 use hyper::header::HeaderValue;
-use serde::{Deserialize, Serialize};
+use serde::Serialize;
 use tokio::time::{Instant, sleep_until};
-use tribune_api::connect::CaRoots;
 use tribune_api::flags::parse_bool;
 use tribune_api::messages;
 use tribune_api::time::GoTime;
 use tribune_cluster::server_call::{MeshCall, MeshOutcome};
-use tribune_cluster::shared_answer::Rows;
-use tribune_cluster::{ClusterError, Consistency, Read};
+use tribune_cluster::{ClusterError, Consistency};
 use tribune_http_api::api::cached_reads::Cached;
 use tribune_http_api::meta::Meta;
 use tribune_http_api::options::Options;
-use tribune_http_api::{Api, Call, HttpError, access, convert, lookup, options};
+use tribune_http_api::{Api, Call, HttpError, access, options};
 use tribune_http_server::Reply;
 use tribune_mesh_ca::CaSettings;
 use tribune_mesh_control::leaves::{self, CurrentLeaf};
 use tribune_mesh_model::codec::{Field as _, Opaque};
-use tribune_mesh_model::settings::RawConfig;
-use tribune_pki::built_in::cluster_of;
-use tribune_state::connect::{PublicCaRoot, Trust};
-use tribune_state::{Caller, Secret, query};
-use uuid::Uuid;
+use tribune_operations::mesh::ca::{CaConfiguration, StoredRoots};
+use tribune_state::Secret;
 
 use super::{reply, sent};
 
 const TYPE_PEM: HeaderValue = HeaderValue::from_static("application/pem-certificate-chain");
-
-/// A client may send it back as it has read it.
-#[derive(Default, Serialize, Deserialize)]
-#[serde(default, rename_all = "PascalCase")]
-pub struct CaConfiguration {
-    provider: String,
-    /// Its keys depend on the provider.
-    pub config: Option<RawConfig>,
-    state: Opaque,
-    force_without_cross_signing: bool,
-    create_index: u64,
-    modify_index: u64,
-}
 
 #[derive(Serialize)]
 #[serde(rename_all = "PascalCase")]
@@ -89,51 +71,6 @@ pub async fn agent_roots(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> 
     let stored = StoredRoots::read(&api, options).await?;
     let (roots, meta) = (stored.shown(&api), stored.meta);
     Ok(Cached::Hit.put(meta.put(Reply::json(&roots, api.layout(&call.params))), 0))
-}
-
-/// The roots that proxies trust. They need no token.
-pub struct StoredRoots {
-    /// Of this datacenter.
-    pub own: Rows<Vec<Arc<PublicCaRoot>>>,
-    pub trust: Trust,
-    pub cluster_id: Uuid,
-    pub meta: Meta,
-}
-
-impl StoredRoots {
-    pub async fn read(api: &Api, mut options: Options) -> Result<StoredRoots, HttpError> {
-        options.read.caller = Caller::Anonymous;
-        let own = api.read(query::ca_roots(), &options).await?;
-        let at_once = Read { wait: None, ..options.read.clone() };
-        let trust = match api.cluster.read(query::trust(), at_once).await {
-            Err(ClusterError::UnknownRequest) => Trust { roots: own.to_vec(), chain: Vec::new() },
-            trust => Trust::clone(&*trust?),
-        };
-        let cluster_id = match trust.active().and_then(|root| cluster_of(&root.root_cert)) {
-            Some(id) => id,
-            None => lookup::system(api).await?.cluster_id,
-        };
-        Ok(StoredRoots { meta: api.meta(own.shared(), &options), own, trust, cluster_id })
-    }
-
-    pub fn shown(&self, api: &Api) -> CaRoots {
-        let StoredRoots { own, trust, cluster_id, .. } = self;
-        // In a secondary datacenter, clients of HTTPS need the roots that sign for `auto_encrypt`.
-        let has_agents =
-            api.config.security.signs_certificates || api.config.security.gets_certificate;
-        let for_agents = own
-            .iter()
-            .filter(|root| has_agents && trust.roots.iter().all(|other| other.id != root.id));
-        let active_root_id = trust.active().map(|root| root.id.clone()).unwrap_or_default();
-        let mut roots =
-            Vec::from_iter(trust.roots.iter().chain(for_agents).map(|row| convert::ca_root(row)));
-        for root in &mut roots {
-            root.active = root.id == active_root_id;
-            root.intermediate_certs = (root.active && !trust.chain.is_empty())
-                .then(|| trust.chain.iter().rev().cloned().collect());
-        }
-        CaRoots { active_root_id, trust_domain: format!("{cluster_id}.consul"), roots }
-    }
 }
 
 pub async fn configuration(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {

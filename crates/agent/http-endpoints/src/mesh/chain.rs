@@ -1,23 +1,19 @@
 //! `/v1/discovery-chain/`: where the traffic for a service goes. Source: recording
 //! discovery_chain/basic.
 
-use std::net::IpAddr;
 use std::sync::Arc;
 
 use hyper::Method;
 use serde::Serialize;
 use tribune_http_api::options::Options;
-use tribune_http_api::{Api, Call, HttpError, lookup};
+use tribune_http_api::{Api, Call, HttpError};
 use tribune_http_server::Reply;
-use tribune_mesh_ca::signing::trust_domain;
-use tribune_mesh_control::ControlError;
 use tribune_mesh_model::chain::{ApiChain, ChainOverrides};
 use tribune_mesh_model::codec::{self, Decoder};
-use tribune_mesh_model::entry::{DecodeError, ManualAddresses, StoredEntries as _};
-use tribune_mesh_model::{EntryRow, EntryTables};
-use tribune_mesh_rules::chain::{self, ChainRequest};
+use tribune_mesh_model::entry::DecodeError;
+use tribune_mesh_rules::chain::ChainRequest;
+use tribune_operations::mesh::chain::ChainFacts;
 use tribune_state::config_entry::EntryQuery;
-use tribune_state::{Caller, query};
 
 use super::{Entries, body};
 
@@ -43,39 +39,6 @@ pub async fn read(api: Arc<Api>, mut call: Call) -> Result<Reply, HttpError> {
     let chain =
         ChainFacts::read(&api, &call.caller, service).await?.compile(&found.rows, &request)?;
     found.reply(&Response { chain })
-}
-
-/// What a chain needs besides the entries.
-#[derive(Debug)]
-pub struct ChainFacts {
-    trust_domain: String,
-    virtual_address: Option<IpAddr>,
-}
-
-impl ChainFacts {
-    pub async fn read(api: &Api, caller: &Caller, service: &str) -> Result<ChainFacts, HttpError> {
-        let trust = lookup::ask(api, caller, query::trust()).await?;
-        let address = lookup::ask(api, caller, query::virtual_address(service.into())).await?;
-        let trust_domain = trust_domain(trust.active().map_or("", |root| &root.root_cert));
-        Ok(ChainFacts { trust_domain, virtual_address: *address })
-    }
-
-    /// The chain of a service with its virtual addresses, from the entries that are related to it.
-    pub fn compile(
-        &self,
-        rows: &[Arc<EntryRow>],
-        request: &ChainRequest<'_>,
-    ) -> Result<ApiChain, HttpError> {
-        let entries = EntryTables::of(rows);
-        let mut chain = chain::shown(&entries, request, &self.trust_domain)
-            .map_err(|why| ControlError::Failed(why.to_string()))?;
-        if let Some(address) = self.virtual_address {
-            chain.auto_virtual_ips = vec![address.to_string()].into();
-            chain.manual_virtual_ips =
-                entries.find_or_empty::<ManualAddresses>(request.service).addresses.into();
-        }
-        Ok(chain)
-    }
 }
 
 /// Unknown keys are ignored, as in Consul.

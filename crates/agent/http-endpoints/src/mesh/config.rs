@@ -2,7 +2,6 @@
 //!
 //! Source: recordings config_entry/, random/config_entry*.
 
-use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::sync::Arc;
 
@@ -10,42 +9,23 @@ use hyper::StatusCode;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 use tribune_api::json::recode;
-use tribune_api::proxy::MeshGateway;
 use tribune_cluster::server_call::{MeshCall, MeshOutcome};
-use tribune_http_api::filter::{filter, matching, with_matching};
+use tribune_http_api::filter::{filter, with_matching};
 use tribune_http_api::options::{Options, parse_u64};
 use tribune_http_api::{Api, Call, HttpError, access, lookup};
 use tribune_http_server::Reply;
 use tribune_mesh_model::entry::{self, Entry, ExportedServices, read_row};
-use tribune_mesh_model::{EntryRow, kind};
+use tribune_mesh_model::kind;
 use tribune_mesh_rules::gateway::ServiceRef;
 use tribune_mesh_rules::warnings;
 use tribune_mesh_rules::write::EntryWrite;
+use tribune_operations::mesh::defaults::{DEFAULTS, Selectors};
 use tribune_state::config_entry::EntryQuery;
-use tribune_state::filter::{Filter, Model};
 use tribune_state::query;
 
 use super::{Entries, body, reply, sent, write};
 
 const UNDECODABLE: &str = "Request decoding failed";
-
-/// The fields of `service-defaults` that a filter can select.
-#[derive(Default, Serialize, Deserialize)]
-#[serde(default, rename_all = "PascalCase")]
-struct Selectors {
-    kind: String,
-    name: String,
-    protocol: String,
-    mode: String,
-    #[serde(rename = "MutualTLSMode")]
-    mutual_tls_mode: String,
-    #[serde(rename = "ExternalSNI")]
-    external_sni: String,
-    mesh_gateway: MeshGateway,
-    meta: BTreeMap<String, String>,
-}
-
-pub static DEFAULTS: Model = Model::new::<Selectors>("service defaults", |name| vec![name]);
 
 pub async fn put(api: Arc<Api>, mut call: Call) -> Result<Reply, HttpError> {
     let entry = sent_entry(&mut call).await?;
@@ -149,14 +129,6 @@ async fn list(api: &Api, call: &Call, kind: &str) -> Result<Reply, HttpError> {
         let all = rows.iter().map(|row| ((), entry::shown(row)));
         with_matching(filter, all, |(_, shown)| recode::<Selectors>(shown), |all| memory.list(all))?
     })
-}
-
-/// The entries of `service-defaults` that pass a filter for [`DEFAULTS`].
-pub fn matching_defaults(
-    filter: Filter,
-    rows: &[Arc<EntryRow>],
-) -> Result<Vec<Arc<EntryRow>>, HttpError> {
-    matching(Some(filter), rows.iter().cloned(), |row| recode::<Selectors>(&entry::shown(row)))
 }
 
 fn check_kind(kind: &str, error: fn(String) -> HttpError) -> Result<(), HttpError> {

@@ -10,13 +10,12 @@ use tribune_api::messages;
 use tribune_http_api::options::Options;
 use tribune_http_api::{Api, Call, HttpError, access, lookup};
 use tribune_http_server::Reply;
-use tribune_mesh_model::{EntryRow, EntryTables, ProxyKind, WILDCARD, kind};
-use tribune_mesh_rules::gateway::{self, GatewayService};
+use tribune_mesh_model::WILDCARD;
+use tribune_mesh_rules::gateway::GatewayService;
 use tribune_mesh_rules::intention::Intention;
-use tribune_state::acl::Resource;
-use tribune_state::catalog::Instance;
+use tribune_operations::mesh::gateway::{has_wildcard, linked_services};
 use tribune_state::config_entry::EntryQuery;
-use tribune_state::{Rights, query};
+use tribune_state::query;
 
 use super::Entries;
 use crate::internal_ui::summaries;
@@ -132,33 +131,4 @@ async fn links(api: &Api, call: &Call) -> Result<(Entries, Vec<GatewayService>),
     let take = |bytes| found.memory.add(bytes);
     let links = linked_services(&rights, &found.rows, catalog, &name, take)?;
     Ok((found, links))
-}
-
-fn gateway_entry<'a>(rows: &'a [Arc<EntryRow>], name: &str) -> Option<&'a Arc<EntryRow>> {
-    rows.iter()
-        .find(|row| kind::GATEWAYS.contains(&&*row.kind) && row.name.eq_ignore_ascii_case(name))
-}
-
-/// True if the services of a gateway depend on the catalog.
-pub fn has_wildcard(rows: &[Arc<EntryRow>], gateway: &str) -> bool {
-    gateway_entry(rows, gateway).is_some_and(|row| row.links_to(WILDCARD))
-}
-
-/// The services of a gateway that the caller may read. `rows` are all entries, only a wildcard
-/// needs the `catalog`, and `take` gets the memory of each service.
-pub fn linked_services(
-    rights: &Rights,
-    rows: &[Arc<EntryRow>],
-    catalog: &[Instance],
-    gateway: &str,
-    take: impl FnMut(usize) -> Result<(), HttpError>,
-) -> Result<Vec<GatewayService>, HttpError> {
-    let Some(row) = gateway_entry(rows, gateway) else { return Ok(Vec::new()) };
-    let mut wildcard = Vec::new();
-    if let Some(kind) = ProxyKind::of(&row.kind).filter(|_| row.links_to(WILDCARD)) {
-        wildcard = gateway::wildcard_services(kind, catalog);
-    }
-    let mut links = gateway::services(&EntryTables::of(rows), row, &wildcard, take)?;
-    links.retain(|link| rights.allows(Resource::Service.read(&link.service.name)));
-    Ok(links)
 }

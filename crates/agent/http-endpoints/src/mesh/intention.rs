@@ -23,6 +23,7 @@ use tribune_mesh_model::intention::ApiIntention;
 use tribune_mesh_model::{EntryTables, kind};
 use tribune_mesh_rules::intention::{self, Intention};
 use tribune_mesh_rules::write::{EntryWrite, IntentionWrite};
+use tribune_operations::mesh::NAMES_MAX;
 use tribune_state::acl::{Resource, is_uuid};
 use tribune_state::config_entry::EntryQuery;
 use tribune_state::filter::Model;
@@ -31,8 +32,6 @@ use tribune_state::query;
 use super::{DECODE_FAILED, Entries, body, reply, sent, write};
 
 const NOT_AN_ID: &str = "failed config entry lookup: index error: UUID must be 36 characters";
-/// The most names of one `match`.
-pub const NAMES_MAX: usize = 256;
 
 /// The fields that a filter can select.
 #[derive(Default, Serialize, Deserialize)]

@@ -11,6 +11,7 @@ use tribune_api::internal::{ServiceSummary, ServiceTopology};
 use tribune_api::messages;
 use tribune_http_api::api::answer_memory::AnswerMemory;
 use tribune_http_api::options::Options;
+use tribune_http_api::read_both::{Both, read_both};
 use tribune_http_api::{Api, Call, HttpError};
 use tribune_http_server::Reply;
 use tribune_mesh_model::EntryTables;
@@ -22,7 +23,6 @@ use tribune_state::{NodeName, query};
 use super::declared::{Declarations, needed_for};
 use super::neighbourhood::CatalogPart;
 use crate::internal_ui::summaries;
-use crate::read_both::{Both, read_both};
 
 /// The kinds of services that have a topology.
 const KINDS: [&str; 3] = ["", "typical", "ingress-gateway"];

@@ -13,6 +13,7 @@ use tribune_client_agent::federation::or_anonymous;
 use tribune_cluster::server_call::{CallOutcome, ServerCall};
 use tribune_cluster::{ClusterError, Read, Wait};
 use tribune_http_api::{Api, HttpError};
+use tribune_operations::prepared_query::refused;
 use tribune_state::catalog::ServiceRead;
 use tribune_state::prepared_query::PreparedRead;
 use tribune_state::prepared_query::execute::{Dependencies, Execute, Execution};
@@ -39,7 +40,7 @@ pub(super) async fn next(
         else {
             return Err(ClusterError::UnknownRequest.into());
         };
-        let (found, dependencies) = result.map_err(|why| super::refused(&why))?;
+        let (found, dependencies) = result.map_err(|why| refused(&why))?;
         let index = hash(&found);
         if read.wait.is_none_or(|wait| wait.index.0 != index) {
             return Ok((found, index));

@@ -8,6 +8,7 @@ mod fields;
 mod logged;
 pub mod memory;
 mod reads;
+mod sessions;
 mod sidecars;
 mod ui;
 mod walk;

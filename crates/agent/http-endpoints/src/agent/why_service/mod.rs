@@ -17,6 +17,7 @@ use tribune_dns::names::NameProblem;
 use tribune_dns::{locality, names, zone_distance};
 use tribune_http_api::meta::Meta;
 use tribune_http_api::options::Options;
+use tribune_http_api::read_both::{Both, read_both};
 use tribune_http_api::{Api, Call, HttpError, access};
 use tribune_http_server::Reply;
 use tribune_http_server::params::Params;
@@ -33,7 +34,6 @@ use super::services_and_checks::check_bytes;
 use crate::catalog::tags_of;
 use crate::folded_health::FoldedHealth;
 use crate::list::page_range;
-use crate::read_both::{Both, read_both};
 
 /// The most suggestions for an unknown name.
 const NEAREST_MAX: usize = 3;

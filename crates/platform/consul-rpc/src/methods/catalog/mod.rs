@@ -14,9 +14,7 @@ use tribune_api::catalog::{
 };
 use tribune_cluster::Write;
 use tribune_gossip::Member;
-use tribune_http_endpoints::catalog::register::{
-    agent_registration, checked_registration, deregistration,
-};
+use tribune_operations::catalog::{agent_registration, checked_registration, deregistration};
 use tribune_state::catalog::{CatalogCommand, ServiceRow, VIRTUAL_TAG, service_node};
 use tribune_state::filter::{NODE, NODE_SERVICE, SERVICE_NODE};
 use tribune_state::{Command, Outcome, Source, query};

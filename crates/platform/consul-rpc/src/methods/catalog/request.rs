@@ -7,7 +7,7 @@ use serde::Deserialize;
 use tribune_api::catalog::TextMap;
 use tribune_api::messages;
 use tribune_cluster::shared_answer::Rows;
-use tribune_http_endpoints::catalog::limit_tags;
+use tribune_operations::catalog::limit_tags;
 use tribune_state::catalog::{Catalog, CatalogQuery, ServiceRead};
 use tribune_state::filter::Model;
 use tribune_state::ids::is_same_datacenter;

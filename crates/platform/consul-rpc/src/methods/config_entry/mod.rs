@@ -13,9 +13,9 @@ use bytes::Bytes;
 use hyper::Method as HttpMethod;
 use serde::{Deserialize, Serialize};
 use tribune_archive::{EntryRequest, put_entry};
-use tribune_http_endpoints::mesh::config::{DEFAULTS, matching_defaults};
 use tribune_mesh_model::entry::{DecodeError, Entry, EntryKind as _, InlineCertificate, read_row};
 use tribune_mesh_model::{EntryRow, codec, kind};
+use tribune_operations::mesh::defaults::{DEFAULTS, matching_defaults};
 use tribune_state::config_entry::EntryQuery;
 use tribune_state::query;
 

@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 use tribune_api::connect::CaRoots;
 use tribune_api::schema::is_same_field;
 use tribune_http_api::HttpError;
-use tribune_http_endpoints::mesh::ca::{CaConfiguration, StoredRoots};
+use tribune_operations::mesh::ca::{CaConfiguration, StoredRoots};
 
 use crate::route::RouteRequest;
 use crate::table::{Method, method};

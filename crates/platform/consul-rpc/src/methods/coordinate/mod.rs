@@ -2,7 +2,7 @@
 
 use serde::Deserialize;
 use tribune_api::coordinate::CoordinateEntry;
-use tribune_http_endpoints::coordinate::{datacenter_maps, enabled, entry, store};
+use tribune_operations::coordinate::{datacenter_maps, enabled, entry, store};
 use tribune_state::coordinate::CoordinateQuery;
 use tribune_state::query;
 

@@ -10,7 +10,7 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use tribune_api::catalog::{Node, NodeService, TextMap};
 use tribune_api::health::{CheckServiceNode, HealthCheck};
-use tribune_http_endpoints::catalog::register::WAN_FEDERATION;
+use tribune_operations::catalog::WAN_FEDERATION;
 use tribune_state::catalog::{Instance, NodeInfo};
 use tribune_state::filter::{INSTANCE, NODE_INFO};
 use tribune_state::query;

@@ -4,7 +4,7 @@ use serde::{Deserialize, Serialize};
 use tribune_api::health::CheckServiceNode;
 use tribune_api::prepared_query::{PreparedQuery, QueryDns};
 use tribune_http_api::meta::Meta;
-use tribune_http_endpoints::prepared_query::{
+use tribune_operations::prepared_query::{
     DEFINITION_BYTES_MAX, definitions, meta_of, propose, run, store_new,
 };
 use tribune_state::prepared_query::execute::{Execute, Execution};

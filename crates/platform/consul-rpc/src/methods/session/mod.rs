@@ -9,7 +9,7 @@ use tribune_cluster::Consistency;
 use tribune_http_api::audit_notes::AuditNotes;
 use tribune_http_api::convert;
 use tribune_http_api::meta::Meta;
-use tribune_http_endpoints::session::{begin, extend, parse_id};
+use tribune_operations::session::{begin, extend, parse_id};
 use tribune_state::session::{SessionCommand, SessionQuery, SessionRow};
 use tribune_state::{Command, Outcome, query};
 

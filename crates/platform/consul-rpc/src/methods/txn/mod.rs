@@ -15,10 +15,10 @@ use tribune_cluster::shared_answer::ANSWER_BYTES_MAX;
 use tribune_cluster::{ClusterError, Read};
 use tribune_http_api::audit_notes::AuditNotes;
 use tribune_http_api::meta::Meta;
-use tribune_http_endpoints::txn::{
+use tribune_http_server::memory::Transfer;
+use tribune_operations::txn::{
     OPS_MAX, TxnOperations, answer_bytes, check_sizes, error, name_operations,
 };
-use tribune_http_server::memory::Transfer;
 use tribune_state::codec::encode_ops;
 use tribune_state::txn::{TxnCommand, TxnOutcome, TxnResult};
 use tribune_state::{Command, Outcome, query};

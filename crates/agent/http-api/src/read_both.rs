@@ -4,11 +4,12 @@
 
 use tribune_cluster::Read;
 use tribune_cluster::shared_answer::Rows;
-use tribune_http_api::meta::Meta;
-use tribune_http_api::options::Options;
-use tribune_http_api::{Api, HttpError};
 use tribune_state::Query;
 use tribune_state::query::TypedQuery;
+
+use crate::meta::Meta;
+use crate::options::Options;
+use crate::{Api, HttpError};
 
 pub struct Both<A, B> {
     pub first: Rows<A>,

@@ -1,7 +1,4 @@
 //! `/v1/session/`: creates, renews, lists and ends sessions. The state decides when one expires.
-//! Invariant: a command holds only checked values; the refusals have Consul's texts.
-
-mod wait_for_node;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,8 +9,7 @@ use tribune_api::decode::parse::parse;
 use tribune_api::decode::{DecodeError, Unknown, from_value};
 use tribune_api::duration::GoDuration;
 use tribune_api::messages;
-use tribune_api::session::{ServiceCheck, SessionCreate as SessionRequest, SessionCreated};
-use tribune_cluster::{Read, Signal, SignalOutcome, Write};
+use tribune_api::session::{SessionCreate as SessionRequest, SessionCreated};
 use tribune_http_api::audit_sessions::EndingSessions;
 use tribune_http_api::error::undecodable;
 use tribune_http_api::options::Options;
@@ -21,16 +17,13 @@ use tribune_http_api::{Api, Call, HttpError, access, convert, options};
 use tribune_http_server::Reply;
 use tribune_http_server::body::too_large;
 use tribune_http_server::encode::encode;
+use tribune_operations::session::{begin, extend, parse_id, refused};
 use tribune_state::catalog::SERF_HEALTH;
-use tribune_state::ids::CheckId;
 use tribune_state::session::{
-    Behavior, EndCause, LOCK_DELAY_NS_MAX, SessionCommand, SessionCreate, SessionQuery, SessionRow,
+    EndCause, LOCK_DELAY_NS_MAX, SessionCommand, SessionQuery, SessionRow,
 };
-use tribune_state::{Caller, Command, NodeName, Outcome, Refusal, SessionId, query};
+use tribune_state::{Command, NodeName, Outcome, query};
 
-/// Source: Consul 2.1 documentation, "Session HTTP API".
-const TTL_MAX: Duration = Duration::from_secs(24 * 3600);
-const LOCK_DELAY_DEFAULT: GoDuration = GoDuration::from_secs(15);
 /// The default check of a session.
 const CHECK_DEFAULT: &str = SERF_HEALTH;
 /// The limit of a request body: a session has a few names and lists of checks.
@@ -50,27 +43,6 @@ pub async fn create(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     call.notes.name("session", &id.to_string());
     let reply = Reply::json(&SessionCreated { id: id.to_string() }, layout);
     Ok(warning.iter().fold(reply, |reply, why| access::with_warning(reply, why)))
-}
-
-/// Creates a session that depends on exactly the checks of the request.
-///
-/// # Errors
-/// If the request is invalid, or the cluster refuses it.
-pub async fn begin(
-    api: &Api,
-    request: SessionRequest,
-    write: Write,
-) -> Result<SessionId, HttpError> {
-    let command = to_command(request, api.config.limits.session_ttl_min)?;
-    match wait_for_node::propose(api, command, write).await? {
-        Outcome::SessionCreated(id) => Ok(id),
-        Outcome::Refused(why) => Err(refused(&why)),
-        other => Err(HttpError::internal(format!("unexpected outcome {other:?}"))),
-    }
-}
-
-fn refused(why: &Refusal) -> HttpError {
-    HttpError::internal(format!("apply failed: {why}"))
 }
 
 /// Decodes a body over its defaults, as Consul does: a field that is absent differs from one that
@@ -105,57 +77,6 @@ fn with_default_checks(request: SessionRequest) -> SessionRequest {
     SessionRequest { checks, node_checks, ..request }
 }
 
-fn to_command(request: SessionRequest, ttl_min: Duration) -> Result<SessionCommand, HttpError> {
-    if request.node.is_empty() {
-        return Err(HttpError::internal(messages::SESSION_MUST_PROVIDE_NODE));
-    }
-    let behavior = match request.behavior.as_str() {
-        "" | "release" => Behavior::Release,
-        "delete" => Behavior::Delete,
-        other => {
-            return Err(HttpError::internal(format!("Invalid Behavior setting '{other}'")));
-        }
-    };
-    let ttl_ms = ttl_ms(&request.ttl, ttl_min)?;
-    let lock_delay = request.lock_delay.map_or(LOCK_DELAY_DEFAULT, |delay| delay.0);
-    let ids = |checks: Vec<String>| checks.into_iter().map(CheckId::from).collect();
-    let service_check = |check: ServiceCheck| (CheckId::from(check.id), check.namespace);
-    Ok(SessionCommand::Create(SessionCreate {
-        name: request.name,
-        node: request.node.into(),
-        lock_delay_ns: u64::try_from(lock_delay.0).unwrap_or_default(),
-        behavior,
-        ttl: request.ttl,
-        ttl_ms,
-        checks: request.checks.map(ids).unwrap_or_default(),
-        node_checks: request.node_checks.map(ids),
-        service_checks: request
-            .service_checks
-            .map(|checks| checks.into_iter().map(service_check).collect()),
-        ..SessionCreate::default()
-    }))
-}
-
-/// Source: transcripts/session/basic.txt.
-fn ttl_ms(text: &str, ttl_min: Duration) -> Result<u64, HttpError> {
-    if text.is_empty() {
-        return Ok(0);
-    }
-    let ttl: GoDuration = text
-        .parse()
-        .map_err(|error| HttpError::internal(format!("Session TTL '{text}' invalid: {error}")))?;
-    let bounds = GoDuration::from(ttl_min)..=GoDuration::from(TTL_MAX);
-    if ttl != GoDuration::ZERO && !bounds.contains(&ttl) {
-        return Err(HttpError::internal(format!(
-            "Invalid Session TTL '{}', must be between [{}={}]",
-            ttl.0,
-            bounds.start(),
-            bounds.end(),
-        )));
-    }
-    Ok(u64::try_from(ttl.to_std().as_millis()).unwrap_or(u64::MAX))
-}
-
 pub async fn destroy(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     let write = options::write_of_keys(&call, &api.config)?;
     let id = call.rest_or(messages::MISSING_SESSION)?;
@@ -181,25 +102,6 @@ pub async fn renew(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     let missing = || HttpError::new(StatusCode::NOT_FOUND, messages::session_not_found(&text));
     let row = extend(&api, &text, &call.caller).await?.ok_or_else(missing)?;
     Ok(Reply::json(&sessions_of(&[row]), api.layout(&call.params)))
-}
-
-/// Gives a session its full TTL again. None if there is no such session.
-///
-/// # Errors
-/// If the cluster fails the request.
-pub async fn extend(
-    api: &Api,
-    id: &str,
-    caller: &Caller,
-) -> Result<Option<Arc<SessionRow>>, HttpError> {
-    let Some(id) = parse_id(id) else { return Ok(None) };
-    if api.cluster.signal(Signal::SessionRenew(id), caller.clone()).await?
-        == SignalOutcome::NotFound
-    {
-        return Ok(None);
-    }
-    let query = query::sessions(SessionQuery::Info(id));
-    Ok(api.cluster.read(query, Read::of(caller)).await?.first().cloned())
 }
 
 pub async fn info(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
@@ -236,14 +138,12 @@ fn sessions_of(rows: &[Arc<SessionRow>]) -> Vec<tribune_api::session::Session> {
     rows.iter().map(|row| convert::session(row)).collect()
 }
 
-pub fn parse_id(text: &str) -> Option<SessionId> {
-    // Consul accepts only the hyphenated form.
-    const HYPHENATED_BYTES: usize = 36;
-    (text.len() == HYPHENATED_BYTES).then(|| text.parse().ok().map(SessionId)).flatten()
-}
-
 #[cfg(test)]
 mod tests {
+    use tribune_operations::session::to_command;
+    use tribune_state::ids::CheckId;
+    use tribune_state::session::SessionCreate;
+
     use super::*;
 
     const TTL_MIN: Duration = Duration::from_secs(10);
@@ -317,13 +217,5 @@ mod tests {
             assert_eq!(created(body).lock_delay_ns, nanos, "{body}");
         }
         assert_eq!(created(r#"{"TTL":"0s"}"#).ttl_ms, 0);
-    }
-
-    #[test]
-    fn only_hyphenated_ids_are_valid() {
-        assert!(parse_id("00000000-0000-0000-0000-000000000001").is_some());
-        for text in ["notauuid", "", "00000000000000000000000000000001"] {
-            assert!(parse_id(text).is_none(), "{text}");
-        }
     }
 }

@@ -1,0 +1,46 @@
+//! Compiles the discovery chain of a service, which says where the traffic for it goes.
+
+use std::net::IpAddr;
+use std::sync::Arc;
+
+use tribune_http_api::{Api, HttpError, lookup};
+use tribune_mesh_ca::signing::trust_domain;
+use tribune_mesh_control::ControlError;
+use tribune_mesh_model::chain::ApiChain;
+use tribune_mesh_model::entry::{ManualAddresses, StoredEntries as _};
+use tribune_mesh_model::{EntryRow, EntryTables};
+use tribune_mesh_rules::chain::{self, ChainRequest};
+use tribune_state::{Caller, query};
+
+/// What a chain needs besides the entries.
+#[derive(Debug)]
+pub struct ChainFacts {
+    trust_domain: String,
+    virtual_address: Option<IpAddr>,
+}
+
+impl ChainFacts {
+    pub async fn read(api: &Api, caller: &Caller, service: &str) -> Result<ChainFacts, HttpError> {
+        let trust = lookup::ask(api, caller, query::trust()).await?;
+        let address = lookup::ask(api, caller, query::virtual_address(service.into())).await?;
+        let trust_domain = trust_domain(trust.active().map_or("", |root| &root.root_cert));
+        Ok(ChainFacts { trust_domain, virtual_address: *address })
+    }
+
+    /// The chain of a service with its virtual addresses, from the entries that are related to it.
+    pub fn compile(
+        &self,
+        rows: &[Arc<EntryRow>],
+        request: &ChainRequest<'_>,
+    ) -> Result<ApiChain, HttpError> {
+        let entries = EntryTables::of(rows);
+        let mut chain = chain::shown(&entries, request, &self.trust_domain)
+            .map_err(|why| ControlError::Failed(why.to_string()))?;
+        if let Some(address) = self.virtual_address {
+            chain.auto_virtual_ips = vec![address.to_string()].into();
+            chain.manual_virtual_ips =
+                entries.find_or_empty::<ManualAddresses>(request.service).addresses.into();
+        }
+        Ok(chain)
+    }
+}

@@ -1,0 +1,38 @@
+//! Filters the configuration entries of the kind `service-defaults`. No other kind has a filter.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use serde::{Deserialize, Serialize};
+use tribune_api::json::recode;
+use tribune_api::proxy::MeshGateway;
+use tribune_http_api::HttpError;
+use tribune_http_api::filter::matching;
+use tribune_mesh_model::{EntryRow, entry};
+use tribune_state::filter::{Filter, Model};
+
+/// The fields of `service-defaults` that a filter can select.
+#[derive(Default, Serialize, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub struct Selectors {
+    kind: String,
+    name: String,
+    protocol: String,
+    mode: String,
+    #[serde(rename = "MutualTLSMode")]
+    mutual_tls_mode: String,
+    #[serde(rename = "ExternalSNI")]
+    external_sni: String,
+    mesh_gateway: MeshGateway,
+    meta: BTreeMap<String, String>,
+}
+
+pub static DEFAULTS: Model = Model::new::<Selectors>("service defaults", |name| vec![name]);
+
+/// The entries of `service-defaults` that pass a filter for [`DEFAULTS`].
+pub fn matching_defaults(
+    filter: Filter,
+    rows: &[Arc<EntryRow>],
+) -> Result<Vec<Arc<EntryRow>>, HttpError> {
+    matching(Some(filter), rows.iter().cloned(), |row| recode::<Selectors>(&entry::shown(row)))
+}

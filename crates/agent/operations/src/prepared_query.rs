@@ -1,0 +1,94 @@
+//! Stores, reads and runs prepared queries. The servers check the definitions.
+
+use hyper::StatusCode;
+use tribune_api::prepared_query::PreparedQuery;
+use tribune_base::entropy::random_uuid;
+use tribune_cluster::server_call::{CallOutcome, ServerCall};
+use tribune_cluster::{ClusterError, Consistency, Contact, Write};
+use tribune_http_api::meta::Meta;
+use tribune_http_api::options::Options;
+use tribune_http_api::{Api, HttpError};
+use tribune_state::prepared_query::execute::{Execute, Execution};
+use tribune_state::prepared_query::{
+    PreparedCommand, PreparedError, PreparedRead, PreparedRow, is_over_limit,
+};
+use tribune_state::{Caller, Command, Outcome, Refusal, query};
+
+/// The limit of a definition: it has a few names and lists of tags.
+pub const DEFINITION_BYTES_MAX: usize = 64 << 10;
+
+/// Stores a query, and returns its id.
+///
+/// # Errors
+/// If it has an id already, or the cluster refuses it.
+pub async fn store_new(api: &Api, query: PreparedQuery, write: Write) -> Result<String, HttpError> {
+    if !query.id.is_empty() {
+        return Err(HttpError::internal("ID must be empty when creating a new prepared query"));
+    }
+    let id = random_uuid().to_string();
+    let row = PreparedRow::from(PreparedQuery { id: id.clone(), ..query });
+    propose(api, PreparedCommand::Create(row.into()), write).await.map(|()| id)
+}
+
+/// # Errors
+/// If the cluster refuses the command.
+pub async fn propose(api: &Api, command: PreparedCommand, write: Write) -> Result<(), HttpError> {
+    match api.cluster.propose(Command::Prepared(command), write).await {
+        Ok(Outcome::Refused(Refusal::Level { .. })) | Err(ClusterError::UnknownRequest) => {
+            Err(HttpError::internal("prepared queries need this version on all servers"))
+        }
+        Ok(Outcome::Refused(Refusal::Invalid(why))) if is_over_limit(&why) => {
+            Err(HttpError::bad(why))
+        }
+        Ok(Outcome::Refused(why)) => Err(HttpError::internal(why.to_string())),
+        outcome => Ok(outcome.map(drop)?),
+    }
+}
+
+/// # Errors
+/// If there is no such query, or the caller may not read it.
+pub async fn definitions(
+    api: &Api,
+    read: PreparedRead,
+    options: &Options,
+) -> Result<(Vec<PreparedQuery>, Meta), HttpError> {
+    let rows = api.read(query::prepared(read), options).await.map_err(HttpError::with_meta)?;
+    let meta = api.meta(rows.shared(), options);
+    let queries = rows.as_ref().map_err(refused)?.iter().map(PreparedRow::query).collect();
+    Ok((queries, Meta { effective: Some(options.read.consistency), ..meta }))
+}
+
+/// Lets a server run a query.
+///
+/// # Errors
+/// If there is no such query, or the cluster cannot answer.
+pub async fn run(
+    api: &Api,
+    request: Execute,
+    consistency: Consistency,
+    caller: Caller,
+) -> Result<Execution, HttpError> {
+    match api.cluster.call(ServerCall::Execute(request.into(), consistency), caller).await? {
+        CallOutcome::Executed(found) => found.map_err(|why| refused(&why)),
+        _ => Err(ClusterError::UnknownRequest.into()),
+    }
+}
+
+pub fn meta_of(found: &Execution, index: u64, consistency: Consistency) -> Meta {
+    let contact = Contact {
+        known_leader: found.last_contact_ms.is_some(),
+        last_contact_ms: found.last_contact_ms.unwrap_or_default(),
+    };
+    let (effective, is_filtered) = (Some(consistency), found.is_filtered);
+    Meta { effective, is_filtered, ..Meta::new(index, contact, consistency) }
+}
+
+/// The error for a query that is missing, denied or invalid.
+pub fn refused(why: &PreparedError) -> HttpError {
+    let status = match why {
+        PreparedError::NotFound => StatusCode::NOT_FOUND,
+        PreparedError::Denied => StatusCode::FORBIDDEN,
+        PreparedError::Invalid(_) => StatusCode::INTERNAL_SERVER_ERROR,
+    };
+    HttpError::new(status, why.to_string()).with_meta()
+}

@@ -1,0 +1,135 @@
+//! Creates and renews sessions. The state decides when one expires.
+//! Invariant: a command holds only checked values; the refusals have Consul's texts.
+
+mod wait_for_node;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use tribune_api::duration::GoDuration;
+use tribune_api::messages;
+use tribune_api::session::{ServiceCheck, SessionCreate as SessionRequest};
+use tribune_cluster::{Read, Signal, SignalOutcome, Write};
+use tribune_http_api::{Api, HttpError};
+use tribune_state::ids::CheckId;
+use tribune_state::session::{Behavior, SessionCommand, SessionCreate, SessionQuery, SessionRow};
+use tribune_state::{Caller, Outcome, Refusal, SessionId, query};
+
+/// Source: Consul 2.1 documentation, "Session HTTP API".
+const TTL_MAX: Duration = Duration::from_secs(24 * 3600);
+const LOCK_DELAY_DEFAULT: GoDuration = GoDuration::from_secs(15);
+
+/// Creates a session that depends on exactly the checks of the request.
+///
+/// # Errors
+/// If the request is invalid, or the cluster refuses it.
+pub async fn begin(
+    api: &Api,
+    request: SessionRequest,
+    write: Write,
+) -> Result<SessionId, HttpError> {
+    let command = to_command(request, api.config.limits.session_ttl_min)?;
+    match wait_for_node::propose(api, command, write).await? {
+        Outcome::SessionCreated(id) => Ok(id),
+        Outcome::Refused(why) => Err(refused(&why)),
+        other => Err(HttpError::internal(format!("unexpected outcome {other:?}"))),
+    }
+}
+
+/// The error for a command about a session that the state has refused.
+pub fn refused(why: &Refusal) -> HttpError {
+    HttpError::internal(format!("apply failed: {why}"))
+}
+
+/// The command that creates a session.
+///
+/// # Errors
+/// Without a node, or for an invalid behavior or TTL.
+pub fn to_command(request: SessionRequest, ttl_min: Duration) -> Result<SessionCommand, HttpError> {
+    if request.node.is_empty() {
+        return Err(HttpError::internal(messages::SESSION_MUST_PROVIDE_NODE));
+    }
+    let behavior = match request.behavior.as_str() {
+        "" | "release" => Behavior::Release,
+        "delete" => Behavior::Delete,
+        other => {
+            return Err(HttpError::internal(format!("Invalid Behavior setting '{other}'")));
+        }
+    };
+    let ttl_ms = ttl_ms(&request.ttl, ttl_min)?;
+    let lock_delay = request.lock_delay.map_or(LOCK_DELAY_DEFAULT, |delay| delay.0);
+    let ids = |checks: Vec<String>| checks.into_iter().map(CheckId::from).collect();
+    let service_check = |check: ServiceCheck| (CheckId::from(check.id), check.namespace);
+    Ok(SessionCommand::Create(SessionCreate {
+        name: request.name,
+        node: request.node.into(),
+        lock_delay_ns: u64::try_from(lock_delay.0).unwrap_or_default(),
+        behavior,
+        ttl: request.ttl,
+        ttl_ms,
+        checks: request.checks.map(ids).unwrap_or_default(),
+        node_checks: request.node_checks.map(ids),
+        service_checks: request
+            .service_checks
+            .map(|checks| checks.into_iter().map(service_check).collect()),
+        ..SessionCreate::default()
+    }))
+}
+
+/// Source: transcripts/session/basic.txt.
+fn ttl_ms(text: &str, ttl_min: Duration) -> Result<u64, HttpError> {
+    if text.is_empty() {
+        return Ok(0);
+    }
+    let ttl: GoDuration = text
+        .parse()
+        .map_err(|error| HttpError::internal(format!("Session TTL '{text}' invalid: {error}")))?;
+    let bounds = GoDuration::from(ttl_min)..=GoDuration::from(TTL_MAX);
+    if ttl != GoDuration::ZERO && !bounds.contains(&ttl) {
+        return Err(HttpError::internal(format!(
+            "Invalid Session TTL '{}', must be between [{}={}]",
+            ttl.0,
+            bounds.start(),
+            bounds.end(),
+        )));
+    }
+    Ok(u64::try_from(ttl.to_std().as_millis()).unwrap_or(u64::MAX))
+}
+
+/// Gives a session its full TTL again. None if there is no such session.
+///
+/// # Errors
+/// If the cluster fails the request.
+pub async fn extend(
+    api: &Api,
+    id: &str,
+    caller: &Caller,
+) -> Result<Option<Arc<SessionRow>>, HttpError> {
+    let Some(id) = parse_id(id) else { return Ok(None) };
+    if api.cluster.signal(Signal::SessionRenew(id), caller.clone()).await?
+        == SignalOutcome::NotFound
+    {
+        return Ok(None);
+    }
+    let query = query::sessions(SessionQuery::Info(id));
+    Ok(api.cluster.read(query, Read::of(caller)).await?.first().cloned())
+}
+
+pub fn parse_id(text: &str) -> Option<SessionId> {
+    // Consul accepts only the hyphenated form.
+    const HYPHENATED_BYTES: usize = 36;
+    (text.len() == HYPHENATED_BYTES).then(|| text.parse().ok().map(SessionId)).flatten()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_hyphenated_ids_are_valid() {
+        assert!(parse_id("00000000-0000-0000-0000-000000000001").is_some());
+        for text in ["notauuid", "", "00000000000000000000000000000001"] {
+            assert!(parse_id(text).is_none(), "{text}");
+        }
+    }
+}
