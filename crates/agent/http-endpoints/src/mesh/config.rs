@@ -8,7 +8,6 @@ use std::sync::Arc;
 use hyper::StatusCode;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
-use tribune_api::json::recode;
 use tribune_cluster::server_call::{MeshCall, MeshOutcome};
 use tribune_http_api::filter::{filter, with_matching};
 use tribune_http_api::options::{Options, parse_u64};
@@ -127,7 +126,7 @@ async fn list(api: &Api, call: &Call, kind: &str) -> Result<Reply, HttpError> {
     let found = Entries::read(api, call, EntryQuery::List(kind.to_owned())).await?;
     found.reply_with(|rows, memory| {
         let all = rows.iter().map(|row| ((), entry::shown(row)));
-        with_matching(filter, all, |(_, shown)| recode::<Selectors>(shown), |all| memory.list(all))?
+        with_matching(filter, all, |(_, shown)| Selectors::of(shown), |all| memory.list(all))?
     })
 }
 

@@ -128,7 +128,7 @@ async fn links(api: &Api, call: &Call) -> Result<(Entries, Vec<GatewayService>),
         catalog = Some(lookup::ask(api, &call.caller, query::all_instances()).await?);
     }
     let catalog = catalog.as_deref().map_or(&[][..], Vec::as_slice);
-    let take = |bytes| found.memory.add(bytes);
-    let links = linked_services(&rights, &found.rows, catalog, &name, take)?;
+    let mut take = |bytes| found.memory.add(bytes);
+    let links = linked_services(&rights, &found.rows, catalog, &name, &mut take)?;
     Ok((found, links))
 }

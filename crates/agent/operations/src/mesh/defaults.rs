@@ -8,7 +8,8 @@ use tribune_api::json::recode;
 use tribune_api::proxy::MeshGateway;
 use tribune_http_api::HttpError;
 use tribune_http_api::filter::matching;
-use tribune_mesh_model::{EntryRow, entry};
+use tribune_mesh_model::EntryRow;
+use tribune_mesh_model::entry::{self, StoredEntry};
 use tribune_state::filter::{Filter, Model};
 
 /// The fields of `service-defaults` that a filter can select.
@@ -27,6 +28,12 @@ pub struct Selectors {
     meta: BTreeMap<String, String>,
 }
 
+impl Selectors {
+    pub fn of(entry: &StoredEntry) -> Selectors {
+        recode(entry)
+    }
+}
+
 pub static DEFAULTS: Model = Model::new::<Selectors>("service defaults", |name| vec![name]);
 
 /// The entries of `service-defaults` that pass a filter for [`DEFAULTS`].
@@ -34,5 +41,5 @@ pub fn matching_defaults(
     filter: Filter,
     rows: &[Arc<EntryRow>],
 ) -> Result<Vec<Arc<EntryRow>>, HttpError> {
-    matching(Some(filter), rows.iter().cloned(), |row| recode::<Selectors>(&entry::shown(row)))
+    matching(Some(filter), rows.iter().cloned(), |row| Selectors::of(&entry::shown(row)))
 }

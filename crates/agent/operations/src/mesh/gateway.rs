@@ -26,7 +26,7 @@ pub fn linked_services(
     rows: &[Arc<EntryRow>],
     catalog: &[Instance],
     gateway: &str,
-    take: impl FnMut(usize) -> Result<(), HttpError>,
+    take: &mut dyn FnMut(usize) -> Result<(), HttpError>,
 ) -> Result<Vec<GatewayService>, HttpError> {
     let Some(row) = gateway_entry(rows, gateway) else { return Ok(Vec::new()) };
     let mut wildcard = Vec::new();

@@ -137,12 +137,12 @@ fn links(
     gateway: &str,
 ) -> Result<Vec<GatewayService>, HttpError> {
     let mut bytes_left = ANSWER_BYTES_MAX;
-    let take = |bytes: usize| {
+    let mut take = |bytes: usize| {
         let too_many = || HttpError::bad(format!("the gateway {gateway:?} has too many services"));
         bytes_left = bytes_left.checked_sub(bytes).ok_or_else(too_many)?;
         Ok(())
     };
-    linked_services(rights, entries, catalog, gateway, take)
+    linked_services(rights, entries, catalog, gateway, &mut take)
 }
 
 #[cfg(test)]
