@@ -18,7 +18,7 @@ mod mesh;
 mod preflight;
 mod readiness;
 mod reload;
-pub mod rlimit;
+mod rlimit;
 mod run;
 mod sampling;
 mod sd_notify;

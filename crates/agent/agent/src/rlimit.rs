@@ -1,25 +1,11 @@
-//! How many files and connections this process may open. The usual limit is 1,024, for programs
-//! that use `select`, and 256 on macOS. A server needs more, up to the hard limit.
+//! Divides the files that this process may open between connections, probes and everything else.
 
 use tribune_agent_core::ProbesMax;
 use tribune_http_server::server::CONNECTIONS_MAX;
-use tribune_os::process::limits::{open_files_max, raise_open_files};
-
-/// The wanted limit: enough for all connections and more.
-const DESCRIPTORS_WANTED: u64 = 65_536;
+use tribune_os::process::limits::open_files_max;
 
 /// Reserved for the log, snapshots, DNS, probes and the listeners.
 const DESCRIPTORS_KEPT: u64 = 256;
-
-/// Raises the soft limit towards the hard one.
-pub fn raise() {
-    if let Err(error) = raise_open_files(DESCRIPTORS_WANTED) {
-        tracing::warn!(
-            %error, wanted = DESCRIPTORS_WANTED,
-            "cannot raise the open file limit: with many clients, connections are refused"
-        );
-    }
-}
 
 /// The number of connections that leaves enough files for the log.
 pub fn connections_max() -> usize {

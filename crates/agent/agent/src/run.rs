@@ -11,9 +11,9 @@ use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
 use tribune_auth::agent_tokens::AgentAccess;
-use tribune_base::Failure;
 use tribune_base::listeners::ENDING_TIME_MAX;
 use tribune_base::task::{Task, boxed};
+use tribune_base::{Failure, rlimit};
 use tribune_certificates::{AgentTls, expiry};
 use tribune_config::runtime::ListenAddress;
 use tribune_config::{
@@ -50,8 +50,8 @@ use crate::sync::Syncs;
 use crate::threads::Threads;
 use crate::watches::Watches;
 use crate::{
-    bootstrap_entries, coordinate, data_dir, gauges, local_services, mesh, rlimit, sampling,
-    sd_notify, sync, watches,
+    bootstrap_entries, coordinate, data_dir, gauges, local_services, mesh, sampling, sd_notify,
+    sync, watches,
 };
 
 /// Runs `agent` with the arguments after that word, until a signal or a request ends it.

@@ -75,6 +75,7 @@ mod tests {
             ("tribune_mesh_control::leaves", "agent.http"),
             ("tribune_membership::joining", "agent.joining"),
             ("tribune_base::listeners", "agent.listeners"),
+            ("tribune_base::rlimit", "agent.rlimit"),
             ("tribune_os::net::sockets", "agent.sockets"),
             ("tribune_rpc::access", "agent.rpc"),
             ("tribune_server::connections::peers", "agent.rpc"),

@@ -1,8 +1,8 @@
 //! `connect proxy`: runs a sidecar or a gateway until a signal ends it.
 
 use tokio::sync::mpsc;
-use tribune_agent::rlimit;
 use tribune_api::service::NodeService;
+use tribune_base::rlimit;
 use tribune_cli_base::console::runtime;
 use tribune_cli_base::log::install_log;
 use tribune_cli_base::signals::Ends;

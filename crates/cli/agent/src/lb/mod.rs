@@ -13,10 +13,10 @@ use tokio::time::{sleep, timeout};
 use tribune_agent::load_balancers::{
     ENDING_TIME_MAX, ENDING_TIME_OPTIONAL, LoadBalancers, Owner, Place, listen, status,
 };
-use tribune_agent::rlimit;
 use tribune_api::catalog::Locality;
 use tribune_balancer::Instance;
 use tribune_balancer::selection::Prefer;
+use tribune_base::rlimit;
 use tribune_certificates::expiry;
 use tribune_cli_base::console::runtime;
 use tribune_cli_base::log::install_log;
