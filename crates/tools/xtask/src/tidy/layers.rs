@@ -173,6 +173,19 @@ const NEVER: &[(&str, &str)] = &[
     ("platform/cloud", "mesh/rules"),
     ("platform/kubernetes", "mesh/model"),
     ("platform/kubernetes", "mesh/rules"),
+    // The two largest crates of the agent compile side by side.
+    ("platform/consul-rpc", "agent/http-endpoints"),
+    ("agent/http-endpoints", "platform/consul-rpc"),
+    // A change in the proxy rebuilds only the crates that run one. These two depend on most others.
+    ("agent/http-endpoints", "net/balancer"),
+    ("platform/consul-rpc", "net/balancer"),
+    // Only the commands that start an agent wait for its build.
+    ("cli/acl", "agent/agent"),
+    ("cli/catalog", "agent/agent"),
+    ("cli/cluster", "agent/agent"),
+    ("cli/kv", "agent/agent"),
+    ("cli/mesh", "agent/agent"),
+    ("cli/migrate", "agent/agent"),
 ];
 
 /// The external crates that each crate of the core may import.
