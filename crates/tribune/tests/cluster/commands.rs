@@ -9,7 +9,7 @@ use tribune_os::posix::Pid;
 use tribune_os::process::is_running;
 use tribune_testkit::{Agent, AgentCommand, Process, Signal, command, wait_until_equal};
 
-use crate::lock::on_terminal;
+use crate::locks::lock_and_run::on_terminal;
 use crate::{program, program_path, server, start, temp_dir};
 
 /// The output of a command; none if it fails.

@@ -1,5 +1,5 @@
-//! Real processes: agents that are killed, disks that lose power, data of earlier releases, and
-//! the commands of the manual. They are one test program, so that they all wait side by side.
+//! Tests that start agents as real processes, with one module for each feature. They are one test
+//! program, so that they all wait side by side.
 
 #![allow(clippy::print_stdout, clippy::print_stderr, reason = "a tool tells its user")]
 #![expect(
@@ -8,34 +8,28 @@
     reason = "what a test expected is said by its failing; helpers of tests count as tests"
 )]
 
-mod abuse;
-mod access;
-mod attacks;
-mod backup;
-mod balancer;
+mod access_control;
+mod agent;
+mod backups;
+mod client_agents;
 mod commands;
+mod datacenters;
 mod demo;
-mod disk;
 mod drill;
 mod encryption;
-mod end;
 mod front_door;
-mod full;
-mod golden;
-mod history;
-mod kill;
 mod kubernetes;
-mod lock;
-mod lost;
-mod operate;
-mod pages;
-mod power;
-mod push;
-mod recorded;
+mod kv;
+mod locks;
+mod manual;
+mod mesh;
+mod migration;
+mod overload;
 mod rust_client;
-mod semaphore;
 mod servers;
-mod starts;
+mod storage;
+mod support;
+mod upgrades;
 
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};

@@ -86,7 +86,7 @@ pub fn linted<'a>(packages: &'a [Package], files: &[&str]) -> Vec<&'a str> {
 
 /// True if a test runs the commands in this file.
 pub fn is_page(file: &str) -> bool {
-    READERS.iter().any(|(path, _, tests)| *tests == "pages::" && file.starts_with(path))
+    READERS.iter().any(|(path, _, tests)| *tests == "manual::" && file.starts_with(path))
 }
 
 /// The packages whose code or tests contain this file.
@@ -120,9 +120,9 @@ fn is_outside_the_build(file: &str) -> bool {
 
 /// Tests that read files outside their package: the start of the path, the package, the tests.
 const READERS: &[(&str, &str, &str)] = &[
-    ("README.md", "tribune", "pages::"),
-    ("docs/user/", "tribune", "pages::"),
-    ("docs/zh/", "tribune", "pages::"),
+    ("README.md", "tribune", "manual::"),
+    ("docs/user/", "tribune", "manual::"),
+    ("docs/zh/", "tribune", "manual::"),
     ("docs/user/rust.md", "tribune-client", ALL),
     ("docs/user/operating.md", "tribune-config", "table::"),
     ("docs/compat.md", "tribune-http-endpoints", "routes::"),
@@ -182,7 +182,7 @@ mod tests {
             ),
             (&["crates/core/state/src/lib.rs"], everything),
             (&["crates/core/state/src/tests.rs"], "config/tests::used:: state xtask"),
-            (&["docs/user/checks.md", "README.md"], "tribune/pages:: xtask"),
+            (&["docs/user/checks.md", "README.md"], "tribune/manual:: xtask"),
             (
                 &["README.md", "ui/src/app.js", "docs/compat.md"],
                 "tribune http-api http-endpoints xtask",

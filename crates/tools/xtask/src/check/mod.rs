@@ -129,7 +129,7 @@ impl Job<'_> {
     fn name_and_command(&self) -> (&str, Command) {
         match self {
             Job::Tests(program) => (&program.name, program.command(program.filters)),
-            Job::IgnoredPages(program) => ("pages", program.command(&["--ignored", "pages::"])),
+            Job::IgnoredPages(program) => ("pages", program.command(&["--ignored", "manual::"])),
             Job::Clippy(packages) => ("clippy", steps::clippy(packages)),
             Job::Examples => {
                 let mut cargo = workspace::cargo();

@@ -108,5 +108,5 @@ const EXEMPT: &[(&str, &str)] = &[
     ("crates/agent/checks/src/docker.rs", "process in /proc/"),
     ("crates/agent/checks/src/docker.rs", "${process#/proc/}"),
     // The test shows that `lock` works without this directory.
-    ("crates/tribune/tests/cluster/semaphore.rs", "mount -t tmpfs none /proc"),
+    ("crates/tribune/tests/cluster/locks/semaphore.rs", "mount -t tmpfs none /proc"),
 ];

@@ -4,7 +4,7 @@ use tribune_testkit::free_port;
 
 use super::login::Issuer;
 use super::*;
-use crate::servers::client_agents::resolve;
+use crate::client_agents::resolve;
 use crate::{program, stop, temp_dir};
 
 #[test]

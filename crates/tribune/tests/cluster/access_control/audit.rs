@@ -1,10 +1,16 @@
 //! The audit log, `-hardened`, and fair limits.
 
 use std::io::{BufRead as _, BufReader, Write as _};
-use std::net::{TcpListener, TcpStream};
+use std::net::{SocketAddr, TcpListener, TcpStream};
+use std::path::Path;
 
-use super::*;
-use crate::disk::LoopDisk;
+use serde_json::{Value, json};
+use tribune_testkit::http::request;
+use tribune_testkit::{Agent, AgentCommand, wait_until_equal};
+
+use crate::support::calls::{CLOSED, await_text, eventually, run, send};
+use crate::support::loop_disk::LoopDisk;
+use crate::{program_path, temp_dir};
 
 fn audited(file: &Path, guarantee: &str) -> Agent {
     let sink = format!("sink \"a\" {{ path = {file:?} delivery_guarantee = {guarantee:?} }}");

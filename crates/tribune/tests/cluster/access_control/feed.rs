@@ -1,8 +1,8 @@
 //! The feed, views and keepers show each token only what it may read.
 
 use super::*;
-use crate::end::gauge;
-use crate::servers::feed::{Reader, instance};
+use crate::agent::shutdown::gauge;
+use crate::client_agents::feed::{Reader, instance};
 use crate::temp_dir;
 
 const NODES: &str = r#"node_prefix "" { policy = "read" }"#;

@@ -149,7 +149,7 @@ fn a_lost_right_ends_waiting_queries_and_streams() {
     let reader = json!({ "Policies": [{ "Name": "builtin/global-read-only" }] });
     let (user, twin) = (root.token(&reader), root.token(&reader));
     let index = root.get("/v1/health/service/web").index();
-    let blocking = || crate::end::gauge(&agent, ROOT, "rpc.queries_blocking");
+    let blocking = || crate::agent::shutdown::gauge(&agent, ROOT, "rpc.queries_blocking");
     thread::scope(|scope| {
         let key = scope.spawn(|| user.get("/v1/kv/web?index=99999"));
         let list = scope.spawn(|| user.get("/v1/health/service/web?index=99999"));

@@ -226,7 +226,7 @@ fn a_real_kubernetes_vouches_for_its_service_accounts() {
     let [found, errors] = [&ran.stdout, &ran.stderr].map(|it| String::from_utf8_lossy(it));
     let expected = ["web", "billing", "does not accept the token", "not that of a service", "shop"];
     assert_eq!(found.lines().count(), expected.len(), "{found}{errors}");
-    found.lines().zip(expected).for_each(|(line, part)| crate::push::assert_has(line, part));
+    found.lines().zip(expected).for_each(|(line, part)| crate::kv::assert_has(line, part));
 }
 
 #[test]

@@ -2,6 +2,7 @@
 
 mod agents;
 mod apply;
+mod audit;
 mod feed;
 mod guards;
 pub mod login;

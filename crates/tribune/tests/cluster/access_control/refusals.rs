@@ -96,7 +96,7 @@ fn without_servers_a_token_sees_only_its_part_of_the_known_services() {
         }
     }
     let names =
-        |client, secret| crate::push::column(&parsed(&User::of(client, secret).get(KNOWN)), "Name");
+        |client, secret| crate::kv::column(&parsed(&User::of(client, secret).get(KNOWN)), "Name");
     assert_eq!(names(&clients[0], &web.secret), ["web"]);
     let gone = User::of(&clients[0], &root.grant("").secret);
     assert_eq!(gone.get(KNOWN).status, 200);
@@ -133,7 +133,7 @@ fn validate_refuses_what_the_agent_refuses() {
                 crate::program(&words).current_dir(&dir),
                 None,
             );
-            crate::push::assert_has(&crate::push::finish(run.unwrap(), 1), why);
+            crate::kv::assert_has(&crate::kv::finish(run.unwrap(), 1), why);
         }
     }
 }

@@ -6,7 +6,7 @@ use std::process::Stdio;
 
 use super::login::Issuer;
 use super::*;
-use crate::push::assert_has;
+use crate::kv::assert_has;
 use crate::{program, temp_dir};
 
 /// Runs a `snapshot` command on a file in `folder`. Returns its output and its warnings.

@@ -4,7 +4,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, RwLock};
 
 use super::*;
-use crate::history::StopOnDrop;
+use crate::support::write_history::StopOnDrop;
 
 /// The programs of one machine. They pause while its agent restarts, and only then.
 struct Machine {

@@ -2,8 +2,8 @@
 
 use tribune_testkit::{AgentCommand, wait_until, wait_until_equal};
 
-use super::Cluster;
 use crate::commands::output;
+use crate::servers::Cluster;
 use crate::{program_path, start, temp_dir};
 
 #[test]

@@ -11,8 +11,8 @@ use tribune_client::{Client, Config, Token};
 use tribune_testkit::http::{Answer, request};
 use tribune_testkit::{Agent, AgentCommand, Signal, WAIT_MAX, wait_until, wait_until_equal};
 
-use super::client_agents::{Clients, resolve};
-use crate::golden::copy_tree;
+use super::{Clients, resolve};
+use crate::upgrades::copy_tree;
 use crate::{program_path, stop, temp_dir};
 
 /// Reads the feed with the Rust client.
@@ -154,7 +154,8 @@ fn a_view_shows_own_writes_and_outlasts_servers_and_a_restart() {
         assert_eq!((own.text(), own.index()), (of_leader.text(), of_leader.index()));
         assert_eq!(agent.get("/v1/kv/key?stale&raw").expect("read"), round.to_string());
     }
-    let waiting = crate::end::ask(agent, &format!("{path}&index={}", get(agent, path).index()));
+    let waiting =
+        crate::agent::shutdown::ask(agent, &format!("{path}&index={}", get(agent, path).index()));
     register(&clients.cluster.agents[0], "web", 31);
     assert!(waiting.join().expect("it ends").expect("an answer").text().contains("web31"));
 
@@ -212,7 +213,7 @@ fn without_servers_an_agent_gets_a_service_that_it_never_asked_for_from_keepers(
         wait_until_equal("the pool", &9, members).expect("in time");
     }
     // Five services with that of the servers, and two keepers for each.
-    let held = |agent: &Agent| crate::end::gauge(agent, "", "keeper.services");
+    let held = |agent: &Agent| crate::agent::shutdown::gauge(agent, "", "keeper.services");
     let all_held = || Ok(clients.agents[..3].iter().map(held).sum::<usize>());
     wait_until_equal("the keepers hold their shares", &10, all_held).expect("in time");
     let has_notes =

@@ -1,5 +1,7 @@
 //! Client agents, which use the servers of a cluster.
 
+pub mod feed;
+
 use std::net::{Ipv4Addr, SocketAddr, UdpSocket};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::channel;
@@ -9,8 +11,8 @@ use tempfile::TempDir;
 use tribune_testkit::http::{Connection, request};
 use tribune_testkit::{Agent, AgentCommand, Signal, uninterrupted, wait_until, wait_until_equal};
 
-use super::Cluster;
-use crate::history::StopOnDrop;
+use crate::servers::Cluster;
+use crate::support::write_history::StopOnDrop;
 use crate::{env_number, program_path, stop, temp_dir};
 
 /// The number of queries that wait while their server is killed; `TRIBUNE_WAITING` overrides it.

@@ -1,7 +1,7 @@
 //! DNS for addresses that are names in another datacenter, or prepared queries.
 
 use super::*;
-use crate::push::assert_has;
+use crate::kv::assert_has;
 
 fn register(sites: &Sites, datacenter: &str, host: u8, service: &str, address: &str) {
     let service = json!({ "Service": service, "Address": address, "Port": 80 });

@@ -1,7 +1,7 @@
 //! Copies whose source is behind them, and what must reach a copy all the same.
 
 use super::*;
-use crate::push::assert_has;
+use crate::kv::assert_has;
 use crate::stop;
 
 fn with_keys() -> String {

@@ -5,7 +5,7 @@ use std::process::Stdio;
 
 use super::plain::PlainSites;
 use super::*;
-use crate::push::assert_has;
+use crate::kv::assert_has;
 
 const WARNING: &str = r#"another datacenter, "west", which is running"#;
 

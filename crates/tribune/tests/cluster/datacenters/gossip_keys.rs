@@ -2,7 +2,7 @@
 
 use super::plain::PlainSites;
 use super::*;
-use crate::push::assert_has;
+use crate::kv::assert_has;
 use crate::stop;
 
 /// Runs the command, which must fail with this cause and leave the keys of `east` as they are.

@@ -1,8 +1,8 @@
 //! The global tokens of an auth method that stays behind in a former primary.
 
 use super::*;
-use crate::access::login::Issuer;
-use crate::push::assert_has;
+use crate::access_control::login::Issuer;
+use crate::kv::assert_has;
 use crate::stop;
 
 /// Logs in at dc1 with the method `jobs`, and then promotes dc2.

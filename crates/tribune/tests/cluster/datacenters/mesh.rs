@@ -1,8 +1,8 @@
 //! The mesh across two datacenters.
 
 use super::*;
-use crate::encryption::mesh::{cli, proxy, register, register_web, write_entry};
-use crate::push::assert_has;
+use crate::kv::assert_has;
+use crate::mesh::{cli, proxy, register, register_web, write_entry};
 
 #[test]
 fn a_secondary_shares_the_entries_and_the_root_and_signs_without_the_primary() {

@@ -2,28 +2,34 @@
 
 mod aliases;
 mod differences;
-mod distance;
 mod foreign_backup;
 mod gossip_keys;
+mod latency;
 mod logins;
 mod mesh;
-mod moves;
 mod name_conflict;
 mod operating;
 mod plain;
 mod planned_move;
+mod promotion;
 mod removal;
 mod revocations;
 mod rollbacks;
 mod rows;
 
+use std::net::SocketAddr;
+use std::path::Path;
 use std::time::Instant;
 
-use tribune_testkit::Signal;
+use serde_json::{Value, json};
+use tribune_testkit::http::Answer;
 use tribune_testkit::recording::dig;
+use tribune_testkit::{Agent, AgentCommand, Signal, command, wait_until, wait_until_equal};
 
 use self::rows::{INTENTION_CHECK, Token, intend};
-use super::*;
+use crate::support::calls::{CLOSED, await_text, eventually, run, send, try_run};
+use crate::support::tls::{NEW_KEY, OLD_KEY, STRICT, make_ca, show, trust};
+use crate::{program_path, temp_dir};
 
 const SECONDARY: &str = r#"primary_datacenter = "dc1"
     acl { enable_token_replication = true tokens { replication = "root" } }"#;

@@ -2,7 +2,7 @@
 
 use super::plain::PlainSites;
 use super::*;
-use crate::push::assert_has;
+use crate::kv::assert_has;
 
 const CONFLICT: &str = "2 separate clusters are named \"west\": one has west-1.west at 127.0.0.1; \
                         another has west-2.west at 127.0.0.1";

@@ -2,7 +2,7 @@
 //! of queries, and the commands for operators.
 
 use super::*;
-use crate::push::{assert_has, column};
+use crate::kv::{assert_has, column};
 use crate::stop;
 
 /// What `why datacenter dc2` prints for a secondary whose links all work.
@@ -314,7 +314,7 @@ fn balancers_and_the_feed_use_the_wan_addresses_of_another_datacenter() {
     );
     await_text(([127, 0, 0, 1], port).into(), "", "/v1/catalog/datacenters", r#"["dc1","dc2"]"#);
     // The tag is "end" in base64.
-    let events = crate::push::replay(sites.far.http, "topic=service:db&dc=dc1&token=root", "end");
+    let events = crate::kv::replay(sites.far.http, "topic=service:db&dc=dc1&token=root", "end");
     assert_has(&events.unwrap(), r#""Node":"n1","Address":"127.0.0.1""#);
     assert_has(&sites.command("why service", "-datacenter=dc2 consul").unwrap(), "DNS:     in");
 }

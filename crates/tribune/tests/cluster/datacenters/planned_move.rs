@@ -6,8 +6,8 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use tribune_testkit::{Process, free_port};
 
 use super::*;
-use crate::encryption::mesh::{application, proxy};
 use crate::encryption::setup::{folder_of, start};
+use crate::mesh::{application, proxy};
 
 const NAMES: [&str; 3] = ["east", "west", "north"];
 /// Each user does this many rounds before the first move, and after each.

@@ -1,7 +1,7 @@
 //! `operator promote`, as planned and after a loss.
 
 use super::*;
-use crate::push::assert_has;
+use crate::kv::assert_has;
 use crate::stop;
 
 #[test]

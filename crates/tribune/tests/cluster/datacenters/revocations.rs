@@ -1,7 +1,7 @@
 //! Ways on which something that was revoked could return to a copy.
 
 use super::*;
-use crate::push::assert_has;
+use crate::kv::assert_has;
 
 #[test]
 fn a_token_that_a_restore_keeps_gets_no_permission_back_in_the_copy() {

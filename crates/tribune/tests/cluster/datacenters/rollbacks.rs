@@ -1,8 +1,8 @@
 //! A source whose only server starts from an older copy of its data directory.
 
 use super::*;
-use crate::golden::copy_tree;
 use crate::stop;
+use crate::upgrades::copy_tree;
 
 #[test]
 #[ignore = "restarts the primary twice, and waits for the copies each time"]

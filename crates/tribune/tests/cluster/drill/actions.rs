@@ -7,8 +7,8 @@ use tribune_testkit::{Signal, wait_until, wait_until_equal};
 
 use super::promises::{self, assert_lacks, version_on};
 use super::site::{BAD, CANARY, Site, word_after};
-use crate::access::login::Issuer;
-use crate::push::{assert_has, finish, replay};
+use crate::access_control::login::Issuer;
+use crate::kv::{assert_has, finish, replay};
 
 pub const PUSH: &str = "kv push -yes -delete app/ source";
 

@@ -5,7 +5,7 @@ use tribune_testkit::{Process, Signal};
 
 use super::actions::{PUSH, push};
 use super::site::{SERVERS, Site, word_after};
-use crate::push::{assert_has, column};
+use crate::kv::{assert_has, column};
 
 const HOST: u8 = 41;
 

@@ -9,7 +9,7 @@ use tribune_testkit::{Signal, wait_until, wait_until_equal};
 use super::actions::{PUSH, assert_applied, backup, push};
 use super::promises::version_on;
 use super::site::{CANARY, SERVERS, Site, word_after};
-use crate::push::{assert_has, finish, read};
+use crate::kv::{assert_has, finish, read};
 
 /// Kills an agent as soon as it has replaced its first file, and so mostly between two renames.
 fn kill_in_update(site: &mut Site) -> u8 {

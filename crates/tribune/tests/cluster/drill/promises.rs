@@ -11,7 +11,7 @@ use tribune_testkit::http::request;
 use tribune_testkit::{command, wait_until};
 
 use super::site::{BAD, OWNER, SERVERS, Site, files};
-use crate::push::{column, read};
+use crate::kv::{column, read};
 
 pub fn check(site: &Site) {
     wait_until("a working cluster", || works(site)).expect("in time");

@@ -17,8 +17,8 @@ use tribune_testkit::{Process, command, wait_until};
 
 use super::datacenter::Secondary;
 use super::{actions, promises};
-use crate::full::SmallDisk;
-use crate::pages::stage::reserve_network;
+use crate::manual::stage::reserve_network;
+use crate::storage::full_disk::SmallDisk;
 use crate::{program_path, temp_dir};
 
 /// Hosts are named by the last byte of their address.
@@ -189,7 +189,7 @@ impl Site {
 
     #[track_caller]
     pub fn run(&self, code: i32, line: &str) -> String {
-        crate::push::finish(self.spawn(line), code)
+        crate::kv::finish(self.spawn(line), code)
     }
 
     /// Repeats a command until its output contains `text`.

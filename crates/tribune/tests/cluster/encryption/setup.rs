@@ -7,7 +7,7 @@ use std::path::PathBuf;
 use tribune_testkit::Process;
 
 use super::*;
-use crate::servers::network::Network;
+use crate::support::network::Network;
 
 const OTHER_ID: &str = "11111111-2222-3333-4444-555555555555";
 
@@ -18,12 +18,12 @@ fn setup(folder: &Path, servers: &[Ipv4Addr], more: &str) -> Option<String> {
     output.split_once("CONSUL_HTTP_TOKEN=").map(|(_, token)| token.trim().to_owned())
 }
 
-pub(super) fn folder_of(folder: &Path, server: Ipv4Addr) -> PathBuf {
+pub fn folder_of(folder: &Path, server: Ipv4Addr) -> PathBuf {
     folder.join(format!("out/server-{server}").replace('.', "-"))
 }
 
 /// `before` is a program that starts the agent, with its arguments.
-pub(super) fn start(before: &[&str], folder: &Path, ip: Ipv4Addr, more: &[&str]) -> Agent {
+pub fn start(before: &[&str], folder: &Path, ip: Ipv4Addr, more: &[&str]) -> Agent {
     let program = program_path();
     let mut run = command(before.first().map_or(program.as_path(), Path::new));
     run.args(before.iter().skip(1)).args(before.first().map(|_| &program));

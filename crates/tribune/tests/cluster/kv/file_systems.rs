@@ -8,8 +8,8 @@ use std::path::Path;
 use tribune_testkit::{Agent, AgentCommand, Process, Signal, command};
 
 use super::{assert_has, await_file, finish, push, read, run, send, spawn};
-use crate::disk::LoopDisk;
-use crate::full::SmallDisk;
+use crate::storage::full_disk::SmallDisk;
+use crate::support::loop_disk::LoopDisk;
 use crate::{program_path, temp_dir};
 
 fn with_keys(keys: &[(&str, &str)]) -> Agent {

@@ -11,7 +11,7 @@ use serde_json::json;
 use tribune_testkit::{Agent, wait_until};
 
 use super::{Fleet, assert_has, await_states, column, get, push, read, run};
-use crate::history::StopOnDrop;
+use crate::support::write_history::StopOnDrop;
 
 const NODES: [&str; 3] = ["a", "b", "c"];
 

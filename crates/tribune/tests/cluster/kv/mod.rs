@@ -1,14 +1,14 @@
 //! The history of keys, pushes, and the nodes that apply them, with real processes.
 
 mod access;
+mod command_output;
+mod file_systems;
 mod files;
 mod history;
 mod locks;
-mod machine;
-mod notes;
-mod programs;
-mod slips;
-mod steps;
+mod mistakes;
+mod staged_rollouts;
+mod sync_and_run;
 mod templates;
 
 use std::io::{BufRead as _, BufReader, Write as _};

@@ -7,7 +7,7 @@ use anyhow::ensure;
 use tribune_testkit::wait_until;
 
 use super::{Fleet, assert_has, await_file, await_states, push, read, run};
-use crate::history::StopOnDrop;
+use crate::support::write_history::StopOnDrop;
 
 #[test]
 #[ignore = "a load test: needs TRIBUNE_PROGRAM=target/release/tribune"]

@@ -8,7 +8,7 @@ use tokio::runtime::Runtime;
 use tribune_client::{Client, Config};
 use tribune_testkit::{Agent, Signal, WAIT_MAX, wait_until};
 
-use super::Cluster;
+use crate::servers::Cluster;
 
 const LOCK_DELAY: Duration = Duration::from_secs(3);
 

@@ -1,6 +1,6 @@
 //! The counts of calls, from real sidecars and from reports, as `/v1/connect/traffic` shows them.
 
-use super::memory::{LISTENERS, XdsStreams, xds_request};
+use super::limits::{LISTENERS, XdsStreams, xds_request};
 use super::*;
 
 const CONFIG: &str = r#"connect { run_sidecars = true }

@@ -342,7 +342,7 @@ async fn unfinished_first_requests_have_a_limit_of_their_own() {
 #[tokio::test]
 #[ignore = "a load test: needs TRIBUNE_PROGRAM=target/release/tribune"]
 async fn connections_count_too() {
-    crate::abuse::raise_open_files();
+    crate::overload::bad_requests::raise_open_files();
     let folder = temp_dir();
     let (server, mut agent) = start(folder.path());
     let (small, mut connections) = (xds_request("a", LISTENERS, names(0)), Vec::new());

@@ -1,23 +1,30 @@
 //! Traffic through real sidecars and gateways.
 
-mod calls;
-mod leftovers;
-mod memory;
+mod call_counts;
+mod limits;
 mod messages;
+mod orphaned_proxies;
 mod outage;
-mod repairs;
 mod routing;
+mod token_repairs;
 
 use std::io::{BufRead as _, BufReader, Write as _};
-use std::net::TcpListener;
+use std::net::{SocketAddr, TcpListener};
+use std::path::Path;
 
-use tribune_testkit::{Process, free_port};
+use serde_json::{Value, json};
+use tribune_testkit::http::Answer;
+use tribune_testkit::{
+    Agent, AgentCommand, Process, command, free_port, wait_until, wait_until_equal,
+};
 
-use super::*;
+use crate::support::calls::{CLOSED, await_text, eventually, send, try_run};
+use crate::support::tls::{STRICT, make_ca, show, trust};
+use crate::{program_path, temp_dir};
 
 /// A web server that returns its name and the head of each request. The path `/flaky` fails every
 /// second time, and `/hold` never ends. Returns its port.
-pub(super) fn application(name: &'static str) -> u16 {
+pub fn application(name: &'static str) -> u16 {
     let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
     let port = listener.local_addr().expect("an address").port();
     let count = std::sync::Arc::new(std::sync::atomic::AtomicU32::new(0));
@@ -48,7 +55,7 @@ pub(super) fn application(name: &'static str) -> u16 {
 }
 
 /// Registers an application with its sidecar. An id such as `db-2` is an instance of db.
-pub(super) fn register(agent: SocketAddr, id: &'static str, proxy: Value) {
+pub fn register(agent: SocketAddr, id: &'static str, proxy: Value) {
     let service = json!({
         "ID": id, "Name": id.split('-').next(), "Port": application(id), "Meta": { "id": id },
         "Connect": { "SidecarService": { "Port": free_port(), "Proxy": proxy } },
@@ -57,7 +64,7 @@ pub(super) fn register(agent: SocketAddr, id: &'static str, proxy: Value) {
 }
 
 /// Registers web with one upstream, and returns the address of that.
-pub(super) fn register_web(agent: SocketAddr, destination: &str) -> SocketAddr {
+pub fn register_web(agent: SocketAddr, destination: &str) -> SocketAddr {
     let port = free_port();
     let upstream = json!({ "DestinationName": destination, "LocalBindPort": port });
     register(agent, "web", json!({ "Upstreams": [upstream] }));
@@ -68,21 +75,21 @@ fn local(port: u16) -> SocketAddr {
     ([127, 0, 0, 1], port).into()
 }
 
-pub(super) fn proxy(agent: SocketAddr, token: &str, flags: &str) -> Process {
+pub fn proxy(agent: SocketAddr, token: &str, flags: &str) -> Process {
     let mut run = command(program_path());
     run.args(format!("connect proxy -http-addr={agent} -token={token} {flags}").split(' '));
     Process::spawn("proxy", &mut run, None).expect("a proxy")
 }
 
 /// Runs a command, such as `intention create`, with its arguments.
-pub(super) fn cli(agent: SocketAddr, name: &str, words: &str) -> Result<String, String> {
+pub fn cli(agent: SocketAddr, name: &str, words: &str) -> Result<String, String> {
     try_run(
         &std::env::temp_dir(),
         format!("{name} -http-addr={agent} -token=root {words}").trim_end(),
     )
 }
 
-pub(super) fn write_entry(agent: SocketAddr, kind: &str, name: &str, hcl: &str) {
+pub fn write_entry(agent: SocketAddr, kind: &str, name: &str, hcl: &str) {
     let file = tempfile::NamedTempFile::new().expect("a file");
     std::fs::write(&file, format!("\u{feff}Kind = {kind:?}\r\nName = {name:?}\r\n{hcl}"))
         .expect("a file");

@@ -2,15 +2,19 @@
 
 use std::io::{Read, Write};
 use std::net::{Shutdown, TcpStream};
+use std::path::Path;
 use std::sync::Arc;
 
 use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::{ClientConfig, ClientConnection, RootCertStore, StreamOwned};
+use serde_json::{Value, json};
 use tribune_testkit::consul_agent::{ConsulAgent, pack, pack_call, unpack, unpack_reply};
-use tribune_testkit::{Signal, WAIT_MAX};
+use tribune_testkit::{Agent, AgentCommand, Signal, WAIT_MAX, wait_until_equal};
 
-use super::*;
+use crate::support::calls::{CLOSED, eventually};
+use crate::support::tls::{STRICT, make_ca, show, trust};
+use crate::{program_path, temp_dir};
 
 const SERVES: &str = "serve_consul_agents = true\n";
 const RAFT: u8 = 1;

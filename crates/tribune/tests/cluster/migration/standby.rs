@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 use tribune_testkit::consul_agent::ConsulAgent;
 use tribune_testkit::{Agent, AgentCommand, wait_until_equal};
 
-use super::client_agents::resolve;
+use crate::client_agents::resolve;
 use crate::{program, program_path, server, start, stop, temp_dir};
 
 const MODE: &str = "/v1/operator/mode";

@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 
 use tribune_testkit::http::{Answer, Connection};
 
-use super::abuse::raise_open_files;
+use super::bad_requests::raise_open_files;
 use crate::{is_good, server, start, temp_dir};
 
 /// The memory limit of the server.

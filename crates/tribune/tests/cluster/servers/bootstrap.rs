@@ -3,7 +3,7 @@
 use tribune_testkit::{wait_until, wait_until_equal};
 
 use super::Cluster;
-use crate::end::{ask, get, queries_blocking};
+use crate::agent::shutdown::{ask, get, queries_blocking};
 use crate::program;
 
 #[test]

@@ -3,7 +3,7 @@
 use tribune_testkit::{Agent, AgentCommand, Signal, free_port, wait_until, wait_until_equal};
 
 use super::Cluster;
-use crate::golden::copy_tree;
+use crate::upgrades::copy_tree;
 use crate::{program, stop};
 
 /// The same server at other addresses.

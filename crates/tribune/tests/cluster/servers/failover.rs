@@ -10,7 +10,7 @@ use tribune_testkit::{Signal, wait_until, wait_until_equal};
 use super::Cluster;
 use super::hosts::{Fault, Hosts};
 use crate::env_number;
-use crate::history::{History, load_until};
+use crate::support::write_history::{History, load_until};
 
 /// The number of times that the leader is killed; `TRIBUNE_FAILOVERS` overrides it.
 const FAILOVERS: u64 = 5;

@@ -10,9 +10,9 @@ use std::time::{Duration, Instant};
 use tribune_testkit::{WAIT_MAX, wait_until};
 
 use super::hosts::{Fault, Hosts};
-use super::register::{self, Operation, REGISTERS, RegisterClient};
+use super::linearizability::{self, Operation, REGISTERS, RegisterClient};
 use crate::env_number;
-use crate::history::StopOnDrop;
+use crate::support::write_history::StopOnDrop;
 
 /// The number of times that each fault happens to a leader and to a follower; `TRIBUNE_FAULTS`
 /// overrides it.
@@ -72,7 +72,7 @@ fn clients_see_one_history_through_all_faults() {
         let operations = histories.iter().flat_map(|history| &history[register]).cloned();
         let history: Vec<_> = std::iter::once(first).chain(operations).collect();
         println!("register {register}: {} operations", history.len());
-        register::check(&history).expect("a linearizable history");
+        linearizability::check(&history).expect("a linearizable history");
     }
 }
 

@@ -7,8 +7,8 @@ use tempfile::TempDir;
 use tribune_testkit::{AgentCommand, Signal};
 
 use super::Cluster;
-use super::network::Network;
-use crate::disk::LoopDisk;
+use crate::support::loop_disk::LoopDisk;
+use crate::support::network::Network;
 use crate::{program_path, stop, temp_dir};
 
 /// The size of each disk in MiB: space for a few segments of the log.

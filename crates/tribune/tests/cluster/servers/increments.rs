@@ -11,9 +11,9 @@ use tribune_testkit::http::Connection;
 use tribune_testkit::{WAIT_MAX, wait_until};
 
 use super::Cluster;
-use super::client_agents::Clients;
+use crate::client_agents::Clients;
 use crate::env_number;
-use crate::history::StopOnDrop;
+use crate::support::write_history::StopOnDrop;
 
 /// The number of times that a server is killed, by turns the leader and another one;
 /// `TRIBUNE_KILLS` overrides it.

@@ -3,7 +3,7 @@
 use tribune_testkit::wait_until;
 
 use super::Cluster;
-use crate::history::{History, load_until};
+use crate::support::write_history::{History, load_until};
 use crate::{server, start, stop, temp_dir};
 
 #[test]

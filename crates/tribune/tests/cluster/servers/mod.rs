@@ -1,23 +1,18 @@
 //! Clusters of several servers, each a process.
 
-mod behind;
-pub mod client_agents;
-mod copies;
+mod bootstrap;
+mod duplicates;
 mod failover;
 mod faults;
-pub mod feed;
-mod form;
 mod hosts;
 mod increments;
 mod join;
-mod locks;
-pub mod network;
-mod recover;
-mod register;
-mod restore;
+mod linearizability;
+mod recordings;
+mod recovery;
 mod scale;
-mod standby;
-mod trouble;
+mod slow_followers;
+mod write_latency;
 
 use std::path::PathBuf;
 
@@ -28,14 +23,14 @@ use crate::{program_path, temp_dir};
 
 /// Three servers that form a cluster. Dropping it ends them.
 pub struct Cluster {
-    commands: Vec<AgentCommand>,
-    agents: Vec<Agent>,
-    data: TempDir,
+    pub commands: Vec<AgentCommand>,
+    pub agents: Vec<Agent>,
+    pub data: TempDir,
 }
 
 impl Cluster {
     /// Starts the servers, and waits until each of them accepts writes.
-    fn start(config: &str) -> Cluster {
+    pub fn start(config: &str) -> Cluster {
         let data = temp_dir();
         let commands = AgentCommand::cluster(&program_path(), data.path(), 3);
         let commands = commands.into_iter().map(|server| server.config(config)).collect();
@@ -43,7 +38,7 @@ impl Cluster {
     }
 
     /// Starts servers that form a cluster, and waits until each of them accepts writes.
-    fn start_all(commands: Vec<AgentCommand>, data: TempDir) -> Cluster {
+    pub fn start_all(commands: Vec<AgentCommand>, data: TempDir) -> Cluster {
         let spawned = commands.iter().map(|command| command.spawn().expect("the agent starts"));
         let cluster = Cluster { agents: spawned.collect(), commands, data };
         cluster.wait_for_all();
@@ -51,7 +46,7 @@ impl Cluster {
     }
 
     /// Waits until each server accepts writes.
-    fn wait_for_all(&self) {
+    pub fn wait_for_all(&self) {
         for agent in &self.agents {
             let written = wait_until("a write", || agent.put("/v1/kv/first", "1").map(drop));
             written.expect("in time");
@@ -59,7 +54,7 @@ impl Cluster {
     }
 
     /// The position of the leader, which one of these servers knows.
-    fn leader(&self, servers: &[usize]) -> usize {
+    pub fn leader(&self, servers: &[usize]) -> usize {
         let mut leader = None;
         let found = wait_until("a leader", || {
             for server in servers {
@@ -76,12 +71,12 @@ impl Cluster {
     }
 
     /// The data directory of a server.
-    fn data_of(&self, server: usize) -> PathBuf {
+    pub fn data_of(&self, server: usize) -> PathBuf {
         self.data.path().join(format!("node{}", server + 1))
     }
 
     /// Kills a server and starts it again.
-    fn restart(&mut self, server: usize) {
+    pub fn restart(&mut self, server: usize) {
         self.agents.remove(server).process.kill();
         self.agents.insert(server, self.commands[server].spawn().expect("the agent starts"));
     }

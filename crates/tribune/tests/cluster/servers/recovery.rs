@@ -7,9 +7,9 @@ use serde_json::{Value, json};
 use tribune_testkit::{wait_until, wait_until_equal};
 
 use super::Cluster;
-use crate::end::get;
-use crate::history::{History, load_until};
+use crate::agent::shutdown::get;
 use crate::program;
+use crate::support::write_history::{History, load_until};
 
 impl Cluster {
     /// Runs `recover` on the data of a server. Returns its output, or its error.

@@ -7,9 +7,9 @@ use std::time::{Duration, Instant};
 use serde_json::Value;
 use tribune_testkit::{Agent, wait_until_equal};
 
-use super::client_agents::Clients;
+use crate::client_agents::Clients;
 use crate::env_number;
-use crate::history::StopOnDrop;
+use crate::support::write_history::StopOnDrop;
 
 /// The number of services; `TRIBUNE_SERVICES` overrides it.
 const SERVICES: u64 = 500;

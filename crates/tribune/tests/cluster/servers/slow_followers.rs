@@ -10,7 +10,7 @@ use tribune_testkit::http::{Connection, request};
 use tribune_testkit::{Agent, wait_until};
 
 use super::hosts::{Fault, Hosts};
-use crate::history::StopOnDrop;
+use crate::support::write_history::StopOnDrop;
 use crate::{env_number, is_good};
 
 /// The number of times that the leader changes; `TRIBUNE_LEADERS` overrides it.

@@ -12,7 +12,7 @@ use tribune_testkit::{Agent, AgentCommand, WAIT_MAX, wait_until};
 
 use super::faults::fill;
 use super::hosts::{Fault, Hosts};
-use crate::history::StopOnDrop;
+use crate::support::write_history::StopOnDrop;
 use crate::{program_path, temp_dir};
 
 /// The client agents, each with one client that writes without a pause.

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use tribune_testkit::Agent;
 
-use super::history::{History, load_until};
+use crate::support::write_history::{History, load_until};
 use crate::{env_number, is_good, server, start, temp_dir};
 
 /// The number of kills; `TRIBUNE_KILLS` overrides it.

@@ -5,8 +5,8 @@ use std::path::Path;
 
 use tribune_testkit::AgentCommand;
 
-use super::history::{History, load_until};
-use crate::disk::LoopDisk;
+use crate::support::loop_disk::LoopDisk;
+use crate::support::write_history::{History, load_until};
 use crate::{env_number, program_path, start, temp_dir};
 
 /// The number of power cuts; `TRIBUNE_POWER_CUTS` overrides it.

@@ -4,7 +4,7 @@
 use std::net::Ipv4Addr;
 use std::sync::atomic::{AtomicU32, Ordering};
 
-use crate::disk::run;
+use crate::support::loop_disk::run;
 
 /// The hosts, counted from zero. Dropping it removes them.
 pub struct Network {

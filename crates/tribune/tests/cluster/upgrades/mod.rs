@@ -107,7 +107,7 @@ fn an_old_backup_restores_its_data_tokens_and_history() {
 }
 
 fn sample(name: &str) -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/cluster/golden").join(name)
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/cluster/upgrades").join(name)
 }
 
 fn acl(management: &str) -> String {

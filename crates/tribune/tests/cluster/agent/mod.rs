@@ -1,0 +1,5 @@
+//! One agent: how it starts, how an operator works with it, and how it stops.
+
+mod operation;
+pub mod shutdown;
+mod startup;

@@ -1,0 +1,4 @@
+//! Scheduled backups, and restores into a cluster.
+
+mod cluster;
+mod scheduled;
