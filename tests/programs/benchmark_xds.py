@@ -4,7 +4,7 @@ Each part starts a cluster with access control and TLS, and connects to its clie
 It needs `envoy` on the PATH, the packages grpcio and xds-protos, and a private network:
 
     TRIBUNE=target/release/tribune unshare --net --pid --fork --kill-child --mount-proc \\
-        sh -c 'ip link set lo up && python -B crates/tools/xtask/suites/benchmark_xds.py'
+        sh -c 'ip link set lo up && python -B tests/programs/benchmark_xds.py'
 """
 
 import argparse

@@ -7,7 +7,7 @@ from pathlib import Path
 
 from harness import Agent, Sandbox, tribune_binary
 
-_GUIDE = Path(__file__).resolve().parents[4] / "docs/user"
+_GUIDE = Path(__file__).resolve().parents[2] / "docs/user"
 
 
 class Page:

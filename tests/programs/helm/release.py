@@ -9,7 +9,7 @@ from typing import Any
 
 from harness import ApiError, Sandbox, eventually, fetch
 
-ROOT = Path(__file__).resolve().parents[5]
+ROOT = Path(__file__).resolve().parents[3]
 CHART = ROOT / "packaging/helm/tribune"
 EARLIER_CHART = Path(__file__).with_name("tribune-0.4.0.tgz")
 GUIDE = ROOT / "docs/user/platforms/kubernetes.md"

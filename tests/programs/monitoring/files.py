@@ -6,7 +6,7 @@ from pathlib import Path
 
 import yaml
 
-ROOT = Path(__file__).parents[5]
+ROOT = Path(__file__).parents[3]
 PACKAGE = ROOT / "packaging/monitoring"
 GUIDE = ROOT / "docs/user/platforms/monitoring.md"
 

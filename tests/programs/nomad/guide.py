@@ -3,7 +3,7 @@
 import re
 from pathlib import Path
 
-_PAGE = Path(__file__).resolve().parents[5] / "docs/user/nomad.md"
+_PAGE = Path(__file__).resolve().parents[3] / "docs/user/nomad.md"
 
 
 def block(name: str) -> str:

@@ -143,8 +143,8 @@ fn proper_place(path: &str) -> Option<&'static str> {
     } else if file.ends_with(".test.js") {
         (folder == "ui/tests", "ui/tests")
     } else if file.starts_with("test_") && file.ends_with(".py") {
-        let suite = folder.strip_prefix("crates/tools/xtask/suites/");
-        (suite.is_some(), "a suite in crates/tools/xtask/suites")
+        let suite = folder.strip_prefix("tests/programs/");
+        (suite.is_some(), "a suite in tests/programs")
     } else {
         return None;
     };
@@ -240,8 +240,8 @@ mod tests {
             ("sdk/go/apis/api_test.go", false),
             ("ui/tests/pages.test.js", true),
             ("ui/tests/more/pages.test.js", false),
-            ("crates/tools/xtask/suites/vault/test_vault.py", true),
-            ("crates/tools/xtask/suites/test_loose.py", false),
+            ("tests/programs/vault/test_vault.py", true),
+            ("tests/programs/test_loose.py", false),
             ("README.md", true),
         ] {
             assert_eq!(proper_place(path).is_none(), is_found, "{path}");

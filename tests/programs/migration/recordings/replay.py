@@ -19,7 +19,7 @@ from fleet import Fleet
 from harness import Response, eventually, fetch
 from harness.agent import MANAGEMENT_TOKEN
 
-TRANSCRIPTS = Path(__file__).parents[5] / "tribune/tests/compat/transcripts"
+TRANSCRIPTS = Path(__file__).parents[4] / "crates/tribune/tests/compat/transcripts"
 
 # The transcripts have two management tokens. Both are replaced by the fleet's.
 _RECORDED_TOKEN = re.compile(r"11111111-2222-3333-4444-000000000001|(?<=[ =])root\b")

@@ -136,8 +136,18 @@ const READERS: &[(&str, &str, &str)] = &[
 const UI_FILES: [&str; 3] = ["ui/index.html", "ui/src/", "ui/vendor/"];
 
 /// Outside the packages, no crate is built from these.
-const NOT_RUST: [&str; 9] =
-    [".ci/", ".github/", "deny.toml", "docs/", "examples/", "frozen/", "packaging/", "sdk/", "ui/"];
+const NOT_RUST: &[&str] = &[
+    ".ci/",
+    ".github/",
+    "deny.toml",
+    "docs/",
+    "examples/",
+    "frozen/",
+    "packaging/",
+    "sdk/",
+    "tests/",
+    "ui/",
+];
 
 #[cfg(test)]
 mod tests {
@@ -187,7 +197,7 @@ mod tests {
                 &["README.md", "ui/src/app.js", "docs/compat.md"],
                 "tribune http-api http-endpoints xtask",
             ),
-            (&["CHANGELOG.md", ".ci/run"], "xtask"),
+            (&["CHANGELOG.md", ".ci/run", "tests/programs/conftest.py"], "xtask"),
             (&["Cargo.lock"], everything),
             (&["unknown/file"], everything),
             (&[], ""),

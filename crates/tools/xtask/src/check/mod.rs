@@ -174,6 +174,8 @@ const OTHER_CHECKS: &[(&str, &str)] = &[
     ("crates/tools/sim/", "cargo xtask sim --tests"),
     ("crates/tribune/tests/compat/", "cargo xtask compat"),
     ("deny.toml", "cargo xtask supply"),
+    ("tests/conformance/", "cargo xtask conformance"),
+    ("tests/programs/", "cargo xtask programs --only NAME"),
     ("ui/", "cargo xtask ui"),
     ("sdk/", "cargo xtask quickstart && cargo xtask frozen"),
     ("examples/", "cargo xtask quickstart"),

@@ -105,7 +105,7 @@ fn read(name: &str) -> Result<String> {
 }
 
 fn folder() -> PathBuf {
-    workspace::root().join("crates/tools/xtask/conformance")
+    workspace::root().join("tests/conformance")
 }
 
 pub const ALL: &str = "all";

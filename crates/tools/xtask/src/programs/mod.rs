@@ -1,5 +1,5 @@
-//! Runs the pytest suites in `suites/`, which test the agent with programs that people use with
-//! Consul. It has no tests and no list of its own: every directory there is a suite.
+//! Runs the pytest suites in `tests/programs`, which test the agent with programs that people use
+//! with Consul. It has no tests and no list of its own: every directory there is a suite.
 
 mod golang;
 mod install;

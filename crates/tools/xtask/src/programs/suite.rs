@@ -1,4 +1,4 @@
-//! One directory in `suites/`. Its files declare what it needs:
+//! One directory in `tests/programs`. Its files declare what it needs:
 //!
 //! - `requirements.txt`: Python packages, in addition to the common ones
 //! - `wheels.txt`: programs from PyPI, pinned by their hashes
@@ -142,7 +142,7 @@ impl Suite {
 }
 
 fn sources() -> PathBuf {
-    workspace::root().join("crates/tools/xtask/suites")
+    workspace::root().join("tests/programs")
 }
 
 fn file_names(directory: &Path) -> Result<Vec<String>> {

@@ -23,7 +23,7 @@ fn texts(directory: &str, extension: &str) -> String {
 
 #[test]
 fn the_pages_have_every_block_that_a_suite_uses() {
-    let (suites, pages) = (texts("crates/tools/xtask/suites", "py"), texts("docs/user", "md"));
+    let (suites, pages) = (texts("tests/programs", "py"), texts("docs/user", "md"));
     let fences: Vec<&str> = pages.lines().filter(|line| line.starts_with("```")).collect();
     for (call, ending) in [(r#"\.block\("(.+?)""#, ""), (r#"program_token\("(.+?)""#, ".hcl")] {
         let call = Regex::new(call).unwrap();
