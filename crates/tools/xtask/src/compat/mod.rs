@@ -1,5 +1,6 @@
 //! Plays the recordings of a real Consul against Tribune and compares the answers. The printed
-//! numbers are the measure of compatibility. There are no exceptions for known differences.
+//! numbers are the measure of compatibility. There are no exceptions for known differences, and
+//! each recording is played once.
 
 mod corpus;
 mod play;
@@ -44,10 +45,6 @@ pub struct Options {
     program: Option<PathBuf>,
 }
 
-/// How often a file is played again if an exchange fails that must pass. Some answers depend on
-/// chance: one of five checks runs for the first time during a recorded pause of two seconds.
-const REPETITIONS: usize = 4;
-
 /// The compared exchanges of each file.
 type Played = BTreeMap<String, Vec<Outcome>>;
 
@@ -68,24 +65,20 @@ pub fn run(options: &Options) -> Result<()> {
         outcomes
     };
     let names = transcripts.iter().map(|transcript| transcript.name.clone());
-    let mut played: Played = names.zip(parallel::map(&transcripts, options.jobs, play)).collect();
-    let promised = corpus::passing()?;
-    for _ in 0..REPETITIONS {
-        let broken = broken_promises(&played, &promised);
-        for transcript in transcripts.iter().filter(|t| broken.contains_key(&t.name)) {
-            let again = play(transcript);
-            let first = played.insert(transcript.name.clone(), again.clone()).unwrap_or_default();
-            tell_both(&transcript.name, &broken[&transcript.name], &first, &again);
-        }
-    }
+    let played: Played = names.zip(parallel::map(&transcripts, options.jobs, play)).collect();
+    let broken = broken_promises(&played, &corpus::passing()?);
     report(&played, options);
     if options.update {
         let added = corpus::add_passing(&passed(&played))?;
         println!("{added} exchanges added to those that must pass");
     }
-    let broken = broken_promises(&played, &promised);
     for (file, numbers) in &broken {
         println!("must pass but does not: {file} {}", corpus::ranges(numbers));
+        for outcome in played[file].iter().filter(|outcome| numbers.contains(&outcome.number)) {
+            for difference in outcome.differences.iter().take(DIFFERENCES_SHOWN) {
+                println!("  {}: {difference}", outcome.number);
+            }
+        }
     }
     ensure!(broken.is_empty(), "an exchange that passed before does not pass");
     floors.iter().try_for_each(|(exchanges, floor)| check_floor(&played, exchanges, floor))
@@ -102,18 +95,6 @@ fn floors(transcripts: &[Transcript], capability: &str) -> Result<Vec<(Numbers, 
         .into_iter()
         .map(|(name, floor)| Ok((corpus::judged(transcripts, name)?, floor)))
         .collect()
-}
-
-/// Prints the results of exchanges, and the results of a second run without other load.
-fn tell_both(file: &str, numbers: &BTreeSet<usize>, first: &[Outcome], again: &[Outcome]) {
-    for number in numbers {
-        let say = |outcomes: &[Outcome]| {
-            let outcome = outcomes.iter().find(|outcome| outcome.number == *number);
-            let difference = outcome.and_then(|outcome| outcome.differences.first().cloned());
-            difference.unwrap_or_else(|| "as recorded".to_owned())
-        };
-        println!("{file} {number}: first: {}; once more alone: {}", say(first), say(again));
-    }
 }
 
 /// The exchanges with correct answers.

@@ -12,7 +12,7 @@ use tribune_testkit::{Agent, AgentCommand};
 use crate::workspace;
 
 /// The result of one exchange.
-#[derive(Debug, Clone)]
+#[derive(Debug)]
 pub struct Outcome {
     pub number: usize,
     /// Where it starts in the file.

@@ -1,5 +1,5 @@
-//! Tests the program with the tests of the official Go client. A test without a result, or one that
-//! skips itself, has not passed.
+//! Tests the program with the tests of the official Go client. Each test runs once. A test without
+//! a result, or one that skips itself, has not passed.
 
 mod client;
 mod fixtures;
@@ -75,45 +75,27 @@ pub fn run(options: &Options) -> Result<()> {
         if !names.is_empty() {
             let (results, printed) = client.run(package, &names, options.parallel)?;
             passed.extend(passed_of(&results));
-            if options.verbose && names.iter().any(|name| !passed.contains(*name)) {
+            let failed: Vec<&str> =
+                names.into_iter().filter(|name| !passed.contains(*name)).collect();
+            if options.verbose && !failed.is_empty() {
                 println!("{printed}");
+            }
+            if !options.no_program {
+                print_failures(&failed, &printed);
             }
         }
     }
-    once_more(&client, &tests, &mut passed, options)?;
     judge(&tests, &passed, options)
 }
 
-/// Runs each test that has not passed once more, alone, and prints both results.
-fn once_more(
-    client: &Client,
-    tests: &[ClientTest],
-    passed: &mut BTreeSet<String>,
-    options: &Options,
-) -> Result<()> {
-    if options.no_program {
-        return Ok(());
-    }
-    for test in tests {
-        if passed.contains(&test.name) {
-            continue;
-        }
-        let (results, printed) = client.run(test.package, &[&test.name], 1)?;
-        let good = results.get(&test.name) == Some(&TestResult::Passed);
-        println!(
-            "{}: first: failed; once more alone: {}",
-            test.name,
-            if good { "passed" } else { "failed" }
-        );
-        if good {
-            passed.insert(test.name.clone());
-        } else {
-            for line in complaint(&printed) {
-                println!("    {line}");
-            }
+/// Prints the name of each failed test, and the lines of the output that explain it.
+fn print_failures(names: &[&str], printed: &str) {
+    for name in names {
+        println!("{name}: failed");
+        for line in complaint(printed, name) {
+            println!("    {line}");
         }
     }
-    Ok(())
 }
 
 fn judge(tests: &[ClientTest], passed: &BTreeSet<String>, options: &Options) -> Result<()> {
@@ -164,16 +146,58 @@ fn passed_of(results: &BTreeMap<String, TestResult>) -> impl Iterator<Item = Str
         .map(|(name, _)| name.clone())
 }
 
-/// The lines that explain why a test failed.
-fn complaint(printed: &str) -> Vec<&str> {
-    let telling = |line: &&str| {
-        let line = line.trim_start();
-        // The last two are the lines of a difference between two values.
-        ["panic:", "Error:", "Messages:", "- ", "+ "].iter().any(|m| line.starts_with(m))
-            || line.split_once(".go:").is_some_and(|(_, rest)| rest.contains(": "))
-    };
-    printed.lines().filter(telling).take(COMPLAINT_LINES_MAX).collect()
+/// The lines that explain why a test failed. The output of parallel tests is interleaved.
+fn complaint<'a>(printed: &'a str, test: &str) -> Vec<&'a str> {
+    let mut current_test = "";
+    let mut lines = Vec::new();
+    for line in printed.lines() {
+        if let Some(name) = announced_test(line) {
+            current_test = name;
+        } else if current_test == test && explains_failure(line) {
+            lines.push(line);
+        }
+    }
+    lines.truncate(COMPLAINT_LINES_MAX);
+    lines
+}
+
+/// Go prints a line such as `=== CONT  TestA/case` or `--- FAIL: TestA (0.1s)` before the output of
+/// another test. Returns the name of its top-level test.
+fn announced_test(line: &str) -> Option<&str> {
+    let announcement = line.strip_prefix("=== ").or_else(|| line.strip_prefix("--- FAIL"))?;
+    let name = announcement.split_whitespace().nth(1)?;
+    name.split('/').next()
+}
+
+fn explains_failure(line: &str) -> bool {
+    let line = line.trim_start();
+    // The last two are the lines of a difference between two values.
+    ["panic:", "Error:", "Messages:", "- ", "+ "].iter().any(|start| line.starts_with(start))
+        || line.split_once(".go:").is_some_and(|(_, rest)| rest.contains(": "))
 }
 
 /// Enough to see the cause.
 const COMPLAINT_LINES_MAX: usize = 12;
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_complaint_has_only_the_lines_of_its_own_test() {
+        let printed = [
+            "=== RUN   TestA",
+            "    a_test.go:1: first",
+            "=== CONT  TestAB",
+            "    b_test.go:2: other",
+            "=== NAME  TestA/case",
+            "    a line of the agent's log",
+            "    Error: second",
+            "--- FAIL: TestAB (0.10s)",
+            "panic: boom",
+        ]
+        .join("\n");
+        assert_eq!(complaint(&printed, "TestA"), ["    a_test.go:1: first", "    Error: second"]);
+        assert_eq!(complaint(&printed, "TestAB"), ["    b_test.go:2: other", "panic: boom"]);
+    }
+}
