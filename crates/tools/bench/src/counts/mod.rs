@@ -17,8 +17,6 @@ const BATCHES: usize = 3;
 const BATCH_OPERATIONS: u32 = 150;
 /// What the timers cost in this time is taken off each batch, in proportion.
 const IDLE_TIME: Duration = Duration::from_secs(1);
-/// A count has grown only if it is too high this many times in a row.
-const ATTEMPTS: usize = 3;
 const GROWTH_MAX: f64 = 1.05;
 const RECORDED: &str = include_str!("../../counts.txt");
 
@@ -40,19 +38,8 @@ pub async fn run(options: &Options) -> Result<()> {
         .filter(|(path, _)| options.only.is_empty() || options.only.iter().any(|name| name == path))
     {
         let profile = options.profiles.as_ref().map(|folder| folder.join(path));
-        let mut counts = Counts::default();
-        for _ in 0..ATTEMPTS {
-            counts = measure(
-                path,
-                size,
-                &options.program,
-                Meter::callgrind(&options.program, profile.clone())?,
-            )
-            .await?;
-            if growth(RECORDED, path, &counts)?.is_empty() {
-                break;
-            }
-        }
+        let meter = Meter::callgrind(&options.program, profile)?;
+        let counts = measure(path, size, &options.program, meter).await?;
         let Counts { instructions, allocations, system_calls, .. } = counts;
         let wake_ups =
             measure(path, size, &options.program, Meter::native(&options.program)?).await?.wake_ups;
