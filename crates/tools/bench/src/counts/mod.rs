@@ -1,6 +1,8 @@
 //! Counts what one operation costs on each main path. Unlike times, most counts are the same on a
-//! busy machine, so `counts.txt` records them and CI compares.
+//! busy machine, so `counts.txt` records them and CI compares. It also records the size of the
+//! program's machine code.
 
+mod machine_code;
 mod meter;
 pub mod paths;
 
@@ -18,12 +20,23 @@ const BATCH_OPERATIONS: u32 = 150;
 /// What the timers cost in this time is taken off each batch, in proportion.
 const IDLE_TIME: Duration = Duration::from_secs(1);
 const GROWTH_MAX: f64 = 1.05;
+/// The name of the size of the machine code, in `counts.txt` and for `--only`.
+const MACHINE_CODE: &str = "machine-code";
 const RECORDED: &str = include_str!("../../counts.txt");
 
 pub async fn run(options: &Options) -> Result<()> {
-    let names = PATHS.map(|(path, _)| path);
+    let mut names = PATHS.map(|(path, _)| path).to_vec();
+    names.push(MACHINE_CODE);
     for name in &options.only {
         ensure!(names.contains(&name.as_str()), "{name:?} is not one of {}", names.join(", "));
+    }
+    let is_chosen =
+        |name: &str| options.only.is_empty() || options.only.iter().any(|only| only == name);
+    let mut grown = Vec::new();
+    if is_chosen(MACHINE_CODE) {
+        let bytes = machine_code::size_in_bytes(&options.program)?;
+        println!("machine code: {bytes} bytes\n");
+        grown.extend(code_growth(RECORDED, bytes)?);
     }
     tribune_testkit::command("valgrind")
         .arg("--version")
@@ -32,11 +45,7 @@ pub async fn run(options: &Options) -> Result<()> {
     options.profiles.iter().try_for_each(std::fs::create_dir_all)?;
     println!("| per operation | instructions | allocations | system calls | wake-ups |");
     println!("|---|--:|--:|--:|--:|");
-    let mut grown = Vec::new();
-    for (path, size) in PATHS
-        .into_iter()
-        .filter(|(path, _)| options.only.is_empty() || options.only.iter().any(|name| name == path))
-    {
+    for (path, size) in PATHS.into_iter().filter(|(path, _)| is_chosen(path)) {
         let profile = options.profiles.as_ref().map(|folder| folder.join(path));
         let meter = Meter::callgrind(&options.program, profile)?;
         let counts = measure(path, size, &options.program, meter).await?;
@@ -90,8 +99,7 @@ async fn measure(path: &str, size: usize, program: &Path, mut meter: Meter) -> R
 
 /// Describes the counts that are too far above their record.
 fn growth(recorded: &str, path: &str, counts: &Counts) -> Result<Vec<String>> {
-    let line = recorded.lines().find(|line| line.split(' ').next() == Some(path));
-    let words = Vec::from_iter(line.unwrap_or_default().split_whitespace());
+    let words = record(recorded, path);
     ensure!(words.len() > 4, "counts.txt needs three counts and a reason for {path}");
     let mut grown = Vec::new();
     for (name, now, before) in [
@@ -106,6 +114,23 @@ fn growth(recorded: &str, path: &str, counts: &Counts) -> Result<Vec<String>> {
     Ok(grown)
 }
 
+/// Describes the size of the machine code, if it is too far above its record.
+fn code_growth(recorded: &str, bytes: u32) -> Result<Option<String>> {
+    let words = record(recorded, MACHINE_CODE);
+    ensure!(words.len() > 2, "counts.txt needs a size and a reason for {MACHINE_CODE}");
+    let before: f64 = words[1].parse()?;
+    if f64::from(bytes) <= before * GROWTH_MAX {
+        return Ok(None);
+    }
+    Ok(Some(format!("the machine code has grown from {before} to {bytes} bytes")))
+}
+
+/// The words of the line that starts with this name.
+fn record<'a>(recorded: &'a str, name: &str) -> Vec<&'a str> {
+    let line = recorded.lines().find(|line| line.split(' ').next() == Some(name));
+    line.unwrap_or_default().split_whitespace().collect()
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -116,5 +141,13 @@ mod tests {
         let grown = |recorded| growth(recorded, "get", &counts).map(|all| all.len()).ok();
         let records = ["get 1000 11 - why", "get 999 10 - why", "get - 10 3 why", "get 1000 11 3"];
         assert_eq!(records.map(grown), [Some(0), Some(2), Some(1), None]);
+    }
+
+    #[test]
+    fn the_machine_code_may_grow_by_five_percent_and_needs_a_reason() {
+        assert_eq!(code_growth("machine-code 1000 why", 1050).unwrap(), None);
+        assert!(code_growth("machine-code 1000 why", 1051).unwrap().is_some());
+        assert!(code_growth("machine-code 1000", 1000).is_err());
+        assert_eq!(code_growth(RECORDED, 1).unwrap(), None);
     }
 }
