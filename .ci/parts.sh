@@ -11,7 +11,7 @@ trap 'kill $(jobs -p) $(cat "$results"/*.pid) 2>/dev/null; tail -v "$results"/*.
     HUP INT TERM
 
 declared=()
-declare -A budgets commands needs afters chosen
+declare -A budgets commands needs afters notes chosen
 
 # Declares a part. It starts when those that it `--needs` have passed, and when those that it comes
 # `--after` have ended, if they run at all. Both must be declared before it.
@@ -30,6 +30,11 @@ part() { # name, budget in minutes, [--needs 'names'], [--after 'names'], comman
     done
     commands[$name]=${*@Q}
     declared+=("$name")
+}
+
+# Adds a line to the summary of each run that includes the part.
+note() { # name, text
+    notes[$1]=$2
 }
 
 # Runs the named parts and what they need, or all parts. `--list` prints their commands instead.
@@ -133,6 +138,9 @@ summary() { # the files that the parts have changed
     done
     echo
     grep -h '^warning: ' "$results"/*.log
+    for name in "${!chosen[@]}"; do
+        [ ! -v "notes[$name]" ] || echo "${notes[$name]}"
+    done
     awk '/^test result: / { sum += $4 } END { print sum + 0, "runs of Rust tests passed" }' "$results"/*.log
     printf '\n%-16s %7s %7s %7s %7s\n' part start time budget CPU
     while read -r name start took budget cpu code; do

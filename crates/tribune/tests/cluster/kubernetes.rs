@@ -1,5 +1,5 @@
 //! `sync-kubernetes` with a real catalog, and an API server that lists random services.
-//! `SEED` chooses them.
+//! `SEED` chooses them, or else the seed of the property tests.
 
 use std::io::{BufRead as _, BufReader, Write as _};
 use std::net::{SocketAddr, TcpListener};
@@ -23,7 +23,7 @@ const ADDRESSES: [&str; 6] =
 /// A second sync knows only what the catalog returns, as the first does after each comparison.
 #[test]
 fn a_sync_rewrites_no_service_of_any_shape() -> Result<()> {
-    let seed = env_number("SEED", 1);
+    let seed = env_number("SEED", env_number("PROPTEST_RNG_SEED", 1));
     println!("SEED={seed}");
     let mut runner =
         TestRunner::new(Config { rng_seed: RngSeed::Fixed(seed), ..Config::default() });

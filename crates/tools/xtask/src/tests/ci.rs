@@ -35,6 +35,15 @@ fn the_summary_has_the_times_of_all_parts() {
 
 #[test]
 #[cfg_attr(tribune_portable, ignore = "needs bash 4 and GNU tools")]
+fn the_summary_has_the_notes_of_the_parts_that_ran() {
+    let parts = "part a 1 true; note a 'seed 7'; part b 1 true; note b 'seed 8'";
+    let (said, code) = bash(&format!("{parts}; run_parts a"));
+    assert_eq!(code, Some(0), "{said}");
+    assert!(said.contains("\nseed 7\n") && !said.contains("seed 8"), "{said}");
+}
+
+#[test]
+#[cfg_attr(tribune_portable, ignore = "needs bash 4 and GNU tools")]
 fn a_failed_part_is_named_and_stops_only_those_that_need_it() {
     let parts = "part bad 1 sh -c 'echo broken; exit 3'; part later 1 --after bad echo ran; \
                  part built 1 --needs bad echo began";
