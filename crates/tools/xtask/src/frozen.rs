@@ -50,10 +50,14 @@ fn run_client(name: &str, program: &Path, agent: AgentCommand) -> Result<()> {
     )
 }
 
-/// In the workspace, the client has features that users do not turn on.
+/// In the workspace, the client has features that users do not turn on. This check shares almost
+/// nothing with the debug build, so it has a directory of its own, where the gate can start it
+/// during that build.
 fn check_default_features() -> Result<()> {
-    let check = ["check", "--quiet", "--package=tribune-frozen"];
-    workspace::step("check with default features", workspace::cargo().args(check))
+    let mut check = workspace::cargo();
+    check.args(["check", "--quiet", "--package=tribune-frozen", "--target-dir"]);
+    check.arg(workspace::target().join("default-features"));
+    workspace::step("check with default features", &mut check)
 }
 
 fn build_go() -> Result<PathBuf> {

@@ -71,7 +71,10 @@ fn tests_without_part(commands: &[Vec<&str>], all: &BTreeSet<Test>) -> Result<Ve
     let ignored = listed(&["--tests", "--", "--ignored"])?;
     let mut missing: Vec<_> = all.iter().filter(|test| !test.name.contains(MEASUREMENTS)).collect();
     let mut orphans = Vec::new();
-    for arguments in commands.iter().filter_map(|command| test_arguments(command)) {
+    // Each listing starts every test program, so parts with the same arguments share one.
+    let selections: BTreeSet<_> =
+        commands.iter().filter_map(|command| test_arguments(command)).collect();
+    for arguments in selections {
         let mut covered = listed(&arguments)?;
         // The list also names the tests that the run would ignore.
         covered.retain(|test| arguments.contains(&"--ignored") || !ignored.contains(test));
@@ -86,6 +89,7 @@ fn tests_without_part(commands: &[Vec<&str>], all: &BTreeSet<Test>) -> Result<Ve
 }
 
 /// The arguments with which a command calls `cargo test`, without its runner and always with `--`.
+/// They never select the examples in the documentation, which rustdoc would compile to list them.
 fn test_arguments<'a>(command: &[&'a str]) -> Option<Vec<&'a str>> {
     if command.contains(&XTASK) && command.contains(&"--tests") {
         return Some(crate::sim::SLOW_TESTS.into());
@@ -94,9 +98,12 @@ fn test_arguments<'a>(command: &[&'a str]) -> Option<Vec<&'a str>> {
     let end = command.iter().position(|word| *word == "--config").unwrap_or(command.len());
     let rest = command.iter().skip(end).skip_while(|word| **word != "--");
     let words = command[start..end].iter().chain(rest).copied();
-    let mut arguments: Vec<_> = words.filter(|word| *word != "--quiet").collect();
+    let mut arguments: Vec<_> = words.filter(|word| !OUTPUT_FLAGS.contains(word)).collect();
     if !arguments.contains(&"--") {
         arguments.push("--");
+    }
+    if arguments[0] == "--" {
+        arguments.insert(0, "--tests");
     }
     Some(arguments)
 }
@@ -174,6 +181,8 @@ const OTHER_CHECKS: [&str; 14] = [
 ];
 /// With one of these, a task does only some of its work.
 const NARROWING: [&str; 4] = ["--prepare", "--only", "--file", "--list"];
+/// These flags of `cargo test` do not change which tests it selects.
+const OUTPUT_FLAGS: [&str; 2] = ["--quiet", "--no-fail-fast"];
 /// Benchmarks in the form of tests. They print figures for the documentation.
 const MEASUREMENTS: &str = "::measure_";
 /// Prints the package and the path of each test program before its list.
@@ -205,7 +214,7 @@ mod tests {
     #[test]
     fn the_arguments_of_cargo_test_are_found_in_a_command() {
         for (command, expected) in [
-            ("a: cargo test --quiet --config runner = [x]", Some("--")),
+            ("a: cargo test --quiet --config runner = [x]", Some("--tests --")),
             ("b: cargo test --lib --config runner = [x] -- --skip a", Some("--lib -- --skip a")),
             ("c: nice cargo test --lib -- --ignored", Some("--lib -- --ignored")),
             ("d: target/debug/tribune-xtask sim --guards", None),
