@@ -27,8 +27,18 @@ use std::process::ExitCode;
 
 use clap::{CommandFactory as _, Parser, Subcommand};
 
+const OVERVIEW: &str = "\
+Three commands check a change:
+
+  cargo xtask check  Before each commit: the format, the lints, and the affected tests
+  .ci/run            Before you push: the gate, which CI runs for every push
+  .ci/full           Before you finish a larger change: the release build and the long tests
+
+CONTRIBUTING.md says what they need and how long they take. The other tasks below run a single
+check, fix the code or build the packages. docs/development/checks.md describes them.";
+
 #[derive(Parser)]
-#[command(name = "cargo xtask", about = "Tasks of this workspace")]
+#[command(name = "cargo xtask", about = OVERVIEW, subcommand_help_heading = "Tasks")]
 struct Xtask {
     #[command(subcommand)]
     task: Task,
@@ -39,6 +49,7 @@ enum Task {
     /// Check the format and the lints, and run the tests that your change can affect
     Check(check::Options),
     /// Run all lints, `cargo test` and a minute of simulation
+    #[command(hide = true)]
     Verify {
         /// Skip the minute of simulation, if the whole simulation runs anyway
         #[arg(long)]
@@ -47,6 +58,7 @@ enum Task {
     /// Format the code, and apply clippy's automatic fixes
     Fix,
     /// Check the rules of the project's style
+    #[command(hide = true)]
     Tidy,
     /// Check the format and the style, and run clippy and rustdoc
     Lint {
@@ -55,8 +67,10 @@ enum Task {
         style_only: bool,
     },
     /// Check that `.ci/run` or `.ci/full` runs each test and each check
+    #[command(hide = true)]
     Tiers,
     /// Check the licences and advisories of the dependencies
+    #[command(hide = true)]
     Supply,
     /// Run the programs that were written for an earlier version
     Frozen(frozen::Options),
