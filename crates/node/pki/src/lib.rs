@@ -11,6 +11,8 @@ mod self_check;
 mod server_port;
 pub mod signatures;
 mod signing_request;
+#[cfg(test)]
+mod tests;
 mod validity;
 mod verifiers;
 

@@ -124,6 +124,28 @@ mod tests {
     }
 
     #[test]
+    fn a_certificate_is_valid_only_once_its_signer_is() {
+        for (case, signer_name, signer_start_s, now_s, expected) in [
+            ("at the start", "a", 0, 1000, true),
+            ("before the start", "a", 0, 999, false),
+            ("after the end", "a", 0, 1101, false),
+            ("before the start of its signer", "a", 1050, 1049, false),
+            ("at the start of its signer", "a", 1050, 1050, true),
+            ("before the start of another CA", "b", 1050, 1049, true),
+        ] {
+            let signer = CertificateInfo {
+                subject: signer_name.to_owned(),
+                issuer: "root".to_owned(),
+                serial: String::new(),
+                not_before_s: signer_start_s,
+                not_after_s: 9000,
+                uris: Vec::new(),
+            };
+            assert_eq!(validity("a", 1000).below(&signer).contains(now_s), expected, "{case}");
+        }
+    }
+
+    #[test]
     fn a_certificate_with_the_wrong_date_is_better_than_none() {
         let mut early = EarlyCertificate::default();
         assert_eq!(early.choose("expired", validity("a", 100), 1000, false), Ok("expired"));

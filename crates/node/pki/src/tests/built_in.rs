@@ -1,0 +1,149 @@
+//! Which names the built-in CA gives a client agent, and what it reads from its certificates.
+//!
+//! Source: docs/user/security/README.md, "Settings"; RFC 3986, section 2.1; Consul 2.1
+//! documentation, "Built-in CA".
+
+use std::net::IpAddr;
+
+use uuid::Uuid;
+
+use super::{AGENT_ID, HOUR, SERVICE_ID, TestCertificate, assert_outcome, der_of, leaf};
+use crate::CertificateInfo;
+use crate::built_in::{
+    CertificateRequest, cluster_of, is_of_agent, is_of_node, may_be_of_client, new_key, new_root,
+    renew_at_s, sign,
+};
+
+const CLUSTER: &str = "11111111-2222-3333-4444-555555555555";
+
+fn request() -> CertificateRequest {
+    let (_, signing_request) = new_key().unwrap();
+    CertificateRequest {
+        node: "node1".to_owned(),
+        datacenter: "dc1".to_owned(),
+        signing_request,
+        ..CertificateRequest::default()
+    }
+}
+
+/// The certificate for a request, or the reason why it gets none.
+fn signed(request: &CertificateRequest) -> Result<String, String> {
+    let root = new_root(CLUSTER.parse().unwrap(), HOUR).unwrap();
+    sign(&root, request, HOUR).map_err(|error| error.to_string())
+}
+
+fn alternative_names(pem: &str) -> Vec<String> {
+    let der = der_of(pem);
+    let (_, certificate) = x509_parser::parse_x509_certificate(&der).unwrap();
+    let names = certificate.subject_alternative_name().unwrap().unwrap();
+    names.value.general_names.iter().map(|name| name.to_string()).collect()
+}
+
+#[test]
+fn a_client_agent_may_have_any_plain_name_without_the_label_server() {
+    for (case, name, expected) in [
+        ("a host", "web.example", true),
+        ("one label", "web", true),
+        ("the name of client agents", "client.dc1.consul", true),
+        ("a label that only contains the word", "webserver.server-1.example", true),
+        ("a server", "server.dc1.consul", false),
+        ("a server in upper case", "SERVER.dc1.consul", false),
+        ("a server with a final dot", "server.dc1.consul.", false),
+        ("a server of another datacenter and domain", "server.dc2.corp", false),
+        ("one server by its node", "node1.server.dc1.consul", false),
+        ("a wildcard", "*.dc1.consul", false),
+        ("a wildcard within a label", "serv*.dc1.consul", false),
+        ("a zero byte", "server\0.dc1.consul", false),
+        ("a space", "server .dc1.consul", false),
+        ("a port", "web.example:443", false),
+        ("an IP address", "192.0.2.1", false),
+        ("an empty name", "", false),
+    ] {
+        assert_eq!(may_be_of_client(name), expected, "{case}");
+    }
+}
+
+#[test]
+fn a_certificate_has_the_agents_id_localhost_and_the_requested_names() {
+    let dns_names = vec!["web.example".to_owned()];
+    let addresses = vec![IpAddr::from([192, 0, 2, 1])];
+    let pem = signed(&CertificateRequest { dns_names, addresses, ..request() }).unwrap();
+    let id = format!("URI(spiffe://{CLUSTER}.consul/agent/client/dc/dc1/id/node1)");
+    let expected = [
+        id.as_str(),
+        "DNSName(localhost)",
+        "DNSName(web.example)",
+        "IPAddress(7f:00:00:01)",
+        "IPAddress(00:00:00:00:00:00:00:00:00:00:00:00:00:00:00:01)",
+        "IPAddress(c0:00:02:01)",
+    ];
+    assert_eq!(alternative_names(&pem), expected);
+}
+
+#[test]
+fn a_request_may_have_64_names_and_addresses() {
+    let check = |case: &str, names: usize, addresses: usize, expected: Result<&str, &str>| {
+        let dns_names = vec!["web.example".to_owned(); names];
+        let addresses = vec![IpAddr::from([192, 0, 2, 1]); addresses];
+        let found = signed(&CertificateRequest { dns_names, addresses, ..request() });
+        assert_outcome(case, found.map(|_| "signed".to_owned()), expected);
+    };
+    check("64 in all", 32, 32, Ok("signed"));
+    check("65 in all", 32, 33, Err("more than 64"));
+    check("65 names", 65, 0, Err("more than 64"));
+}
+
+#[test]
+fn the_name_of_a_node_is_one_segment_of_its_id() {
+    for (case, node, segment, other_node) in [
+        ("a plain name", "web-1.example_a", "web-1.example_a", "1.example_a"),
+        ("a name that starts like another", "web-10", "web-10", "web-1"),
+        ("slashes", "a/id/b", "a%2Fid%2Fb", "b"),
+        ("a percent sign", "%62", "%2562", "b"),
+        ("a query and a fragment", "a?b#c", "a%3Fb%23c", "a"),
+        ("a letter that is not ASCII", "ü", "%C3%BC", "%C3%BC"),
+    ] {
+        let pem = signed(&CertificateRequest { node: node.to_owned(), ..request() }).unwrap();
+        let info = CertificateInfo::parse(&der_of(&pem)).unwrap();
+        let id = format!("spiffe://{CLUSTER}.consul/agent/client/dc/dc1/id/{segment}");
+        assert_eq!(info.uris, [id], "{case}");
+        assert!(is_of_node(&info, node), "{case}");
+        assert!(!is_of_node(&info, other_node), "{case}");
+    }
+}
+
+#[test]
+fn only_the_id_of_an_agent_makes_an_agent() {
+    let check = |case: &str, names: &[&str], expected: bool| {
+        let info = CertificateInfo::parse(&TestCertificate::self_signed(leaf(names)).der).unwrap();
+        assert_eq!(is_of_agent(&info), expected, "{case}");
+    };
+    check("a client agent", &[AGENT_ID], true);
+    check("a service", &[SERVICE_ID], false);
+    check("a service named agent", &["spiffe://a.consul/ns/default/dc/dc1/svc/agent"], false);
+    check("a mesh gateway", &["spiffe://a.consul/gateway/mesh/dc/dc1"], false);
+    check("a CA", &["spiffe://a.consul"], false);
+    check("no URI", &["agent"], false);
+}
+
+#[test]
+fn a_root_belongs_to_the_cluster_in_its_trust_domain() {
+    let cluster: Uuid = CLUSTER.parse().unwrap();
+    for (case, name, expected) in [
+        ("a trust domain", format!("spiffe://{CLUSTER}.consul"), Some(cluster)),
+        ("a trust domain without a UUID", "spiffe://example.org".to_owned(), None),
+        ("another scheme", format!("https://{CLUSTER}.consul"), None),
+        ("a DNS name", format!("{CLUSTER}.consul"), None),
+    ] {
+        let root = TestCertificate::self_signed(leaf(&[name.as_str()]));
+        assert_eq!(cluster_of(&root.pem()), expected, "{case}");
+    }
+    assert_eq!(cluster_of("not a certificate"), None);
+}
+
+#[test]
+fn an_agent_renews_halfway_between_the_signature_and_the_expiry() {
+    let (signed_at_s, hour_s) = (1_000_000, 3600);
+    let renewal_s = renew_at_s(signed_at_s - 60, signed_at_s + 72 * hour_s);
+    assert_eq!(renewal_s, signed_at_s + 36 * hour_s);
+}
