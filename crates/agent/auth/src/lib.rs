@@ -7,5 +7,7 @@ pub mod agent_tokens;
 pub mod initial_file;
 pub mod login;
 pub mod missing_tokens;
+#[cfg(test)]
+mod tests;
 pub mod token_tasks;
 pub mod vault_warning;

@@ -51,20 +51,26 @@ pub(super) async fn verify(
         }
         if provider.keys.iter().any(|key| key.has_signed(algorithm, &message, &signature)) {
             let claims = json(payload)?;
-            check(&method.config, text(&provider.discovery, "/issuer"), &claims)?;
+            let issuer = text(&provider.discovery, "/issuer");
+            check(&method.config, issuer, &claims, unix_time().as_secs_f64())?;
             return Ok(claims);
         }
     }
     Err(LoginError::InvalidSignature)
 }
 
-fn check(config: &MethodConfig, issuer: &str, claims: &Value) -> Result<(), ClaimError> {
+/// `issuer` is empty without OIDC discovery. `now` is in seconds since 1970.
+pub(super) fn check(
+    config: &MethodConfig,
+    issuer: &str,
+    claims: &Value,
+    now: f64,
+) -> Result<(), ClaimError> {
     let time = |name: &'static str| {
         claims.get(name).map(|at| at.as_f64().ok_or(ClaimError::NotANumber(name))).transpose()
     };
     let seconds = |span: GoDuration| (span.0 != 0).then(|| span.to_std().as_secs_f64());
     let skew = seconds(config.clock_skew_leeway).unwrap_or(SKEW_S);
-    let now = unix_time().as_secs_f64();
     // The other two leeways only stand in for missing claims. Source: Consul 1.8.7, observed.
     let begins = time("nbf")?.into_iter().chain(time("iat")?).reduce(f64::max);
     let ends = time("exp")?

@@ -14,6 +14,8 @@ mod loose_config;
 mod method;
 mod oidc;
 mod provider;
+#[cfg(test)]
+mod tests;
 
 use std::collections::BTreeMap;
 

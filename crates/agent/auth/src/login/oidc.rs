@@ -207,3 +207,26 @@ fn escaped(text: &str) -> String {
         &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
     utf8_percent_encode(text, RESERVED).to_string()
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_state_is_refused_once_it_has_expired() {
+        let key = hmac::Key::new(hmac::HMAC_SHA256, b"key");
+        let now_s = unix_time().as_secs();
+        for (case, until_s, is_accepted) in [
+            ("ten minutes left", now_s + 600, true),
+            ("no time left", now_s, false),
+            ("expired long ago", 0, false),
+        ] {
+            let state = serde_json::json!({
+                "nonce": "n", "until_s": until_s, "redirect_uri": "", "meta": {},
+            });
+            let content = encode(state.to_string());
+            let signed = format!("{content}.{}", encode(hmac::sign(&key, content.as_bytes())));
+            assert_eq!(open(&key, &signed).is_some(), is_accepted, "{case}");
+        }
+    }
+}
