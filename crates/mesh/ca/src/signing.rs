@@ -4,8 +4,8 @@
 
 use std::time::Duration;
 
-use rcgen::{CertificateParams, CertificateSigningRequestParams, KeyPair};
-use tribune_pki::{Authority, LeafSpec, built_in, keys};
+use rcgen::{CertificateParams, KeyPair};
+use tribune_pki::{Authority, LeafSpec, built_in, keys, requested_key};
 use tribune_state::connect::CaRoot;
 
 use crate::CaError;
@@ -35,8 +35,7 @@ pub fn authority(root: &CaRoot, certificate: &str) -> Result<Authority, CaError>
 }
 
 pub fn sign(authority: &Authority, spec: &LeafSpec, request: &[u8]) -> Result<String, CaError> {
-    let request = CertificateSigningRequestParams::from_der(&request.into());
-    let key = request.map_err(CaError::InvalidRequest)?.public_key;
+    let key = requested_key(request).map_err(CaError::InvalidRequest)?;
     authority.sign(spec, &key).map_err(CaError::from)
 }
 

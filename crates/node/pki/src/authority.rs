@@ -6,9 +6,9 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use rcgen::{
-    BasicConstraints, CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose,
-    GeneralSubtree, IsCa, Issuer, KeyIdMethod, KeyPair, KeyUsagePurpose, NameConstraints,
-    PublicKeyData, SanType, SerialNumber,
+    BasicConstraints, CertificateParams, CertificateSigningRequestParams, DistinguishedName,
+    DnType, ExtendedKeyUsagePurpose, GeneralSubtree, IsCa, Issuer, KeyIdMethod, KeyPair,
+    KeyUsagePurpose, NameConstraints, PublicKeyData, SanType, SerialNumber,
 };
 use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{AlgorithmIdentifier, CertificateDer, PrivateKeyDer, UnixTime, alg_id};
@@ -20,6 +20,7 @@ use tribune_client::tls::chain::{self, Role};
 use tribune_client::tls::{provider, reissue};
 use tribune_state::connect::BACKDATING_S;
 use x509_parser::extensions::ParsedExtension;
+use x509_parser::prelude::{FromDer as _, SubjectPublicKeyInfo, X509CertificationRequest};
 
 use super::keys::to_pem;
 use super::{CertificateInfo, TlsFault};
@@ -210,6 +211,19 @@ impl Authority {
     }
 }
 
+/// The public key in a PKCS #10 signing request.
+///
+/// # Errors
+/// If the request is invalid, or that key has not signed it.
+pub fn requested_key(der: &[u8]) -> Result<rcgen::SubjectPublicKeyInfo, rcgen::Error> {
+    // rcgen verifies the signature. Its own copy of the key is not used, because it infers the
+    // curve from the signature's hash: a P-384 key with SHA-256 would be labelled as P-256.
+    CertificateSigningRequestParams::from_der(&der.into())?;
+    let (_, request) = X509CertificationRequest::from_der(der)
+        .map_err(|_| rcgen::Error::CouldNotParseCertificationRequest)?;
+    rcgen::SubjectPublicKeyInfo::from_der(request.certification_request_info.subject_pki.raw)
+}
+
 /// What all certificates have.
 fn params(
     common_name: &str,
@@ -239,7 +253,6 @@ struct CaKey {
 
 impl CaKey {
     fn parse(pem: &[u8]) -> Option<CaKey> {
-        use x509_parser::prelude::{FromDer as _, SubjectPublicKeyInfo};
         let key = provider()
             .key_provider
             .load_private_key(PrivateKeyDer::from_pem_slice(pem).ok()?)

@@ -6,7 +6,7 @@
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::time::Duration;
 
-use rcgen::{CertificateParams, CertificateSigningRequestParams, KeyPair};
+use rcgen::{CertificateParams, KeyPair};
 use ring::digest;
 use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, DnsName};
@@ -17,7 +17,9 @@ use tribune_state::{Caller, Index, Secret};
 use uuid::Uuid;
 
 use super::authority::CLOCK_SKEW;
-use super::{Authority, AuthorityError, CertificateInfo, LeafSpec, LeafUse, RootSpec};
+use super::{
+    Authority, AuthorityError, CertificateInfo, LeafSpec, LeafUse, RootSpec, requested_key,
+};
 
 /// The name of the built-in provider's root. Source: Consul 2.1 documentation, "Built-in CA".
 const ROOT_NAME: &str = "Consul CA Primary Cert";
@@ -141,8 +143,7 @@ pub fn sign(
     if let Some(name) = dns_names.iter().find(|name| !may_be_of_client(name)) {
         return Err(SignError::ForbiddenName(name.clone()));
     }
-    let signed = CertificateSigningRequestParams::from_der(&request.signing_request[..].into());
-    let key = signed.map_err(SignError::InvalidRequest)?.public_key;
+    let key = requested_key(&request.signing_request).map_err(SignError::InvalidRequest)?;
     let cluster = cluster_of(&root.root_cert).unwrap_or_default();
     let id = uri_part(node);
     let loopback = [IpAddr::from(Ipv4Addr::LOCALHOST), Ipv6Addr::LOCALHOST.into()];

@@ -16,7 +16,9 @@ mod tests;
 mod validity;
 mod verifiers;
 
-pub use self::authority::{Authority, AuthorityError, LeafSpec, LeafUse, PemPair, RootSpec};
+pub use self::authority::{
+    Authority, AuthorityError, LeafSpec, LeafUse, PemPair, RootSpec, requested_key,
+};
 pub use self::certificate::{CertificateInfo, OwnCertificate, key_id, server_name};
 pub use self::signing_request::RequestedNames;
 pub use self::validity::{EarlyCertificate, Validity, WrongDate};

@@ -51,6 +51,8 @@ fn a_certificate_is_for_the_key_that_has_signed_the_request() {
     check_key("P-384 with SHA-384", &request(&empty, P384), Ok(P384));
     check_key("Ed25519", &request(&empty, ED25519), Ok(ED25519));
     check_key("RSA with SHA-256", include_str!("testdata/rsa2048-sha256.csr"), Ok(RSA));
+    check_key("P-256 with SHA-384", include_str!("testdata/p256-sha384.csr"), Ok(P256));
+    check_key("P-384 with SHA-256", include_str!("testdata/p384-sha256.csr"), Ok(P384));
 
     let invalid = Err("the signing request is invalid");
     check_key("RSA with SHA-1", include_str!("testdata/rsa2048-sha1.csr"), invalid);
