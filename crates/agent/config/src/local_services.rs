@@ -1,6 +1,6 @@
 //! The settings of the agent's own services and checks, for the agent's core.
 
-use tribune_agent_core::{FlapSettings, ProxyPorts, RequestError, Scripts, Settings};
+use tribune_agent_core::{CheckDelays, FlapSettings, ProxyPorts, RequestError, Scripts, Settings};
 use tribune_state::catalog::NodeRow;
 
 use super::runtime::RuntimeConfig;
@@ -23,7 +23,10 @@ pub fn settings(config: &RuntimeConfig, node: NodeRow, seed: [u8; 32]) -> Settin
             reuse: flap.reuse_threshold,
         }),
         check_output_bytes_max: usize::try_from(checks.output_bytes_max).unwrap_or_default(),
-        check_remove_after_min: checks.deregister_after_min,
+        check_delays: CheckDelays {
+            first_run: checks.first_run_delay,
+            removal: checks.deregister_after_min,
+        },
         check_update_interval: checks.update_interval,
         discard_check_output: checks.discard_output,
         sync_interval: checks.sync_interval,

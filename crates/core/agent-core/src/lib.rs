@@ -62,7 +62,7 @@ pub use self::input::{
 pub use self::journal::{RestoreError, import};
 pub use self::schedule::probe_limiter::ProbesMax;
 use self::schedule::timer_queue::Timer;
-pub use self::settings::{ProxyPorts, Scripts, Settings};
+pub use self::settings::{CheckDelays, ProxyPorts, Scripts, Settings};
 use self::state::State;
 pub use crate::catalog_tokens::Registration;
 use crate::check::remote_alias;

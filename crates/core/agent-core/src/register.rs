@@ -176,7 +176,7 @@ pub(crate) fn plan_in(
     let allowed = CheckLimits {
         scripts_refused,
         output_bytes_max: settings.check_output_bytes_max,
-        remove_after_min: settings.check_remove_after_min,
+        remove_after_min: settings.check_delays.removal,
     };
     plan::plan(check, scope, allowed).map_err(|error| match error {
         // Errors for files begin with the check's name instead.

@@ -24,8 +24,7 @@ pub struct Settings {
     pub flap: Option<FlapSettings>,
     /// The most bytes of a check's output. A check may set a lower limit.
     pub check_output_bytes_max: usize,
-    /// The shortest time for which a check must be critical before its service is removed.
-    pub check_remove_after_min: Duration,
+    pub check_delays: CheckDelays,
     /// About how long a changed output waits before it is written to the catalog, if the status is
     /// the same.
     pub check_update_interval: Duration,
@@ -43,6 +42,15 @@ pub struct Settings {
     pub wall_ms_at_zero: u64,
     /// The seed of all randomness.
     pub seed: [u8; 32],
+}
+
+/// The shortest times for which checks wait. By default there are none.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct CheckDelays {
+    /// The time before the first run of a check, unless its interval is shorter.
+    pub first_run: Duration,
+    /// The time for which a check must be critical before its service is removed.
+    pub removal: Duration,
 }
 
 /// Which checks may run programs on this machine or in its containers.
@@ -85,7 +93,7 @@ impl Settings {
             probes_max: ProbesMax::DEFAULT,
             flap: None,
             check_output_bytes_max: CHECK_OUTPUT_BYTES_MAX,
-            check_remove_after_min: Duration::ZERO,
+            check_delays: CheckDelays::default(),
             check_update_interval: CHECK_UPDATE_INTERVAL,
             discard_check_output: false,
             sync_interval: SYNC_INTERVAL,

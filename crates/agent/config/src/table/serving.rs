@@ -70,6 +70,8 @@ settings! { ChecksConfig "Services and checks of this agent."
         : "bytes of a check's output that are kept";
     deregister_after_min "check_deregister_interval_min" Duration "0s"
         : "shortest deregister_critical_service_after";
+    first_run_delay "check_first_run_delay" Duration "0s"
+        : "shortest wait before a check's first run, unless its interval is shorter";
     discard_output "discard_check_output" Bool "false" reload : "keep no output of checks";
     enable_scripts "enable_script_checks" Bool "false" flag("enable-script-checks") guards
         : "checks may run programs";

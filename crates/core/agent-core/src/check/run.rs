@@ -57,7 +57,8 @@ pub(crate) fn begin(state: &mut State, id: &CheckId) {
             check.stage = Stage::New;
             let spread = FIRST_RUN_WAIT_MAX - FIRST_RUN_WAIT_MIN;
             let latest = FIRST_RUN_WAIT_MIN + state.schedule.random(spread);
-            let wait = state.schedule.random(every).min(latest);
+            let earliest = state.settings.check_delays.first_run.min(every);
+            let wait = state.schedule.random(every).min(latest).max(earliest);
             state.schedule.timers.set(Timer::Run(id.clone()), state.now + wait);
         }
         Run::Follow(..) => state.schedule.timers.set(Timer::Follow(id.clone()), state.now),

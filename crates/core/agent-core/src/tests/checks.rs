@@ -1,6 +1,21 @@
 //! The timing of checks: jitter, intervals, TTLs, thresholds, outputs, aliases, maintenance.
 
 use super::*;
+use crate::CheckDelays;
+
+#[test]
+fn a_first_run_waits_for_the_configured_delay_or_for_a_shorter_interval() {
+    for (interval, first_run) in [("10s", 10.0), ("1h", 60.0)] {
+        let check_delays = CheckDelays { first_run: secs(60.0), ..CheckDelays::default() };
+        let mut world = World::with(Settings { check_delays, ..settings(7) }, Vec::new());
+        let body = format!(r#"{{"Name":"n","TCP":"127.0.0.1:1","Interval":"{interval}"}}"#);
+        world.register_check(&body).unwrap();
+        world.run_to(secs(first_run - 0.5));
+        assert!(world.probes.is_empty(), "{interval}");
+        world.run_to(secs(first_run + 0.5));
+        assert!(!world.probes.is_empty(), "{interval}");
+    }
+}
 
 #[test]
 fn first_runs_start_within_seconds_and_second_runs_spread_over_the_interval() {
@@ -78,7 +93,8 @@ fn the_interval_counts_from_start_to_start() {
 
 #[test]
 fn a_limit_of_a_check_that_the_agent_replaces_is_noted() {
-    let settings = Settings { check_remove_after_min: secs(60.0), ..settings(7) };
+    let check_delays = CheckDelays { removal: secs(60.0), ..CheckDelays::default() };
+    let settings = Settings { check_delays, ..settings(7) };
     let mut world = World::with(settings, Vec::new());
     let body =
         r#"{"Name":"n","TTL":"9s","OutputMaxSize":5000,"DeregisterCriticalServiceAfter":"1s"}"#;

@@ -3,6 +3,7 @@
 use proptest::prelude::*;
 
 use super::*;
+use crate::CheckDelays;
 
 const PROGRAM: &str = r#"{"ID":"my-service","Name":"my-service","Tags":["web"],"Port":8080,
     "Check":{"Interval":"10s","Timeout":"2s","DeregisterCriticalServiceAfter":"10s"}}"#;
@@ -102,7 +103,8 @@ fn a_server_that_never_starts_is_removed() {
 #[test]
 fn a_configured_minimum_delays_only_a_shorter_removal() {
     for (minimum, expected) in [(5.0, 20.0), (60.0, 70.0)] {
-        let settings = Settings { check_remove_after_min: secs(minimum), ..settings(7) };
+        let check_delays = CheckDelays { removal: secs(minimum), ..CheckDelays::default() };
+        let settings = Settings { check_delays, ..settings(7) };
         let mut world = World::with(settings, Vec::new());
         (world.target.listens, world.target.fails_in) = (Vec::new(), secs(0.001));
         world.register(PROGRAM).unwrap();

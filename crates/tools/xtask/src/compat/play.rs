@@ -56,6 +56,10 @@ pub fn play(program: &Path, transcript: &Transcript) -> Vec<Outcome> {
 /// depend on the machine's speed.
 const RECORDED_MINIMUM: &str = r#"-hcl=check_deregister_interval_min = "1m""#;
 
+/// Both programs start a check at a random time. In the recordings, only checks with an interval of
+/// one second have run before their status is read.
+const LATE_FIRST_RUNS: &str = r#"-hcl=check_first_run_delay = "1m""#;
+
 /// A new server adds a tag, and then repairs its own node in the catalog. That changes nothing that
 /// one could wait for, unless random requests have overwritten the node by then.
 const OWN_NODE_SETTLES_AFTER: Duration = Duration::from_secs(1);
@@ -82,7 +86,10 @@ impl Player {
             fs::write(path, expand(text))?;
         }
         let command = AgentCommand::dev(&consul).folder(&folder);
-        let command = command.config(&transcript.config.join("\n")).arg(RECORDED_MINIMUM);
+        let command = command
+            .config(&transcript.config.join("\n"))
+            .arg(RECORDED_MINIMUM)
+            .arg(LATE_FIRST_RUNS);
         let command =
             transcript.args.iter().fold(command, |command, argument| command.arg(argument));
         let agent = command.start()?;
