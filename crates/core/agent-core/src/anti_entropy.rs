@@ -60,6 +60,8 @@ pub(crate) struct AntiEntropy {
     reading: Option<Reading>,
     /// True after a failed write, until the next request or comparison.
     pub is_held: bool,
+    /// True if a comparison was due during a read or a write, and has not started yet.
+    is_comparison_postponed: bool,
     failures: u32,
     /// How often an item was put in the queue.
     pub touches: u64,
@@ -147,8 +149,10 @@ pub(crate) fn compare_soon(state: &mut State) {
 /// The comparison is due.
 pub(crate) fn on_full_sync(state: &mut State) {
     state.sync.reading.take_if(|reading| reading.until <= state.now);
-    if !state.sync.under_way.is_empty() || state.sync.reading.is_some() {
-        // Try again soon. A failed write sets this timer itself.
+    let is_busy = !state.sync.under_way.is_empty() || state.sync.reading.is_some();
+    state.sync.is_comparison_postponed = is_busy;
+    if is_busy {
+        // `flush` starts it once the queue is empty. The timer covers a queue that never is.
         state.schedule.timers.set(Timer::FullSync, state.now + RETRY_FIRST);
         return;
     }
@@ -170,6 +174,9 @@ fn read_catalog(state: &mut State, is_full: bool) {
 pub(crate) fn flush(state: &mut State) {
     let sync = &mut state.sync;
     let is_busy = !sync.under_way.is_empty() || sync.reading.is_some();
+    if sync.is_comparison_postponed && !is_busy && !sync.is_held && sync.queue.is_empty() {
+        return on_full_sync(state);
+    }
     let awaits_results = matches!(state.inheritance, Inheritance::AwaitsResults(_));
     if is_busy || awaits_results || sync.is_held || sync.queue.is_empty() {
         return;

@@ -109,6 +109,26 @@ fn a_change_during_a_catalog_read_is_written() {
 }
 
 #[test]
+fn a_comparison_that_is_requested_during_a_read_follows_it_at_once() {
+    let mut world = World::new();
+    world.register(r#"{"Name":"s"}"#).unwrap();
+    world.run_for(2.0);
+    world.faults.reads_take = secs(0.1);
+    for request in [998, 999] {
+        world.step(Input::Request(RequestId(request), Box::new(Request::SyncNow)));
+    }
+    world.run_for(0.5);
+    // Both comparisons are over, so only the periodic one would repair this.
+    world.external_write(CatalogCommand::Deregister(Deregister {
+        node: "node1".into(),
+        service_id: Some("s".into()),
+        check_id: None,
+    }));
+    world.run_for(5.0);
+    assert!(world.catalog_service("s").is_none());
+}
+
+#[test]
 fn an_identical_registration_is_not_written() {
     let mut world = World::new();
     let body = r#"{"Name":"s","Port":1,"Check":{"TTL":"10h","Status":"passing"}}"#;
