@@ -101,8 +101,9 @@ pub(crate) struct PoolNodes {
     early_compare_at: Option<Duration>,
     /// The catalog is compared once the entry at this index is applied.
     written_through: u64,
-    /// Nodes that were registered after their agents had left, and when they are compared. The
-    /// agent may be back, and the pool learns it a moment later.
+    /// Nodes that were registered after their agents had left, or with another id than that of
+    /// their server, and when they are compared. The agent may be back, or may have been replaced,
+    /// and the pool learns it a moment later.
     returning: BTreeMap<NodeName, Option<Duration>>,
     /// False while nodes may name an earlier datacenter.
     has_datacenter: bool,
@@ -225,7 +226,9 @@ impl PoolNodes {
             let Some(member) = member.filter(|member| !update(view, member, "").is_empty()) else {
                 continue;
             };
-            if member.status == PoolStatus::Left {
+            let has_other_id =
+                view.catalog().node(&member.name).is_some_and(|node| !may_be_node_of(node, member));
+            if member.status == PoolStatus::Left || (member.is_server && has_other_id) {
                 self.returning.entry(name).or_default();
             } else {
                 self.queue.insert(name);
@@ -307,10 +310,7 @@ fn rename(view: &View, datacenter: &str) -> Vec<CatalogCommand> {
 /// The commands for the node of an agent that is or was in the pool.
 fn update(view: &View, member: &PoolMember, datacenter: &str) -> Vec<CatalogCommand> {
     let node = view.catalog().node(&member.name);
-    let is_same = |node: &NodeRow| {
-        let (id, member_id) = (&node.id, &member.node_id);
-        id.is_empty() || member_id.is_empty() || id.eq_ignore_ascii_case(member_id)
-    };
+    let is_same = |node: &NodeRow| may_be_node_of(node, member);
     // A restored catalog has Consul's servers, with the service by which clients find servers.
     let status = if member.program.is_consul_server() { PoolStatus::Left } else { member.status };
     match (status, node) {
@@ -342,6 +342,11 @@ fn update(view: &View, member: &PoolMember, datacenter: &str) -> Vec<CatalogComm
         (PoolStatus::Left, Some(node)) if is_same(node) => vec![deregister(&node.node)],
         _ => Vec::new(),
     }
+}
+
+/// False if the node and the member both have an id, and these differ.
+fn may_be_node_of(node: &NodeRow, member: &PoolMember) -> bool {
+    node.id.is_empty() || member.node_id.is_empty() || node.id.eq_ignore_ascii_case(&member.node_id)
 }
 
 /// The commands for a node that is not in the pool. Its agent may come back when the servers were
@@ -570,6 +575,27 @@ mod tests {
             leader.run_until_idle();
             assert_eq!(leader.node("leader"), agent("1", true));
         }
+    }
+
+    #[test]
+    fn the_node_of_a_server_keeps_another_id_until_the_pool_had_time_to_learn_it() {
+        let mut leader = Leader::default();
+        leader.set("web", "1", PoolStatus::Alive);
+        leader.members.values_mut().for_each(|member| member.is_server = true);
+        leader.nodes.set_members(leader.members.clone(), true);
+        leader.run_until_idle();
+        let node = NodeRow {
+            id: "2".into(),
+            node: "web".into(),
+            address: "1.1.1.1".into(),
+            ..NodeRow::default()
+        };
+        leader.apply(Command::Catalog(deregister(&node.node)));
+        leader.apply(Command::Catalog(register(node, true, None)));
+        leader.run_until_idle();
+        assert_eq!(leader.node("web"), agent("2", true));
+        leader.run_after(RETURN_TIME);
+        assert_eq!(leader.node("web"), agent("1", true));
     }
 
     #[test]
