@@ -1,0 +1,145 @@
+//! Sorts slices, and collects into ordered maps and sets, with little machine code.
+//!
+//! The standard library compiles its whole sort again for each closure, and `collect` into a
+//! `BTreeMap` contains such a sort. The methods here give the same results, and all their callers
+//! share one sort. They are somewhat slower, so the hot paths keep the standard methods (ADR 24).
+
+#![forbid(unsafe_code)]
+
+use std::cmp::Ordering;
+use std::collections::{BTreeMap, BTreeSet};
+
+/// Stable sorts. Each method has the same effect as the slice's method with `sort` for `order`.
+pub trait Order<T> {
+    fn order(&mut self)
+    where
+        T: Ord;
+
+    fn order_by(&mut self, compare: impl FnMut(&T, &T) -> Ordering);
+
+    /// Computes the key of an item for each comparison.
+    fn order_by_key<K: Ord>(&mut self, key: impl FnMut(&T) -> K);
+
+    /// Computes the key of each item once, from the first item to the last.
+    fn order_by_cached_key<K: Ord>(&mut self, key: impl FnMut(&T) -> K);
+}
+
+impl<T> Order<T> for [T] {
+    fn order(&mut self)
+    where
+        T: Ord,
+    {
+        self.order_by(T::cmp);
+    }
+
+    fn order_by(&mut self, mut compare: impl FnMut(&T, &T) -> Ordering) {
+        let sources = sorted_positions(self.len(), &mut |a, b| compare(&self[a], &self[b]));
+        rearrange(sources, &mut |a, b| self.swap(a, b));
+    }
+
+    fn order_by_key<K: Ord>(&mut self, mut key: impl FnMut(&T) -> K) {
+        self.order_by(|a, b| key(a).cmp(&key(b)));
+    }
+
+    fn order_by_cached_key<K: Ord>(&mut self, key: impl FnMut(&T) -> K) {
+        if self.len() < 2 {
+            return;
+        }
+        let keys: Vec<K> = self.iter().map(key).collect();
+        let sources = sorted_positions(keys.len(), &mut |a, b| keys[a].cmp(&keys[b]));
+        rearrange(sources, &mut |a, b| self.swap(a, b));
+    }
+}
+
+/// Builds ordered collections by inserting one item after the other.
+pub trait CollectOrdered: Iterator + Sized {
+    /// If several items have equal keys, the map keeps the first key and the last value.
+    fn collect_map<K: Ord, V>(self) -> BTreeMap<K, V>
+    where
+        Self: Iterator<Item = (K, V)>,
+    {
+        let mut map = BTreeMap::new();
+        for (key, value) in self {
+            map.insert(key, value);
+        }
+        map
+    }
+
+    /// If several items are equal, the set keeps the first.
+    fn collect_set(self) -> BTreeSet<Self::Item>
+    where
+        Self::Item: Ord,
+    {
+        let mut set = BTreeSet::new();
+        for item in self {
+            set.insert(item);
+        }
+        set
+    }
+}
+
+impl<I: Iterator> CollectOrdered for I {}
+
+/// Returns the positions below `len`, in the order of the items at these positions.
+#[inline(never)]
+fn sorted_positions(len: usize, compare: &mut dyn FnMut(usize, usize) -> Ordering) -> Vec<usize> {
+    let mut positions: Vec<usize> = (0..len).collect();
+    positions.sort_by(|a, b| compare(*a, *b));
+    positions
+}
+
+/// Moves the item at `sources[position]` to `position`, for all positions.
+#[inline(never)]
+fn rearrange(mut sources: Vec<usize>, swap: &mut dyn FnMut(usize, usize)) {
+    for start in 0..sources.len() {
+        // A permutation consists of cycles. Each swap settles one position of the cycle, and
+        // carries the item from `start` along to the last one.
+        let mut position = start;
+        while sources[position] != start {
+            let source = sources[position];
+            swap(position, source);
+            sources[position] = position;
+            position = source;
+        }
+        sources[position] = position;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+
+    /// Pairs with few different keys, so that many of them are equal.
+    fn pairs() -> impl Strategy<Value = Vec<(u8, u8)>> {
+        prop::collection::vec((0..8_u8, any::<u8>()), 0..50)
+    }
+
+    proptest! {
+        #[test]
+        fn sorts_agree_with_the_standard_library(pairs in pairs()) {
+            let mut expected = pairs.clone();
+            expected.sort_by_key(|pair| pair.0);
+            let mut by_key = pairs.clone();
+            by_key.order_by_key(|pair| pair.0);
+            prop_assert_eq!(&by_key, &expected);
+            let mut by_cached_key = pairs.clone();
+            by_cached_key.order_by_cached_key(|pair| pair.0);
+            prop_assert_eq!(&by_cached_key, &expected);
+
+            expected.sort();
+            let mut whole = pairs;
+            whole.order();
+            prop_assert_eq!(whole, expected);
+        }
+
+        #[test]
+        fn collections_agree_with_the_standard_library(pairs in pairs()) {
+            let map: BTreeMap<u8, u8> = pairs.iter().copied().collect();
+            prop_assert_eq!(pairs.iter().copied().collect_map(), map);
+            let set: BTreeSet<(u8, u8)> = pairs.iter().copied().collect();
+            prop_assert_eq!(pairs.into_iter().collect_set(), set);
+        }
+    }
+}
