@@ -94,13 +94,9 @@ fn push_name(path: &mut String, name: &str) {
     path.push_str(name);
 }
 
-/// A type as Go writes it: `[]string`, `map[string]int`.
-pub(super) fn go_type<T>() -> String {
-    go_type_of(std::any::type_name::<T>())
-}
-
-/// Converts the compiler's name of a type. The result is only for error texts.
-fn go_type_of(name: &str) -> String {
+/// Converts the compiler's name of a type to Go's, such as `[]string` or `map[string]int`. The
+/// result is only for error texts.
+pub(super) fn go_type(name: &str) -> String {
     let (head, inner) = match name.split_once('<') {
         Some((head, rest)) => (head, rest.strip_suffix('>').unwrap_or(rest)),
         None => (name, ""),
@@ -112,11 +108,11 @@ fn go_type_of(name: &str) -> String {
         "u64" => "uint64".to_owned(),
         "f64" => "float64".to_owned(),
         "Value" => "interface {}".to_owned(),
-        "Vec" => format!("[]{}", go_type_of(inner)),
-        "Box" | "Option" => go_type_of(inner),
+        "Vec" => format!("[]{}", go_type(inner)),
+        "Box" | "Option" => go_type(inner),
         "BTreeMap" | "Map" => {
             let (key, value) = inner.split_once(", ").unwrap_or((inner, ""));
-            format!("map[{}]{}", go_type_of(key), go_type_of(value))
+            format!("map[{}]{}", go_type(key), go_type(value))
         }
         other => other.to_owned(),
     };
@@ -134,15 +130,19 @@ mod tests {
     use super::*;
     use crate::agent::CheckDefinition;
 
+    fn go_type_of<T>() -> String {
+        go_type(std::any::type_name::<T>())
+    }
+
     #[test]
     fn types_are_written_as_go_writes_them() {
-        assert_eq!(go_type::<Vec<String>>(), "[]string");
-        assert_eq!(go_type::<BTreeMap<String, Vec<String>>>(), "map[string][]string");
-        assert_eq!(go_type::<Option<Box<Vec<i64>>>>(), "[]int");
+        assert_eq!(go_type_of::<Vec<String>>(), "[]string");
+        assert_eq!(go_type_of::<BTreeMap<String, Vec<String>>>(), "map[string][]string");
+        assert_eq!(go_type_of::<Option<Box<Vec<i64>>>>(), "[]int");
         assert_eq!(
-            go_type::<serde_json::Map<String, serde_json::Value>>(),
+            go_type_of::<serde_json::Map<String, serde_json::Value>>(),
             "map[string]interface {}"
         );
-        assert_eq!(go_type::<Vec<CheckDefinition>>(), "structs.CheckTypes");
+        assert_eq!(go_type_of::<Vec<CheckDefinition>>(), "structs.CheckTypes");
     }
 }

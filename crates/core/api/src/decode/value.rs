@@ -1,9 +1,15 @@
 //! A serde deserializer over parsed JSON that follows Go's rules.
 //! Invariant: a value is decoded, or refused with its path.
+//!
+//! The generic methods are compiled again for each type, so they only call the visitor. All other
+//! work is in methods that are not generic. `match` stands for `map` and `map_err`, which would be
+//! compiled for each type too.
+
+use std::any::type_name;
 
 use serde::de::value::MapDeserializer;
 use serde::de::{self, DeserializeSeed, Deserializer, IntoDeserializer, Visitor};
-use serde_json::Value;
+use serde_json::{Map, Value};
 
 use super::parse::shown;
 use super::path::{self, ValuePath};
@@ -20,8 +26,8 @@ pub(super) struct GoValue<'p> {
     pub at: ValuePath<'p>,
 }
 
-impl GoValue<'_> {
-    fn mismatch<T>(&self, wanted: &str) -> Result<T, DecodeError> {
+impl<'p> GoValue<'p> {
+    fn mismatch(&self, wanted: &str) -> DecodeError {
         let found = match self.value {
             Value::Null => "null",
             Value::Bool(_) => "bool",
@@ -30,7 +36,7 @@ impl GoValue<'_> {
             Value::Array(_) => "array",
             Value::Object(_) => "object",
         };
-        Err(self.at.wrong_type(found.to_owned(), wanted))
+        self.at.wrong_type(found.to_owned(), wanted)
     }
 
     /// A whole number within the bounds of `N`, which Go calls `wanted`.
@@ -40,10 +46,44 @@ impl GoValue<'_> {
             Value::Number(number) => {
                 number.as_u64().map(i128::from).or_else(|| number.as_i64().map(i128::from))
             }
-            _ => return self.mismatch(wanted),
+            _ => return Err(self.mismatch(wanted)),
         };
         let fitting = whole.and_then(|whole| N::try_from(whole).ok());
         fitting.ok_or_else(|| self.at.wrong_type(format!("number {}", self.value), wanted))
+    }
+
+    /// The elements of a list. `rust_type` is the compiler's name of the type that is wanted.
+    fn take_items(&mut self, rust_type: &str) -> Result<Items<'_>, DecodeError> {
+        let items = match &mut self.value {
+            Value::Null => Vec::new(),
+            Value::Array(items) => std::mem::take(items),
+            _ => return Err(self.mismatch(&path::go_type(rust_type))),
+        };
+        Ok(Items { items: items.into_iter().enumerate(), unknown: self.unknown, within: &self.at })
+    }
+
+    /// The entries of a map. `rust_type` is the compiler's name of the type that is wanted.
+    fn take_entries(&mut self, rust_type: &str) -> Result<Map<String, Value>, DecodeError> {
+        match &mut self.value {
+            Value::Null => Ok(Map::new()),
+            Value::Object(entries) => Ok(std::mem::take(entries)),
+            _ => Err(self.mismatch(&path::go_type(rust_type))),
+        }
+    }
+
+    /// The fields of the struct `of`, which knows these names.
+    fn into_fields(
+        self,
+        of: &'static str,
+        names: &'static [&'static str],
+    ) -> Result<Fields<'p>, DecodeError> {
+        let unknown = if LENIENT_TYPES.contains(&of) { Unknown::Ignore } else { self.unknown };
+        let matched = match self.value {
+            Value::Null => Vec::new(),
+            Value::Object(given) => match_fields(given, names, unknown)?,
+            _ => return Err(self.mismatch(of)),
+        };
+        Ok(Fields { fields: matched.into_iter(), next: None, unknown, of, within: self.at })
     }
 }
 
@@ -97,7 +137,7 @@ impl<'de> Deserializer<'de> for GoValue<'_> {
         match self.value {
             Value::Null => visitor.visit_bool(false),
             Value::Bool(flag) => visitor.visit_bool(flag),
-            _ => self.mismatch("bool"),
+            _ => Err(self.mismatch("bool")),
         }
     }
 
@@ -105,7 +145,7 @@ impl<'de> Deserializer<'de> for GoValue<'_> {
         match &self.value {
             Value::Null => visitor.visit_f64(0.0),
             Value::Number(number) => visitor.visit_f64(number.as_f64().unwrap_or_default()),
-            _ => self.mismatch("float64"),
+            _ => Err(self.mismatch("float64")),
         }
     }
 
@@ -117,7 +157,7 @@ impl<'de> Deserializer<'de> for GoValue<'_> {
         match self.value {
             Value::Null => visitor.visit_str(""),
             Value::String(text) => visitor.visit_string(text),
-            _ => self.mismatch("string"),
+            _ => Err(self.mismatch("string")),
         }
     }
 
@@ -136,23 +176,17 @@ impl<'de> Deserializer<'de> for GoValue<'_> {
         visitor.visit_newtype_struct(self)
     }
 
-    fn deserialize_seq<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, DecodeError> {
-        let items = match self.value {
-            Value::Null => Vec::new(),
-            Value::Array(items) => items,
-            _ => return self.mismatch(&path::go_type::<V::Value>()),
-        };
-        let items = items.into_iter().enumerate();
-        let read = visitor.visit_seq(Items { items, unknown: self.unknown, within: &self.at });
-        read.map_err(|error| error.at(&self.at))
+    fn deserialize_seq<V: Visitor<'de>>(mut self, visitor: V) -> Result<V::Value, DecodeError> {
+        let items = self.take_items(type_name::<V::Value>())?;
+        let read = visitor.visit_seq(items);
+        match read {
+            Ok(list) => Ok(list),
+            Err(error) => Err(error.at(&self.at)),
+        }
     }
 
-    fn deserialize_map<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, DecodeError> {
-        let entries = match self.value {
-            Value::Null => serde_json::Map::new(),
-            Value::Object(entries) => entries,
-            _ => return self.mismatch(&path::go_type::<V::Value>()),
-        };
+    fn deserialize_map<V: Visitor<'de>>(mut self, visitor: V) -> Result<V::Value, DecodeError> {
+        let entries = self.take_entries(type_name::<V::Value>())?;
         let read = visitor.visit_map(entries_of(entries, self.unknown, &self.at));
         read.map_err(|error: DecodeError| error.at(&self.at))
     }
@@ -165,21 +199,13 @@ impl<'de> Deserializer<'de> for GoValue<'_> {
         fields: &'static [&'static str],
         visitor: V,
     ) -> Result<V::Value, DecodeError> {
-        let lenient = LENIENT_TYPES.contains(&of);
-        let unknown = if lenient { Unknown::Ignore } else { self.unknown };
-        let matched = match self.value {
-            Value::Null => Vec::new(),
-            Value::Object(given) => match_fields(given, fields, unknown)?,
-            _ => return self.mismatch(of),
-        };
-        let (fields, next) = (matched.into_iter(), None);
-        visitor.visit_map(Fields { fields, next, unknown, of, within: &self.at })
+        visitor.visit_map(self.into_fields(of, fields)?)
     }
 }
 
 /// Not generic over the visitor, so it compiles once.
 fn entries_of<'de>(
-    entries: serde_json::Map<String, Value>,
+    entries: Map<String, Value>,
     unknown: Unknown,
     within: &ValuePath<'_>,
 ) -> impl de::MapAccess<'de, Error = DecodeError> {
@@ -195,18 +221,18 @@ struct Fields<'p> {
     next: Option<(&'static str, Value)>,
     unknown: Unknown,
     of: &'static str,
-    within: &'p ValuePath<'p>,
+    within: ValuePath<'p>,
 }
 
-impl<'p> Fields<'p> {
+impl Fields<'_> {
     fn name(&mut self) -> Option<&'static str> {
         self.next = self.fields.next();
         self.next.as_ref().map(|(name, _)| *name)
     }
 
-    fn value(&mut self) -> GoValue<'p> {
+    fn value(&mut self) -> GoValue<'_> {
         let (name, value) = self.next.take().unwrap_or_default();
-        let at = ValuePath::Field { within: self.within, of: self.of, name };
+        let at = ValuePath::Field { within: &self.within, of: self.of, name };
         GoValue { value, unknown: self.unknown, at }
     }
 }
@@ -219,7 +245,10 @@ impl<'de> de::MapAccess<'de> for Fields<'_> {
         seed: K,
     ) -> Result<Option<K::Value>, DecodeError> {
         let Some(name) = self.name() else { return Ok(None) };
-        seed.deserialize(name.into_deserializer()).map(Some)
+        match seed.deserialize(name.into_deserializer()) {
+            Ok(key) => Ok(Some(key)),
+            Err(error) => Err(error),
+        }
     }
 
     #[inline(never)]
@@ -233,7 +262,7 @@ impl<'de> de::MapAccess<'de> for Fields<'_> {
 
 /// The sent fields by the names of the type. If a field has several spellings, the last one wins.
 fn match_fields(
-    given: serde_json::Map<String, Value>,
+    given: Map<String, Value>,
     fields: &'static [&'static str],
     unknown: Unknown,
 ) -> Result<Vec<(&'static str, Value)>, DecodeError> {
@@ -270,6 +299,18 @@ struct Items<'p> {
 /// thousand as a check.
 const LIST_BYTES_MAX: usize = 32 << 20;
 
+impl<'p> Items<'p> {
+    /// The next element, which takes `item_bytes` of memory once it is decoded.
+    fn advance(&mut self, item_bytes: usize) -> Result<Option<GoValue<'p>>, DecodeError> {
+        let Some((number, value)) = self.items.next() else { return Ok(None) };
+        let at = ValuePath::Item { within: self.within, number };
+        if item_bytes.saturating_mul(number + 1) > LIST_BYTES_MAX {
+            return Err(DecodeError::Other(format!("json: too many elements (at {})", at.text())));
+        }
+        Ok(Some(GoValue { value, unknown: self.unknown, at }))
+    }
+}
+
 impl<'de> de::SeqAccess<'de> for Items<'_> {
     type Error = DecodeError;
 
@@ -277,11 +318,7 @@ impl<'de> de::SeqAccess<'de> for Items<'_> {
         &mut self,
         seed: T,
     ) -> Result<Option<T::Value>, DecodeError> {
-        let Some((number, value)) = self.items.next() else { return Ok(None) };
-        let at = ValuePath::Item { within: self.within, number };
-        if size_of::<T::Value>().saturating_mul(number + 1) > LIST_BYTES_MAX {
-            return Err(DecodeError::Other(format!("json: too many elements (at {})", at.text())));
-        }
-        seed.deserialize(GoValue { value, unknown: self.unknown, at }).map(Some)
+        let Some(item) = self.advance(size_of::<T::Value>())? else { return Ok(None) };
+        Ok(Some(seed.deserialize(item)?))
     }
 }
