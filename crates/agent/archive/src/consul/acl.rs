@@ -12,7 +12,7 @@ use tribune_api::json::decode_base64;
 use tribune_state::acl::{AclKind, AclRow};
 
 use super::msgpack::{Decoder, put, put_bytes, put_time, time};
-use super::rows::{decode, require};
+use super::rows::{decode, decode_with, require};
 use crate::Row;
 use crate::error::invalid;
 
@@ -47,8 +47,8 @@ pub(super) fn read(kind: AclKind, decoder: &mut Decoder<'_>) -> io::Result<Optio
         return Ok(None);
     }
     let row: AclRow = match kind {
-        AclKind::Token => decode::<wire::Token>(fields.into())?.into(),
-        AclKind::Policy => decode::<wire::Policy>(fields.into())?.into(),
+        AclKind::Token => decode_with(fields.into(), wire::Token::from_value)?.into(),
+        AclKind::Policy => decode_with(fields.into(), wire::Policy::from_value)?.into(),
         AclKind::Role => decode::<wire::Role>(fields.into())?.into(),
         AclKind::BindingRule => decode::<wire::BindingRule>(fields.into())?.into(),
         AclKind::Method => decode::<wire::AuthMethod>(fields.into())?.into(),

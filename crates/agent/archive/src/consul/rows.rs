@@ -8,7 +8,7 @@ use serde::de::DeserializeOwned;
 use serde_json::{Map, Value};
 use tribune_api::catalog::{CatalogRegistration, Node, NodeService};
 use tribune_api::coordinate::CoordinateEntry;
-use tribune_api::decode::{Unknown, from_value};
+use tribune_api::decode::{DecodeError, Unknown, from_value};
 use tribune_api::duration::GoDuration;
 use tribune_api::health::HealthCheck;
 use tribune_api::operator::AutopilotConfiguration;
@@ -60,8 +60,15 @@ struct ServiceCheck {
 }
 
 pub(super) fn decode<T: DeserializeOwned + Default>(record: Value) -> io::Result<T> {
+    decode_with(record, from_value)
+}
+
+pub(super) fn decode_with<T>(
+    record: Value,
+    decoder: fn(Value, Unknown) -> Result<T, DecodeError>,
+) -> io::Result<T> {
     refuse_enterprise(&record)?;
-    from_value(record, Unknown::Ignore).map_err(|why| invalid(format!("a field is invalid: {why}")))
+    decoder(record, Unknown::Ignore).map_err(|why| invalid(format!("a field is invalid: {why}")))
 }
 
 fn refuse_enterprise(record: &Value) -> io::Result<()> {
@@ -81,7 +88,7 @@ pub(super) fn require(text: &str, what: &str) -> io::Result<()> {
 
 /// A node has a record of its own. Its service and check records repeat its fields.
 pub(super) fn register(record: Value) -> io::Result<Vec<Row>> {
-    let record: CatalogRegistration = decode(record)?;
+    let record = decode_with(record, CatalogRegistration::from_value)?;
     require(&record.node, "the name of the node")?;
     let mut rows = Vec::new();
     if let Some(service) = record.service {

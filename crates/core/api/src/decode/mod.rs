@@ -9,6 +9,7 @@
 
 pub mod parse;
 mod path;
+mod shared;
 pub mod text;
 mod value;
 

@@ -1,0 +1,60 @@
+//! Decoders and encoders of the large types that several crates read or write.
+//!
+//! A generic function is compiled in the crate that first uses it, and only crates above that one
+//! can reuse the result. These functions are not generic, so the code for their types, and for all
+//! types inside them, is compiled here once.
+
+use serde_json::Value;
+
+use super::{DecodeError, Unknown, from_value};
+use crate::acl::{Policy, Token};
+use crate::catalog::CatalogRegistration;
+use crate::health::CheckServiceNode;
+
+impl CatalogRegistration {
+    /// Decodes a registration by Go's rules.
+    ///
+    /// # Errors
+    /// As [`from_value`].
+    pub fn from_value(value: Value, unknown: Unknown) -> Result<CatalogRegistration, DecodeError> {
+        from_value(value, unknown)
+    }
+}
+
+impl Token {
+    /// Decodes a token by Go's rules.
+    ///
+    /// # Errors
+    /// As [`from_value`].
+    pub fn from_value(value: Value, unknown: Unknown) -> Result<Token, DecodeError> {
+        from_value(value, unknown)
+    }
+}
+
+impl Policy {
+    /// Decodes a policy by Go's rules.
+    ///
+    /// # Errors
+    /// As [`from_value`].
+    pub fn from_value(value: Value, unknown: Unknown) -> Result<Policy, DecodeError> {
+        from_value(value, unknown)
+    }
+}
+
+impl CheckServiceNode {
+    /// Reads the rows in a response of `health/service`. `null` is an empty list.
+    ///
+    /// # Errors
+    /// If the bytes are not such a list.
+    pub fn list_from_json(json: &[u8]) -> serde_json::Result<Vec<CheckServiceNode>> {
+        serde_json::from_slice(json).map(Option::unwrap_or_default)
+    }
+
+    /// Writes rows for [`CheckServiceNode::list_from_json`], without Go's escapes.
+    ///
+    /// # Errors
+    /// As [`serde_json::to_string`].
+    pub fn list_to_json(rows: &[CheckServiceNode]) -> serde_json::Result<String> {
+        serde_json::to_string(rows)
+    }
+}
