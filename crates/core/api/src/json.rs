@@ -177,7 +177,8 @@ impl Serialize for Base64 {
         if self.0.is_empty() {
             return serializer.serialize_none();
         }
-        serializer.serialize_str(&encode_base64(&self.0))
+        // JSON shows only the text. The name lets a binary format write the bytes instead.
+        serializer.serialize_newtype_struct("Base64", encode_base64(&self.0).as_str())
     }
 }
 

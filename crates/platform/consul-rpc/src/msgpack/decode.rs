@@ -4,12 +4,8 @@
 //! Where text is wanted, bytes that are not UTF-8 become U+FFFD. `#[serde(flatten)]` hides which
 //! type is wanted, so it must not be used around bytes or times.
 
-use std::collections::BTreeMap;
-
 use rmp::Marker;
-use serde::de::value::MapDeserializer;
 use serde::de::{self, DeserializeOwned, DeserializeSeed, Deserializer, IntoDeserializer, Visitor};
-use tribune_api::acl::Variables;
 use tribune_api::json::{Base64, encode_base64};
 use tribune_api::time::GoTime;
 
@@ -129,6 +125,16 @@ impl<'de> Decoder<'de> {
         }
     }
 
+    /// Begins the struct with this name, which knows the fields `names`.
+    fn enter_struct(
+        &mut self,
+        name: &str,
+        names: &'static [&'static str],
+        wanted: &dyn de::Expected,
+    ) -> Result<Fields<'_, 'de>, CodecError> {
+        Ok(Fields { pairs: self.enter_map(wanted)?, names, is_variables: name == "Variables" })
+    }
+
     /// Reads the value of a pair.
     fn pair_value<T: DeserializeSeed<'de>>(&mut self, seed: T) -> Result<T::Value, CodecError> {
         self.wants_time = is_same_type::<T::Value, GoTime>();
@@ -242,30 +248,28 @@ impl<'de> Deserializer<'de> for &mut Decoder<'de> {
         };
         let mut items = self.enter(length)?;
         let value = visitor.visit_seq(&mut items)?;
-        items.leave().map(|()| value)
+        items.leave()?;
+        Ok(value)
     }
 
     fn deserialize_map<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, CodecError> {
         let mut items = self.enter_map(&visitor)?;
         let value = visitor.visit_map(&mut items)?;
-        items.leave().map(|()| value)
+        items.leave()?;
+        Ok(value)
     }
 
     fn deserialize_struct<V: Visitor<'de>>(
         self,
-        _name: &'static str,
+        name: &'static str,
         names: &'static [&'static str],
         visitor: V,
     ) -> Result<V::Value, CodecError> {
-        // Go's field is `Name`. Only JSON spells it in lower case.
-        if is_same_type::<V::Value, Variables>() {
-            let name = self.value::<BTreeMap<String, String>>()?.remove("Name");
-            return visitor
-                .visit_map(MapDeserializer::new(name.map(|name| ("name", name)).into_iter()));
-        }
-        let mut fields = Fields { pairs: self.enter_map(&visitor)?, names };
-        let value = visitor.visit_map(&mut fields)?;
-        fields.pairs.leave().map(|()| value)
+        // The visitor is large, and would be compiled again for a second type of access here.
+        let fields = self.enter_struct(name, names, &visitor)?;
+        let read = visitor.visit_map(fields);
+        self.depth -= 1;
+        read
     }
 
     /// Go has no enums, only strings.
@@ -347,6 +351,8 @@ struct Fields<'a, 'de> {
     pairs: Items<'a, 'de>,
     /// With their aliases.
     names: &'static [&'static str],
+    /// True for the variables of a templated policy, whose one field only JSON has in lower case.
+    is_variables: bool,
 }
 
 impl Fields<'_, '_> {
@@ -358,7 +364,12 @@ impl Fields<'_, '_> {
             if decoder.takes_default() {
                 continue;
             }
-            match self.names.iter().find(|name| name.as_bytes() == sent) {
+            let known = if self.is_variables {
+                (sent == b"Name").then_some("name")
+            } else {
+                self.names.iter().find(|name| name.as_bytes() == sent).copied()
+            };
+            match known {
                 None => decoder.skip()?,
                 Some(name) => return Ok(Some(name)),
             }
@@ -374,7 +385,11 @@ impl<'de> de::MapAccess<'de> for Fields<'_, 'de> {
         &mut self,
         seed: K,
     ) -> Result<Option<K::Value>, CodecError> {
-        self.advance()?.map(|name| seed.deserialize(name.into_deserializer())).transpose()
+        let Some(name) = self.advance()? else { return Ok(None) };
+        match seed.deserialize(name.into_deserializer()) {
+            Ok(key) => Ok(Some(key)),
+            Err(error) => Err(error),
+        }
     }
 
     fn next_value_seed<T: DeserializeSeed<'de>>(

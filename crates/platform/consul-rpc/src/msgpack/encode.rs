@@ -1,14 +1,15 @@
 //! A serde serializer that writes what Go's decoder expects.
 //!
 //! `GoDuration`, `GoTime` and `Base64` get Go's binary forms in place of their text. A field that
-//! JSON leaves out is written as nil, since Consul sends every field.
+//! JSON leaves out is written as nil, since Consul sends every field. The generic methods are
+//! compiled again for each type, so they leave all work to methods that are not generic.
 
 use std::fmt::Display;
 
 use rmp::{Marker, encode};
 use serde::ser::{self, Error as _, Impossible, Serialize, Serializer};
 use tribune_api::duration::GoDuration;
-use tribune_api::json::{Base64, decode_base64};
+use tribune_api::json::decode_base64;
 use tribune_api::time::GoTime;
 
 use super::{CodecError, absent_fields, is_same_type};
@@ -22,11 +23,6 @@ pub(super) struct Encoder<'a> {
 impl<'a> Encoder<'a> {
     pub fn new(out: &'a mut Vec<u8>) -> Encoder<'a> {
         Encoder { out, is_base64: false }
-    }
-
-    pub fn value<T: Serialize + ?Sized>(&mut self, value: &T) -> Result<(), CodecError> {
-        let is_base64 = is_same_type::<T, Base64>() || is_same_type::<T, &Base64>();
-        value.serialize(Encoder { out: self.out, is_base64 })
     }
 
     /// Consul's decoder knows only the string types, also for bytes.
@@ -106,8 +102,8 @@ impl<'a> Serializer for Encoder<'a> {
         written(encode::write_nil(self.out))
     }
 
-    fn serialize_some<T: Serialize + ?Sized>(mut self, value: &T) -> Result<(), CodecError> {
-        self.value(value)
+    fn serialize_some<T: Serialize + ?Sized>(self, value: &T) -> Result<(), CodecError> {
+        value.serialize(self)
     }
 
     fn serialize_unit(self) -> Result<(), CodecError> {
@@ -128,11 +124,37 @@ impl<'a> Serializer for Encoder<'a> {
     }
 
     fn serialize_newtype_struct<T: Serialize + ?Sized>(
-        mut self,
-        _name: &'static str,
+        self,
+        name: &'static str,
         value: &T,
     ) -> Result<(), CodecError> {
-        self.value(value)
+        value.serialize(Encoder { out: self.out, is_base64: name == "Base64" })
+    }
+
+    fn collect_seq<I>(self, items: I) -> Result<(), CodecError>
+    where
+        I: IntoIterator,
+        I::Item: Serialize,
+    {
+        let mut list = self.begin(Marker::Array32);
+        for item in items {
+            item.serialize(list.item())?;
+        }
+        list.finish()
+    }
+
+    fn collect_map<K, V, I>(self, pairs: I) -> Result<(), CodecError>
+    where
+        K: Serialize,
+        V: Serialize,
+        I: IntoIterator<Item = (K, V)>,
+    {
+        let mut map = self.begin(Marker::Map32);
+        for (key, value) in pairs {
+            key.serialize(map.item())?;
+            value.serialize(map.value())?;
+        }
+        map.finish()
     }
 
     fn serialize_seq(self, _length: Option<usize>) -> Result<Compound<'a>, CodecError> {
@@ -211,9 +233,22 @@ pub(super) struct Compound<'a> {
 }
 
 impl Compound<'_> {
-    fn item<T: Serialize + ?Sized>(&mut self, value: &T) -> Result<(), CodecError> {
+    /// Counts an item of a list or a pair of a map, and returns the encoder for the item or key.
+    fn item(&mut self) -> Encoder<'_> {
         self.length += 1;
-        self.encoder.value(value)
+        self.value()
+    }
+
+    /// The encoder for the value of a pair.
+    fn value(&mut self) -> Encoder<'_> {
+        Encoder::new(self.encoder.out)
+    }
+
+    /// Writes the name of a field, and returns the encoder for its value.
+    fn field(&mut self, name: &str) -> Result<Encoder<'_>, CodecError> {
+        let name = if self.is_variables { "Name" } else { name };
+        self.encoder.string(name.as_bytes())?;
+        Ok(self.item())
     }
 
     fn finish(self) -> Result<(), CodecError> {
@@ -228,7 +263,7 @@ impl ser::SerializeSeq for Compound<'_> {
     type Error = CodecError;
 
     fn serialize_element<T: Serialize + ?Sized>(&mut self, value: &T) -> Result<(), CodecError> {
-        self.item(value)
+        value.serialize(self.item())
     }
 
     fn end(self) -> Result<(), CodecError> {
@@ -241,7 +276,7 @@ impl ser::SerializeTuple for Compound<'_> {
     type Error = CodecError;
 
     fn serialize_element<T: Serialize + ?Sized>(&mut self, value: &T) -> Result<(), CodecError> {
-        self.item(value)
+        value.serialize(self.item())
     }
 
     fn end(self) -> Result<(), CodecError> {
@@ -254,11 +289,11 @@ impl ser::SerializeMap for Compound<'_> {
     type Error = CodecError;
 
     fn serialize_key<T: Serialize + ?Sized>(&mut self, key: &T) -> Result<(), CodecError> {
-        self.item(key)
+        key.serialize(self.item())
     }
 
     fn serialize_value<T: Serialize + ?Sized>(&mut self, value: &T) -> Result<(), CodecError> {
-        self.encoder.value(value)
+        value.serialize(self.value())
     }
 
     fn end(self) -> Result<(), CodecError> {
@@ -275,9 +310,7 @@ impl ser::SerializeStruct for Compound<'_> {
         name: &'static str,
         value: &T,
     ) -> Result<(), CodecError> {
-        let name = if self.is_variables { "Name" } else { name };
-        self.encoder.string(name.as_bytes())?;
-        self.item(value)
+        value.serialize(self.field(name)?)
     }
 
     fn skip_field(&mut self, name: &'static str) -> Result<(), CodecError> {

@@ -29,7 +29,8 @@ use self::encode::Encoder;
 /// If the `Serialize` of the value fails, or it has an enum variant with fields.
 pub fn encode<T: Serialize + ?Sized>(value: &T) -> Result<Bytes, CodecError> {
     let mut out = Vec::new();
-    append(&mut out, value).map(|()| out.into())
+    value.serialize(Encoder::new(&mut out))?;
+    Ok(out.into())
 }
 
 /// The same at the end of `out`.
@@ -37,7 +38,7 @@ pub fn encode<T: Serialize + ?Sized>(value: &T) -> Result<Bytes, CodecError> {
 /// # Errors
 /// As [`encode()`].
 pub fn append<T: Serialize + ?Sized>(out: &mut Vec<u8>, value: &T) -> Result<(), CodecError> {
-    Encoder::new(out).value(value)
+    value.serialize(Encoder::new(out))
 }
 
 /// Reads the first value. Unknown fields are ignored, and a struct needs `#[serde(default)]`.

@@ -4,6 +4,7 @@ use proptest::prelude::*;
 use proptest::test_runner::RngSeed;
 use serde::Deserialize;
 use serde_json::{Value, json};
+use tribune_api::acl::Variables;
 use tribune_api::duration::GoDuration;
 use tribune_api::duration::json::as_text;
 use tribune_api::health::HealthCheck;
@@ -159,4 +160,13 @@ fn only_the_faster_decoding_takes_a_zero_for_an_absent_field() {
     let texts =
         |empty: Option<&str>| Texts { empty: empty.map(Into::into), full: Some("x".into()) };
     assert_eq!((decode(&bytes), decode_nonzero(&bytes)), (Ok(texts(Some(""))), Ok(texts(None))));
+}
+
+#[test]
+fn the_variable_of_a_templated_policy_has_the_name_of_its_go_field() {
+    let variables = Variables { name: "web".to_owned() };
+    let encoded = encode(&variables).unwrap();
+    assert!(encoded.ends_with(b"\xa4Name\xa3web"));
+    assert_eq!(decode::<Variables>(&encoded), Ok(variables));
+    assert_eq!(decode::<Variables>(b"\x81\xa4name\xa3web"), Ok(Variables::default()));
 }
