@@ -5,6 +5,7 @@
 //! Anti-entropy must come from the agent's gossip address, since anybody can send a node's id.
 
 use hyper::StatusCode;
+use tribune_cluster::Pending;
 use tribune_http_api::AuditedRequest;
 use tribune_http_api::audit_notes::AuditNotes;
 use tribune_state::acl::Denial;
@@ -29,7 +30,8 @@ impl Audit {
         }
         let datacenter = context.api.membership.is_remote.then_some(&*context.options.datacenter);
         let request = AuditedRequest::of_call(home, method, caller, peer.address, datacenter);
-        let request = Box::pin(request).await?;
+        let request: Pending<'_, _> = Box::pin(request);
+        let request = request.await?;
         Ok(Audit { notes: request.notes().clone(), request: Some(Box::new(request)) })
     }
 
@@ -39,11 +41,16 @@ impl Audit {
         write: impl Future<Output = Result<Reply, RpcError>>,
     ) -> Result<Reply, RpcError> {
         let result = write.await;
+        self.end(&result).await;
+        result
+    }
+
+    async fn end(self, result: &Result<Reply, RpcError>) {
         if let Some(request) = self.request {
             let status = result.as_ref().map_or_else(status_of, |_| StatusCode::OK);
-            Box::pin(request.end(status, b"")).await;
+            let logged: Pending<'_, _> = Box::pin(request.end(status, b""));
+            logged.await;
         }
-        result
     }
 }
 

@@ -19,6 +19,9 @@ use crate::msgpack::CodecError;
 use crate::options::CallOptions;
 use crate::{QueryMeta, Reply, RpcError};
 
+/// Encodes the fields of a reply. It is boxed, so that the functions that run it are compiled once.
+type Encode = Box<dyn FnOnce() -> Result<Bytes, RpcError> + Send>;
+
 /// The agent at the other end of a connection.
 #[derive(Clone, Debug)]
 pub struct Peer {
@@ -82,8 +85,8 @@ impl Context {
         encode: fn(&T) -> Result<Bytes, CodecError>,
     ) -> Result<Reply, RpcError> {
         let handle = rows.share();
-        let fields =
-            self.encoding(rows.shared(), self.method, move || Ok(encode(&handle)?)).await?;
+        let work: Encode = Box::new(move || Ok(encode(&handle)?));
+        let fields = self.encoding(rows.shared(), self.method, work).await?;
         Reply::with_encoded(self.meta(rows.shared()), &fields)
     }
 
@@ -99,7 +102,7 @@ impl Context {
         encode: impl FnOnce(&T) -> Result<Bytes, RpcError> + Send + 'static,
     ) -> Result<Bytes, RpcError> {
         let (name, handle) = (format!("{} {variant}", self.method), rows.share());
-        self.encoding(rows.shared(), &name, move || encode(&handle)).await
+        self.encoding(rows.shared(), &name, Box::new(move || encode(&handle))).await
     }
 
     /// [`Context::shared_fields`] as a reply.
@@ -126,7 +129,8 @@ impl Context {
         encode: impl FnOnce(&T) -> Result<Bytes, CodecError> + Send + 'static,
     ) -> Result<Reply, RpcError> {
         let handle = rows.share();
-        let fields = self.work_on(rows.shared(), move || encode(&handle)).await??;
+        let work: Encode = Box::new(move || Ok(encode(&handle)?));
+        let fields = self.work_on(rows.shared(), work).await?;
         Reply::with_encoded(self.meta(rows.shared()), &fields)
     }
 
@@ -134,7 +138,7 @@ impl Context {
         &self,
         answer: &Arc<SharedAnswer>,
         name: &str,
-        encode: impl FnOnce() -> Result<Bytes, RpcError> + Send + 'static,
+        encode: Encode,
     ) -> Result<Bytes, RpcError> {
         if let Some(bytes) = answer.named_encoding(name) {
             return Ok(bytes);
@@ -142,19 +146,15 @@ impl Context {
         let (api, address) = (self.api.clone(), self.peer.address);
         let (handle, name) = (answer.clone(), name.to_owned());
         let work = move || handle.encode_as(&name, || count_shared(&api, address, encode()?));
-        self.work_on(answer, work).await?
+        self.work_on(answer, Box::new(work)).await
     }
 
     /// Runs `work` here if the answer is short, and else on the threads for long work.
-    async fn work_on<R: Send + 'static>(
-        &self,
-        answer: &SharedAnswer,
-        work: impl FnOnce() -> R + Send + 'static,
-    ) -> Result<R, RpcError> {
+    async fn work_on(&self, answer: &SharedAnswer, work: Encode) -> Result<Bytes, RpcError> {
         if answer.is_short() {
-            return Ok(work());
+            return work();
         }
-        Ok(self.api.long_work.run(async move { work() }).await?)
+        self.api.long_work.run(async move { work() }).await?
     }
 
     /// The filter of the call, if it has one.

@@ -12,7 +12,7 @@ use serde::de::DeserializeOwned;
 use tribune_api::duration::GoDuration;
 use tribune_api::messages;
 use tribune_auth::agent_tokens::AgentAccess;
-use tribune_cluster::Consistency;
+use tribune_cluster::{Consistency, Pending};
 use tribune_config::RuntimeConfig;
 use tribune_http_api::meta::{FILTERED, INDEX, KNOWN_LEADER, LAST_CONTACT, Meta};
 use tribune_http_api::{Api, Call, HttpError};
@@ -101,8 +101,9 @@ impl<'a> RouteRequest<'a> {
             ..Call::in_process(method, &query, Bytes::new())
         };
         let api = without_own_settings(&context.home);
-        let reply = Box::pin(tribune_http_api::answer(&api, &path, call)).await;
-        RouteResponse { reply, is_write }
+        // With its type erased, the compiler checks this large future once, not for each method.
+        let reply: Pending<'_, _> = Box::pin(tribune_http_api::answer(&api, &path, call));
+        RouteResponse { reply: reply.await, is_write }
     }
 }
 
@@ -142,14 +143,6 @@ impl RouteResponse {
         serde_json::from_slice(&self.reply.body).map_err(|error| {
             RpcError::failed(format!("cannot read the response of this server's API: {error}"))
         })
-    }
-
-    /// The same, but none for status 404.
-    ///
-    /// # Errors
-    /// As [`RouteResponse::json`].
-    pub fn json_if_found<T: DeserializeOwned>(&self) -> Result<Option<T>, RpcError> {
-        if self.status() == StatusCode::NOT_FOUND { Ok(None) } else { self.json().map(Some) }
     }
 
     /// What the headers of a read say.

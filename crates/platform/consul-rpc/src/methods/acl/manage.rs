@@ -7,7 +7,7 @@ use tribune_api::acl::{AuthMethod, BindingRule, Policy, Role, Token};
 use tribune_api::decode::{Unknown, decode};
 
 use crate::reply::Field;
-use crate::route::RouteRequest;
+use crate::route::{RouteRequest, RouteResponse};
 use crate::{Context, Reply, RpcError};
 
 /// A kind of row: its routes, and the fields of the replies that contain it.
@@ -70,7 +70,10 @@ pub(super) async fn read<N: Noun>(context: Context, row: RowName) -> Result<Repl
         name => request.name("name").name(name),
     };
     let response = request.send().await;
-    let found = response.json_if_found::<N>()?;
+    let found = match response.status() {
+        StatusCode::NOT_FOUND => None,
+        _ => Some(row_of::<N>(&response)?),
+    };
     Reply::with_meta(response.meta(), &Field(N::FIELD, found))
 }
 
@@ -133,7 +136,16 @@ pub(super) async fn clone_token(context: Context, sent: SentRow<Token>) -> Resul
 }
 
 async fn put<N: Noun>(request: RouteRequest<'_>, row: &N) -> Result<Reply, RpcError> {
-    Reply::of(&request.json(row)?.send().await.json::<N>()?)
+    let response = request.json(row)?.send().await;
+    Reply::of(&row_of::<N>(&response)?)
+}
+
+/// The row in a response. It uses the decoder that [`list`] needs anyway.
+fn row_of<N: Noun>(response: &RouteResponse) -> Result<N, RpcError> {
+    response.check()?;
+    decode(&response.reply.body, Unknown::Ignore).map_err(|why| {
+        RpcError::failed(format!("cannot read the response of this server's API: {why}"))
+    })
 }
 
 /// As on a server of Consul 1.8, deleting a row that does not exist succeeds.

@@ -12,9 +12,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use tribune_api::acl::{Credential, Link, Policy, Role, Token};
+use tribune_api::decode::{Unknown, from_value};
 use tribune_cluster::{Consistency, Read};
 use tribune_http_api::{Api, HttpError};
 use tribune_http_server::reply::ErrorCause;
+use tribune_ordering::CollectOrdered as _;
 use tribune_state::acl::{
     AclKind, AclQuery, AclRow, Denial, Details, Grant, PolicyDetails, Resource, to_hcl,
 };
@@ -141,7 +143,7 @@ struct RolesReply {
 
 pub(super) async fn roles(context: Context, Ids { ids }: Ids) -> Result<Reply, RpcError> {
     let (token, meta) = caller_token(&context, &ids).await?;
-    let own = linked_ids(&token, AclKind::Role).collect();
+    let own = linked_ids(&token, AclKind::Role).collect_set();
     let rows = own_rows(&context, AclKind::Role, ids, own).await?;
     let roles = rows.iter().map(in_api_form).collect::<Result<_, _>>()?;
     Reply::with_meta(meta, &RolesReply { roles })
@@ -161,7 +163,7 @@ pub(super) async fn policies(context: Context, Ids { mut ids }: Ids) -> Result<R
     if merged.iter().any(|id| *id != merged_id(&rights)) {
         return Err(RpcError::Denied);
     }
-    let mut own: BTreeSet<_> = linked_ids(&token, AclKind::Policy).collect();
+    let mut own = linked_ids(&token, AclKind::Policy).collect_set();
     for id in linked_ids(&token, AclKind::Role).filter(|_| !ids.is_empty()).collect::<Vec<_>>() {
         let role = stored_row(&context, AclKind::Role, id).await?;
         own.extend(role.iter().flat_map(|role| linked_ids(role, AclKind::Policy)));
@@ -257,8 +259,8 @@ fn merged_policy(id: String, rights: &Rights) -> AclRow {
     AclRow { name: id.clone(), ..AclRow::new(&id, Details::Policy(policy)) }
 }
 
-fn in_api_form<T: DeserializeOwned>(row: &AclRow) -> Result<T, RpcError> {
-    serde_json::from_value(row.into()).map_err(|error| {
+fn in_api_form<T: Default + DeserializeOwned>(row: &AclRow) -> Result<T, RpcError> {
+    from_value(row.into(), Unknown::Ignore).map_err(|error| {
         RpcError::failed(format!("cannot convert the {} {}: {error}", row.kind().noun(), row.id))
     })
 }
