@@ -2,7 +2,7 @@
 //!
 //! Invariant: a changed secret is found, but never shown.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, HashMap, HashSet};
 use std::fmt;
 use std::hash::{BuildHasher as _, Hash, RandomState};
 use std::sync::Arc;
@@ -36,11 +36,11 @@ pub struct Comparison {
     /// The hash of each item in the file, and in the cluster.
     hashes: BTreeMap<ItemName, [Option<u64>; 2]>,
     /// The same for the few values that are shown.
-    values: BTreeMap<ItemName, [Option<String>; 2]>,
+    values: HashMap<ItemName, [Option<String>; 2]>,
     /// The optional parts that the file has.
     saved_parts: Vec<BackupPart>,
     /// The limits that turn a history off now. A restore does not turn it on again.
-    lasting: BTreeSet<ItemName>,
+    lasting: HashSet<ItemName>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -70,7 +70,7 @@ pub enum Change {
     Deleted,
 }
 
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 struct ItemName {
     kind: &'static str,
     name: Box<[u8]>,
@@ -78,7 +78,7 @@ struct ItemName {
 }
 
 /// A restore always replaces `Data`, and any other part only if the file has it.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 enum BackupPart {
     Data,
     Acl,

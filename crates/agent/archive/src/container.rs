@@ -2,7 +2,7 @@
 //!
 //! Invariant: nothing is unpacked to a path, and no length in the file reserves memory.
 
-use std::collections::BTreeMap;
+use std::collections::HashMap;
 use std::io::{self, BufRead, BufReader, Read, Write};
 
 use flate2::Compression;
@@ -126,7 +126,7 @@ pub(crate) fn read(input: &mut dyn Read, state: &mut StateReader<'_>) -> io::Res
         return Err(invalid(format!("failed to decompress snapshot: {why}")));
     }
     let mut archive = tar::Archive::new(Gzip(MultiGzDecoder::new(start.chain(input))));
-    let (mut meta, mut listed, mut files) = (Meta::default(), Vec::new(), BTreeMap::new());
+    let (mut meta, mut listed, mut files) = (Meta::default(), Vec::new(), HashMap::new());
     for entry in archive.entries()?.raw(true) {
         // The library's own errors quote the bytes that it has found.
         let entry = entry.map_err(|error| match error.kind() {
@@ -185,7 +185,7 @@ fn read_meta(file: &mut dyn Read) -> io::Result<Meta> {
     Ok(meta)
 }
 
-fn check_files(meta: &Meta, listed: &str, files: &BTreeMap<&str, Checksum>) -> io::Result<()> {
+fn check_files(meta: &Meta, listed: &str, files: &HashMap<&str, Checksum>) -> io::Result<()> {
     let file = |name| files.get(name).ok_or_else(|| invalid(format!("the snapshot lacks {name}")));
     file(SUMS)?;
     for name in [META, STATE] {

@@ -6,6 +6,7 @@ use std::path::Path;
 use serde_json::Value as Json;
 use tribune_agent_core::REGISTRATIONS_FILE;
 use tribune_api::flags::{FlagError, parse_bool, scan};
+use tribune_ordering::Order as _;
 
 use super::settings::Settings;
 use super::sources::has_format;
@@ -51,7 +52,7 @@ pub fn flags() -> Vec<Flag> {
         row.flag.map(|name| Flag { name, is_bool: row.kind == KeyType::Bool, doc: row.doc })
     };
     let mut flags: Vec<Flag> = table::rows().filter_map(of_row).chain(OTHER_FLAGS).collect();
-    flags.sort_by_key(|flag| flag.name);
+    flags.order_by_key(|flag| flag.name);
     flags
 }
 

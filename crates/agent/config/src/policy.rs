@@ -3,7 +3,7 @@
 //!
 //! Source: Consul 2.1 documentation, "ACL rule configuration reference"; recordings random/acl*.
 
-use std::collections::BTreeSet;
+use std::collections::HashSet;
 
 use tribune_state::acl::{Access, AclRow, Details, Resource, Rule};
 
@@ -53,7 +53,7 @@ pub fn compile(row: &mut AclRow) -> Result<(), PolicyError> {
 pub fn parse(text: &str) -> Result<ParsedPolicy, PolicyError> {
     let text = text.trim_start_matches('\u{feff}');
     let root = hcl::parse(text).map_err(|error| unreadable(error.position, &error.message))?;
-    let (mut policy, mut named) = (ParsedPolicy::default(), BTreeSet::new());
+    let (mut policy, mut named) = (ParsedPolicy::default(), HashSet::new());
     for Member { key, value, .. } in members(&root)? {
         let key = key.to_lowercase();
         let kind = key.strip_suffix("_prefix");
@@ -121,7 +121,7 @@ fn rules_of(key: &str, place: &Rule, body: &Value) -> Result<Vec<Rule>, PolicyEr
 fn ignored_fields(place: &Rule, fields: &[&Member]) -> Vec<String> {
     let known: &[&str] =
         if place.resource == Resource::Service { &["policy", "intentions"] } else { &["policy"] };
-    let mut seen = BTreeSet::new();
+    let mut seen = HashSet::new();
     let warning = |field: &&Member| {
         let (key, rule) = (field.key.to_lowercase(), &place.name);
         let why = match known.contains(&key.as_str()) {

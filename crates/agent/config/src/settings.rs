@@ -2,7 +2,7 @@
 //! other value replaces the earlier one. It reads no files and checks only the types of values.
 //! Invariant: each value has the type of its row, or is null if a file had a value of another type.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 use serde_json::Value as Json;
 
@@ -16,7 +16,7 @@ use super::table::{self, Row, parse};
 pub struct Settings {
     values: BTreeMap<&'static str, Json>,
     /// How and where the user wrote each value, for messages about it.
-    origins: BTreeMap<&'static str, String>,
+    origins: HashMap<&'static str, String>,
     /// The names in maps whose value a different one has replaced, with the key of the map.
     overridden: BTreeSet<(&'static str, String)>,
     dev: bool,

@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 
 use tribune_api::text::{self, NotText};
 use tribune_client::io_text;
+use tribune_ordering::Order as _;
 
 use super::environment::Environment;
 use super::error::Findings;
@@ -99,7 +100,7 @@ impl Sources<'_> {
             Ok(names) => names,
             Err(error) => return self.unopened(folder, &error),
         };
-        names.sort_unstable();
+        names.order();
         for name in names {
             self.path(&folder.join(name), forced, true);
         }

@@ -12,6 +12,7 @@ use tribune_agent_core::import::{ImportedCheck, ImportedService, TtlReport};
 use tribune_api::text;
 use tribune_auth::agent_tokens::{TOKENS_FILE, TokenKind};
 use tribune_config::RuntimeConfig;
+use tribune_ordering::Order as _;
 use uuid::Uuid;
 
 use crate::record::Digest;
@@ -214,7 +215,7 @@ impl Reader<'_> {
                 Err(why) => self.faults.push(format!("{file:?} is damaged: {why}. {remedy}")),
             }
         }
-        found.sort_by_key(|(modified, ..)| *modified);
+        found.order_by_key(|(modified, ..)| *modified);
         Ok(found.into_iter().map(|(_, digest, item)| (digest, item)).collect())
     }
 }
@@ -225,7 +226,7 @@ fn list(dir: &Path) -> io::Result<Vec<PathBuf>> {
         fs::read_dir(dir).and_then(|entries| entries.map(|entry| Ok(entry?.path())).collect());
     match paths {
         Ok(mut paths) => {
-            paths.sort_unstable();
+            paths.order();
             Ok(paths)
         }
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Vec::new()),

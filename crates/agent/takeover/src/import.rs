@@ -12,6 +12,7 @@ use tribune_auth::agent_tokens::TOKENS_FILE;
 use tribune_config::RuntimeConfig;
 use tribune_disk::FileDisk;
 use tribune_gossip_driver::{known_agents, own_cluster};
+use tribune_ordering::CollectOrdered as _;
 use tribune_os::clock::{since_boot, unix_time};
 use tribune_server::Identity;
 use uuid::Uuid;
@@ -73,7 +74,7 @@ pub fn convert(
     let mut record = Record {
         snapshot: snapshot.digest.clone(),
         keyring: keyring.as_deref().map(Digest::of),
-        tokens: tokens.iter().map(token_digest).collect(),
+        tokens: tokens.iter().map(token_digest).collect_map(),
         ..Record::default()
     };
     let mut import = Import::default();

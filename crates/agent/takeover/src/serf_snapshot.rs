@@ -3,11 +3,13 @@
 //! The clocks in the file are not needed: Tribune never asks other agents for past events.
 //! Source: files of Consul 1.8.7, such as the one in `testdata`.
 
-use std::collections::BTreeMap;
+use std::collections::HashMap;
 use std::io;
 use std::net::SocketAddr;
 use std::path::Path;
 use std::time::{Duration, UNIX_EPOCH};
+
+use tribune_ordering::Order as _;
 
 use crate::read_file;
 use crate::record::Digest;
@@ -21,7 +23,7 @@ pub struct SerfSnapshot {
     /// When Consul's agent last wrote the file. It does so at least once in each run.
     pub modified_unix_time: Option<Duration>,
     /// The living agents by name, each with the number of the line that added it.
-    agents: BTreeMap<String, (usize, SocketAddr)>,
+    agents: HashMap<String, (usize, SocketAddr)>,
     /// True if the agent has left the pool at the end of its last run.
     pub has_left: bool,
     /// The number of the first line that was not understood.
@@ -80,7 +82,7 @@ impl SerfSnapshot {
     pub fn others(&self, own_name: &str) -> Vec<SocketAddr> {
         let others = self.agents.iter().filter(|(name, _)| *name != own_name);
         let mut others: Vec<_> = others.map(|(_, agent)| *agent).collect();
-        others.sort_unstable();
+        others.order();
         others.into_iter().rev().map(|(_, address)| address).collect()
     }
 }

@@ -261,13 +261,15 @@ impl Keys {
             return Err(expected("path", "an http:// or https:// URL"));
         }
         let method = self.text("method")?;
-        let headers = self.block("header")?.unwrap_or_default().into_iter().map(|(name, value)| {
-            Ok((name, texts(value).ok_or_else(|| expected("header", "a map of string lists"))?))
-        });
+        let mut headers = BTreeMap::new();
+        for (name, value) in self.block("header")?.unwrap_or_default() {
+            let values = texts(value).ok_or_else(|| expected("header", "a map of string lists"))?;
+            headers.insert(name, values);
+        }
         let handler = HttpHandler {
             url,
             method: if method.is_empty() { "POST".to_owned() } else { method },
-            headers: headers.collect::<Result<_, _>>()?,
+            headers,
             timeout: self.span("timeout")?.unwrap_or(HTTP_TIMEOUT),
             tls_skip_verify: self.truth("tls_skip_verify")?,
         };

@@ -3,7 +3,7 @@
 //! Invariant: a server that must not serve Consul's agents now answers `No cluster leader`. An
 //! agent then sends the call to its next server, and its client notices only a delay.
 
-use std::collections::BTreeMap;
+use std::collections::HashMap;
 use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
@@ -36,7 +36,7 @@ const RETRY_PAUSE: Duration = Duration::from_millis(50);
 const WAITING_BYTES_FREE: usize = 2 << 10;
 const NO_LEADER: RpcError = RpcError::NoLeader { cause: None };
 
-static METHODS: LazyLock<BTreeMap<&str, &Method>> = LazyLock::new(|| {
+static METHODS: LazyLock<HashMap<&str, &Method>> = LazyLock::new(|| {
     TABLES.iter().copied().flatten().map(|method| (method.name, method)).collect()
 });
 

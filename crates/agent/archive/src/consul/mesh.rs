@@ -18,6 +18,7 @@ use tribune_mesh_model::EntryRow;
 use tribune_mesh_model::entry::{Entry, ServiceIntentions};
 use tribune_mesh_model::intention::ApiIntention;
 use tribune_mesh_model::settings::RawConfig;
+use tribune_ordering::Order as _;
 use tribune_state::backup::Row;
 use tribune_state::connect::{CaRoot, MeshCa};
 use tribune_state::{Index, Secret};
@@ -160,7 +161,7 @@ impl MeshRecords {
             return None;
         }
         let mut earlier = Vec::from_iter(self.roots.iter().filter(|root| !root.active));
-        earlier.sort_by_key(|root| root.create_index);
+        earlier.order_by_key(|root| root.create_index);
         let rotated_s = earlier.iter().map(|root| seconds(root.rotated_out_at)).max();
         let earlier = earlier.into_iter().map(|root| root_row(root, ""));
         let mut rows = Vec::from_iter(earlier.chain([root_row(active, key)]));

@@ -3,11 +3,10 @@
 //!
 //! Invariant: only references change, and only those that no row matches exactly.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 
 use tribune_state::NodeName;
-use tribune_state::ids::{CheckId, ServiceId};
 
 use crate::Row;
 
@@ -15,15 +14,17 @@ use crate::Row;
 #[derive(Default)]
 pub(super) struct Spellings {
     /// The names of the nodes are in lower case.
-    by_node: BTreeMap<NodeName, NodeIds>,
+    by_node: HashMap<NodeName, NodeIds>,
+}
+
+#[derive(Default)]
+struct NodeIds {
+    services: Ids,
+    checks: Ids,
 }
 
 /// Each pair has an id in lower case, and then the id as it is spelled.
-#[derive(Default)]
-struct NodeIds {
-    services: BTreeSet<(ServiceId, ServiceId)>,
-    checks: BTreeSet<(CheckId, CheckId)>,
-}
+type Ids = BTreeSet<(String, String)>;
 
 impl Spellings {
     /// Remembers the id of a row, and spells its references as the rows that they refer to.
@@ -31,13 +32,17 @@ impl Spellings {
         match row {
             Row::Service(service) => {
                 let ids = self.by_node.entry(service.node.folded()).or_default();
-                ids.services.insert((service.id.folded(), service.id.clone()));
+                ids.services.insert((service.id.folded().to_string(), service.id.to_string()));
             }
             Row::Check(check) => {
                 let check = Arc::make_mut(check);
                 let ids = self.by_node.entry(check.node.folded()).or_default();
-                ids.checks.insert((check.id.folded(), check.id.clone()));
-                respell(&mut check.service_id, &ids.services, ServiceId::folded);
+                ids.checks.insert((check.id.folded().to_string(), check.id.to_string()));
+                let id = &mut check.service_id;
+                let folded = id.folded();
+                if let Some(spelling) = respelled(id.as_str(), folded.as_str(), &ids.services) {
+                    *id = spelling.into();
+                }
             }
             Row::Session(session) => {
                 let Some(ids) = self.by_node.get(&session.node.folded()) else { return };
@@ -45,7 +50,10 @@ impl Spellings {
                 let of_node = session.node_checks.iter_mut().flatten();
                 let of_services = session.service_checks.iter_mut().flatten().map(|(id, _)| id);
                 for id in session.checks.iter_mut().chain(of_node).chain(of_services) {
-                    respell(id, &ids.checks, CheckId::folded);
+                    let folded = id.folded();
+                    if let Some(spelling) = respelled(id.as_str(), folded.as_str(), &ids.checks) {
+                        *id = spelling.into();
+                    }
                 }
             }
             _ => {}
@@ -53,20 +61,12 @@ impl Spellings {
     }
 }
 
-/// Replaces an id with a known one that differs only in case.
-fn respell<Id: Clone + Default + Ord>(
-    id: &mut Id,
-    known: &BTreeSet<(Id, Id)>,
-    fold: fn(&Id) -> Id,
-) {
-    let folded = fold(id);
+/// The known id that differs only in case from `id`, which is `folded` in lower case.
+fn respelled<'k>(id: &str, folded: &str, known: &'k Ids) -> Option<&'k str> {
     // An archive that Tribune has written for Consul may have several spellings of one id.
-    if known.contains(&(folded.clone(), id.clone())) {
-        return;
+    if known.contains(&(folded.to_owned(), id.to_owned())) {
+        return None;
     }
-    if let Some((next_folded, spelling)) = known.range((folded.clone(), Id::default())..).next()
-        && *next_folded == folded
-    {
-        id.clone_from(spelling);
-    }
+    let (next_folded, spelling) = known.range((folded.to_owned(), String::new())..).next()?;
+    (next_folded == folded).then_some(spelling.as_str())
 }

@@ -1,10 +1,11 @@
 //! Writes the rows of an archive as records of Consul.
 
-use std::collections::BTreeMap;
+use std::collections::HashMap;
 use std::io::{self, BufWriter, Read, Seek, Write};
 use std::sync::Arc;
 
 use serde_json::{Value, json};
+use tribune_api::decode::{Unknown, from_value};
 use tribune_api::duration::GoDuration;
 use tribune_state::NodeName;
 use tribune_state::acl::{AclRow, Grant};
@@ -115,7 +116,7 @@ fn records(
     version: ConsulVersion,
     out: &mut dyn Write,
 ) -> io::Result<Written> {
-    let (mut size, mut bytes, mut nodes) = (0, Vec::new(), BTreeMap::new());
+    let (mut size, mut bytes, mut nodes) = (0, Vec::new(), HashMap::new());
     let mut tombstones = Tombstones::default();
     let (mut entries, mut authority, mut losses) = (Vec::new(), Vec::new(), Vec::new());
     let contents = crate::read(input, &mut |row| {
@@ -181,7 +182,7 @@ fn lost_templates(row: &AclRow, version: ConsulVersion) -> Option<String> {
     })
 }
 
-type Nodes = BTreeMap<NodeName, Arc<NodeRow>>;
+type Nodes = HashMap<NodeName, Arc<NodeRow>>;
 
 fn put_row(out: &mut Vec<u8>, row: &Row, nodes: &mut Nodes) -> io::Result<()> {
     let (code, record) = match row {
@@ -215,7 +216,8 @@ fn with_node(mut record: Value, name: &NodeName, nodes: &Nodes) -> io::Result<Va
     let node = node.ok_or_else(|| invalid(format!("node {name:?} is missing")))?;
     for field in ["Interval", "Timeout", "DeregisterCriticalServiceAfter"] {
         if let Some(time) = record.pointer_mut(&format!("/Check/Definition/{field}")) {
-            *time = serde_json::from_value::<GoDuration>(time.take())?.0.into();
+            let duration: GoDuration = from_value(time.take(), Unknown::Ignore).map_err(invalid)?;
+            *time = duration.0.into();
         }
     }
     // Consul compares both names exactly.

@@ -10,6 +10,8 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::ops::RangeInclusive;
 use std::path::PathBuf;
 
+use tribune_ordering::Order as _;
+
 pub use self::listen_address::{ListenAddress, PortClaim};
 use super::environment::{Environment, InterfaceAddress, InterfaceFlags};
 use super::error::Findings;
@@ -395,7 +397,7 @@ fn detected(bind: IpAddr, addresses: &[InterfaceAddress]) -> (IpAddr, Option<Str
     };
     // The interface of the default route comes first, and what is down last.
     let mut addresses: Vec<&InterfaceAddress> = addresses.iter().collect();
-    addresses.sort_by_key(|address| {
+    addresses.order_by_key(|address| {
         let interface = &address.interface;
         let has_default = interface.has_default_route || interface.has_other_default_route;
         (!interface.has(InterfaceFlags::IFF_UP), !has_default)

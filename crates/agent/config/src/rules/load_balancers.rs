@@ -1,12 +1,13 @@
 //! Reads `load_balancer` blocks, for an agent and for `tribune lb`.
 //! Invariant: a block without a setting of a front door yields a plain balancer.
 
-use std::collections::BTreeSet;
+use std::collections::HashSet;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
 use serde_json::Value as Json;
 use tribune_balancer_core::LoadBalancer;
+use tribune_ordering::Order as _;
 use tribune_routes::model::{Action, InstanceProtocol, Subset};
 use tribune_routes::settings::{self as front_door, SplitBlock};
 use tribune_state::filter::{Filter, FilterError, INSTANCE};
@@ -102,7 +103,7 @@ pub(crate) fn read(
     findings: &mut Findings,
 ) -> (Vec<LoadBalancer>, Vec<FrontDoorConfig>) {
     let is_server = settings.get("server") && !settings.is_dev();
-    let (mut plain, mut front_doors, mut addresses) = (Vec::new(), Vec::new(), BTreeSet::new());
+    let (mut plain, mut front_doors, mut addresses) = (Vec::new(), Vec::new(), HashSet::new());
     for (at, block) in settings.get::<Vec<Json>>("load_balancer").iter().enumerate() {
         let config = match BalancerConfig::parse(block) {
             Ok(config) => config,
@@ -117,7 +118,10 @@ pub(crate) fn read(
                  and memory from the cluster. Use a client agent, or set allow_on_server = true"
             ));
         }
-        for address in BTreeSet::from_iter(config.addresses()) {
+        let mut own_addresses = Vec::from_iter(config.addresses());
+        own_addresses.order();
+        own_addresses.dedup();
+        for address in own_addresses {
             if !addresses.insert(address) {
                 findings.rule(format!(
                     "load_balancer[{at}]: another load balancer already listens on {address}"

@@ -19,6 +19,8 @@ pub(crate) mod values;
 use std::collections::BTreeMap;
 use std::sync::LazyLock;
 
+use tribune_ordering::CollectOrdered as _;
+
 pub use self::network::{JoinConfig, NodeConfig};
 pub use self::operation::{AutopilotConfig, BackupConfig, LogConfig, RoleConfig, TelemetryConfig};
 pub use self::row::{Guard, KeyType, Row, parse};
@@ -46,7 +48,7 @@ const GROUPS: &[&[Row]] = &[
 ];
 
 static BY_KEY: LazyLock<BTreeMap<&'static str, &'static Row>> =
-    LazyLock::new(|| rows().map(|row| (row.key, row)).collect());
+    LazyLock::new(|| rows().map(|row| (row.key, row)).collect_map());
 
 /// Every row, grouped by subject.
 pub fn rows() -> impl Iterator<Item = &'static Row> {

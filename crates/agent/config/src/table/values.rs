@@ -8,6 +8,7 @@ pub use std::time::Duration;
 use ipnet::IpNet;
 use serde_json::Value as Json;
 use tribune_api::duration::GoDuration;
+use tribune_ordering::CollectOrdered as _;
 
 // The type of a field of each kind in the table.
 
@@ -68,7 +69,7 @@ impl<T: FromSetting> FromSetting for Vec<T> {
 impl<T: FromSetting> FromSetting for BTreeMap<String, T> {
     fn from_setting(value: &Json) -> Option<BTreeMap<String, T>> {
         let member = |(key, value): (&String, _)| Some((key.clone(), T::from_setting(value)?));
-        Some(value.as_object()?.iter().filter_map(member).collect())
+        Some(value.as_object()?.iter().filter_map(member).collect_map())
     }
 }
 

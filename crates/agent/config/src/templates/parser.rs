@@ -1,7 +1,7 @@
 //! Parses a template into nodes. Whether a value has the right type shows only when it is
 //! evaluated.
 
-use std::collections::BTreeMap;
+use std::collections::HashMap;
 use std::vec::IntoIter;
 
 use super::error::SyntaxError;
@@ -14,7 +14,7 @@ use super::value::Value;
 pub struct Template {
     pub nodes: Vec<Node>,
     /// The parts that `define` and `block` name.
-    pub named: BTreeMap<String, Vec<Node>>,
+    pub named: HashMap<String, Vec<Node>>,
 }
 
 #[derive(Debug)]
@@ -82,7 +82,7 @@ pub enum Base {
 /// The template is not valid, or deeper than any that people write.
 pub fn parse(template: &str) -> Result<Template, SyntaxError> {
     let mut parser =
-        Parser { pieces: split(template)?.into_iter(), named: BTreeMap::new(), depth: 0 };
+        Parser { pieces: split(template)?.into_iter(), named: HashMap::new(), depth: 0 };
     match parser.nodes()? {
         (nodes, Ending::Text) => Ok(Template { nodes, named: parser.named }),
         (_, Ending::End) => Err(SyntaxError::UnmatchedEnd),
@@ -95,7 +95,7 @@ const DEPTH_MAX: usize = 40;
 
 struct Parser {
     pieces: IntoIter<Piece>,
-    named: BTreeMap<String, Vec<Node>>,
+    named: HashMap<String, Vec<Node>>,
     depth: usize,
 }
 

@@ -100,7 +100,9 @@ impl RestoreReport {
     /// # Errors
     /// If there are none. The prefix is then more likely a mistake than a wish to delete its keys.
     pub fn keep_keys(&mut self, prefix: &str, count: u64) -> Result<(), String> {
-        (self.taken, self.left_out) = ([("keys".to_owned(), count)].into(), BTreeMap::new());
+        self.taken.clear();
+        self.taken.insert("keys".to_owned(), count);
+        self.left_out.clear();
         if count > 0 {
             Ok(())
         } else {

@@ -11,7 +11,7 @@ mod socket;
 mod streams;
 mod warnings;
 
-use std::collections::BTreeMap;
+use std::collections::HashMap;
 use std::io;
 use std::net::IpAddr;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -73,7 +73,7 @@ impl Port {
     async fn accept(self: Arc<Self>, mut connections: mpsc::Receiver<ConsulConnection>) {
         let registry = self.handle.api().monitoring.telemetry.registry().clone();
         let gauge = registry.gauge("rpc.consul_connections", Vec::new());
-        let (mut tasks, mut counts) = (JoinSet::new(), BTreeMap::<IpAddr, u32>::new());
+        let (mut tasks, mut counts) = (JoinSet::new(), HashMap::<IpAddr, u32>::new());
         loop {
             gauge.set(count_as_f64(tasks.len()));
             let connection = tokio::select! {

@@ -1,7 +1,7 @@
 //! Counts the streams of all connections.
 //! Invariant: each connection can open a few streams, whatever other connections hold.
 
-use std::collections::BTreeMap;
+use std::collections::HashMap;
 use std::net::IpAddr;
 use std::sync::{Arc, Mutex, PoisonError, Weak};
 
@@ -16,7 +16,7 @@ const SPARE_STREAMS_MAX: usize = 16;
 
 pub struct StreamLimits {
     of_server: Arc<Semaphore>,
-    of_addresses: Mutex<BTreeMap<IpAddr, Weak<Semaphore>>>,
+    of_addresses: Mutex<HashMap<IpAddr, Weak<Semaphore>>>,
 }
 
 impl Default for StreamLimits {

@@ -1,12 +1,12 @@
 //! Decides which problems with agents the log names.
 //! Invariant: however many problems of one kind there are, they hide none of another.
 
-use std::collections::BTreeMap;
+use std::collections::HashMap;
 use std::net::IpAddr;
 
 use tribune_rpc::ReportedAddresses;
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Warning {
     Connections,
     Streams,
@@ -17,7 +17,7 @@ pub enum Warning {
 }
 
 #[derive(Default)]
-pub struct Warnings(BTreeMap<Warning, ReportedAddresses>);
+pub struct Warnings(HashMap<Warning, ReportedAddresses>);
 
 impl Warnings {
     /// True if the log must name an address now, and not again for a while with this warning.

@@ -4,13 +4,14 @@
 //! That form has only rules for prefixes. So a rule for one name becomes a prefix, and each prefix
 //! that is one byte longer gets back what it had without that rule.
 
-use std::collections::BTreeSet;
+use std::collections::HashSet;
 
 use bytes::Bytes;
 use serde::ser::SerializeMap as _;
 use serde::{Deserialize, Serialize, Serializer};
 use tribune_api::acl::Credential;
 use tribune_cluster::Consistency;
+use tribune_ordering::Order as _;
 use tribune_state::acl::{Access, Authorizer, Denial, NamedRules, Resource, TokenRules};
 
 use crate::msgpack::RawBytes;
@@ -105,15 +106,18 @@ impl<'a> Verdicts<'a> {
     }
 
     fn rules(&self, resource: Resource) -> Vec<PrefixRule> {
-        let (mut prefixes, mut exact) = (BTreeSet::from([Vec::new()]), BTreeSet::new());
+        let mut prefixes = vec![Vec::new()];
+        let mut exact = HashSet::new();
         let rules = self.policies.iter().flat_map(|policy| policy.rules.iter());
         for rule in rules.filter(|rule| rule.resource == resource) {
             let name = rule.name.as_bytes();
-            prefixes.insert(name.to_vec());
+            prefixes.push(name.to_vec());
             if !rule.is_prefix && exact.insert(name) {
                 prefixes.extend((0..=u8::MAX).map(|byte| [name, &[byte]].concat()));
             }
         }
+        prefixes.order();
+        prefixes.dedup();
         let rule = |prefix: Vec<u8>| {
             let judge = match exact.contains(prefix.as_slice()) {
                 true => &self.by_all_rules,

@@ -5,7 +5,6 @@ pub(super) mod rows;
 #[cfg(test)]
 mod tests;
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use serde::Serialize;
@@ -15,6 +14,7 @@ use tribune_api::catalog::{
 use tribune_cluster::Write;
 use tribune_gossip::Member;
 use tribune_operations::catalog::{agent_registration, checked_registration, deregistration};
+use tribune_ordering::CollectOrdered as _;
 use tribune_state::catalog::{CatalogCommand, ServiceRow, VIRTUAL_TAG, service_node};
 use tribune_state::filter::{NODE, NODE_SERVICE, SERVICE_NODE};
 use tribune_state::{Command, Outcome, Source, query};
@@ -160,7 +160,7 @@ async fn services_by_id(context: Context, request: CatalogRequest) -> Result<Rep
             let with_id = |row: &Arc<ServiceRow>| (row.id.to_string(), rows::service(row));
             let found = found.as_ref().map(|(node, services)| NodeServices {
                 node: Some(node.as_ref().into()),
-                services: Some(services.iter().map(with_id).collect::<BTreeMap<_, _>>()),
+                services: Some(services.iter().map(with_id).collect_map()),
             });
             field("NodeServices", &found)
         })

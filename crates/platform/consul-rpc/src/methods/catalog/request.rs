@@ -1,7 +1,5 @@
 //! The arguments of reads of the catalog and of health, and the queries that they stand for.
 
-use std::collections::BTreeMap;
-
 use bytes::Bytes;
 use serde::Deserialize;
 use tribune_api::catalog::TextMap;
@@ -156,5 +154,5 @@ impl CatalogRequest {
 /// A reply with only an index. A blocking call waits for it.
 pub(crate) async fn without_rows(context: &Context) -> Result<Reply, RpcError> {
     let nothing = context.read(query::nothing()).await?;
-    Reply::with_meta(context.meta(nothing.shared()), &BTreeMap::<&str, ()>::new())
+    Reply::with_meta(context.meta(nothing.shared()), &TextMap::new())
 }

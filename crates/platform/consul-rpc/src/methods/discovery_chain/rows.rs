@@ -12,6 +12,7 @@ use tribune_mesh_model::chain::{
 };
 use tribune_mesh_model::codec::{DurationForm, Field};
 use tribune_mesh_model::entry::{Balancing, StringMap};
+use tribune_ordering::CollectOrdered as _;
 
 #[derive(Serialize)]
 #[serde(rename_all = "PascalCase")]
@@ -107,8 +108,12 @@ impl From<ApiChain> for ChainRow {
             protocol: chain.protocol.to_string(),
             service_meta: chain.service_meta,
             start_node: chain.start_node,
-            nodes: chain.nodes.into_iter().map(|(key, node)| (key, node.into())).collect(),
-            targets: chain.targets.into_iter().map(|(id, target)| (id, target.into())).collect(),
+            nodes: chain.nodes.into_iter().map(|(key, node)| (key, node.into())).collect_map(),
+            targets: chain
+                .targets
+                .into_iter()
+                .map(|(id, target)| (id, target.into()))
+                .collect_map(),
             auto_virtual_ips: chain.auto_virtual_ips.0,
             manual_virtual_ips: chain.manual_virtual_ips.0,
         }

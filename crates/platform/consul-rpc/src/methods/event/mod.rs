@@ -1,9 +1,8 @@
 //! The method `Internal.EventFire`. The agent has encoded the event, and the server spreads it.
 
-use std::collections::BTreeMap;
-
 use bytes::Bytes;
 use serde::Deserialize;
+use tribune_api::catalog::TextMap;
 use tribune_cluster::server_call::ServerCall;
 use tribune_cluster::{ClusterError, Consistency};
 use tribune_gossip::{CONSUL_EVENT_PREFIX, EVENT_BYTES_MAX};
@@ -47,5 +46,5 @@ async fn send(context: Context, request: FireRequest) -> Result<Reply, RpcError>
         pool.send_event(name, payload).await.ok_or(ClusterError::Stopping)?;
     }
     let meta = Meta::new(1, api.cluster.contact(), Consistency::Default);
-    Reply::with_meta(meta.into(), &BTreeMap::<&str, ()>::new())
+    Reply::with_meta(meta.into(), &TextMap::new())
 }

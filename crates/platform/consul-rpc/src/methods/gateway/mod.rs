@@ -1,6 +1,6 @@
 //! The services behind an ingress or terminating gateway, for its agent and for Consul's web UI.
 
-use std::collections::BTreeMap;
+use std::collections::HashMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -89,7 +89,7 @@ fn encode_dump(links: Vec<GatewayService>, catalog: &[Instance]) -> Result<Bytes
     struct Dump<'a> {
         dump: Vec<LinkedInstance<'a>>,
     }
-    let mut instances_by_service = BTreeMap::<String, Vec<&Instance>>::new();
+    let mut instances_by_service = HashMap::<String, Vec<&Instance>>::new();
     for instance in catalog {
         let service = instance.service.service.as_str().to_ascii_lowercase();
         instances_by_service.entry(service).or_default().push(instance);

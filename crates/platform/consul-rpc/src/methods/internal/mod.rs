@@ -4,7 +4,7 @@
 
 mod keyring;
 
-use std::collections::BTreeMap;
+use std::collections::HashMap;
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -130,7 +130,7 @@ fn service_dump<'a>(found: impl Iterator<Item = &'a Instance>) -> Result<Bytes, 
 #[derive(Serialize)]
 #[serde(rename_all = "PascalCase")]
 struct FederationGateways {
-    datacenter_nodes: BTreeMap<String, Vec<CheckServiceNode>>,
+    datacenter_nodes: HashMap<String, Vec<CheckServiceNode>>,
 }
 
 /// Only this datacenter's gateways: Tribune's servers reach each other directly, so a gateway finds

@@ -6,6 +6,7 @@ use hyper::Method;
 use serde::Serialize;
 use tribune_api::operator as wire;
 use tribune_api::time::GoTime;
+use tribune_ordering::{CollectOrdered as _, Order as _};
 
 use crate::route::RouteRequest;
 use crate::{Context, Reply, RpcError};
@@ -65,7 +66,7 @@ impl From<wire::ServerState> for ServerHealth {
 pub(super) async fn of_servers(context: Context, (): ()) -> Result<Reply, RpcError> {
     let wire::AutopilotState { healthy, failure_tolerance, servers, .. } = state(&context).await?;
     let mut servers: Vec<_> = servers.into_values().map(ServerHealth::from).collect();
-    servers.sort_by(|one, other| one.name.cmp(&other.name));
+    servers.order_by(|one, other| one.name.cmp(&other.name));
     Reply::of(&ClusterHealth { healthy, failure_tolerance, servers })
 }
 
@@ -152,7 +153,7 @@ impl From<wire::ServerState> for ServerState {
 pub(super) async fn autopilot_state(context: Context, (): ()) -> Result<Reply, RpcError> {
     let wire::AutopilotState { healthy, failure_tolerance, servers, leader, voters, .. } =
         state(&context).await?;
-    let servers = servers.into_iter().map(|(id, server)| (id, server.into())).collect();
+    let servers = servers.into_iter().map(|(id, server)| (id, server.into())).collect_map();
     Reply::of(&AutopilotState { healthy, failure_tolerance, servers, leader, voters, ext: () })
 }
 
