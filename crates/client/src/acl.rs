@@ -27,11 +27,13 @@ pub struct Acl<'a>(pub(crate) &'a Transport);
 
 impl Acl<'_> {
     /// Creates a token. The servers generate its accessor and secret if those are empty.
+    #[inline]
     pub fn create_token(&self, token: &Token) -> Write<Token> {
         Write::new(self.0, Call::new("PUT", "/v1/acl/token", "").with_json(token), json)
     }
 
     /// One token. An unknown accessor is an error.
+    #[inline]
     pub fn token(&self, accessor_id: &str) -> Read<Token> {
         Read::new(self.0, Call::new("GET", TOKEN, accessor_id), json)
     }
@@ -42,11 +44,13 @@ impl Acl<'_> {
     }
 
     /// All tokens. The option `policy` selects those that link to a policy id.
+    #[inline]
     pub fn tokens(&self) -> Read<Vec<Token>> {
         Read::new(self.0, Call::new("GET", "/v1/acl/tokens", ""), list)
     }
 
     /// Replaces the token with the same accessor. It loses the policies and roles that you omit.
+    #[inline]
     pub fn update_token(&self, token: &Token) -> Write<Token> {
         Write::new(self.0, Call::new("PUT", TOKEN, &token.accessor_id).with_json(token), json)
     }
@@ -57,26 +61,31 @@ impl Acl<'_> {
     }
 
     /// Creates a policy and returns it with its id. The name must be unused.
+    #[inline]
     pub fn create_policy(&self, policy: &Policy) -> Write<Policy> {
         Write::new(self.0, Call::new("PUT", "/v1/acl/policy", "").with_json(policy), json)
     }
 
     /// The policy with this id, or none.
+    #[inline]
     pub fn policy(&self, id: &str) -> Read<Option<Policy>> {
         Read::new(self.0, Call::new("GET", POLICY, id), optional)
     }
 
     /// The policy with this name, or none.
+    #[inline]
     pub fn policy_by_name(&self, name: &str) -> Read<Option<Policy>> {
         Read::new(self.0, Call::new("GET", "/v1/acl/policy/name/", name), optional)
     }
 
     /// All policies, without their rules. Read one with [`Acl::policy`] before you update it.
+    #[inline]
     pub fn policies(&self) -> Read<Vec<Policy>> {
         Read::new(self.0, Call::new("GET", "/v1/acl/policies", ""), list)
     }
 
     /// Replaces the policy with the same id.
+    #[inline]
     pub fn update_policy(&self, policy: &Policy) -> Write<Policy> {
         Write::new(self.0, Call::new("PUT", POLICY, &policy.id).with_json(policy), json)
     }

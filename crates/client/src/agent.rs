@@ -33,6 +33,7 @@ impl Agent<'_> {
     /// println!("{:?}", client.agent().version().await?);
     /// # Ok(()) }
     /// ```
+    #[inline]
     pub fn version(&self) -> Read<Version> {
         Read::new(self.0, Call::new("GET", "/v1/agent/version", ""), json)
     }
@@ -57,6 +58,7 @@ impl Agent<'_> {
     /// let has_web = client.agent().services().await?.contains_key("web");
     /// # Ok(()) }
     /// ```
+    #[inline]
     pub fn services(&self) -> Read<BTreeMap<String, AgentService>> {
         Read::new(self.0, Call::new("GET", "/v1/agent/services", ""), json)
     }
@@ -79,6 +81,7 @@ impl Agent<'_> {
     /// let port = client.agent().service("web").await?.map(|service| service.port);
     /// # Ok(()) }
     /// ```
+    #[inline]
     pub fn service(&self, id: &str) -> Read<Option<AgentService>> {
         Read::new(self.0, Call::new("GET", "/v1/agent/service/", id), optional)
     }
@@ -102,6 +105,7 @@ impl Agent<'_> {
     /// client.agent().register_service(&api::agent::ServiceDefinition::new("web", 80)).await?;
     /// # Ok(()) }
     /// ```
+    #[inline]
     pub fn register_service(&self, service: &ServiceDefinition) -> Write<()> {
         let call = Call::new("PUT", "/v1/agent/service/register", "").with_json(service);
         Write::new(self.0, call, nothing)
@@ -114,6 +118,7 @@ impl Agent<'_> {
     /// client.agent().replace_service(&api::agent::ServiceDefinition::new("web", 81)).await?;
     /// # Ok(()) }
     /// ```
+    #[inline]
     pub fn replace_service(&self, service: &ServiceDefinition) -> Write<()> {
         self.register_service(service).option("replace-existing-checks", true)
     }
@@ -133,6 +138,7 @@ impl Agent<'_> {
     /// client.agent().register_check(&check).await?;
     /// # Ok(()) }
     /// ```
+    #[inline]
     pub fn register_check(&self, check: &CheckRegistration) -> Write<()> {
         let call = Call::new("PUT", "/v1/agent/check/register", "").with_json(check);
         Write::new(self.0, call, nothing)
@@ -157,6 +163,7 @@ impl Agent<'_> {
     /// client.agent().update_check("service:web", "passing", "all is well").await?;
     /// # Ok(()) }
     /// ```
+    #[inline]
     pub fn update_check(&self, check_id: &str, status: &str, output: &str) -> Write<()> {
         let update = CheckUpdate { status: status.to_owned(), output: output.to_owned() };
         let call = Call::new("PUT", "/v1/agent/check/update/", check_id).with_json(&update);

@@ -23,6 +23,7 @@ pub struct History<'a>(pub(crate) &'a Transport);
 
 impl History<'_> {
     /// The versions, newest first. Options: `limit` (100), and the indexes `before` and `after`.
+    #[inline]
     pub fn versions(&self, key: &str) -> Read<Vec<KeyVersion>> {
         Read::new(self.0, Call::new("GET", ROUTE, key).with_bare("history"), |reply| {
             rows(reply, |version| version.index > 0)
@@ -30,6 +31,7 @@ impl History<'_> {
     }
 
     /// The keys that differ from what they were at an index. The option `to` ends the range.
+    #[inline]
     pub fn diff(&self, key: &str, since_index: u64) -> Read<Vec<KeyDiff>> {
         Read::new(self.0, Call::new("GET", ROUTE, key).with("diff", since_index), |reply| {
             rows(reply, |diff| diff.before.is_some() || diff.after.is_some())
@@ -37,6 +39,7 @@ impl History<'_> {
     }
 
     /// What [`History::undo`] would change with the same options. It writes nothing.
+    #[inline]
     pub fn preview_undo(&self, key: &str) -> Write<Vec<KeyDiff>> {
         Write::new(self.0, Call::new("PUT", "/v1/dry-run/kv-undo/", key), json)
     }

@@ -34,6 +34,7 @@ impl Pushes<'_> {
     }
 
     /// The staged rollouts, newest first. Use [`Read::watch`] to follow them.
+    #[inline]
     pub fn rollouts(&self, prefix: &str) -> Read<Vec<Rollout>> {
         Read::new(self.0, Call::new("GET", "/v1/kv-push/", prefix), list)
     }
