@@ -1,6 +1,7 @@
 //! An answer that is long, or has no end. Only one part of it is in memory.
 
 use bytes::Bytes;
+use futures_util::future::BoxFuture;
 use http_body_util::{BodyExt as _, Limited};
 use hyper::body::Incoming;
 
@@ -23,15 +24,20 @@ pub struct Download {
 }
 
 impl Download {
-    pub(crate) async fn open(transport: &Transport, call: &Call) -> Result<Download, Error> {
-        let (connection, response) = transport.open(call).await?;
-        let (head, body) = response.into_parts();
-        if head.status == 200 {
-            return Ok(Download { body, path: call.path.clone(), _connection: connection });
-        }
-        let body = Limited::new(body, REFUSAL_BYTES_MAX).collect().await;
-        let body = body.map(|body| body.to_bytes()).unwrap_or_default();
-        Err(Error::refusal(head.status.as_u16(), &body))
+    pub(crate) fn open<'a>(
+        transport: &'a Transport,
+        call: &'a Call,
+    ) -> BoxFuture<'a, Result<Download, Error>> {
+        Box::pin(async move {
+            let (connection, response) = transport.open(call).await?;
+            let (head, body) = response.into_parts();
+            if head.status == 200 {
+                return Ok(Download { body, path: call.path.clone(), _connection: connection });
+            }
+            let body = Limited::new(body, REFUSAL_BYTES_MAX).collect().await;
+            let body = body.map(|body| body.to_bytes()).unwrap_or_default();
+            Err(Error::refusal(head.status.as_u16(), &body))
+        })
     }
 
     /// The next part; none at the end of the answer.

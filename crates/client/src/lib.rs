@@ -11,6 +11,8 @@
 // Programs keep these types in their own, and derive `Debug` for those.
 #![warn(missing_debug_implementations)]
 
+// A request with a large JSON type is `#[inline]` if Tribune's own commands do not send it. Only
+// the programs that do send it then compile its encoder and its decoder.
 mod acl;
 pub mod agent;
 pub mod balanced;
@@ -54,7 +56,7 @@ pub use self::config::{ADDRESS_DEFAULT, Config, Timeouts, Token, token_file};
 pub use self::connection::proxy::Proxies;
 #[cfg(feature = "internals")]
 #[doc(hidden)]
-pub use self::connection::{outside, race};
+pub use self::connection::{outside, race, wire};
 pub use self::download::Download;
 pub use self::error::{Cause, Error, ErrorKind, io_text};
 pub use self::lock::{Lock, LockGuard};

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use bytes::BytesMut;
 use futures_util::stream;
-use http_body_util::StreamBody;
+use http_body_util::{BodyExt as _, StreamBody};
 use hyper::body::Frame;
 use tokio::io::{AsyncRead, AsyncReadExt as _};
 use tribune_api::operator::backup::{BackupStatus, RestoreReport};
@@ -116,7 +116,8 @@ impl Snapshots<'_> {
             io::Result::Ok((count > 0).then(|| (Frame::data(part.freeze()), archive)))
         });
         let call = Call { time_max: Some(RESTORE_TIME_MAX), ..call.with_bare("report") };
-        let reply = self.0.upload(&call, StreamBody::new(parts)).await?.success()?;
+        let body = StreamBody::new(parts).boxed_unsync();
+        let reply = self.0.upload(&call, body).await?.success()?;
         if reply.body.is_empty() { Ok(RestoreReport::default()) } else { reply.json() }
     }
 }

@@ -8,6 +8,7 @@ use std::hash::{BuildHasher as _, RandomState};
 use std::io;
 use std::time::Duration;
 
+use futures_util::FutureExt as _;
 use http_body_util::{BodyExt, Full};
 use hyper::body::Incoming;
 use hyper::header::{CONTENT_TYPE, HOST};
@@ -182,7 +183,7 @@ impl Drop for Run {
     fn drop(&mut self) {
         let (Some(mark), Ok(tasks)) = (self.mark.take(), Handle::try_current()) else { return };
         let (prober, probe, exec) = (self.prober.clone(), self.probe.clone(), self.exec.clone());
-        tasks.spawn(async move {
+        let killing = async move {
             let killed = timeout(KILL_TIME_MAX, kill(&prober, &probe, &exec, &mark)).await;
             if let Err(why) = killed.unwrap_or(Err(EngineError::Silent)) {
                 let container = probe.container;
@@ -193,7 +194,8 @@ impl Drop for Run {
                      running"
                 );
             }
-        });
+        };
+        tasks.spawn(killing.boxed());
     }
 }
 

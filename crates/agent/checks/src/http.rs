@@ -16,6 +16,7 @@ use percent_encoding::percent_decode_str;
 use tokio::time::Instant;
 use tribune_agent_core::{HttpProbe, ProbeOutcome};
 use tribune_client::outside;
+use tribune_client::wire::request_body;
 use tribune_state::catalog::CheckStatus;
 
 use super::dial::ConnectError;
@@ -194,6 +195,7 @@ pub(super) async fn send<T>(
     let mut builder = http1::Builder::new();
     builder.max_buf_size(HEAD_BYTES_MAX);
     let (mut sender, connection) = builder.handshake(TokioIo::new(stream)).await?;
+    let request = request.map(request_body);
     drive(connection, async move { Ok(read(sender.send_request(request).await?).await) }).await
 }
 

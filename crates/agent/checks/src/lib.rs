@@ -22,10 +22,11 @@ use std::sync::Arc;
 
 use futures_util::TryFutureExt as _;
 use futures_util::future::BoxFuture;
-use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt as _};
+use tokio::io::AsyncWriteExt as _;
 use tokio::time::{Instant, timeout_at};
 use tribune_agent_core::{ProbeOutcome, ProbeRequest, ProbeSpec, TcpProbe, TlsProbe};
 use tribune_api::duration::GoDuration;
+use tribune_client::wire::Stream;
 use tribune_state::catalog::CheckStatus;
 
 use self::dial::ConnectError;
@@ -130,17 +131,12 @@ impl SocketProber {
         tls: Option<&TlsProbe>,
         is_h2: bool,
     ) -> Result<Box<dyn Stream>, ConnectError> {
-        let stream = dial::dial(address, &self.resolver).await?;
-        let Some(settings) = tls else { return Ok(Box::new(stream)) };
+        let stream: Box<dyn Stream> = Box::new(dial::dial(address, &self.resolver).await?);
+        let Some(settings) = tls else { return Ok(stream) };
         let wrapped = self.trust.wrap(stream, dial::host(address), settings, is_h2).await;
         Ok(Box::new(wrapped.map_err(ConnectError::Tls)?))
     }
 }
-
-/// A connection, with TLS or without.
-trait Stream: AsyncRead + AsyncWrite + Send + Unpin {}
-
-impl<S: AsyncRead + AsyncWrite + Send + Unpin> Stream for S {}
 
 /// Runs `work` to its end while it drives `connection`. It drops a connection that ends at once, so
 /// that work that waits for the connection fails.

@@ -3,12 +3,13 @@
 //! Invariant: no more threads than [`LOOKUPS_MAX`] wait, and for each name no more than one, even
 //! if the checks that started them have ended.
 
-use std::collections::BTreeMap;
+use std::collections::HashMap;
 use std::io;
 use std::net::{IpAddr, SocketAddr, SocketAddrV6, ToSocketAddrs};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
+use futures_util::FutureExt as _;
 use tokio::sync::{Semaphore, watch};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
@@ -30,7 +31,7 @@ type Lookup = dyn Fn(&str) -> io::Result<Vec<IpAddr>> + Send + Sync;
 /// Lookups under way, and recent answers.
 #[derive(Default)]
 struct Questions {
-    by_host: BTreeMap<String, Question>,
+    by_host: HashMap<String, Question>,
     /// Lookups go on when the checks that started them have ended. The next check of the name waits
     /// for the same lookup, so that a name without an answer never blocks more than one thread.
     tasks: JoinSet<()>,
@@ -175,7 +176,8 @@ impl Resolver {
         }
         let (answer, found) = watch::channel(None);
         by_host.insert(host.to_owned(), Question { started: now, found: found.clone() });
-        tasks.spawn(ask(self.system.clone(), self.threads.clone(), host.to_owned(), answer));
+        let asking = ask(self.system.clone(), self.threads.clone(), host.to_owned(), answer);
+        tasks.spawn(asking.boxed());
         Some(found)
     }
 }

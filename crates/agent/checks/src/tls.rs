@@ -4,12 +4,12 @@
 use std::sync::{Arc, OnceLock};
 
 use rustls::ClientConfig;
-use tokio::net::TcpStream;
 use tokio_rustls::client::TlsStream;
 use tribune_agent_core::TlsProbe;
 use tribune_client::Cause;
 use tribune_client::tls::{Credentials, shake};
 pub use tribune_client::tls::{TlsError, TlsFiles};
+use tribune_client::wire::Stream;
 
 /// The TLS settings of all probes.
 #[derive(Debug, Default)]
@@ -33,11 +33,11 @@ impl Trust {
     /// Starts TLS on a connection to `host`, for HTTP/2 or for anything else.
     pub async fn wrap(
         &self,
-        stream: TcpStream,
+        stream: Box<dyn Stream>,
         host: &str,
         settings: &TlsProbe,
         is_h2: bool,
-    ) -> Result<TlsStream<TcpStream>, Cause> {
+    ) -> Result<TlsStream<Box<dyn Stream>>, Cause> {
         let names = [settings.server_name.as_str(), &self.server_name, host];
         shake(self.config(settings.skip_verify, is_h2), &names, stream).await
     }

@@ -12,6 +12,7 @@ use std::fmt::Display;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
+use futures_util::FutureExt as _;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout};
@@ -363,7 +364,7 @@ impl Shared {
         let mut follower = self.follower.lock().unwrap_or_else(PoisonError::into_inner);
         while follower.try_join_next().is_some() {}
         if follower.is_empty() {
-            follower.spawn(follow(self.settings.clone(), self.began, self.known.clone()));
+            follower.spawn(follow(self.settings.clone(), self.began, self.known.clone()).boxed());
         }
     }
 }

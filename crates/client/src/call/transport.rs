@@ -1,9 +1,11 @@
 //! Sends calls with the settings, token and connections of a client. Cheap to clone.
+//! It returns boxed futures, because each calling crate would compile an `async fn` again.
 
 use std::sync::Arc;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
+use futures_util::future::BoxFuture;
 use http_body_util::Full;
 use hyper::body::Incoming;
 use hyper::header::{AUTHORIZATION, HOST, HeaderMap, PROXY_AUTHORIZATION, USER_AGENT};
@@ -15,7 +17,8 @@ use tribune_api::operator::datacenter::UNANSWERED_HEADER;
 use super::message::{Call, Meta, Reply};
 use crate::config::{Config, Endpoint, Timeouts, Token, TokenFile};
 use crate::connection::proxy::{Proxies, Proxy};
-use crate::connection::{Connection, Pool, RequestBody};
+use crate::connection::wire::{RequestBody, request_body};
+use crate::connection::{Connection, Pool};
 use crate::error::{Cause, Error};
 use crate::kv::exact;
 use crate::tls::config_of_api;
@@ -81,19 +84,27 @@ impl Transport {
     }
 
     /// Sends a call with a body of any length.
-    pub(crate) async fn upload(&self, call: &Call, body: impl RequestBody) -> Result<Reply, Error> {
-        let (target, request) = self.request(&self.with_defaults(call))?;
-        let sending = self.shared.pool.upload(request.map(|_| body), self.timeouts.connect);
-        self.reply(call, &target, sending).await
+    pub(crate) fn upload<'a>(
+        &'a self,
+        call: &'a Call,
+        body: RequestBody,
+    ) -> BoxFuture<'a, Result<Reply, Error>> {
+        Box::pin(async move {
+            let (target, request) = self.request(&self.with_defaults(call))?;
+            let sending = self.shared.pool.upload(request.map(|_| body), self.timeouts.connect);
+            self.reply(call, &target, sending).await
+        })
     }
 
-    pub(crate) async fn send(&self, call: &Call) -> Result<Reply, Error> {
-        let call = &self.with_defaults(call);
-        if exact::is_clean(&call.path) {
-            return self.send_once(call).await;
-        }
-        let reply = self.send_once(&exact::transaction(call)?).await?;
-        exact::answer(call, reply)
+    pub(crate) fn send<'a>(&'a self, call: &'a Call) -> BoxFuture<'a, Result<Reply, Error>> {
+        Box::pin(async move {
+            let call = &self.with_defaults(call);
+            if exact::is_clean(&call.path) {
+                return self.send_once(call).await;
+            }
+            let reply = self.send_once(&exact::transaction(call)?).await?;
+            exact::answer(call, reply)
+        })
     }
 
     /// Sends a call whose answer never ends by itself.
@@ -102,7 +113,7 @@ impl Transport {
         call: &Call,
     ) -> Result<(Connection, Response<Incoming>), Error> {
         let (target, request) = self.request(&self.with_defaults(call))?;
-        let opening = self.shared.pool.open(request, self.timeouts.connect);
+        let opening = self.shared.pool.open(request.map(request_body), self.timeouts.connect);
         let opened = timeout(self.timeouts.answer, opening).await;
         self.answered(call, &target, opened).inspect(|(_, answer)| self.note_denial(answer))
     }

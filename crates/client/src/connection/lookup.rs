@@ -1,10 +1,10 @@
 //! Remembers the addresses of names that were slow to resolve. While the first name server is down,
 //! each lookup waits five seconds for it, and one login needs up to five lookups.
 
-use std::collections::BTreeMap;
+use std::collections::HashMap;
 use std::io;
 use std::net::SocketAddr;
-use std::sync::{Mutex, PoisonError};
+use std::sync::{LazyLock, Mutex, PoisonError};
 use std::time::Duration;
 
 use tokio::time::Instant;
@@ -15,8 +15,10 @@ const SLOW_LOOKUP_TIME: Duration = Duration::from_secs(2);
 const KEPT_TIME: Duration = Duration::from_secs(30);
 const SLOW_NAMES_MAX: usize = 256;
 
-/// By host and port.
-static SLOW: Mutex<BTreeMap<String, (Instant, Vec<SocketAddr>)>> = Mutex::new(BTreeMap::new());
+/// By host and port: when the addresses expire, and the addresses.
+type Remembered = HashMap<String, (Instant, Vec<SocketAddr>)>;
+
+static SLOW: LazyLock<Mutex<Remembered>> = LazyLock::new(Mutex::default);
 
 pub(super) async fn unless_remembered(
     authority: String,

@@ -7,6 +7,7 @@ mod lookup;
 pub mod outside;
 pub(crate) mod proxy;
 pub mod race;
+pub mod wire;
 
 use std::error::Error;
 use std::io;
@@ -14,19 +15,20 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures_util::FutureExt as _;
 use http_body_util::{BodyExt, Full, Limited};
-use hyper::body::{Body, Incoming};
+use hyper::body::Incoming;
 use hyper::client::conn::http1::{self, SendRequest};
 use hyper::{Method, Request, Response};
 use hyper_util::rt::TokioIo;
 use rustls::ClientConfig;
-use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpStream, UnixStream, lookup_host};
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 use tribune_api::address::host_and_port;
 
 use self::proxy::{Proxy, ProxyKind};
+use self::wire::{RequestBody, Stream, request_body};
 use crate::config::Endpoint;
 use crate::error::{Cause, ErrorKind};
 use crate::tls::{TlsFiles, config_of_api, shake};
@@ -47,21 +49,9 @@ pub(crate) struct Pool {
     idle: Mutex<Vec<Connection>>,
 }
 
-/// A connection to an agent or to its proxy.
-trait Stream: AsyncRead + AsyncWrite + Unpin + Send {}
-
-impl<S: AsyncRead + AsyncWrite + Unpin + Send> Stream for S {}
-
-pub(crate) trait RequestBody:
-    Body<Data = Bytes, Error: Error + Send + Sync> + Send + 'static
-{
-}
-
-impl<B: Body<Data = Bytes, Error: Error + Send + Sync> + Send + 'static> RequestBody for B {}
-
 #[derive(Debug)]
-pub(crate) struct Connection<B = Full<Bytes>> {
-    sender: SendRequest<B>,
+pub(crate) struct Connection {
+    sender: SendRequest<RequestBody>,
     /// The task that reads and writes the socket. It ends with the connection and closes the
     /// socket, so an abandoned blocking query costs the agent nothing.
     _driver: JoinSet<()>,
@@ -85,10 +75,11 @@ impl Pool {
     /// One request and its whole answer. A new connection may take `connect_time_max`.
     pub(crate) async fn send(
         &self,
-        mut request: Request<Full<Bytes>>,
+        request: Request<Full<Bytes>>,
         connect_time_max: Duration,
     ) -> Result<Response<Bytes>, Cause> {
         let copy = (request.method() == Method::GET).then(|| request.clone());
+        let mut request = request.map(request_body);
         while let Some(mut connection) = self.take_idle() {
             if connection.sender.ready().await.is_err() {
                 continue;
@@ -98,7 +89,7 @@ impl Pool {
                 Err(mut failed) => match (failed.take_message(), &copy) {
                     // The agent had closed the idle connection: nothing was sent.
                     (Some(unsent), _) => request = unsent,
-                    (None, Some(copy)) => request = copy.clone(),
+                    (None, Some(copy)) => request = copy.clone().map(request_body),
                     (None, None) => return Err(failed.into_error().into()),
                 },
             }
@@ -108,11 +99,11 @@ impl Pool {
     }
 
     /// One request on a new connection, and the beginning of its answer.
-    pub(crate) async fn open<B: RequestBody>(
+    pub(crate) async fn open(
         &self,
-        request: Request<B>,
+        request: Request<RequestBody>,
         connect_time_max: Duration,
-    ) -> Result<(Connection<B>, Response<Incoming>), Cause> {
+    ) -> Result<(Connection, Response<Incoming>), Cause> {
         let mut connection = self.connect(connect_time_max).await?;
         let response = connection.sender.send_request(request).await?;
         Ok((connection, response))
@@ -121,7 +112,7 @@ impl Pool {
     /// The same with the whole answer.
     pub(crate) async fn upload(
         &self,
-        request: Request<impl RequestBody>,
+        request: Request<RequestBody>,
         connect_time_max: Duration,
     ) -> Result<Response<Bytes>, Cause> {
         let (_connection, response) = self.open(request, connect_time_max).await?;
@@ -178,7 +169,7 @@ impl Pool {
         }
     }
 
-    async fn connect<B: RequestBody>(&self, time_max: Duration) -> Result<Connection<B>, Cause> {
+    async fn connect(&self, time_max: Duration) -> Result<Connection, Cause> {
         let (stream, host): (Box<dyn Stream>, &str) = match &self.endpoint {
             Endpoint::Tcp { host, .. } => {
                 let port = self.endpoint.port();
@@ -205,7 +196,8 @@ impl Pool {
         let shaking = shake(tls.clone(), &names, stream);
         let late = |elapsed| Cause::late("TLS handshake timeout", elapsed);
         let shaken = timeout(time_max, shaking).await.map_err(late).flatten();
-        handshake(shaken.map_err(without_tls)?).await
+        let stream = shaken.map_err(without_tls)?;
+        handshake(Box::new(stream)).await
     }
 }
 
@@ -261,15 +253,10 @@ async fn dial<S>(
     }
 }
 
-async fn handshake<S, B: RequestBody>(stream: S) -> Result<Connection<B>, Cause>
-where
-    S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
-{
+async fn handshake(stream: Box<dyn Stream>) -> Result<Connection, Cause> {
     let (sender, driver) = http1::handshake(TokioIo::new(stream)).await?;
     let mut tasks = JoinSet::new();
-    tasks.spawn(async move {
-        // The caller has the error from the sender.
-        let _ = driver.await;
-    });
+    // The caller has the error from the sender.
+    tasks.spawn(driver.map(drop).boxed());
     Ok(Connection { sender, _driver: tasks })
 }

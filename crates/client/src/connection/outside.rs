@@ -6,6 +6,7 @@ use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures_util::future::BoxFuture;
 use http_body_util::{BodyExt as _, Full, Limited};
 use hyper::body::Incoming;
 use hyper::header::{HOST, HeaderValue, PROXY_AUTHORIZATION, USER_AGENT};
@@ -17,6 +18,7 @@ use tokio::time::timeout;
 use tribune_api::version::TRIBUNE_VERSION;
 
 use super::proxy::{Proxies, Proxy};
+use super::wire::request_body;
 use super::{Connection, Pool};
 use crate::config::Endpoint;
 use crate::tls::Credentials;
@@ -59,13 +61,22 @@ type Failure = Box<dyn Error + Send + Sync>;
 ///
 /// # Errors
 /// If there is no whole response within the limits.
-pub async fn send(
+pub fn send(
     request: Request<Bytes>,
+    trusted: &Credentials,
+    limits: Limits,
+) -> BoxFuture<'_, Result<Response<Bytes>, Failure>> {
+    Box::pin(send_and_read(request.map(Full::new), trusted, limits))
+}
+
+async fn send_and_read(
+    mut request: Request<Full<Bytes>>,
     trusted: &Credentials,
     Limits { time, bytes }: Limits,
 ) -> Result<Response<Bytes>, Failure> {
-    let mut request = request.map(Full::new);
-    let mut connection = connect(&mut request, || trusted.client_config(true).0.into()).await?;
+    let tls = is_https(&request).then(|| Arc::new(trusted.client_config(true).0));
+    let mut connection = connect(&mut request, tls).await?;
+    let request = request.map(request_body);
     let exchange = async {
         let (head, body) = connection.sender.send_request(request).await?.into_parts();
         let body = Limited::new(body, bytes).collect().await;
@@ -81,11 +92,26 @@ pub async fn send(
 /// # Errors
 /// If no response starts.
 pub async fn open(
-    mut request: Request<Full<Bytes>>,
+    request: Request<Full<Bytes>>,
     tls: impl FnOnce() -> Arc<ClientConfig>,
 ) -> Result<Exchange, Failure> {
-    let Connection { mut sender, _driver: driver } = connect(&mut request, tls).await?;
-    Ok(Exchange { response: sender.send_request(request).await?, driver })
+    let tls = is_https(&request).then(tls);
+    open_with(request, tls).await
+}
+
+fn open_with(
+    mut request: Request<Full<Bytes>>,
+    tls: Option<Arc<ClientConfig>>,
+) -> BoxFuture<'static, Result<Exchange, Failure>> {
+    Box::pin(async move {
+        let Connection { mut sender, _driver: driver } = connect(&mut request, tls).await?;
+        let response = sender.send_request(request.map(request_body)).await?;
+        Ok(Exchange { response, driver })
+    })
+}
+
+fn is_https(request: &Request<Full<Bytes>>) -> bool {
+    request.uri().scheme_str() == Some("https")
 }
 
 /// A segment of a path, or a part of a query.
@@ -131,11 +157,11 @@ pub fn read_text(path: &std::path::Path) -> Result<String, Failure> {
 /// Connects to the server of a request or to its proxy, and adapts the request to that.
 async fn connect(
     request: &mut Request<Full<Bytes>>,
-    config: impl FnOnce() -> Arc<ClientConfig>,
+    config: Option<Arc<ClientConfig>>,
 ) -> Result<Connection, Failure> {
     let url = request.uri().clone();
     let host = url.host().unwrap_or_default().trim_matches(['[', ']']);
-    let tls = url.scheme_str() == Some("https");
+    let tls = config.is_some();
     let endpoint =
         Endpoint::Tcp { host: host.to_owned(), port: url.port_u16(), prefix: String::new(), tls };
     let route = request.extensions_mut().remove::<Route>().unwrap_or_default();
@@ -145,7 +171,7 @@ async fn connect(
     } else {
         Some(Proxy::parse(&route.proxy_url).ok_or("the URL of the proxy is invalid")?)
     };
-    let pool = Pool::new(endpoint, tls.then(config), route.server_name, proxy);
+    let pool = Pool::new(endpoint, config, route.server_name, proxy);
     let headers = request.headers_mut();
     headers.entry(HOST).or_insert(pool.endpoint.authority().parse()?);
     headers.entry(USER_AGENT).or_insert(HeaderValue::from_static(&OWN_USER_AGENT));

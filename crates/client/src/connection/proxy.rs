@@ -8,8 +8,7 @@ use std::pin::pin;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use bytes::Bytes;
-use http_body_util::Empty;
+use http_body_util::Full;
 use hyper::client::conn::http1;
 use hyper::header::{HOST, PROXY_AUTHORIZATION};
 use hyper::service::Service as _;
@@ -24,6 +23,7 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
 use tribune_api::address::host_and_port;
 
+use super::wire::request_body;
 use crate::config::{Token, split_authority};
 use crate::error::{Cause, Error, ErrorKind, io_text};
 
@@ -199,7 +199,8 @@ impl Proxy {
         if let Some(authorization) = self.authorization() {
             request = request.header(PROXY_AUTHORIZATION, authorization);
         }
-        let request = request.body(Empty::<Bytes>::new()).map_err(|error| error.to_string())?;
+        let request =
+            request.body(request_body(Full::default())).map_err(|error| error.to_string())?;
         let mut opening = pin!(async {
             let response = sender.send_request(request).await?;
             if !response.status().is_success() {

@@ -161,6 +161,6 @@ impl Feed {
 }
 
 fn decode<T: DeserializeOwned>(data: &str) -> Result<T, Error> {
-    serde_json::from_str(data)
+    serde_json::from_slice(data.as_bytes())
         .map_err(|error| Error::Decode { path: PATH.to_owned(), cause: error.into() })
 }

@@ -4,6 +4,7 @@
 
 use std::time::Duration;
 
+use futures_util::FutureExt as _;
 use tokio::runtime::Handle;
 use tokio::sync::oneshot;
 use tokio::time::{sleep, timeout};
@@ -34,10 +35,11 @@ impl LockSession {
         let (sender, begun) = oneshot::channel();
         // The task stays if the caller is dropped. Otherwise the id of the new session would be
         // lost, and nobody could end it. Then nobody receives the session, which ends it.
-        tokio::spawn(async move {
+        let task = async move {
             let created = Sessions(&lock.transport).create(&lock.session).timeout(time_max).await;
             let _ = sender.send(created.map(|id| LockSession::new(lock, id)));
-        });
+        };
+        tokio::spawn(task.boxed());
         let has_stopped =
             |_| Err(Error::Invalid("the program's async runtime has shut down".into()));
         begun.await.unwrap_or_else(has_stopped)
@@ -104,7 +106,7 @@ impl Drop for LockSession {
         if self.has_ended {
             return;
         }
-        self.runtime.spawn(end_surely(self.lock.clone(), self.id().to_owned(), true));
+        self.runtime.spawn(end_surely(self.lock.clone(), self.id().to_owned(), true).boxed());
     }
 }
 

@@ -8,8 +8,8 @@ pub(crate) mod lease;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use futures_util::StreamExt as _;
 use futures_util::stream::FuturesUnordered;
+use futures_util::{FutureExt as _, StreamExt as _};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tribune_api::session::{Session, SessionCreate, SessionCreated};
@@ -136,10 +136,11 @@ impl KeepAlive {
     /// Counts the session as lost when the future ends.
     pub(crate) fn lose_after(&mut self, watched: impl Future<Output = ()> + Send + 'static) {
         let lost = Loss(self.lost.clone());
-        self.tasks.spawn(async move {
+        let task = async move {
             let _lost = lost;
             watched.await;
-        });
+        };
+        self.tasks.spawn(task.boxed());
     }
 
     /// Notes an answer that only a living session gets.
@@ -150,11 +151,12 @@ impl KeepAlive {
     /// Carries out what follows a loss, unless this is dropped before.
     pub(crate) fn after_loss(&mut self, next: impl Future<Output = ()> + Send + 'static) {
         let mut lost = self.lost.subscribe();
-        self.tasks.spawn(async move {
+        let task = async move {
             if lost.wait_for(|lost| *lost).await.is_ok() {
                 next.await;
             }
-        });
+        };
+        self.tasks.spawn(task.boxed());
     }
 
     /// ```no_run
