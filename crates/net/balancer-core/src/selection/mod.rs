@@ -70,9 +70,10 @@ impl Selection {
         if rows.iter().any(|row| Instance::of(row).is_some()) {
             return BTreeSet::new();
         }
-        let nodes = BTreeSet::from_iter(rows.iter().map(|row| &row.node.node));
+        let mut nodes = BTreeSet::<&str>::new();
+        nodes.extend(rows.iter().map(|row| row.node.node.as_str()));
         let with_agent = self.targets().filter(|target| target.agent == AgentState::Running);
-        let missing = with_agent.filter(|target| !nodes.contains(&target.instance.node));
+        let missing = with_agent.filter(|target| !nodes.contains(target.instance.node.as_str()));
         missing.map(|target| target.instance.node.clone()).take(LOOKUPS_MAX).collect()
     }
 
@@ -130,7 +131,10 @@ impl Selection {
         if !healthy.is_empty() || now >= until {
             return self.update_all(healthy, out, now);
         }
-        let by_id = BTreeMap::from_iter(rows.iter().map(|row| (id_of(row), *row)));
+        let mut by_id = BTreeMap::new();
+        for row in rows {
+            by_id.insert(id_of(row), *row);
+        }
         let is_away = |target: &&Target| match (by_id.get(&target.instance.id), target.agent) {
             (Some(row), _) => Instance::is_unchecked(row),
             (None, AgentState::NoneOrFailed) => false,
@@ -143,8 +147,10 @@ impl Selection {
         if away.is_empty() {
             return self.update_all(healthy, out, now);
         }
-        let used = BTreeSet::from_iter(away.iter().map(|instance| &instance.id));
-        let out = out.into_iter().filter(|(instance, _)| !used.contains(&instance.id)).collect();
+        let mut used = BTreeSet::<&str>::new();
+        used.extend(away.iter().map(|instance| instance.id.as_str()));
+        let out =
+            out.into_iter().filter(|(instance, _)| !used.contains(instance.id.as_str())).collect();
         Selection { away_until: Some(until), ..self.update_all(away, out, now) }
     }
 

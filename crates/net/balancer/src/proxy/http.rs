@@ -27,6 +27,7 @@ use super::refusal::{Failure, Refusal};
 use super::router::metered::MeteredClient;
 use super::router::{Dispatch, Exchange, director, requests};
 use super::rules::Rules;
+use super::task::spawn_boxed;
 use super::upload::{Deadline, RequestBody};
 
 /// One thread's part of a balancer.
@@ -242,7 +243,7 @@ impl Worker {
             return Err(Refusal::failed(StatusCode::BAD_GATEWAY, text, Failure::Broken));
         };
         let open = lease.open;
-        self.connections.spawn_local(async move {
+        let tunnel = async move {
             let (revoked, probe) = (client.revoked(), client.probe.clone());
             if let Ok(client) = of_client.await {
                 let (stream, exchange) = (TokioIo::new(client), exchange.as_deref());
@@ -252,7 +253,8 @@ impl Worker {
                 }
             }
             drop((open, exchange));
-        });
+        };
+        spawn_boxed(self.connections.track_future(tunnel));
         Ok(Response::from_parts(head, AnswerBody::default()))
     }
 }

@@ -53,7 +53,9 @@ impl LifetimeWatch {
     /// socket's check and the registration of its waker.
     pub fn start(lifetime: Lifetime) -> LifetimeWatch {
         let stage = Arc::<Stage>::default();
-        let task = tokio::spawn(stage.clone().follow(lifetime));
+        let follower: Pin<Box<dyn Future<Output = ()> + Send>> =
+            Box::pin(stage.clone().follow(lifetime));
+        let task = tokio::spawn(follower);
         LifetimeWatch { stage, _task: AbortOnDropHandle::new(task) }
     }
 

@@ -17,6 +17,7 @@ pub mod router;
 mod rules;
 mod services;
 mod socket;
+mod task;
 mod tcp;
 #[cfg(test)]
 mod tests;
@@ -52,6 +53,7 @@ use self::router::{Addresses, Admitted, Arrival};
 pub use self::rules::Rules;
 pub use self::services::{Instances, random};
 use self::socket::Socket;
+use self::task::spawn_boxed;
 pub use self::tls::TlsConfigs;
 use crate::settings::Protocol;
 
@@ -191,8 +193,8 @@ async fn serve(listener: TcpListener, shared: Arc<Shared>) {
         }
     };
     let worker = Rc::new(Worker::new(shared.clone(), TaskTracker::new()));
-    tokio::task::spawn_local(worker.clone().close_unused());
-    tokio::task::spawn_local(worker.clone().give_way());
+    spawn_boxed(worker.clone().close_unused());
+    spawn_boxed(worker.clone().give_way());
     let mut last = None;
     while let Some((stream, client)) = shared.stop.run_until_cancelled(accept(&listener)).await {
         match shared.stop.run_until_cancelled(shared.room.enter()).await {

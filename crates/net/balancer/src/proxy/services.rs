@@ -4,7 +4,7 @@
 //! from its first request on, and forgets it when nobody has used it for a while.
 
 use std::cell::Cell;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::hash::{BuildHasher as _, RandomState};
 use std::net::SocketAddr;
 use std::sync::atomic::AtomicU64;
@@ -126,13 +126,17 @@ impl Services {
 
     /// Takes over the instances that others know, if the same ones are selected.
     pub fn inherit(&self, others: &Services, selects_same: impl Fn(&str) -> bool) {
-        let others = others.known.read().unwrap_or_else(PoisonError::into_inner).clone();
-        let current = self.known.read().unwrap_or_else(PoisonError::into_inner).clone();
-        let is_needed = |name: &str| self.by_host || current.contains_key(name);
-        let needed = others.into_iter().filter(|(name, _)| is_needed(name) && selects_same(name));
-        for (name, other) in needed {
+        let is_needed = |name: &str| {
+            self.by_host
+                || self.known.read().unwrap_or_else(PoisonError::into_inner).contains_key(name)
+        };
+        for other in others.all() {
+            let name = &other.name;
+            if !is_needed(name) || !selects_same(name) {
+                continue;
+            }
             let earlier = other.selection.borrow().clone();
-            let Some(successor) = self.get(&name).filter(|_| earlier.is_known) else { continue };
+            let Some(successor) = self.get(name).filter(|_| earlier.is_known) else { continue };
             successor.selection.send_if_modified(|known| {
                 let is_new = !known.is_known;
                 if is_new {
@@ -145,22 +149,29 @@ impl Services {
 
     /// All services with their instances.
     pub fn status(&self, listen: SocketAddr) -> Vec<BalancedService> {
-        let known = self.known.read().unwrap_or_else(PoisonError::into_inner).clone();
         let status = |service: &Arc<Service>| {
             let instances = service.selection.borrow().clone().status(now());
             let (listen, service) = (listen.to_string(), service.name.clone());
             BalancedService { listen, service, instances, ..BalancedService::default() }
         };
-        known.values().map(status).collect()
+        self.all().iter().map(status).collect()
     }
 
     /// The addresses of all instances.
-    pub fn addresses(&self) -> std::collections::BTreeSet<String> {
-        let known = self.known.read().unwrap_or_else(PoisonError::into_inner);
-        let selections = known.values().map(|service| service.selection.borrow().clone());
-        let selections: Vec<Arc<Selection>> = selections.collect();
-        let targets = selections.iter().flat_map(|selection| selection.targets());
-        targets.map(|target| target.instance.address.clone()).collect()
+    pub fn addresses(&self) -> HashSet<String> {
+        let mut addresses = HashSet::new();
+        for service in self.all() {
+            let selection = service.selection.borrow().clone();
+            for target in selection.targets() {
+                addresses.insert(target.instance.address.clone());
+            }
+        }
+        addresses
+    }
+
+    /// Returns the services in the order of their names.
+    fn all(&self) -> Vec<Arc<Service>> {
+        self.known.read().unwrap_or_else(PoisonError::into_inner).values().cloned().collect()
     }
 }
 
@@ -236,7 +247,7 @@ impl Instances {
     /// # Errors
     /// If it is something else.
     pub fn decode(answer: &[u8]) -> serde_json::Result<Vec<CheckServiceNode>> {
-        serde_json::from_slice(answer).map(Option::unwrap_or_default)
+        CheckServiceNode::list_from_json(answer)
     }
 
     /// Uses the rows of `health/service`. `left` has the nodes that have left the cluster. False if

@@ -15,13 +15,13 @@ use bytes::Bytes;
 use hyper::Request;
 use hyper::body::{Body, Frame, Incoming, SizeHint};
 use hyper::header::HeaderMap;
-use tokio::task::spawn_local;
 use tokio::time::{sleep, timeout};
 
 use super::head::headers::clean_trailers;
 use super::http2::Inflow;
 use super::instance::errors::BoxError;
 use super::router::Exchange;
+use super::task::spawn_boxed;
 use crate::limits::Limits;
 
 /// The body of a request to an instance. A copy of it belongs to the same request.
@@ -261,7 +261,7 @@ impl Upload {
 impl Drop for Upload {
     fn drop(&mut self) {
         if let Some(rest) = self.rest.take() {
-            spawn_local(rest.discard(self.discard_timeout));
+            spawn_boxed(rest.discard(self.discard_timeout));
         }
     }
 }

@@ -1,7 +1,7 @@
 //! What is known of a client's connection, and when it has been idle for too long.
 
 use std::cell::{Cell, RefCell};
-use std::collections::BTreeMap;
+use std::collections::HashMap;
 use std::net::SocketAddr;
 use std::rc::Rc;
 use std::time::{Duration, Instant};
@@ -56,7 +56,7 @@ pub enum Decider {
 /// The connections of one thread.
 #[derive(Default)]
 pub struct Clients {
-    all: RefCell<BTreeMap<u64, Rc<Client>>>,
+    all: RefCell<HashMap<u64, Rc<Client>>>,
     last_number: Cell<u64>,
 }
 

@@ -31,6 +31,7 @@ use crate::proxy::instance::errors::BoxError;
 use crate::proxy::refusal::{Failure, Refusal};
 use crate::proxy::room::PauseLimit;
 use crate::proxy::router::Exchange;
+use crate::proxy::task::spawn_boxed;
 use crate::proxy::tls::ClientStream;
 use crate::proxy::upload::{RequestBody, Source};
 
@@ -63,7 +64,7 @@ pub async fn serve(
         _ = ending(worker.clone(), client.clone()) => return Ok(()),
     };
     let _pings =
-        connection.ping_pong().map(|pings| AbortOnDropHandle::new(spawn_local(ping(pings))));
+        connection.ping_pong().map(|pings| AbortOnDropHandle::new(spawn_boxed(ping(pings))));
     let end = |mut streams: Pin<&mut Streams<'_>>| streams.connection.graceful_shutdown();
     let (has_asked, delivered_at) = (&Cell::new(false), Cell::new(Duration::ZERO));
     let is_delivering = |time| {

@@ -16,7 +16,6 @@ use std::rc::Rc;
 use std::time::{Duration, Instant};
 
 use tokio::io::AsyncReadExt as _;
-use tokio::task::spawn_local;
 use tokio::time::sleep;
 use tokio_util::task::AbortOnDropHandle;
 
@@ -28,6 +27,7 @@ use super::http2::PREFACE;
 use super::instance::errors::BoxError;
 use super::room::Permit;
 use super::router::{Addresses, Session};
+use super::task::spawn_boxed;
 use super::tls::{self, ClientStream};
 
 /// Serves a connection until its end.
@@ -91,7 +91,7 @@ async fn until_end<C: Future<Output = Result<(), E>>, E>(
     let mut connection = std::pin::pin!(connection);
     let other_ending = ending(worker.clone(), client.clone());
     // In a task of its own, so that requests do not poll its timers.
-    let watch = AbortOnDropHandle::new(spawn_local(async move {
+    let watch = AbortOnDropHandle::new(spawn_boxed(async move {
         tokio::select! {
             ending = other_ending => ending,
             () = retired => Ending::Retired,

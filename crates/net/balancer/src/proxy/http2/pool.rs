@@ -28,6 +28,7 @@ use crate::proxy::head::headers::prepare_for_http2;
 use crate::proxy::instance::dialer::Dialer;
 use crate::proxy::instance::errors::{ConnectError, SendError};
 use crate::proxy::socket::Probe;
+use crate::proxy::task::spawn_boxed;
 use crate::proxy::tls::instance_probe;
 use crate::proxy::upload::{RequestBody, head_of};
 
@@ -111,7 +112,7 @@ impl Pool {
         address: String,
     ) -> watch::Receiver<Option<Opened>> {
         let (result, opening) = watch::channel(None);
-        spawn_local(async move {
+        spawn_boxed(async move {
             let opened = Connection::open(&dialer, &address).await.map(Rc::new);
             self.opening.take();
             self.open.borrow_mut().retain(|connection| connection.is_usable());
@@ -151,7 +152,7 @@ impl Connection {
             Err(_) => return Err(ConnectError::NoHttp2(format!("no settings within {time:?}"))),
         };
         // Each stream gets the error.
-        let task = spawn_local(async move { drop(connection.await) });
+        let task = spawn_boxed(async move { drop(connection.await) });
         Ok(Connection { sender: sender.into(), limits, peer, probe, task, paused: Rc::default() })
     }
 

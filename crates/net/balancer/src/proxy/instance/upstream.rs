@@ -18,9 +18,15 @@ use crate::proxy::upload::RequestBody;
 /// The connections to all instances.
 pub struct Upstreams {
     dialer: Dialer,
-    /// Those without a request, by the address of the instance.
-    idle: RefCell<BTreeMap<String, Vec<Idle>>>,
-    http2: RefCell<BTreeMap<String, Rc<Pool>>>,
+    by_address: RefCell<BTreeMap<String, Upstream>>,
+}
+
+/// The connections to one instance.
+#[derive(Default)]
+struct Upstream {
+    /// The connections with HTTP/1.1 that have no request.
+    idle: Vec<Idle>,
+    http2: Option<Rc<Pool>>,
 }
 
 struct Idle {
@@ -43,16 +49,16 @@ pub enum InstanceBody {
 impl Upstreams {
     /// None yet.
     pub fn new(dialer: Dialer) -> Upstreams {
-        Upstreams { dialer, idle: RefCell::default(), http2: RefCell::default() }
+        Upstreams { dialer, by_address: RefCell::default() }
     }
 
     /// An open connection with room for a request, if there is one.
     pub fn take(&self, address: &str, wants_http2: bool) -> Option<Connection> {
+        let mut by_address = self.by_address.borrow_mut();
+        let Upstream { idle, http2 } = by_address.get_mut(address)?;
         if wants_http2 {
-            return self.http2.borrow().get(address)?.take().map(Connection::Http2);
+            return http2.as_ref()?.take().map(Connection::Http2);
         }
-        let mut idle = self.idle.borrow_mut();
-        let idle = idle.get_mut(address)?;
         // The newest first. The body of its last request may still be on its way, although it has
         // its answer.
         let (now, time_max) = (Instant::now(), self.dialer.limits.instance_idle_timeout);
@@ -75,11 +81,17 @@ impl Upstreams {
         wants_http2: bool,
     ) -> Result<Connection, ConnectError> {
         if wants_http2 {
-            let pool = self.http2.borrow_mut().entry(address.to_owned()).or_default().clone();
+            let pool = self.http2_pool(address);
             return pool.connect(&self.dialer, address).await.map(Connection::Http2);
         }
         let stream = self.dialer.connect(address, false).await?;
         Ok(Connection::Http1(Http1::new(address, stream, &self.dialer.limits)))
+    }
+
+    fn http2_pool(&self, address: &str) -> Rc<Pool> {
+        let mut by_address = self.by_address.borrow_mut();
+        let upstream = by_address.entry(address.to_owned()).or_default();
+        upstream.http2.get_or_insert_default().clone()
     }
 
     /// Keeps a connection whose request is over.
@@ -88,11 +100,14 @@ impl Upstreams {
             return;
         }
         let kept = Idle { connection, since: Instant::now() };
-        let mut idle = self.idle.borrow_mut();
-        match idle.get_mut(&kept.connection.address) {
-            Some(idle) if idle.len() < IDLE_MAX => idle.push(kept),
+        let mut by_address = self.by_address.borrow_mut();
+        match by_address.get_mut(&kept.connection.address) {
+            Some(upstream) if upstream.idle.len() < IDLE_MAX => upstream.idle.push(kept),
             Some(_) => {}
-            None => drop(idle.insert(kept.connection.address.clone(), vec![kept])),
+            None => {
+                let address = kept.connection.address.clone();
+                by_address.insert(address, Upstream { idle: vec![kept], http2: None });
+            }
         }
     }
 
@@ -100,13 +115,13 @@ impl Upstreams {
     /// usual.
     pub fn retain(&self, is_known: impl Fn(&str) -> bool) {
         let time_max = self.dialer.limits.instance_idle_timeout;
-        self.idle.borrow_mut().retain(|address, idle| {
+        self.by_address.borrow_mut().retain(|address, Upstream { idle, http2 }| {
             idle.retain_mut(|idle| idle.connection.is_open() && idle.since.elapsed() < time_max);
-            !idle.is_empty() && is_known(address)
-        });
-        self.http2.borrow_mut().retain(|address, pool| {
-            pool.close_unused();
-            is_known(address)
+            if let Some(pool) = http2 {
+                pool.close_unused();
+            }
+            let is_in_use = !idle.is_empty() || http2.is_some();
+            is_in_use && is_known(address)
         });
     }
 }

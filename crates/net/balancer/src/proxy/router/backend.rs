@@ -3,7 +3,7 @@
 //! Invariant: a connection to an instance serves only one family, so it has the certificate that
 //! its requests expect.
 
-use std::collections::BTreeMap;
+use std::collections::HashMap;
 use std::io;
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -45,7 +45,7 @@ pub struct Backend {
 pub struct Family {
     rules: Arc<Rules>,
     /// How many instances of its backends have each address.
-    addresses: Mutex<BTreeMap<String, u32>>,
+    addresses: Mutex<HashMap<String, u32>>,
 }
 
 /// Counts the addresses of a backend in its family, until this is dropped.
@@ -186,7 +186,7 @@ impl Family {
         }
     }
 
-    fn addresses(&self) -> MutexGuard<'_, BTreeMap<String, u32>> {
+    fn addresses(&self) -> MutexGuard<'_, HashMap<String, u32>> {
         self.addresses.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
