@@ -12,6 +12,7 @@ use super::adoption::Adoption;
 use super::family::POLL_INTERVAL;
 use super::groups::Groups;
 use super::process_table::{self, Table};
+use super::task::spawn_boxed;
 
 #[derive(Clone)]
 pub(super) struct FollowedGroups(Arc<Mutex<Groups>>);
@@ -62,7 +63,7 @@ impl FollowedGroups {
         let had_others = groups.has_others();
         groups.extend(&table);
         if groups.has_others() && !had_others {
-            tokio::spawn(forget_ended(Arc::downgrade(&self.0)));
+            spawn_boxed(forget_ended(Arc::downgrade(&self.0)));
         }
         (groups, table)
     }

@@ -28,7 +28,9 @@ pub(super) struct Groups {
 
 impl Groups {
     pub fn new(own_id: i32, first: i32) -> Groups {
-        Groups { own_id, first, noted: BTreeMap::from([(first, None)]), adoption: None }
+        let mut noted = BTreeMap::new();
+        noted.insert(first, None);
+        Groups { own_id, first, noted, adoption: None }
     }
 
     pub fn include_detached(&mut self, adoption: Adoption) {

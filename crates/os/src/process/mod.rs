@@ -11,6 +11,7 @@ pub mod service_manager;
 #[cfg(linux_forms)]
 mod shared_terminal;
 mod signal_action;
+mod task;
 mod terminal;
 
 use std::fs::File;

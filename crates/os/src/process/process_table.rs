@@ -3,7 +3,9 @@
 //!
 //! Source: the manual page proc(5) of Linux; libproc.h, sys/proc_info.h and getsid(2) of macOS.
 
-use std::collections::BTreeMap;
+#[cfg(linux_forms)]
+use std::collections::BTreeSet;
+use std::collections::HashMap;
 #[cfg(not(target_os = "macos"))]
 use std::fs;
 
@@ -16,7 +18,7 @@ use rustix::process::getpid;
 use crate::files::read_lossy;
 
 /// By process id.
-pub(super) type Table = BTreeMap<i32, Entry>;
+pub(super) type Table = HashMap<i32, Entry>;
 
 #[derive(Clone, Copy)]
 pub(super) struct Entry {
@@ -36,12 +38,13 @@ pub(super) fn ancestors(table: &Table, entry: Entry) -> impl Iterator<Item = i32
     std::iter::successors(Some(entry.parent), |id| Some(table.get(id)?.parent)).take(table.len())
 }
 
-/// All processes below this one.
+/// All processes below this one, in the order of their ids.
 #[cfg(linux_forms)]
 pub(super) fn descendants() -> Vec<Pid> {
     let (all, own_id) = (all(), getpid().as_raw_pid());
     let below = all.iter().filter(|(_, entry)| ancestors(&all, **entry).any(|id| id == own_id));
-    below.filter_map(|(id, _)| Pid::from_raw(*id)).collect()
+    let ids: BTreeSet<i32> = below.map(|(id, _)| *id).collect();
+    ids.into_iter().filter_map(Pid::from_raw).collect()
 }
 
 /// False where `/proc` is not mounted, or has the ids of another namespace.

@@ -8,6 +8,7 @@ use rustix::process::{Pid, Signal, getpgid, getpgrp, kill_process};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::task::JoinHandle;
 
+use super::task::spawn_boxed;
 use super::{process_table, signal_action};
 
 /// Stops and continues all descendants together with this process, until it is dropped.
@@ -16,7 +17,7 @@ pub(super) struct StopFollower(JoinHandle<()>);
 impl StopFollower {
     pub fn start() -> io::Result<StopFollower> {
         let mut stop_requested = signal(SignalKind::from_raw(Signal::TSTP.as_raw()))?;
-        Ok(StopFollower(tokio::spawn(async move {
+        Ok(StopFollower(spawn_boxed(async move {
             while stop_requested.recv().await.is_some() {
                 let stopped = stop_other_groups();
                 signal_action::raise_with_default_action(Signal::TSTP);

@@ -19,6 +19,7 @@ use tokio::time::sleep;
 use super::family::POLL_INTERVAL;
 use super::followed_groups::{FollowedGroups, group_exists};
 use super::signal_action::{self, TemporaryAction};
+use super::task::spawn_boxed;
 
 /// How often to look for new process groups. Ctrl-C ends their parents without any warning.
 const NOTE_INTERVAL: Duration = Duration::from_millis(250);
@@ -64,7 +65,7 @@ impl TerminalLoan {
         // In a pipeline, a pager may need the terminal. The program then gets it on first use.
         let job = Job { group, groups: groups.clone(), wants_terminal: io::stdout().is_terminal() };
         job.resume();
-        TerminalLoan { group, follower: tokio::spawn(job.follow(signals)), _ignored }
+        TerminalLoan { group, follower: spawn_boxed(job.follow(signals)), _ignored }
     }
 
     /// True if the keys of the terminal signal the program, and not this process.

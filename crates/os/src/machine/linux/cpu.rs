@@ -56,7 +56,9 @@ pub(super) fn ticks(stat: &str) -> BTreeMap<String, Ticks> {
         let ticks = Ticks { user, system: *system, idle: *idle, iowait: Some(*iowait), all };
         is_one.then(|| (name.to_owned(), ticks))
     };
-    stat.lines().filter_map(line).collect()
+    let mut by_name = BTreeMap::new();
+    by_name.extend(stat.lines().filter_map(line));
+    by_name
 }
 
 /// Ticks of the kernel's clock in seconds: programs see hundredths on every machine.

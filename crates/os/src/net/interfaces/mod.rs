@@ -7,7 +7,7 @@ mod route_probe;
 #[cfg(linux_forms)]
 mod route_table;
 
-use std::collections::BTreeMap;
+use std::collections::HashMap;
 use std::fmt;
 use std::net::IpAddr;
 
@@ -102,7 +102,7 @@ impl Interface {
 
 /// The addresses in the order of their interfaces; none if the system does not tell them.
 pub fn read() -> Vec<InterfaceAddress> {
-    let mut interfaces: BTreeMap<String, Interface> = BTreeMap::new();
+    let mut interfaces: HashMap<String, Interface> = HashMap::new();
     let mut found = Vec::new();
     for entry in getifaddrs().into_iter().flatten() {
         // An address may have a label, as in `eth0:1`.

@@ -3,7 +3,7 @@
 //! It reads no debug information, so an inlined function counts as part of its caller.
 #![expect(unsafe_code, reason = "the dynamic loader has no safe interface")]
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeSet, HashMap};
 use std::ffi::CStr;
 use std::fs::File;
 use std::mem::MaybeUninit;
@@ -16,7 +16,7 @@ use elf::endian::NativeEndian;
 use crate::profile::Name;
 
 /// Names the function at each address. An address without a symbol is its own name.
-pub fn names(addresses: &BTreeSet<usize>) -> BTreeMap<usize, Name> {
+pub fn names(addresses: &BTreeSet<usize>) -> HashMap<usize, Name> {
     let mut names = in_program(addresses).unwrap_or_default();
     for &address in addresses {
         let elsewhere = || in_library(address).unwrap_or_else(|| format!("{address:#x}").into());
@@ -26,7 +26,7 @@ pub fn names(addresses: &BTreeSet<usize>) -> BTreeMap<usize, Name> {
 }
 
 /// Returns `None` if the program cannot be read or was stripped.
-fn in_program(addresses: &BTreeSet<usize>) -> Option<BTreeMap<usize, Name>> {
+fn in_program(addresses: &BTreeSet<usize>) -> Option<HashMap<usize, Name>> {
     // This link stays valid when an upgrade replaces the file.
     let file = File::open("/proc/self/exe").ok()?;
     let mut program = ElfStream::<NativeEndian, _>::open_stream(file).ok()?;
@@ -34,7 +34,7 @@ fn in_program(addresses: &BTreeSet<usize>) -> Option<BTreeMap<usize, Name>> {
     let entry_point = unsafe { libc::getauxval(libc::AT_ENTRY) };
     let load_offset = entry_point.checked_sub(program.ehdr.e_entry)?;
     let (symbols, strings) = program.symbol_table().ok()??;
-    let mut names = BTreeMap::new();
+    let mut names = HashMap::new();
     for symbol in symbols.iter().filter(|symbol| symbol.st_symtype() == STT_FUNC) {
         let start = usize::try_from(symbol.st_value.checked_add(load_offset)?).ok()?;
         let end = start.checked_add(usize::try_from(symbol.st_size).ok()?)?;
