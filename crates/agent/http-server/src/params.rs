@@ -4,6 +4,7 @@
 use std::borrow::Cow;
 
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_encode};
+use tribune_ordering::Order as _;
 
 /// The parameters of a query string, in the order they were sent.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -82,7 +83,7 @@ impl Params {
     pub fn encode(&self) -> String {
         let mut pairs: Vec<_> =
             self.0.iter().filter(|(name, _)| !name.to_lowercase().contains("token")).collect();
-        pairs.sort_by(|one, other| one.0.cmp(&other.0));
+        pairs.order_by(|one, other| one.0.cmp(&other.0));
         let texts: Vec<_> = pairs
             .iter()
             .map(|(name, value)| format!("{}={}", escape(name), escape(value)))

@@ -3,7 +3,7 @@
 //! Invariant: a change counts once two checks in a row have seen the same files. A program can
 //! therefore replace a certificate and its key one after the other.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, HashMap, HashSet};
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -57,7 +57,7 @@ pub struct LoadedFiles {
     directory: Option<PathBuf>,
     directory_error: Option<String>,
     /// The directories below it that cannot be read. Their earlier certificates stay in use.
-    unreadable: BTreeSet<PathBuf>,
+    unreadable: HashSet<PathBuf>,
     /// The pairs in the directory, by their certificate file.
     found: BTreeMap<PathBuf, WatchedPair>,
 }
@@ -151,12 +151,13 @@ impl LoadedFiles {
     }
 
     /// The key file of each certificate file. It notes the directories that cannot be read.
-    fn list(&mut self) -> Result<BTreeMap<PathBuf, PathBuf>, StoreError> {
-        let Some(directory) = &self.directory else { return Ok(BTreeMap::new()) };
-        let Listing { pairs, mut unreadable } = layout::list(directory)
+    fn list(&mut self) -> Result<HashMap<PathBuf, PathBuf>, StoreError> {
+        let Some(directory) = &self.directory else { return Ok(HashMap::new()) };
+        let Listing { pairs, unreadable } = layout::list(directory)
             .map_err(|error| StoreError::Directory(directory.clone(), error))?;
-        self.unreadable = unreadable.keys().cloned().collect();
-        let first = unreadable.pop_first().map(|(path, error)| StoreError::Directory(path, error));
+        self.unreadable = unreadable.iter().map(|(path, _)| path.clone()).collect();
+        let first = unreadable.into_iter().min_by(|(one, _), (other, _)| one.cmp(other));
+        let first = first.map(|(path, error)| StoreError::Directory(path, error));
         self.directory_error = first.as_ref().map(StoreError::to_string);
         Ok(pairs)
     }
@@ -257,6 +258,6 @@ impl Stamps {
     }
 }
 
-fn is_in_any(file: &Path, directories: &BTreeSet<PathBuf>) -> bool {
+fn is_in_any(file: &Path, directories: &HashSet<PathBuf>) -> bool {
     file.parent().is_some_and(|parent| directories.contains(parent))
 }

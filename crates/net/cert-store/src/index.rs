@@ -8,6 +8,7 @@ use std::sync::Arc;
 
 use rustls::sign::CertifiedKey;
 use rustls::{SignatureAlgorithm, SignatureScheme};
+use tribune_ordering::Order as _;
 
 use crate::certificate::Certificate;
 
@@ -33,7 +34,7 @@ impl Index {
     pub fn new(all: Vec<Arc<Certificate>>) -> Index {
         let mut ranked = all.clone();
         // A signature with RSA costs about thirty times as much as one with a curve.
-        ranked.sort_by_key(|certificate| {
+        ranked.order_by_key(|certificate| {
             let is_rsa = certificate.key.key.algorithm() == SignatureAlgorithm::RSA;
             (is_rsa, Reverse((certificate.info.not_before_s, certificate.info.not_after_s)))
         });

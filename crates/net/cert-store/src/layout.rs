@@ -2,7 +2,7 @@
 //!
 //! Source: Fabio 1.6, "Certificate Stores"; Certbot 4 user guide, "Where are my certificates?".
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeSet, HashMap};
 use std::ffi::{OsStr, OsString};
 use std::os::unix::ffi::{OsStrExt as _, OsStringExt as _};
 use std::path::{Path, PathBuf};
@@ -12,9 +12,9 @@ use std::{fs, io};
 #[derive(Default)]
 pub(crate) struct Listing {
     /// The key file of each certificate file.
-    pub pairs: BTreeMap<PathBuf, PathBuf>,
+    pub pairs: HashMap<PathBuf, PathBuf>,
     /// The directories below it that cannot be read.
-    pub unreadable: BTreeMap<PathBuf, io::Error>,
+    pub unreadable: Vec<(PathBuf, io::Error)>,
 }
 
 /// # Errors
@@ -25,7 +25,7 @@ pub(crate) fn list(directory: &Path) -> io::Result<Listing> {
         match add_pairs(&below, &mut listing.pairs, &mut entries_left) {
             Ok(_) => {}
             Err(error) if entries_left == 0 => return Err(error),
-            Err(error) => drop(listing.unreadable.insert(below, error)),
+            Err(error) => listing.unreadable.push((below, error)),
         }
     }
     Ok(listing)
@@ -34,7 +34,7 @@ pub(crate) fn list(directory: &Path) -> io::Result<Listing> {
 /// Returns the directories in this one.
 fn add_pairs(
     directory: &Path,
-    pairs: &mut BTreeMap<PathBuf, PathBuf>,
+    pairs: &mut HashMap<PathBuf, PathBuf>,
     entries_left: &mut usize,
 ) -> io::Result<Vec<PathBuf>> {
     let (mut files, mut directories) = (BTreeSet::new(), Vec::new());
@@ -131,14 +131,14 @@ mod tests {
     fn names_in_any_encoding_are_paired() {
         let directory = tempfile::tempdir().unwrap();
         let path = |name: &[u8]| directory.path().join(OsStr::from_bytes(name));
-        let expected = BTreeMap::from([
+        let expected = HashMap::from([
             (path(b"caf\xe9.crt"), path(b"caf\xe9.key")),
             (path("café.crt".as_bytes()), path("café.key".as_bytes())),
         ]);
         for file in expected.keys().chain(expected.values()) {
             fs::write(file, "").unwrap();
         }
-        let mut pairs = BTreeMap::new();
+        let mut pairs = HashMap::new();
         add_pairs(directory.path(), &mut pairs, &mut 10).unwrap();
         assert_eq!(pairs, expected);
     }
