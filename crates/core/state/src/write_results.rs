@@ -13,7 +13,7 @@ use crate::codec::encoded_bytes;
 use crate::ids::LogIndex;
 use crate::outcome::{Outcome, Refusal};
 use crate::stamp::Origin;
-use crate::table::{Set, Table};
+use crate::table::{HotSet, HotTable};
 
 /// The memory for all results. The oldest are dropped first.
 pub const RESULTS_BYTES_MAX: usize = 16 << 20;
@@ -35,10 +35,10 @@ const ROW_BYTES: usize = 256;
 /// The results by process and sequence.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct WriteResults {
-    pub processes: Table<u64, Process>,
-    pub results: Table<(u64, u64), WriteResult>,
+    pub processes: HotTable<u64, Process>,
+    pub results: HotTable<(u64, u64), WriteResult>,
     /// The same by age.
-    by_age: Set<(LogIndex, (u64, u64))>,
+    by_age: HotSet<(LogIndex, (u64, u64))>,
     bytes: usize,
 }
 

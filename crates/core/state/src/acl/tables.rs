@@ -11,14 +11,14 @@ use super::templates::Template;
 use super::{ANONYMOUS_ID, AclKind, AclRow, Credential, Details, Grant, NamedRules, TokenRules};
 use crate::Index;
 use crate::ids::is_same_datacenter;
-use crate::table::{Set, Table, rows_of};
+use crate::table::{HotTable, Set, rows_of};
 
 #[derive(Clone, Debug, Default)]
 pub struct AclTables {
-    rows: Table<(AclKind, String), Arc<AclRow>>,
+    rows: HotTable<(AclKind, String), Arc<AclRow>>,
     /// Policies and roles.
-    by_name: Table<(AclKind, String), Arc<AclRow>>,
-    by_secret: Table<Credential, Arc<AclRow>>,
+    by_name: HotTable<(AclKind, String), Arc<AclRow>>,
+    by_secret: HotTable<Credential, Arc<AclRow>>,
     /// Tokens by the time at which they expire.
     expiring: Set<(u64, String)>,
     pub(crate) indexes: AclIndexes,
@@ -166,7 +166,9 @@ impl AclTables {
         self.remove(kind, &row.id);
         if let Some(token) = row.token() {
             self.by_secret.insert(token.secret.clone(), row.clone());
-            self.expiring.extend(token.expires_ms.map(|at_ms| (at_ms, row.id.clone())));
+            if let Some(at_ms) = token.expires_ms {
+                self.expiring.insert((at_ms, row.id.clone()));
+            }
         } else if kind <= AclKind::Role {
             self.by_name.insert((kind, row.name.to_lowercase()), row.clone());
         }

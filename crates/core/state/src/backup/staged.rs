@@ -50,7 +50,7 @@ impl StagedRestore {
         let mut catalog = CatalogTables::default();
         (catalog.nodes, catalog.services, catalog.checks) = (nodes, services, checks);
         let tables = Tables { catalog, ..self.tables.clone() };
-        StagedRestore { progress: self.progress.clone(), tables, examples: Table::new() }
+        StagedRestore { progress: self.progress.clone(), tables, examples: Table::default() }
     }
 
     /// Loads a part, unless it has arrived before.

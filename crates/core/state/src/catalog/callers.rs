@@ -34,7 +34,7 @@ impl Callers {
     pub fn of(&self, service: &ServiceName) -> impl Iterator<Item = &ServiceName> + use<'_> {
         let service = service.folded();
         let first = (service.clone(), ServiceName::default());
-        let pairs = self.0.range::<_, (ServiceName, ServiceName)>(first..).map(|(pair, _)| pair);
+        let pairs = self.0.starting_at(&first).map(|(pair, _)| pair);
         pairs.take_while(move |(destination, _)| *destination == service).map(|(_, caller)| caller)
     }
 }

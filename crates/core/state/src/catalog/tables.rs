@@ -15,12 +15,12 @@ use super::watch_indexes::WatchIndexes;
 use crate::backup::BackupBytes;
 use crate::ids::{CheckId, NodeName, ServiceId, ServiceName};
 use crate::shared_strings::{OtherFields, share, share_map, share_some};
-use crate::table::{Order as _, RowSet, Set, Table, seconds_of};
+use crate::table::{HotSet, HotTable, Order as _, RowSet, Table, seconds_of};
 
 /// The catalog's tables and their secondary indexes. Names are in lower case in keys.
 #[derive(Clone, Debug, Default)]
 pub struct CatalogTables {
-    pub(crate) nodes: Table<NodeName, Arc<NodeRow>>,
+    pub(crate) nodes: HotTable<NodeName, Arc<NodeRow>>,
     /// Node ids (lower case) to names.
     node_ids: Table<String, NodeName>,
     pub(crate) services: RowSet<ByNode>,
@@ -29,11 +29,11 @@ pub struct CatalogTables {
     /// Checks by service instance; node checks have the empty id.
     checks_of: RowSet<ByInstance>,
     /// The checks that do not pass.
-    pub(crate) failing: Set<(NodeName, CheckId)>,
+    pub(crate) failing: HotSet<(NodeName, CheckId)>,
     /// The instances whose service name contains a capital letter.
-    pub(crate) capitalised: Set<(ServiceName, InstanceKey)>,
+    pub(crate) capitalised: HotSet<(ServiceName, InstanceKey)>,
     /// Mesh endpoints by their service.
-    pub(crate) by_connect: Set<(ServiceName, InstanceKey)>,
+    pub(crate) by_connect: HotSet<(ServiceName, InstanceKey)>,
     pub(super) callers: Callers,
     /// The virtual addresses of the services that have mesh endpoints.
     pub(crate) virtuals: VirtualAddresses,

@@ -10,7 +10,7 @@ use std::net::Ipv4Addr;
 use super::rows::{Address, ServiceRow};
 use super::tables::CatalogTables;
 use crate::ids::ServiceName;
-use crate::table::Table;
+use crate::table::{HotTable, Table};
 
 /// The tag of a virtual address among an instance's others.
 pub const VIRTUAL_TAG: &str = "consul-virtual";
@@ -23,11 +23,11 @@ const NUMBER_MAX: u32 = 0x0fff_fffe;
 /// The address of each service, as its number within the network.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct VirtualAddresses {
-    of: Table<ServiceName, u32>,
+    of: HotTable<ServiceName, u32>,
     /// The numbers in use as runs, from the first to the last of each.
     runs: Table<u32, u32>,
     /// The services that keep their number without an endpoint, and how often entries name each.
-    pinned: Table<ServiceName, u32>,
+    pinned: HotTable<ServiceName, u32>,
 }
 
 impl VirtualAddresses {
@@ -118,7 +118,7 @@ impl VirtualAddresses {
 
     /// The last run that begins at or before a number.
     fn run_up_to(&self, number: u32) -> Option<(u32, u32)> {
-        self.runs.range::<_, u32>(..=number).next_back().map(|(first, last)| (*first, *last))
+        self.runs.last_before(&(number + 1)).map(|(first, last)| (*first, *last))
     }
 }
 

@@ -9,7 +9,7 @@
 use serde::{Deserialize, Serialize};
 
 use crate::ids::{Index, NodeName, ServiceName};
-use crate::table::Table;
+use crate::table::HotTable;
 use crate::watch::Topic;
 
 /// The indexes of the catalog's tables.
@@ -30,11 +30,11 @@ pub(crate) struct TableIndexes {
 pub(crate) struct WatchIndexes {
     pub all: TableIndexes,
     /// Each service with instances: they, their checks and their nodes move it.
-    pub by_service: Table<ServiceName, Index>,
+    pub by_service: HotTable<ServiceName, Index>,
     /// Each service with mesh endpoints.
-    pub by_connect: Table<ServiceName, Index>,
+    pub by_connect: HotTable<ServiceName, Index>,
     /// Each node with its services.
-    pub by_node: Table<NodeName, Index>,
+    pub by_node: HotTable<NodeName, Index>,
 }
 
 impl WatchIndexes {

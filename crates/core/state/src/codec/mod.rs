@@ -344,7 +344,7 @@ pub(crate) fn load(tables: &mut Tables, record: Record) {
         Record::Acl(row) => tables.acl.put(row),
         Record::History(row) => drop(tables.history.load(&tables.kv, row)),
         Record::Push(record) => tables.pushes.load(record),
-        Record::LockDelay(delay) => drop(tables.sessions.lock_delays.0.insert(delay)),
+        Record::LockDelay(delay) => tables.sessions.lock_delays.0.insert(delay),
         Record::PreparedIndex(index) => Arc::make_mut(&mut tables.prepared).index = index,
         Record::Prepared(row) => Arc::make_mut(&mut tables.prepared).put(row),
         Record::EntryIndexes(indexes) => {

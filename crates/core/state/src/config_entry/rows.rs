@@ -95,7 +95,7 @@ impl EntryTables {
 
     /// The entries of a kind, by name. The empty kind stands for all.
     pub fn list(&self, kind: &str) -> Vec<&Arc<EntryRow>> {
-        let rows = self.rows.range(EntryKey::new(kind, "")..).map(|(_, row)| row);
+        let rows = self.rows.starting_at(&EntryKey::new(kind, "")).map(|(_, row)| row);
         rows.take_while(|row| kind.is_empty() || row.kind == kind).collect()
     }
 

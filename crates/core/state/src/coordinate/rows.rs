@@ -5,7 +5,7 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use crate::ids::{Index, NodeName};
-use crate::table::{Table, rows_of};
+use crate::table::{HotTable, rows_of};
 
 /// How many dimensions a coordinate has.
 pub const DIMENSIONS: usize = 8;
@@ -73,7 +73,7 @@ pub struct CoordinateRow {
 /// The coordinates by node and segment.
 #[derive(Clone, Debug, Default)]
 pub struct CoordinateTables {
-    rows: Table<(NodeName, String), Arc<CoordinateRow>>,
+    rows: HotTable<(NodeName, String), Arc<CoordinateRow>>,
     /// The index of the last change.
     pub(crate) index: Index,
 }

@@ -184,7 +184,9 @@ fn store_part(writer: &mut Writer<'_>, part: &PlanPart) -> bool {
     let mut all = tables(writer).staged.remove(scope).filter(|_| *number > 0).unwrap_or_default();
     match end {
         PartEnd::Hold => {
-            all.extend(changes.iter().cloned());
+            for change in changes {
+                all.push_back(change.clone());
+            }
             tables(writer).staged.insert(scope.clone(), all);
         }
         PartEnd::Apply => store(writer, scope, all.iter().chain(changes), None),

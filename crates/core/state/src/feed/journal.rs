@@ -216,7 +216,7 @@ impl FeedJournal {
     /// The changes after a position that may be of these topics, the newest first.
     pub fn after(&self, position: Position, topics: &[FeedTopic]) -> impl Iterator<Item = &Change> {
         let sorts = Vec::from_iter(topics.iter().map(Sort::of_topic));
-        let pages = once(&self.last_page).chain(self.full_pages.iter().rev());
+        let pages = once(&self.last_page).chain(self.full_pages.newest_first());
         let is_new = move |slot: &&Slot| slot.change.index > position.whole_index();
         let pages =
             pages.take_while(move |page| page.newest_first().next().is_none_or(|it| is_new(&it)));

@@ -7,13 +7,13 @@ use crate::catalog;
 use crate::ids::{Key, NodeName};
 use crate::kv::{self, KvBody, KvQuery};
 use crate::query::{Body, Query};
-use crate::table::Table;
+use crate::table::HotTable;
 
 /// In the order of the state. A clone shares all of it.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(from = "Vec<Row>", into = "Vec<Row>")]
 pub struct TopicRows {
-    rows: Table<(NodeName, Key), Row>,
+    rows: HotTable<(NodeName, Key), Row>,
     bytes: usize,
 }
 

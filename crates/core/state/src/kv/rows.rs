@@ -9,7 +9,7 @@ use smallvec::SmallVec;
 use crate::authorship::CreationSlot;
 use crate::backup::BackupBytes;
 use crate::ids::{Index, Key, SessionId, Tenancy};
-use crate::table::{Set, Table, Tree, compare_by_key, read_ahead};
+use crate::table::{HotSet, HotTable, Tree, compare_by_key, read_ahead};
 
 /// One key with its value.
 ///
@@ -203,11 +203,11 @@ pub(crate) struct Tombstone {
 pub struct KvTables {
     pub(crate) rows: Tree<KvItem>,
     /// Deleted keys, so that a prefix's index never decreases.
-    tombstones: Table<Key, Tombstone>,
+    tombstones: HotTable<Key, Tombstone>,
     /// The same by index, to find the oldest.
-    tombstones_by_index: Set<(Index, Key)>,
+    tombstones_by_index: HotSet<(Index, Key)>,
     /// The locks of each session.
-    pub(crate) held: Set<(SessionId, Key)>,
+    pub(crate) held: HotSet<(SessionId, Key)>,
     /// The index of the newest change of the whole table, deletions included.
     pub(crate) index: Index,
     /// The smallest index of any prefix: it rises when tombstones are reaped and at a restore.

@@ -7,7 +7,7 @@ use tribune_api::prepared_query::PreparedQuery;
 
 use crate::acl::{Access, Credential, Need, Resource};
 use crate::ids::Index;
-use crate::table::{Set, Table, seconds_of};
+use crate::table::{HotTable, Set};
 
 /// The longest name of a query, and of what a template answers: twice the longest DNS name.
 pub(super) const QUERY_NAME_BYTES_MAX: usize = 512;
@@ -78,9 +78,9 @@ impl From<PreparedQuery> for PreparedRow {
 
 #[derive(Clone, Debug, Default)]
 pub struct PreparedTables {
-    by_id: Table<String, Arc<PreparedRow>>,
+    by_id: HotTable<String, Arc<PreparedRow>>,
     /// In lower case.
-    by_name: Table<String, Arc<PreparedRow>>,
+    by_name: HotTable<String, Arc<PreparedRow>>,
     /// The ids of a session in lower case, and of a query.
     by_session: Set<(String, String)>,
     /// The sum of [`PreparedRow::bytes`].
@@ -121,7 +121,7 @@ impl PreparedTables {
     }
 
     pub(super) fn of_session(&self, session: String) -> Vec<String> {
-        seconds_of(&self.by_session, session).cloned().collect()
+        self.by_session.seconds_of(session).cloned().collect()
     }
 
     pub(crate) fn put(&mut self, row: Arc<PreparedRow>) {

@@ -46,7 +46,8 @@ pub(crate) fn purge(tables: &mut Tables, target: Option<&KeyOrPrefix>) {
     if !tables.has_safety_rules() {
         return;
     }
-    for (id, rollout) in &tables.pushes.rollouts.clone() {
+    let rollouts = tables.pushes.rollouts.clone();
+    for (id, rollout) in rollouts.iter() {
         let scope = scope(rollout);
         let is_applied = |off: &Key| {
             let shared = off.max(&scope.key);

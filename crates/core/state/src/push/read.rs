@@ -124,7 +124,7 @@ pub(crate) fn answer(
     };
     let body = match query {
         PushQuery::Rollouts(prefix) => {
-            let all = pushes.rollouts.values().rev();
+            let all = pushes.newest_first();
             let found = all.filter(|rollout| longer(&rollout.prefix, prefix).is_some());
             let shows = |prefix: &Key| filter.shows_all_of(&KeyOrPrefix::prefix(prefix.clone()));
             // This marks the answer as filtered by the permissions alone.
@@ -189,7 +189,7 @@ fn followers(tables: &Tables, prefix: &Key) -> Vec<Follower> {
     let mut newest: BTreeMap<&Key, Index> = BTreeMap::new();
     let critical = BTreeSet::from_iter(critical_checks(&tables.catalog).map(|(node, _)| node));
     let mut found = Vec::new();
-    for (node, all) in &tables.pushes.follows {
+    for (node, all) in tables.pushes.follows.iter() {
         let Some(row) = tables.catalog.node(node) else { continue };
         let prefixes = all.iter().filter_map(|own| {
             let shared = longer(own, prefix)?;

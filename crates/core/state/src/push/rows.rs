@@ -215,6 +215,10 @@ impl PushTables {
         self.rollouts.values().filter(|rollout| rollout.end.is_none())
     }
 
+    pub(super) fn newest_first(&self) -> impl Iterator<Item = &Arc<Rollout>> {
+        self.rollouts.descending().map(|(_, rollout)| rollout)
+    }
+
     /// The prefixes of a node, which is in lower case.
     pub fn follows(&self, node: &NodeName) -> impl Iterator<Item = &Key> {
         self.follows.get(node).into_iter().flat_map(|prefixes| prefixes.iter())
@@ -260,9 +264,7 @@ impl PushTables {
             PushRecord::Staged(id, staged) => drop(self.staged.insert(id, staged)),
             PushRecord::Rollout(rollout) => drop(self.rollouts.insert(rollout.id, rollout)),
             PushRecord::StagedEdit(id, edit) => {
-                if let Some(staged) = self.staged.get_mut(&id) {
-                    Arc::make_mut(&mut staged.edits).push(edit);
-                }
+                self.staged.update(&id, |staged| Arc::make_mut(&mut staged.edits).push(edit));
             }
             PushRecord::RolloutEdit(id, edit) => {
                 self.change(id, |it| Arc::make_mut(&mut it.edits).push(edit))
@@ -278,9 +280,7 @@ impl PushTables {
     }
 
     fn change(&mut self, id: Index, change: impl FnOnce(&mut Rollout)) {
-        if let Some(rollout) = self.rollouts.get_mut(&id) {
-            change(Arc::make_mut(rollout));
-        }
+        self.rollouts.update(&id, |rollout| change(Arc::make_mut(rollout)));
     }
 }
 

@@ -62,7 +62,7 @@ pub(crate) fn allow_undo_of_last(
     };
     // The history outlives the list of ended rollouts.
     let of_reason = || Some((last.by.reason.strip_prefix(UNDO_REASON)?.parse().ok()?, UNDONE));
-    let found = tables.pushes.rollouts.values().rev().find_map(|it| why(it)).or_else(of_reason);
+    let found = tables.pushes.newest_first().find_map(|it| why(it)).or_else(of_reason);
     let Some((id, why)) = found.filter(|_| tables.has_safety_rules()) else { return Ok(()) };
     Err(Refusal::Conflict(format!(
         "staged rollout {id} {why}. To undo the last change anyway, pass -index={}",

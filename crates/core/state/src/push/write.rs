@@ -6,7 +6,7 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 use tribune_api::push::{PUSH_BYTES_MAX, PUSH_KEYS_MAX};
 
-use super::rows::{Edit, End, Rollout, RolloutPlan, Staged, conflict, critical_checks};
+use super::rows::{Edit, End, Rollout, RolloutPlan, conflict, critical_checks};
 use super::rules::UNDO_REASON;
 use super::{errors, locks, rules, witnesses};
 use crate::codec::encoded_bytes;
@@ -133,13 +133,15 @@ fn find_running(tables: &Tables, is_wanted: impl Fn(&Rollout) -> bool) -> Option
 
 /// Drops the parts of pushes whose agent has gone. To be called for each entry.
 pub(crate) fn drop_abandoned(tables: &mut Tables) {
+    if tables.pushes.staged.is_empty() {
+        return;
+    }
     let now_ms = tables.system.running_ms();
-    let staged = &mut tables.pushes.staged;
-    let is_old = |(_, push): &(&u64, &Staged)| now_ms.abs_diff(push.wall_ms) > PAUSE_MS_MAX;
-    while !staged.is_empty()
-        && let Some(id) = staged.iter().find(is_old).map(|(id, _)| *id)
-    {
-        staged.remove(&id);
+    let before = tables.pushes.staged.clone();
+    for (id, push) in before.iter() {
+        if now_ms.abs_diff(push.wall_ms) > PAUSE_MS_MAX {
+            tables.pushes.staged.remove(id);
+        }
     }
 }
 

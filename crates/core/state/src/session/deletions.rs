@@ -83,7 +83,7 @@ impl RecentDeletions {
         filter: &RowFilter<'_>,
     ) -> Vec<SessionDeletion> {
         let mut found = Vec::new();
-        for entry in self.entries.iter().rev().take_while(|entry| entry.index > index) {
+        for entry in self.entries.newest_first().take_while(|entry| entry.index > index) {
             let is_selected = |deletion: &&SessionDeletion| match cause {
                 EndCause::Any => true,
                 EndCause::Session(id) => deletion.session == *id,

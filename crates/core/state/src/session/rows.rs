@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use super::saved_delays::SavedDelays;
 use crate::ids::{CheckId, Index, NodeName, SessionId};
-use crate::table::{Set, Table, seconds_of};
+use crate::table::{Set, Table};
 
 /// What happens to the keys of a session that ends.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -72,12 +72,12 @@ impl SessionTables {
 
     /// Every session, by id.
     pub fn iter(&self) -> impl Iterator<Item = &Arc<SessionRow>> {
-        self.rows.iter().map(|(_, row)| row)
+        self.rows.values()
     }
 
     /// The sessions of a node, by id.
     pub(crate) fn of_node(&self, node: &NodeName) -> impl Iterator<Item = SessionId> + use<'_> {
-        seconds_of(&self.by_node, node.folded()).copied()
+        self.by_node.seconds_of(node.folded()).copied()
     }
 
     /// The sessions that depend on a check, by id.
@@ -86,7 +86,7 @@ impl SessionTables {
         node: &NodeName,
         check: &CheckId,
     ) -> impl Iterator<Item = SessionId> + use<'_> {
-        seconds_of(&self.by_check, (node.folded(), check.clone())).copied()
+        self.by_check.seconds_of((node.folded(), check.clone())).copied()
     }
 
     pub(crate) fn put(&mut self, row: Arc<SessionRow>) {

@@ -27,7 +27,7 @@ impl SavedDelays {
 
     /// True if an entry at this time would drop a delay.
     pub fn has_any_ended(&self, now_ms: u64) -> bool {
-        self.0.get_min().is_some_and(|delay| delay.end_ms <= now_ms)
+        self.0.first().is_some_and(|delay| delay.end_ms <= now_ms)
     }
 
     /// Adds the delays that an entry starts, and drops the ones that are over.
@@ -35,21 +35,21 @@ impl SavedDelays {
         for event in events {
             if let Event::Session { released, lock_delay_ms: length_ms @ 1.., .. } = event {
                 let (end_ms, length_ms) = (now_ms.saturating_add(*length_ms), *length_ms);
-                self.0.extend(released.iter().cloned().map(|key| SavedDelay {
-                    end_ms,
-                    length_ms,
-                    key,
-                }));
+                for key in released {
+                    self.0.insert(SavedDelay { end_ms, length_ms, key: key.clone() });
+                }
             }
         }
-        while self.has_any_ended(now_ms) {
-            self.0.remove_min();
+        while let Some(ended) = self.0.first().filter(|delay| delay.end_ms <= now_ms).cloned() {
+            self.0.remove(&ended);
         }
     }
 
     pub(crate) fn move_back(&mut self, by_ms: u64) {
-        let moved =
-            |it: &SavedDelay| SavedDelay { end_ms: it.end_ms.saturating_sub(by_ms), ..it.clone() };
-        self.0 = self.0.iter().map(moved).collect();
+        let before = std::mem::take(&mut self.0);
+        for delay in before.iter() {
+            let end_ms = delay.end_ms.saturating_sub(by_ms);
+            self.0.insert(SavedDelay { end_ms, ..delay.clone() });
+        }
     }
 }

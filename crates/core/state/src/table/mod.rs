@@ -3,10 +3,14 @@
 //! Only this module uses imbl; all tables and secondary indexes are built from these types.
 //! Most keys are pairs, so that the entries of one first part are next to each other.
 //!
-//! imbl keeps some keys in its branches after their entries are gone. So a key must not own a row:
-//! pointers to rows belong in a [`Tree`] or a [`RowSet`], or are the values of a [`Table`].
+//! Use [`Table`] and [`Set`], unless a hot path such as a KV put or a DNS lookup needs the table.
+//! imbl keeps some keys in its branches after their entries are gone. So the key of a [`HotTable`]
+//! must not own a row: pointers to rows are its values, or belong in a [`Tree`] or a [`RowSet`].
 
+mod map;
+mod queue;
 mod read_ahead;
+mod set;
 mod tree;
 
 use std::cmp::Ordering;
@@ -15,21 +19,22 @@ use std::sync::Arc;
 
 use equivalent::{Comparable, Equivalent};
 
+pub(crate) use self::map::Table;
+pub(crate) use self::queue::Queue;
 pub(crate) use self::read_ahead::read_ahead;
+pub(crate) use self::set::Set;
 pub(crate) use self::tree::Tree;
 
-/// An ordered map that clones in O(1).
-pub type Table<K, V> = imbl::OrdMap<K, V>;
+/// An ordered map that clones in O(1). It is faster than a [`Table`], but each pair of types
+/// compiles a whole tree.
+pub type HotTable<K, V> = imbl::OrdMap<K, V>;
 
-/// An ordered set that clones in O(1), for secondary indexes and other small items.
-pub type Set<T> = imbl::OrdSet<T>;
-
-/// A queue that clones in O(1).
-pub type Queue<T> = imbl::Vector<T>;
+/// The set that corresponds to a [`HotTable`], for secondary indexes and other small items.
+pub type HotSet<T> = imbl::OrdSet<T>;
 
 /// The rows whose keys begin with `first`, by the second part.
 pub(crate) fn rows_of<A: Clone + Ord, B: Default + Ord, V>(
-    table: &Table<(A, B), V>,
+    table: &HotTable<(A, B), V>,
     first: A,
 ) -> impl Iterator<Item = &V> {
     let rows = table.range::<_, (A, B)>((first.clone(), B::default())..);
@@ -38,7 +43,7 @@ pub(crate) fn rows_of<A: Clone + Ord, B: Default + Ord, V>(
 
 /// The second parts of the pairs that begin with `first`.
 pub(crate) fn seconds_of<A: Clone + Ord, B: Default + Ord>(
-    set: &Set<(A, B)>,
+    set: &HotSet<(A, B)>,
     first: A,
 ) -> impl Iterator<Item = &B> {
     let pairs = set.range::<_, (A, B)>((first.clone(), B::default())..);

@@ -64,6 +64,11 @@ impl<T> Tree<T> {
         Iter { leaf: [].iter(), later }
     }
 
+    /// The items, from the highest to the lowest.
+    pub fn descending(&self) -> Descending<'_, T> {
+        Descending(self.iter())
+    }
+
     /// The items that are not less than a key.
     pub fn starting_at<Q: Comparable<T> + ?Sized>(&self, key: &Q) -> Iter<'_, T> {
         let mut later = SmallVec::new();
@@ -135,6 +140,27 @@ impl<'a, T> Iterator for Iter<'a, T> {
                 Some(Node::Leaf(items)) => self.leaf = items.iter(),
                 Some(Node::Branch(branch)) => self.later.push(branch.children.iter()),
                 None => _ = self.later.pop(),
+            }
+        }
+    }
+}
+
+/// The items of a [`Tree`], in descending order. It consumes a new [`Iter`] from the other end.
+pub(crate) struct Descending<'a, T>(Iter<'a, T>);
+
+impl<'a, T> Iterator for Descending<'a, T> {
+    type Item = &'a T;
+
+    fn next(&mut self) -> Option<&'a T> {
+        let Iter { leaf, later } = &mut self.0;
+        loop {
+            if let Some(item) = leaf.next_back() {
+                return Some(item);
+            }
+            match later.last_mut()?.next_back() {
+                Some(Node::Leaf(items)) => *leaf = items.iter(),
+                Some(Node::Branch(branch)) => later.push(branch.children.iter()),
+                None => _ = later.pop(),
             }
         }
     }
@@ -336,6 +362,7 @@ mod tests {
         assert_eq!((tree.len(), tree.is_empty()), (model.len(), model.is_empty()));
         assert_eq!(tree.first().map(whole), model.first().map(whole));
         assert!(tree.iter().map(whole).eq(model.iter().map(whole)));
+        assert!(tree.descending().map(whole).eq(model.iter().rev().map(whole)));
         let from = Item { key, version: 0 };
         assert!(tree.starting_at(&from).map(whole).eq(model.range(from..).map(whole)));
         for key in (key..key + 70).chain([0, u16::MAX]) {

@@ -1,0 +1,45 @@
+//! A persistent queue: a [`Table`] whose keys count the items in the order of their arrival.
+
+use std::fmt;
+
+use super::map::{Stored, Table};
+
+/// A queue that clones in O(1).
+#[derive(Clone)]
+pub(crate) struct Queue<T> {
+    items: Table<u64, T>,
+    next_key: u64,
+}
+
+impl<T: Stored> Queue<T> {
+    pub fn push_back(&mut self, item: T) {
+        self.items.insert(self.next_key, item);
+        self.next_key += 1;
+    }
+
+    pub fn pop_front(&mut self) -> Option<T> {
+        let (&oldest, _) = self.items.first()?;
+        self.items.remove(&oldest)
+    }
+
+    /// The items, the oldest first.
+    pub fn iter(&self) -> impl Iterator<Item = &T> {
+        self.items.values()
+    }
+
+    pub fn newest_first(&self) -> impl Iterator<Item = &T> {
+        self.items.descending().map(|(_, item)| item)
+    }
+}
+
+impl<T> Default for Queue<T> {
+    fn default() -> Self {
+        Queue { items: Table::default(), next_key: 0 }
+    }
+}
+
+impl<T: Stored + fmt::Debug> fmt::Debug for Queue<T> {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter.debug_list().entries(self.iter()).finish()
+    }
+}
