@@ -22,6 +22,7 @@ use crate::prepared_query::PreparedRow;
 use crate::session::SessionRow;
 use crate::store::Tables;
 use crate::system::{AutopilotRow, FeatureGates};
+use crate::table::section;
 
 /// The longest row: several times what one entry of the log can write.
 pub const ROW_BYTES_MAX: usize = 4 << 20;
@@ -207,27 +208,27 @@ impl RowDecoder {
 /// Every row, by rank.
 pub(crate) fn rows(tables: &Tables) -> impl Iterator<Item = Row> {
     let Tables { kv, sessions, catalog, coordinates, settings, .. } = tables;
-    (catalog.all_nodes().cloned().map(Row::Node))
-        .chain(catalog.all_services().cloned().map(Row::Service))
-        .chain(catalog.checks.iter().cloned().map(Row::Check))
-        .chain(coordinates.iter().cloned().map(Row::Coordinate))
-        .chain(sessions.iter().cloned().map(Row::Session))
-        .chain(kv.rows.iter().map(|item| Row::Key(item.0.clone())))
-        .chain(settings.autopilot.clone().map(Row::Autopilot))
-        .chain(settings.feature_gates.clone().map(Row::FeatureGates))
-        .chain(tables.acl.all().cloned().map(Row::Acl))
-        .chain(
-            Some(tables.acl.indexes.bootstrap).filter(|index| index.0 > 0).map(Row::AclBootstrap),
-        )
-        .chain(tables.connect.roots.iter().cloned().map(Row::CaRoot))
-        .chain(tables.history.rows().map(Box::new).map(Row::History))
-        .chain(tables.prepared.iter().cloned().map(Row::Prepared))
-        .chain(tables.connect.mesh.entries.list("").into_iter().cloned().map(Row::Entry))
-        .chain(
-            (tables.connect.mesh.ca != MeshCa::default())
-                .then(|| Row::MeshCa(tables.connect.mesh.ca.clone().into())),
-        )
-        .chain(copies::backup_rows(&tables.copies).map(Box::new).map(Row::Lineage))
+    let bootstrap = Some(tables.acl.indexes.bootstrap).filter(|index| index.0 > 0);
+    let ca = &tables.connect.mesh.ca;
+    let sections = vec![
+        section(catalog.all_nodes().cloned().map(Row::Node)),
+        section(catalog.all_services().cloned().map(Row::Service)),
+        section(catalog.checks.iter().cloned().map(Row::Check)),
+        section(coordinates.iter().cloned().map(Row::Coordinate)),
+        section(sessions.iter().cloned().map(Row::Session)),
+        section(kv.rows.iter().map(|item| Row::Key(item.0.clone()))),
+        section(settings.autopilot.clone().map(Row::Autopilot)),
+        section(settings.feature_gates.clone().map(Row::FeatureGates)),
+        section(tables.acl.all().cloned().map(Row::Acl)),
+        section(bootstrap.map(Row::AclBootstrap)),
+        section(tables.connect.roots.iter().cloned().map(Row::CaRoot)),
+        section(tables.history.rows().map(Box::new).map(Row::History)),
+        section(tables.prepared.iter().cloned().map(Row::Prepared)),
+        section(tables.connect.mesh.entries.list("").into_iter().cloned().map(Row::Entry)),
+        section((*ca != MeshCa::default()).then(|| Row::MeshCa(ca.clone().into()))),
+        section(copies::backup_rows(&tables.copies).map(Box::new).map(Row::Lineage)),
+    ];
+    sections.into_iter().flatten()
 }
 
 /// The sum of [`Row::bytes`] over the rows that `is_saved` accepts. It must accept all keys,

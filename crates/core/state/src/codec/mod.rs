@@ -37,6 +37,7 @@ use crate::store::{Members, Tables};
 use crate::system::{
     AutopilotRow, FeatureGates, LeftServer, ModeRow, ServerRow, System, SystemCommand,
 };
+use crate::table::section;
 use crate::txn::TxnOp;
 use crate::write_results::{Process, WriteResult, WriteResults};
 
@@ -257,37 +258,43 @@ fn records_after_keys(tables: &Tables) -> impl Iterator<Item = Record> {
         let rows = backup::rows(&staged.tables).map(Record::StagedRow);
         std::iter::once(Record::Staged(staged.progress.clone())).chain(rows)
     });
-    kv.tombstones()
-        .map(|(key, tombstone)| Record::Tombstone(key.clone(), *tombstone))
-        .chain(tables.system.age_clock.clone().map(Record::AgeClock))
-        .chain(sessions.iter().map(|row| Record::Session(row.clone())))
-        .chain(catalog.nodes.iter().map(|(_, row)| Record::Node(row.clone())))
-        .chain(catalog.services.iter().map(|row| Record::Service(row.clone())))
-        .chain(catalog.checks.iter().map(|row| Record::Check(row.clone())))
-        .chain(indexes.by_service.iter().map(|(name, at)| Record::ServiceIndex(name.clone(), *at)))
-        .chain(indexes.by_connect.iter().map(|(name, at)| Record::ConnectIndex(name.clone(), *at)))
-        .chain(indexes.by_node.iter().map(|(name, at)| Record::NodeIndex(name.clone(), *at)))
-        .chain(connect.roots.iter().map(|root| Record::CaRoot(root.clone())))
-        .chain(coordinates.iter().map(|row| Record::Coordinate(row.clone())))
-        .chain(processes.iter().map(|(id, process)| Record::Process(*id, process.clone())))
-        .chain(results.iter().map(|(id, result)| Record::WriteResult(*id, result.clone())))
-        .chain(servers.values().map(|row| Record::Server(row.clone())))
-        .chain(settings.autopilot.iter().map(|row| Record::Autopilot(row.clone())))
-        .chain(left_servers.values().map(|left| Record::LeftServer(left.clone())))
-        .chain(settings.feature_gates.iter().map(|row| Record::FeatureGates(row.clone())))
-        .chain(backup_history.cloned().map(Record::Backup))
-        .chain(staged)
-        .chain(acl_indexes.cloned().map(Record::AclIndexes))
-        .chain(tables.acl.all().cloned().map(Record::Acl))
-        .chain(tables.history.rows().map(Record::History))
-        .chain(tables.pushes.records().map(Record::Push))
-        .chain(sessions.lock_delays.0.iter().cloned().map(Record::LockDelay))
-        .chain((prepared.index.0 > 0).then_some(Record::PreparedIndex(prepared.index)))
-        .chain(prepared.iter().cloned().map(Record::Prepared))
-        .chain(settings.has_acl_copies.then_some(Record::HasAclCopies))
-        .chain(records_of_mesh(tables))
-        .chain(copies::records(&tables.copies).map(Box::new).map(Record::Copies))
-        .chain(settings.mode.map(Record::Mode))
+    let sections = vec![
+        section(kv.tombstones().map(|(key, tombstone)| Record::Tombstone(key.clone(), *tombstone))),
+        section(tables.system.age_clock.clone().map(Record::AgeClock)),
+        section(sessions.iter().map(|row| Record::Session(row.clone()))),
+        section(catalog.nodes.iter().map(|(_, row)| Record::Node(row.clone()))),
+        section(catalog.services.iter().map(|row| Record::Service(row.clone()))),
+        section(catalog.checks.iter().map(|row| Record::Check(row.clone()))),
+        section(
+            indexes.by_service.iter().map(|(name, at)| Record::ServiceIndex(name.clone(), *at)),
+        ),
+        section(
+            indexes.by_connect.iter().map(|(name, at)| Record::ConnectIndex(name.clone(), *at)),
+        ),
+        section(indexes.by_node.iter().map(|(name, at)| Record::NodeIndex(name.clone(), *at))),
+        section(connect.roots.iter().map(|root| Record::CaRoot(root.clone()))),
+        section(coordinates.iter().map(|row| Record::Coordinate(row.clone()))),
+        section(processes.iter().map(|(id, process)| Record::Process(*id, process.clone()))),
+        section(results.iter().map(|(id, result)| Record::WriteResult(*id, result.clone()))),
+        section(servers.values().map(|row| Record::Server(row.clone()))),
+        section(settings.autopilot.iter().map(|row| Record::Autopilot(row.clone()))),
+        section(left_servers.values().map(|left| Record::LeftServer(left.clone()))),
+        section(settings.feature_gates.iter().map(|row| Record::FeatureGates(row.clone()))),
+        section(backup_history.cloned().map(Record::Backup)),
+        section(staged),
+        section(acl_indexes.cloned().map(Record::AclIndexes)),
+        section(tables.acl.all().cloned().map(Record::Acl)),
+        section(tables.history.rows().map(Record::History)),
+        section(tables.pushes.records().map(Record::Push)),
+        section(sessions.lock_delays.0.iter().cloned().map(Record::LockDelay)),
+        section((prepared.index.0 > 0).then_some(Record::PreparedIndex(prepared.index))),
+        section(prepared.iter().cloned().map(Record::Prepared)),
+        section(settings.has_acl_copies.then_some(Record::HasAclCopies)),
+        section(records_of_mesh(tables)),
+        section(copies::records(&tables.copies).map(Box::new).map(Record::Copies)),
+        section(settings.mode.map(Record::Mode)),
+    ];
+    sections.into_iter().flatten()
 }
 
 fn records_of_mesh(tables: &Tables) -> Vec<Record> {

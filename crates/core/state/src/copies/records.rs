@@ -11,6 +11,7 @@ use super::{
 };
 use crate::Index;
 use crate::history::KeyOrPrefix;
+use crate::table::section;
 
 /// Variants are appended, never reordered.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -58,9 +59,19 @@ pub(crate) fn records(tables: &CopyTables) -> impl Iterator<Item = CopyRecord> {
         index: tables.arranged_at,
     };
     let lineage = backup::rows(tables).map(CopyRecord::Lineage);
-    let all = lineage.chain(logs).chain(conflicts).chain(streams).chain(staged).chain(purges);
-    let all = all.chain(deleted).chain(revoked).chain(deleted_methods);
-    all.chain([ownership, CopyRecord::Erased(tables.erased_at)]).filter(|_| tables.has_begun())
+    let sections = vec![
+        section(lineage),
+        section(logs),
+        section(conflicts),
+        section(streams),
+        section(staged),
+        section(purges),
+        section(deleted),
+        section(revoked),
+        section(deleted_methods),
+        section([ownership, CopyRecord::Erased(tables.erased_at)]),
+    ];
+    sections.into_iter().flatten().filter(|_| tables.has_begun())
 }
 
 pub(crate) fn load_record(tables: &mut CopyTables, record: CopyRecord) {

@@ -11,7 +11,7 @@ use crate::catalog::{CatalogTables, CheckStatus, SERF_HEALTH};
 use crate::history::{Authorship, KeyOrPrefix};
 use crate::ids::{CheckId, Index, Key, NodeName, ServiceName};
 use crate::kv::{KvRow, KvTables};
-use crate::table::Table;
+use crate::table::{Table, section};
 
 /// The new state of one key.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -247,14 +247,11 @@ impl PushTables {
                 .iter()
                 .map(|(node, all)| Record::Witness(*id, node.clone(), all.clone()));
             let scope = rollout.scope.clone().map(|prefix| Record::Scope(*id, prefix));
-            [Record::Rollout(rollout.clone())]
-                .into_iter()
-                .chain(edits)
-                .chain(critical)
-                .chain(witnesses)
-                .chain(scope)
+            let head = [Record::Rollout(rollout.clone())];
+            [section(head), section(edits), section(critical), section(witnesses), section(scope)]
         });
-        floor.into_iter().chain(follows).chain(staged).chain(rollouts)
+        let first = [section(floor), section(follows), section(staged)];
+        first.into_iter().chain(rollouts).flatten()
     }
 
     pub(crate) fn load(&mut self, record: PushRecord) {

@@ -10,6 +10,7 @@
 mod map;
 mod queue;
 mod read_ahead;
+mod section;
 mod set;
 mod tree;
 
@@ -22,6 +23,7 @@ use equivalent::{Comparable, Equivalent};
 pub(crate) use self::map::Table;
 pub(crate) use self::queue::Queue;
 pub(crate) use self::read_ahead::read_ahead;
+pub(crate) use self::section::section;
 pub(crate) use self::set::Set;
 pub(crate) use self::tree::Tree;
 
