@@ -46,7 +46,7 @@ impl OtherFields {
         if self.0.is_empty() {
             return T::default();
         }
-        serde_json::from_str(&self.0).unwrap_or_default()
+        serde_json::from_slice(self.0.as_bytes()).unwrap_or_default()
     }
 
     /// As [`OtherFields::read`], for a type in which the names of these fields begin with `prefix`.
@@ -57,7 +57,8 @@ impl OtherFields {
         let members: Map<String, Value> = self.read();
         let members = members.into_iter().map(|(name, value)| (format!("{prefix}{name}"), value));
         // Through a string, since `from_value` compiles a second decoder for every nested type.
-        serde_json::from_str(&members.collect::<Value>().to_string()).unwrap_or_default()
+        let text = members.collect::<Value>().to_string();
+        serde_json::from_slice(text.as_bytes()).unwrap_or_default()
     }
 }
 

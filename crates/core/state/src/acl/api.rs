@@ -199,15 +199,18 @@ impl From<&AclRow> for Value {
                 })
             }
             Details::Role(grants) => {
-                let given = tribune_api::json::recode(&with_grants(grants));
+                let given = with_grants(grants);
                 json!(wire::Role {
                     id,
                     name,
                     description,
+                    policies: given.policies,
+                    service_identities: given.service_identities,
+                    node_identities: given.node_identities,
+                    templated_policies: given.templated_policies,
                     hash,
                     create_index,
                     modify_index,
-                    ..given
                 })
             }
             Details::Token(token) => json!(with_details(row, token, hash)),
@@ -219,7 +222,8 @@ impl From<&AclRow> for Value {
                 description,
                 token_locality: method.token_locality,
                 token_name_format: method.token_name_format,
-                config: serde_json::from_str(method.config.expose()).unwrap_or_default(),
+                config: serde_json::from_slice(method.config.expose().as_bytes())
+                    .unwrap_or_default(),
                 create_index,
                 modify_index,
             }),

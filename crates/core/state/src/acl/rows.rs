@@ -8,6 +8,7 @@ use sha2::{Digest as _, Sha256};
 
 use super::{Credential, Rule, templates};
 use crate::Index;
+use crate::codec::append;
 
 /// The accessor of the token of requests without one.
 pub const ANONYMOUS_ID: &str = "00000000-0000-0000-0000-000000000002";
@@ -220,5 +221,5 @@ impl Grant {
 }
 
 pub(crate) fn digest(value: &impl Serialize) -> [u8; 32] {
-    Sha256::digest(postcard::to_stdvec(value).unwrap_or_default()).into()
+    Sha256::digest(append(value, Vec::new())).into()
 }

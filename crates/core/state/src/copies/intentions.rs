@@ -86,7 +86,8 @@ fn is_present(writer: &Writer<'_>, id: &IntentionId) -> bool {
 fn intentions(writer: &Writer<'_>, keys: &[EntryKey]) -> BTreeSet<IntentionId> {
     let (entries, mut ids) = (&writer.tables.connect.mesh.entries, BTreeSet::new());
     for row in keys.iter().filter_map(|key| entries.get(&key.kind, &key.name)) {
-        let fields: Value = serde_json::from_str(row.json.expose()).unwrap_or_default();
+        let fields: Value =
+            serde_json::from_slice(row.json.expose().as_bytes()).unwrap_or_default();
         for source in fields.get("Sources").and_then(Value::as_array).into_iter().flatten() {
             let text = |name| source.get(name).and_then(Value::as_str).unwrap_or_default();
             let (caller, peer) = (text("Name").to_owned(), text("Peer").to_owned());

@@ -181,7 +181,7 @@ impl<'a> Serializer for ValueTest<'a> {
             Test::Check(Check::Matches(regex)) => self.holds(regex.is_match(text, self.budget)),
             Test::Check(_) => self.holds(false),
             Test::Json(check) => {
-                let json = serde_json::from_str(text).unwrap_or(Json::Null);
+                let json = serde_json::from_slice(text.as_bytes()).unwrap_or(Json::Null);
                 Ok(ValueTest { test: Test::Check(check), ..self }.in_json(&json))
             }
         }

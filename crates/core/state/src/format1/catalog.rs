@@ -130,7 +130,7 @@ fn read<T: Default + DeserializeOwned>(text: &str) -> Result<T, CodecError> {
     if text.is_empty() {
         return Ok(T::default());
     }
-    serde_json::from_str(text).map_err(|_| CodecError::Bytes)
+    serde_json::from_slice(text.as_bytes()).map_err(|_| CodecError::Bytes)
 }
 
 /// Format 1 took extensions of any type. Only objects are extensions; the others had no effect.

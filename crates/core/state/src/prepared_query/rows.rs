@@ -36,7 +36,7 @@ impl PreparedRow {
             token: self.token.clone(),
             create_index: self.create_index.0,
             modify_index: self.modify_index.0,
-            ..serde_json::from_str(&self.definition).unwrap_or_default()
+            ..serde_json::from_slice(self.definition.as_bytes()).unwrap_or_default()
         }
     }
 
