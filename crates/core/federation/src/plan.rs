@@ -4,6 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use tribune_ordering::{CollectOrdered, Order};
 use tribune_state::acl::{ANONYMOUS_ID, AclKind, AclRow, Details};
 use tribune_state::backup::tokens::kept_name;
 use tribune_state::copies::{
@@ -62,7 +63,7 @@ impl CopyPlan {
         }
         let mut plan = planner.plan;
         plan.rename_displaced_rows(site);
-        plan.rows.sort_by_key(rank);
+        plan.rows.order_by_key(rank);
         let is_partial = *scope == CopyScope::Access && site.lacks_tokens();
         let vouched = if is_partial { &CopyScope::Policies } else { scope };
         plan.learned = (kinship != Kinship::Foreign).then(|| answer.head.lineage.within(vouched));
@@ -90,10 +91,11 @@ impl CopyPlan {
             let conflict = self.conflicts.get(id).and_then(Option::as_ref);
             conflict.is_some_and(|conflict| conflict.kind == ConflictKind::Replaced)
         };
-        let renamed = BTreeSet::from_iter(self.rows.iter().filter_map(|change| match change {
+        let renamed = self.rows.iter().filter_map(|change| match change {
             RowChange::Merge(row, _) => Some(row.id()),
             _ => None,
-        }));
+        });
+        let renamed = renamed.collect_set();
         let is_displaced = |id: RowId| is_replaced(&id) || renamed.contains(&id);
         let displaces_row = |row: &CopiedRow| {
             let CopiedRow::Acl(row) = row else { return false };
@@ -153,15 +155,16 @@ fn deleted_intentions<'a>(
 ) -> BTreeSet<&'a IntentionId> {
     let copies = site.view.copies();
     let rows = answer.rows.iter().filter(|_| !answer.deleted_intentions.is_empty());
-    let versions = BTreeMap::from_iter(rows.map(|it| (it.row.id(), it.version)));
+    let theirs = rows.map(|theirs| (theirs.row.id(), theirs)).collect_map();
     let due = answer.deleted_intentions.iter().filter(|(id, write)| {
         // An entry that was kept instead of another version may lack a write that its lineage has.
         let entry = RowId::Entry(id.entry.clone());
         let named = copies.conflict(&entry).map(|it| it.other.as_ref().map(|other| other.version));
-        let is_other = named.is_some_and(|named| named != versions.get(&entry).copied());
+        let version = theirs.get(&entry).map(|theirs| theirs.version);
+        let is_other = named.is_some_and(|named| named != version);
         is_other || !seen.knows(&entry, *write) || !copies.has_deleted(id)
     });
-    due.map(|(id, _)| id).collect()
+    due.map(|(id, _)| id).collect_set()
 }
 
 /// Revocations come first, and a row after those that it links to.
@@ -194,13 +197,15 @@ fn kinship(site: Site<'_>, scope: &CopyScope, source: &str, answer: &SourceChang
 
 /// True if a new cluster has been given all that the copy has, so that nothing can be lost.
 fn has_all_rows(site: Site<'_>, scope: &CopyScope, answer: &SourceChanges) -> bool {
-    let theirs = BTreeMap::from_iter(answer.rows.iter().map(|it| (it.row.id(), &it.row)));
+    let theirs = answer.rows.iter().map(|theirs| (theirs.row.id(), theirs)).collect_map();
     let has_it = |own: &CopiedRow| {
-        let is_same = |theirs: &&CopiedRow| match with_secret(site, theirs) {
+        let is_same = |theirs: &CopiedRow| match with_secret(site, theirs) {
             Some(theirs) => own.has_content_of(&theirs),
             None => own.has_content_of(theirs),
         };
-        theirs.get(&own.id()).is_some_and(is_same) || is_locked(own) || has_expired(site, own)
+        theirs.get(&own.id()).is_some_and(|theirs| is_same(&theirs.row))
+            || is_locked(own)
+            || has_expired(site, own)
     };
     site.view.copied_rows(scope).all(|own| has_it(&own.row))
 }

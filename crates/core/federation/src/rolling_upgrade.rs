@@ -3,10 +3,10 @@
 //!
 //! Invariant: rows are deleted or replaced only for the cluster that they were copied from.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use tribune_api::push::{PUSH_BYTES_MAX, PUSH_KEYS_MAX};
+use tribune_ordering::{CollectOrdered, Order};
 use tribune_state::acl::{ANONYMOUS_ID, AclCommand, AclKind, AclRow, CopyChange};
 use tribune_state::config_entry::EntryCommand;
 use tribune_state::copies::{CopiedRow, CopyScope, KEY_ORIGINS, RowId};
@@ -79,7 +79,7 @@ pub(crate) fn plan(
     let is_restored = answer.is_restored && !origins(site.view, scope, source).is_empty();
     if !is_known && !is_restored {
         let own = changes.iter().filter(|change| is_own(change));
-        let own = BTreeSet::from_iter(own.map(|change| change.id.clone()));
+        let own = own.map(|change| change.id.clone()).collect_set();
         if !own.is_empty() {
             return Err(CopyError::OwnRows(own));
         }
@@ -105,7 +105,7 @@ fn changes(
     answer: &EarlierRows,
 ) -> Result<Vec<Change>, CopyError> {
     let own = site.view.copied_rows(scope).map(|own| (own.row.id(), (Some(own.row), None)));
-    let mut pairs = BTreeMap::from_iter(own);
+    let mut pairs = own.collect_map();
     for row in answer.rows.iter().filter(|row| !has_expired(site, row)) {
         let (id, is_hidden) = (row.id(), has_hidden_secret(row));
         if let (CopiedRow::Acl(token), RowId::Acl(AclKind::Token, _)) = (row, &id) {
@@ -151,7 +151,7 @@ fn access_commands(site: Site<'_>, changes: Vec<Change>) -> Vec<Command> {
     });
     let mut changes = Vec::from_iter(changes);
     // The origin comes first, and a row after those that it links to.
-    changes.sort_by_key(|change| match change {
+    changes.order_by_key(|change| match change {
         CopyChange::Put(row) => (false, row.id != ANONYMOUS_ID, Some(row.kind())),
         CopyChange::Delete(..) => (true, true, None),
     });

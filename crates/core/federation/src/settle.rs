@@ -7,6 +7,7 @@ use std::collections::BTreeSet;
 use tribune_api::operator::copies::{Settlement, Side};
 use tribune_mesh_model::EntryRow;
 use tribune_mesh_rules::write::check_graph;
+use tribune_ordering::{CollectOrdered, Order};
 use tribune_state::acl::{Access, AclKind, Denial, Grant, Resource};
 use tribune_state::copies::{
     Conflict, ConflictKind, CopiedRow, CopyCommand, CopyScope, Era, PartEnd, RowChange, RowId,
@@ -81,7 +82,7 @@ pub fn choose(
 ) -> Result<BTreeSet<RowId>, SettleError> {
     rights.require(Resource::Operator.write(""))?;
     let (copies, names) = (site.view.copies(), &settlement.names);
-    let (mut chosen, mut unknown) = (BTreeSet::new(), BTreeSet::from_iter(names));
+    let (mut chosen, mut unknown) = (BTreeSet::new(), names.iter().collect_set());
     let is_for_all = unknown.remove(&ALL_ROWS.to_owned()) || names.is_empty();
     let takes_unnamed = settlement.keep == Side::Copy && names.is_empty();
     let mut skipped = None;
@@ -245,7 +246,7 @@ pub fn for_source(site: Site<'_>, scope: &CopyScope, chosen: &BTreeSet<RowId>) -
         (id.clone(), kept(site, id, conflict).map(|it| with_free_name(site, &it.row, chosen)))
     }));
     // A name must be free before it is taken, and the operator's own token must last to the end.
-    rows.sort_by_key(|(id, row)| match (id, row) {
+    rows.order_by_key(|(id, row)| match (id, row) {
         (RowId::Acl(AclKind::Token, _), None) => 2,
         (_, None) => 0,
         (_, Some(_)) => 1,

@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use tribune_ordering::CollectOrdered;
 use tribune_state::acl::AclKind;
 use tribune_state::copies::{
     Arrangement, Claim, CopyCommand, CopyScope, Ownership, StreamSettings,
@@ -115,7 +116,7 @@ impl<'a> Site<'a> {
         let streams = self.view.copies().streams().iter();
         let streams =
             streams.map(|(scope, stream)| (scope.clone(), stream.settings.source.clone()));
-        owned.chain(keys).chain(streams).collect()
+        owned.chain(keys).chain(streams).collect_map()
     }
 
     /// What the primary owns.
@@ -142,7 +143,7 @@ impl<'a> Site<'a> {
             |source: &String, lacks_tokens| StreamSettings { source: source.clone(), lacks_tokens };
         let keys = self.settings.key_sources.iter();
         let keys = keys.map(|(prefix, it)| (CopyScope::Keys(prefix.clone()), stream(it, false)));
-        let mut streams = BTreeMap::from_iter(keys);
+        let mut streams = keys.collect_map();
         if let Some(Ownership { primary, was_primary, .. }) = &ownership
             && primary != self.name()
         {

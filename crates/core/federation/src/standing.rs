@@ -6,6 +6,7 @@
 use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
+use tribune_ordering::{CollectOrdered, Order};
 use tribune_state::Caller;
 use tribune_state::acl::{AclKind, AclRow, Authorizer, Grant, Need, Resource};
 use tribune_state::copies::{Claim, CopyScope, Lineage, RowId};
@@ -57,12 +58,15 @@ impl Standing {
         // Entries can be written while the mesh is off, and are not copied then.
         let has_entries = site.is_primary() && site.view.entries().count() > 0;
         let scopes = site.owned_scopes().chain(has_entries.then_some(CopyScope::Entries));
+        let mut scopes: Vec<_> = scopes.collect();
+        scopes.order();
+        scopes.dedup();
         copies.has_begun().then(|| Standing {
             primary: site.primary().to_owned(),
             claim: site.claim().cloned(),
             lineage: lineage(site),
             has_all_tokens: site.is_primary() || !site.has_only_some_tokens(),
-            scopes: Vec::from_iter(BTreeSet::from_iter(scopes)),
+            scopes,
             is_in_step: site.owned_scopes().all(is_in_step),
             revoked: copies.revoked().take(REVOKED_MAX).map(digest).collect(),
         })
@@ -136,7 +140,7 @@ pub(crate) fn new_claim(site: Site<'_>, peers: &[Peer]) -> Claim {
     let claims = || site.claim().into_iter().chain(related().flat_map(|(_, it)| &it.claim));
     let primaries = related().map(|(_, it)| &it.primary);
     let named = claims().flat_map(|claim| claim.former.iter().chain([&claim.primary]));
-    let mut former = BTreeSet::from_iter(primaries.chain(named).cloned());
+    let mut former = primaries.chain(named).cloned().collect_set();
     former.insert(site.primary().to_owned());
     former.remove(site.name());
     let own_token = site.view.acl().token(&site.token().expose().into());
@@ -152,10 +156,10 @@ pub(crate) fn new_claim(site: Site<'_>, peers: &[Peer]) -> Claim {
     let mut readers = Vec::from_iter(tokens.filter(|row| {
         is_secret(row) && row.is_global() && allows(site, row, Resource::Acl.read(""))
     }));
-    readers.sort_by_key(|row| !row.grants().iter().any(Grant::is_for_replication));
+    readers.order_by_key(|row| !row.grants().iter().any(Grant::is_for_replication));
     let (token, secrets) = (site.token(), readers.into_iter().map(secret_of));
     let secrets = [token.expose()].into_iter().chain(secrets).take(VOUCHERS_MAX);
-    claim.vouchers = secrets.map(|secret| claim.voucher(secret)).collect();
+    claim.vouchers = secrets.map(|secret| claim.voucher(secret)).collect_set();
     claim
 }
 

@@ -10,6 +10,7 @@ use std::sync::Arc;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use serde_json::{Map, Value};
+use tribune_ordering::CollectOrdered;
 
 /// A short string. It is stored inline up to 15 bytes, and shared by its clones above that.
 /// The encoding is that of a `String`.
@@ -96,7 +97,7 @@ impl From<BTreeMap<String, String>> for TextMap {
 
 impl From<&TextMap> for BTreeMap<String, String> {
     fn from(map: &TextMap) -> BTreeMap<String, String> {
-        map.iter().map(|(key, text)| (key.to_owned(), text.to_owned())).collect()
+        map.iter().map(|(key, text)| (key.to_owned(), text.to_owned())).collect_map()
     }
 }
 

@@ -4,6 +4,7 @@
 use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
+use tribune_ordering::CollectOrdered;
 
 use crate::acl::{Resource, RowFilter};
 use crate::catalog::{Instance, InstanceKey, NodeInfo};
@@ -51,7 +52,7 @@ pub(crate) fn summary(tables: &Tables, filter: &RowFilter<'_>) -> Summary {
     let failing: BTreeSet<InstanceKey> = catalog
         .failing_checks()
         .map(|(node, row)| (node.clone(), row.service_id.clone()))
-        .collect();
+        .collect_set();
     let node_fails = |name: &NodeName| failing.contains(&(name.clone(), ServiceId::default()));
     let fails = |key: &InstanceKey| failing.contains(key) || node_fails(&key.0);
     let nodes = failing_first(|| catalog.nodes.iter(), |(name, _)| node_fails(name))
@@ -84,7 +85,7 @@ pub(crate) fn summary(tables: &Tables, filter: &RowFilter<'_>) -> Summary {
     if !filter.shows_whole_catalog() {
         let shown = || catalog.all_services().filter(|row| filter.shows_instance(row));
         summary.instances.total = shown().count();
-        summary.services = shown().map(|row| row.service.folded()).collect::<BTreeSet<_>>().len();
+        summary.services = shown().map(|row| row.service.folded()).collect_set().len();
         summary.nodes.total =
             catalog.all_nodes().filter(|row| filter.shows(Resource::Node, &row.node)).count();
     }

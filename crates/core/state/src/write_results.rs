@@ -8,6 +8,7 @@
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
+use tribune_ordering::Order;
 
 use crate::codec::encoded_bytes;
 use crate::ids::LogIndex;
@@ -83,7 +84,7 @@ impl WriteResults {
         if self.processes.len() > PROCESSES_MAX {
             let by_age = self.processes.iter().map(|(id, process)| (process.last_write, *id));
             let mut by_age: Vec<(LogIndex, u64)> = by_age.collect();
-            by_age.sort_unstable();
+            by_age.order();
             for (_, oldest) in by_age.into_iter().take(PROCESSES_DROPPED) {
                 self.processes.remove(&oldest);
                 self.remove_through(oldest, u64::MAX);

@@ -94,9 +94,16 @@ impl Authorizer {
     pub fn narrowed_to(&self, used: &[Rule]) -> Vec<Rule> {
         let inner =
             used.iter().filter(|rule| rule.is_prefix).flat_map(|rule| self.below(rule.need()));
-        let places = used.iter().chain(inner.map(|found| &found.rule));
-        let places: BTreeMap<_, _> =
-            places.map(|rule| ((rule.resource, &rule.name, !rule.is_prefix), rule)).collect();
+        // Each place has a rule that names it, and the uses of exactly that place.
+        let mut places: BTreeMap<_, (&Rule, Vec<&Rule>)> = BTreeMap::new();
+        for rule in used {
+            let key = (rule.resource, &rule.name, !rule.is_prefix);
+            places.entry(key).or_insert((rule, Vec::new())).1.push(rule);
+        }
+        for rule in inner.map(|found| &found.rule) {
+            let key = (rule.resource, &rule.name, !rule.is_prefix);
+            places.entry(key).or_insert((rule, Vec::new()));
+        }
         let covers = |outer: &Rule, place: &Rule| {
             outer.resource == place.resource
                 && match outer.is_prefix {
@@ -104,18 +111,13 @@ impl Authorizer {
                     false => !place.is_prefix && place.name == outer.name,
                 }
         };
-        let mut uses_by_place: BTreeMap<_, Vec<&Rule>> = BTreeMap::new();
-        for rule in used {
-            let key = (rule.resource, &rule.name, !rule.is_prefix);
-            uses_by_place.entry(key).or_default().push(rule);
-        }
         let mut rules: Vec<Rule> = Vec::new();
         // The places are sorted, so a rule that does not cover one place covers no later one.
         let mut covering_uses: Vec<&Rule> = Vec::new();
         let mut covering_rules: Vec<Rule> = Vec::new();
-        for (key, place) in places {
+        for (place, uses) in places.into_values() {
             covering_uses.retain(|rule| covers(rule, place));
-            covering_uses.extend(uses_by_place.remove(&key).unwrap_or_default());
+            covering_uses.extend(uses);
             covering_rules.retain(|rule| covers(rule, place));
             let is_granted = |access: &Access| {
                 let need = Need { access: *access, ..place.need() };

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
+use tribune_ordering::Order;
 
 use super::{Credential, Rule, templates};
 use crate::Index;
@@ -77,7 +78,7 @@ impl AclRow {
     pub fn has_content_of(&self, other: &AclRow) -> bool {
         let content = |row: &AclRow| {
             let mut row = row.as_stored();
-            row.grants_mut().into_iter().for_each(|grants| grants.sort());
+            row.grants_mut().into_iter().for_each(|grants| grants.order());
             row
         };
         content(self) == content(other)

@@ -1,10 +1,11 @@
 //! The rows of access control, by id, name and secret. Ids and names are the same in any case.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 use tribune_api::listing::SignOnMethod;
+use tribune_ordering::Order;
 
 use super::rules::Need;
 use super::templates::Template;
@@ -124,11 +125,13 @@ impl AclTables {
             let name = format!("the policy {:?}", row.name).into();
             holds(&policy.datacenters).then(|| NamedRules { name, rules: policy.rules.clone() })
         };
-        let policies: BTreeSet<_> = self.all_grants(token).filter_map(rules).collect();
+        let mut policies: Vec<_> = self.all_grants(token).filter_map(rules).collect();
+        policies.order();
+        policies.dedup();
         TokenRules {
             accessor: token.id.clone(),
             expires_ms: token.token().and_then(|token| token.expires_ms),
-            policies: policies.into_iter().collect(),
+            policies,
             allows_by_default,
         }
     }

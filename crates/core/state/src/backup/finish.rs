@@ -4,6 +4,8 @@
 use std::mem::replace;
 use std::sync::Arc;
 
+use tribune_ordering::CollectOrdered;
+
 use crate::acl::{AclKind, AclTables};
 use crate::catalog::{self, CatalogTables, CheckStatus, SERF_HEALTH, SERVER_SERVICE, TableIndexes};
 use crate::config_entry::EntryIndexes;
@@ -96,7 +98,8 @@ fn replace_acl(writer: &mut Writer<'_>, mut staged: AclTables) {
     if staged.indexes.bootstrap.0 == 0 {
         staged.indexes.bootstrap = writer.tables.acl.indexes.bootstrap;
     }
-    staged.indexes.changed = AclKind::ALL.map(|kind| (kind, writer.index)).into();
+    staged.indexes.changed =
+        AclKind::ALL.into_iter().map(|kind| (kind, writer.index)).collect_map();
     // The rows of another origin are this datacenter's own.
     writer.tables.settings.has_acl_copies &= staged.origin() == writer.tables.acl.origin();
     writer.tables.acl = staged;

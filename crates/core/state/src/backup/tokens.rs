@@ -8,6 +8,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use tribune_api::operator::backup::TokenChanges;
+use tribune_ordering::CollectOrdered;
 
 use crate::Index;
 use crate::acl::templates::{MANAGEMENT_ID, NODE, READ_ONLY_ID};
@@ -89,7 +90,7 @@ pub fn at_risk(present: &AclTables, restored: &AclTables, usage: &TokenUse) -> B
         }
         _ => None,
     };
-    tokens(present).filter_map(unreported).collect()
+    tokens(present).filter_map(unreported).collect_set()
 }
 
 /// Whether the present version of a token must be added to the backup.
@@ -232,7 +233,7 @@ fn keep(
         other => Some(other.clone()),
     });
     let grants = grants.chain(old.into_iter().flat_map(AclRow::grants).cloned());
-    let (grants, mut kept) = (BTreeSet::from_iter(grants), written_after(row, saved_at));
+    let (grants, mut kept) = (grants.collect_set(), written_after(row, saved_at));
     if let Details::Token(token) = &mut kept.details {
         token.grants = grants.into_iter().collect();
     }

@@ -10,6 +10,7 @@ use tribune_api::catalog::rules::{has_proxy, weights_complaint};
 use tribune_api::catalog::{self as api, Node, NodeService, ServiceAddress, ServiceNode};
 use tribune_api::health::HealthCheck;
 use tribune_api::service::AgentService;
+use tribune_ordering::CollectOrdered;
 
 use super::rows::{Address, CheckRow, CheckStatus, Locality, NodeRow, ServiceRow, Weights};
 use crate::ids::Index;
@@ -157,7 +158,7 @@ fn addresses(row: &ServiceRow) -> Option<BTreeMap<String, ServiceAddress>> {
         (tag.to_owned(), ServiceAddress { address, port: tagged.port })
     };
     let all = row.tagged_addresses.as_ref().filter(|all| !all.is_empty())?;
-    Some(all.iter().map(shown).collect())
+    Some(all.iter().map(shown).collect_map())
 }
 
 fn weights(row: &ServiceRow) -> api::Weights {

@@ -1,6 +1,6 @@
 //! Raises the indexes of the reads that a changed instance appears in, and wakes those reads.
 
-use std::collections::BTreeSet;
+use tribune_ordering::CollectOrdered;
 
 use super::rows::ServiceRow;
 use crate::event::Event;
@@ -51,8 +51,8 @@ pub(super) fn touch_instances_on(writer: &mut Writer<'_>, node: &NodeName) {
         return;
     }
     let rows = || writer.tables.catalog.services_on(node);
-    let services: BTreeSet<_> = rows().map(|row| row.service.folded()).collect();
-    let destinations: BTreeSet<_> = rows().filter_map(|row| row.connect_destination()).collect();
+    let services = rows().map(|row| row.service.folded()).collect_set();
+    let destinations = rows().filter_map(|row| row.connect_destination()).collect_set();
     for service in services {
         writer.tables.catalog.indexes.set_service(&service, writer.index);
         writer.events.push(Event::ServiceTouched { service });

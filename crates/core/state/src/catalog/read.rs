@@ -9,6 +9,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use serde::Serialize;
+use tribune_ordering::CollectOrdered;
 
 use super::eligibility::has_tag;
 use super::query::{
@@ -248,16 +249,15 @@ impl Reading<'_> {
     }
 
     fn names(&self) -> BTreeMap<ServiceName, Vec<String>> {
-        let mut names: BTreeMap<ServiceName, Vec<&String>> = BTreeMap::new();
+        let mut names: BTreeMap<ServiceName, Vec<String>> = BTreeMap::new();
         let mut seen: BTreeSet<(&ServiceName, &String)> = BTreeSet::new();
         let rows = self.tables.all_services().filter(|row| self.rights.shows_instance(row));
         for row in rows.filter(|row| self.wants_node(&row.node) && self.wants_instance(row)) {
             let tags = names.entry(row.service.clone()).or_default();
             let row_tags = row.tags.as_deref().unwrap_or_default().iter();
-            tags.extend(row_tags.filter(|tag| seen.insert((&row.service, tag))));
+            tags.extend(row_tags.filter(|tag| seen.insert((&row.service, tag))).cloned());
         }
-        let list = |tags: Vec<&String>| tags.into_iter().cloned().collect();
-        names.into_iter().map(|(name, tags)| (name, list(tags))).collect()
+        names
     }
 
     fn service(&self, read: &ServiceRead) -> Vec<Instance> {
@@ -361,7 +361,7 @@ impl Reading<'_> {
     fn nodes_of_filter(&self) -> Option<BTreeSet<NodeName>> {
         let filter = self.query.filter.as_ref().filter(|_| self.rights.shows_whole_catalog())?;
         let names = filter.possible_values(&["Node"])?;
-        Some(names.into_iter().map(|name| NodeName::from(name).folded()).collect())
+        Some(names.into_iter().map(|name| NodeName::from(name).folded()).collect_set())
     }
 
     fn service_checks(&self, service: &ServiceName) -> Vec<Arc<CheckRow>> {

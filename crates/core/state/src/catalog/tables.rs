@@ -1,10 +1,10 @@
 //! The catalog's tables, which change together with their secondary indexes.
 
-use std::collections::BTreeSet;
 use std::net::Ipv4Addr;
 use std::sync::Arc;
 
 use smallvec::SmallVec;
+use tribune_ordering::Order as _;
 
 use super::callers::Callers;
 use super::order::{ByInstance, ByNode, ByService, ChecksByNode, Folded};
@@ -270,13 +270,15 @@ impl CatalogTables {
 
     /// The instances of a neighbourhood, by service, node and id.
     pub(super) fn neighbourhood(&self, wanted: &Neighbourhood) -> Vec<&Arc<ServiceRow>> {
-        let mut served = BTreeSet::from_iter(&wanted.services);
+        let mut served = Vec::from_iter(&wanted.services);
         if wanted.has_callers {
             served.extend(wanted.services.iter().flat_map(|name| self.callers.of(name)));
         }
+        served.order();
+        served.dedup();
         let mut rows = Vec::from_iter(wanted.services.iter().flat_map(|name| self.instances(name)));
         rows.extend(served.into_iter().flat_map(|name| self.endpoints(name)));
-        rows.sort_unstable_by_key(|&row| ByService::key(row));
+        rows.order_by_key(|&row| ByService::key(row));
         rows.dedup_by(|one, other| Arc::ptr_eq(one, other));
         rows
     }

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
+use tribune_ordering::Order;
 
 use super::{EntryKey, EntryRow, EntryTables, WILDCARD, kind};
 use crate::acl::{Access, Denial, Resource, RowFilter};
@@ -98,9 +99,9 @@ pub(crate) fn answer(tables: &Tables, query: &EntryQuery, filter: &RowFilter<'_>
 pub(crate) fn topics(tables: &Tables, query: &EntryQuery) -> Vec<Topic> {
     let topic = |kind: &str, name: &str| Topic::of_entry(&EntryKey::new(kind, name));
     let of_intentions = |name: &str| topic(kind::INTENTIONS, name);
-    let mut topics = BTreeSet::new();
+    let mut topics = Vec::new();
     match query {
-        EntryQuery::Get { kind, name } => topics.extend([topic(kind, name)]),
+        EntryQuery::Get { kind, name } => topics.push(topic(kind, name)),
         EntryQuery::Intentions { services, by_source: false } => {
             topics.extend(with_wildcard(services).map(of_intentions));
         }
@@ -110,7 +111,7 @@ pub(crate) fn topics(tables: &Tables, query: &EntryQuery) -> Vec<Topic> {
             let services = chains.iter().chain(rows.into_iter().flat_map(|row| &row.links));
             topics.extend(services.map(|name| topic(kind::DEFAULTS, name)));
             topics.extend(with_wildcard(destinations).map(of_intentions));
-            topics.insert(Topic::GlobalEntries);
+            topics.push(Topic::GlobalEntries);
             // The discovery chain of a service shows the virtual address that these reserve.
             if let ([service], []) = (chains.as_slice(), destinations.as_slice()) {
                 topics.extend([of_intentions(service), Topic::Gateways]);
@@ -118,9 +119,11 @@ pub(crate) fn topics(tables: &Tables, query: &EntryQuery) -> Vec<Topic> {
         }
         EntryQuery::Intentions { by_source: true, .. }
         | EntryQuery::List(_)
-        | EntryQuery::Copies => topics.extend([Topic::ConfigEntries]),
+        | EntryQuery::Copies => topics.push(Topic::ConfigEntries),
     }
-    if topics.len() > TOPICS_MAX { vec![Topic::ConfigEntries] } else { Vec::from_iter(topics) }
+    topics.order();
+    topics.dedup();
+    if topics.len() > TOPICS_MAX { vec![Topic::ConfigEntries] } else { topics }
 }
 
 /// The names of the entries whose intentions apply to these destinations.

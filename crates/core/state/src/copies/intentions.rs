@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use serde_json::Value;
+use tribune_ordering::Order;
 
 use super::rows::{Deletion, IntentionId};
 use super::{CopyScope, RowFamily};
@@ -63,8 +64,10 @@ pub(super) fn restore(writer: &mut Writer<'_>, repeats_deletions: bool) {
 /// The deleted intentions that the entries have now.
 fn written_again(writer: &Writer<'_>) -> BTreeSet<IntentionId> {
     let deleted = &writer.tables.copies.deleted_intentions;
-    let keys = BTreeSet::from_iter(deleted.iter().map(|(id, _)| id.entry.clone()));
-    let mut present = intentions(writer, &Vec::from_iter(keys));
+    let mut keys: Vec<_> = deleted.keys().map(|id| id.entry.clone()).collect();
+    keys.order();
+    keys.dedup();
+    let mut present = intentions(writer, &keys);
     present.retain(|id| deleted.contains_key(id));
     present
 }

@@ -8,6 +8,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
+use tribune_ordering::CollectOrdered;
 
 use super::{CopyScope, RowFamily, RowId};
 use crate::Index;
@@ -166,6 +167,6 @@ impl Lineage {
     }
 
     fn eras(&self) -> BTreeSet<Era> {
-        self.0.values().flat_map(Knowledge::ends).map(EpochIndex::era).collect()
+        self.0.values().flat_map(Knowledge::ends).map(EpochIndex::era).collect_set()
     }
 }

@@ -3,6 +3,8 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use tribune_ordering::CollectOrdered;
+
 use super::{
     CopiedRow, CopyDetail, CopyQuery, CopyScope, EpochIndex, RowFamily, RowId, SourceChanges,
     SourceHead, find_row,
@@ -118,7 +120,7 @@ fn changed(view: &View, scope: &CopyScope, since: Index) -> Option<BTreeMap<RowI
     let CopyScope::Keys(prefix) = scope else {
         let log = &view.copies().lines.of(scope.family()).log;
         let ids = log.rows.after(since).map(|(index, id)| (id.clone(), *index));
-        return (since >= log.floor).then(|| ids.filter(|(id, _)| scope.has(id)).collect());
+        return (since >= log.floor).then(|| ids.filter(|(id, _)| scope.has(id)).collect_map());
     };
     let journal = view.journal();
     let position = Position::at(since);

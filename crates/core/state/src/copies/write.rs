@@ -1,10 +1,11 @@
 //! The writes of copying. Each names the state that it was planned for, so any server may send it,
 //! and one that arrives late changes nothing.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
+use tribune_ordering::CollectOrdered;
 
 use super::{
     CopiedRow, CopyScope, CopyTables, EpochIndex, IntentionId, Lineage, Ownership, RowChange,
@@ -297,7 +298,7 @@ fn adopt(writer: &mut Writer<'_>, rows: &[CopiedRow], ids: &[RowId]) -> Result<(
     }
     ids.iter().for_each(|id| delete(writer, id));
     // A row that comes later gives its name up, so two can swap theirs.
-    let mut later = BTreeSet::from_iter(rows.iter().map(CopiedRow::id));
+    let mut later = rows.iter().map(CopiedRow::id).collect_set();
     for row in rows {
         later.remove(&row.id());
         if let CopiedRow::Acl(row) = row

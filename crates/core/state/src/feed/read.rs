@@ -4,6 +4,8 @@
 
 use std::sync::Arc;
 
+use tribune_ordering::Order;
+
 use super::position::halves;
 use super::{Batch, Change, FeedQuery, FeedTopic, Position, ResetCause, Row, Scope, TopicIndex};
 use crate::acl::{Rights, RowFilter};
@@ -81,7 +83,7 @@ fn epoch_hashes(view: &View, since: Index) -> impl Iterator<Item = u16> {
 pub(crate) fn topics(view: &View, query: &FeedQuery) -> Vec<Topic> {
     let mut all: Vec<_> = query.topics.iter().flat_map(|it| view.topics(&it.query())).collect();
     all.extend((!query.topics.is_empty()).then_some(Topic::FeedJournal));
-    all.sort();
+    all.order();
     all.dedup();
     all
 }

@@ -3,6 +3,8 @@
 
 use std::collections::BTreeSet;
 
+use tribune_ordering::Order;
+
 use super::FilterError;
 
 /// The text, the current position, and the mistakes so far.
@@ -147,7 +149,7 @@ impl<'a> Scanner<'a> {
                 ExpectedPart::End => {}
             }
         }
-        shown.sort();
+        shown.order();
         shown.extend(self.wanted.contains(&ExpectedPart::End).then(|| "EOF".to_owned()));
         let list = match shown.split_last() {
             Some((last, before)) if !before.is_empty() => {

@@ -4,6 +4,8 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use tribune_ordering::Order;
+
 use super::error::HistoryError;
 use super::rows::{Before, Change, KeyDiff, KeyOrPrefix};
 use super::tables::{HistoryTables, is_same};
@@ -30,7 +32,7 @@ pub(super) fn rows_at(
     };
     let mut rows: Vec<_> = target.rows(&tables.kv).filter(is_unchanged).cloned().collect();
     rows.extend(changed.into_values().flatten());
-    rows.sort_by(|one, other| one.key().cmp(other.key()));
+    rows.order_by(|one, other| one.key().cmp(other.key()));
     Ok(rows)
 }
 
@@ -52,7 +54,7 @@ pub(super) fn diff(
         (!is_same(before.as_ref(), after.as_ref())).then_some(KeyDiff { key, before, after })
     });
     let mut differences: Vec<KeyDiff> = differences.collect();
-    differences.sort_by(|one, other| one.key.cmp(&other.key));
+    differences.order_by(|one, other| one.key.cmp(&other.key));
     Ok(differences)
 }
 

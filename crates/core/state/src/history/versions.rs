@@ -4,6 +4,8 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use tribune_ordering::Order;
+
 use super::group::KeyHistory;
 use super::point_in_time::Visible;
 use super::query::Version;
@@ -40,7 +42,7 @@ impl<'a> Search<'a> {
             }));
         }
         versions.retain(|version| after < version.index && version.index < before);
-        versions.sort_by(|a, b| (b.index, &a.key).cmp(&(a.index, &b.key)));
+        versions.order_by(|a, b| (b.index, &a.key).cmp(&(a.index, &b.key)));
         versions.truncate(limit);
         let mut bytes = 0;
         versions.retain_mut(|version| {

@@ -10,6 +10,7 @@ use tribune_api::listing::{
     Health, HealthCounts, KnownService, ListedCheck, ListedInstance, ListedNode, ListedService,
     Page,
 };
+use tribune_ordering::{CollectOrdered, Order};
 
 use super::search::Search;
 use super::sidecars::{Sidecars, is_alias, is_sidecar};
@@ -158,7 +159,7 @@ impl<'a> Listing<'a> {
     fn service(&self, name: &ServiceName, status: Health) -> ListedService {
         let instances = || self.listed(Some(name), |row| self.is_searched_service(row));
         let rows: Vec<_> = instances().take(TAGGED_INSTANCES_MAX).collect();
-        let all_tags: BTreeSet<_> = rows.iter().flat_map(|row| tags(row).take(TAGS_MAX)).collect();
+        let all_tags = rows.iter().flat_map(|row| tags(row).take(TAGS_MAX)).collect_set();
         let problems = (status != Health::Passing).then(instances).into_iter().flatten();
         let problem = problems.filter_map(|row| self.problem_of(row)).reduce(worse);
         ListedService {
@@ -271,9 +272,9 @@ impl<'a> Listing<'a> {
             Some(service) => {
                 let rows =
                     self.tables.instances(service).filter(|it| self.rights.shows_instance(it));
-                Some(rows.map(|row| row.node.folded()).filter(is_wanted).collect())
+                Some(rows.map(|row| row.node.folded()).filter(is_wanted).collect_set())
             }
-            None => only.clone().map(|only| [only].into()),
+            None => only.clone().map(|only| std::iter::once(only).collect_set()),
         };
         let service = service.map(ServiceName::folded);
         let of_service = |row: &CheckRow| {
@@ -320,7 +321,8 @@ impl<'a> Listing<'a> {
         convert: impl Fn(T, Health) -> R,
     ) -> Option<Page<R>> {
         let (mut total, mut counts) = (0, HealthCounts::default());
-        let mut ranks: BTreeMap<(bool, Health), Vec<T>> = BTreeMap::new();
+        let mut kept_by_rank: BTreeMap<(bool, Health), usize> = BTreeMap::new();
+        let mut rows = Vec::new();
         for Found { is_exact, health, row } in found {
             counts.add(health);
             match self.query.status {
@@ -328,14 +330,15 @@ impl<'a> Listing<'a> {
                 Some(StatusSelection::Failing) if health == Health::Passing => continue,
                 _ => total += 1,
             }
-            let rank = ranks.entry((!is_exact, health)).or_default();
-            if rank.len() < self.query.end() {
-                rank.push(row);
+            let rank = (!is_exact, health);
+            let kept = kept_by_rank.entry(rank).or_default();
+            if *kept < self.query.end() {
+                *kept += 1;
+                rows.push((rank, row));
             }
         }
-        let first = ranks
-            .into_iter()
-            .flat_map(|((_, health), rows)| rows.into_iter().map(move |row| (row, health)));
+        rows.order_by_key(|(rank, _)| *rank);
+        let first = rows.into_iter().map(|((_, health), row)| (row, health));
         let page = self.query.page((total, counts), first, |(row, health)| convert(row, health));
         (!self.budget.is_exceeded()).then_some(page)
     }
@@ -369,13 +372,13 @@ impl<'a> Listing<'a> {
             return Box::new(tables.all_instances());
         };
         let names = names.into_iter().map(|name| ServiceName::from(name).folded());
-        Box::new(BTreeSet::from_iter(names).into_iter().flat_map(|name| tables.instances(&name)))
+        Box::new(names.collect_set().into_iter().flat_map(|name| tables.instances(&name)))
     }
 
     /// The instances on a node, by service and id.
     fn instances_on(&self, node: &NodeName) -> Vec<&'a Arc<ServiceRow>> {
         let mut rows = Vec::from_iter(self.tables.services_on(node));
-        rows.sort_by_key(|&row| Folded(row.service.as_str()));
+        rows.order_by_key(|&row| Folded(row.service.as_str()));
         rows
     }
 

@@ -1,10 +1,11 @@
 //! Queries of rollouts, and of the nodes that follow keys.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 use tribune_api::push::{KeysOrigin, KeysVersion};
+use tribune_ordering::CollectOrdered;
 
 use super::progress::Follower;
 use super::rows::{Edit, Rollout, critical_checks};
@@ -95,7 +96,7 @@ impl NodeSteps {
         if index < self.keys_index_min {
             return None;
         }
-        let mut keys: BTreeMap<&[u8], _> = rows.iter().map(|row| (row.key(), row)).collect();
+        let mut keys = rows.iter().map(|row| (row.key(), row)).collect_map();
         let mut pushes = Vec::new();
         for (id, edits) in &self.pending {
             // Otherwise the rollout has ended or will fail, or the rows are older than it.
@@ -178,7 +179,7 @@ pub(crate) fn answer(
 fn intact(tables: &Tables, prefix: &Key, written: Index, filter: &RowFilter<'_>) -> u64 {
     let target = KeyOrPrefix::prefix(prefix.clone());
     let keys = last_changes(&target, tables).filter(|(_, index)| *index == written);
-    let mut keys = BTreeSet::from_iter(keys.map(|(key, _)| key));
+    let mut keys = keys.map(|(key, _)| key).collect_set();
     for rollout in tables.pushes.running().filter(|rollout| rollout.id > written) {
         rollout.edits_under(&prefix.0).for_each(|edit| _ = keys.remove(edit.row.key()));
     }
@@ -187,7 +188,7 @@ fn intact(tables: &Tables, prefix: &Key, written: Index, filter: &RowFilter<'_>)
 
 fn followers(tables: &Tables, prefix: &Key) -> Vec<Follower> {
     let mut newest: BTreeMap<&Key, Index> = BTreeMap::new();
-    let critical = BTreeSet::from_iter(critical_checks(&tables.catalog).map(|(node, _)| node));
+    let critical = critical_checks(&tables.catalog).map(|(node, _)| node).collect_set();
     let mut found = Vec::new();
     for (node, all) in tables.pushes.follows.iter() {
         let Some(row) = tables.catalog.node(node) else { continue };
@@ -199,7 +200,7 @@ fn followers(tables: &Tables, prefix: &Key) -> Vec<Follower> {
             };
             Some((own.clone(), *newest.entry(shared).or_insert_with(find)))
         });
-        let prefixes: BTreeMap<Key, Index> = prefixes.collect();
+        let prefixes = prefixes.collect_map();
         if !prefixes.is_empty() {
             let follower = Follower::new((&tables.catalog, &tables.pushes), &row.node, prefixes);
             found.push(Follower { is_critical: critical.contains(node), ..follower });

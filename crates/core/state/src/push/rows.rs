@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 use tribune_api::service::panic_threshold::is_maintenance;
+use tribune_ordering::CollectOrdered;
 
 use super::progress::Follower;
 use crate::catalog::{CatalogTables, CheckStatus, SERF_HEALTH};
@@ -125,7 +126,7 @@ impl Rollout {
             let own = pushes.follows(node).filter(|prefix| self.concerns(&prefix.0));
             let mut own = own.peekable();
             let fallback = fallback.filter(|_| own.peek().is_none());
-            let prefixes = own.chain(fallback).map(|prefix| (prefix.clone(), index)).collect();
+            let prefixes = own.chain(fallback).map(|prefix| (prefix.clone(), index)).collect_map();
             Follower::new((catalog, pushes), node, prefixes)
         };
         if self.written().is_none() {
@@ -147,7 +148,7 @@ impl Rollout {
 
     /// Names a check of these nodes that has turned critical since it began.
     pub fn new_critical(&self, catalog: &CatalogTables, followers: &[Follower]) -> Option<String> {
-        let nodes: BTreeSet<&NodeName> = followers.iter().map(|follower| &follower.node).collect();
+        let nodes = followers.iter().map(|follower| &follower.node).collect_set();
         let (node, check) = critical_checks(catalog).find(|(node, check)| {
             nodes.contains(node) && !self.critical.contains(&((*node).clone(), (*check).clone()))
         })?;

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 use tribune_api::push::{PUSH_BYTES_MAX, PUSH_KEYS_MAX};
+use tribune_ordering::{CollectOrdered, Order};
 
 use super::rows::{Edit, End, Rollout, RolloutPlan, conflict, critical_checks};
 use super::rules::UNDO_REASON;
@@ -226,7 +227,7 @@ pub fn check_edits<'a>(
     row_of: impl Fn(&Key) -> Option<&'a Arc<KvRow>>,
 ) -> Result<Vec<Edit>, Refusal> {
     check_size(&edits)?;
-    edits.sort_by(|one, other| one.row.key().cmp(other.row.key()));
+    edits.order_by(|one, other| one.row.key().cmp(other.row.key()));
     let mut previous: &[u8] = &[];
     for key in edits.iter().map(|edit| edit.row.key()) {
         let why = if !key.starts_with(&prefix.0) {
@@ -296,7 +297,9 @@ fn begin(
         keys: keys as u64,
         begun: Vec::new(),
         end: None,
-        critical: Arc::new(critical.map(|(node, check)| (node.clone(), check.clone())).collect()),
+        critical: Arc::new(
+            critical.map(|(node, check)| (node.clone(), check.clone())).collect_set(),
+        ),
         edits: Arc::new(edits),
         witnesses: Arc::default(),
         scope: writer.tables.has_safety_rules().then(|| prefix.clone()),
@@ -353,9 +356,9 @@ fn end(writer: &mut Writer<'_>, mut rollout: Rollout, error: String, is_undone: 
         .rollouts
         .values()
         .filter_map(|rollout| Some((rollout.end.as_ref()?.index, rollout.id)));
-    let ended: BTreeSet<(Index, Index)> = ended.collect();
+    let ended: Vec<(Index, Index)> = ended.collect();
     if ended.len() > ENDED_MAX
-        && let Some((end, id)) = ended.first()
+        && let Some((end, id)) = ended.iter().min()
     {
         pushes.floor = *end;
         pushes.rollouts.remove(id);

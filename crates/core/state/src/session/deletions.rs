@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
+use tribune_ordering::CollectOrdered;
 
 use crate::acl::{Resource, RowFilter};
 use crate::event::Event;
@@ -67,7 +68,7 @@ impl RecentDeletions {
         {
             self.bytes -= oldest.bytes;
         }
-        let nodes = BTreeSet::from_iter(events.iter().filter_map(changed_node));
+        let nodes = events.iter().filter_map(changed_node).collect_set();
         let keys = deletions.iter().flat_map(|deletion| &deletion.keys);
         let bytes = ITEM_BYTES * (1 + nodes.len() + deletions.len())
             + keys.map(|key| ITEM_BYTES + key.0.len()).sum::<usize>();

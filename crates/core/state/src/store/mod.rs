@@ -7,9 +7,10 @@
 
 mod tables;
 
-use std::collections::BTreeSet;
 use std::hash::{Hash, Hasher};
 use std::sync::Arc;
+
+use tribune_ordering::CollectOrdered;
 
 pub use self::tables::Tables;
 pub(crate) use self::tables::{Members, Writer};
@@ -331,8 +332,7 @@ fn record_history(writer: &mut Writer<'_>, command: &Command, by: Authorship) {
         let mut deletions = session::deleted_with_sessions(events).peekable();
         if may_end_session && tables.has_lock_rule() && deletions.peek().is_some() {
             // A transaction may also write other keys.
-            let names =
-                BTreeSet::from_iter(deletions.flat_map(|(_, keys)| keys).map(Key::as_bytes));
+            let names = deletions.flat_map(|(_, keys)| keys).map(Key::as_bytes).collect_set();
             let (ended, others): (KeyChanges, KeyChanges) =
                 keys.iter().cloned().partition(|(before, after)| {
                     before.iter().chain(after).any(|row| names.contains(row.key()))

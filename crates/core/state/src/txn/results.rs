@@ -101,7 +101,7 @@ impl Results {
 /// The approximate bytes of the current answer to these operations as JSON, for a reservation
 /// before they run. It is at most [`ANSWER_BYTES_MAX`].
 pub(crate) fn answer_bytes(kv: &KvTables, ops: &[TxnOp]) -> usize {
-    let mut trees: BTreeMap<&Key, usize> = BTreeMap::new();
+    let mut trees: BTreeMap<Key, (usize, usize)> = BTreeMap::new();
     let mut bytes = 0_usize;
     for op in ops {
         bytes += match op {
@@ -109,7 +109,7 @@ pub(crate) fn answer_bytes(kv: &KvTables, ops: &[TxnOp]) -> usize {
                 kv.get(key).map_or(RESULT_BYTES, |row| row_bytes(row))
             }
             TxnOp::Kv(KvOp::GetTree(prefix)) => {
-                *trees.entry(prefix).or_insert_with(|| tree_size(kv.under(prefix)).1)
+                trees.entry(prefix.clone()).or_insert_with(|| tree_size(kv.under(prefix))).1
             }
             _ => RESULT_BYTES,
         };

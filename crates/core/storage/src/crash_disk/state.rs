@@ -2,6 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use tribune_ordering::CollectOrdered;
+
 use super::TestRng;
 use super::file::{File, POWER_LOSSES, PowerLoss};
 use crate::DiskError;
@@ -218,7 +220,7 @@ impl DiskState {
     /// Removes files without a name.
     fn sweep(&mut self) {
         let named: BTreeSet<u64> =
-            self.names.values().chain(self.durable_names.values()).copied().collect();
+            self.names.values().chain(self.durable_names.values()).copied().collect_set();
         self.files.retain(|file, _| named.contains(file));
     }
 

@@ -7,6 +7,8 @@
 
 use std::collections::VecDeque;
 
+use tribune_ordering::Order;
+
 use crate::batch::{HardState, LogEntry, SnapshotMeta};
 use crate::disk::{Disk, DiskError, to_usize};
 use crate::frame::{
@@ -145,7 +147,7 @@ fn newest_snapshot(
 /// Splits off the segments before the last gap in the numbers. Such a gap remains if a crash
 /// interrupts a compaction. [`Scan::combine`] checks whether the rest of the log is complete.
 fn split_stale(numbers: &mut Vec<u64>) -> Vec<u64> {
-    numbers.sort_unstable();
+    numbers.order();
     let gap = numbers.windows(2).rposition(|pair| matches!(pair, [a, b] if a + 1 != *b));
     let kept = gap.map_or(0, |at| at + 1);
     let rest = numbers.split_off(kept);

@@ -7,6 +7,7 @@
 mod download;
 
 use bytes::{Buf, BufMut};
+use tribune_ordering::Order;
 
 pub use self::download::SnapshotDownload;
 use crate::batch::SnapshotMeta;
@@ -88,7 +89,7 @@ pub struct SnapshotName {
 pub fn list(disk: &dyn Disk) -> Result<Vec<SnapshotName>, DiskError> {
     let mut found: Vec<SnapshotName> =
         disk.list()?.into_iter().filter_map(|file| parse_name(&file)).collect();
-    found.sort_unstable_by(|a, b| b.cmp(a));
+    found.order_by(|a, b| b.cmp(a));
     Ok(found)
 }
 
