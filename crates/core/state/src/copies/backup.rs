@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 use super::epochs::Epochs;
 use super::{CopyScope, CopyTables, Knowledge, RowFamily, RowId, RowVersion};
 use crate::Index;
+use crate::table::section;
 
 /// Variants are appended, never reordered.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -48,7 +49,7 @@ pub(crate) fn rows(tables: &CopyTables) -> impl Iterator<Item = LineageRow> {
     let versions = tables.versions.iter();
     let versions =
         versions.map(|(id, (version, at))| LineageRow::Version(id.clone(), *version, *at));
-    epochs.chain(learned).chain(versions)
+    [section(epochs), section(learned), section(versions)].into_iter().flatten()
 }
 
 pub(crate) fn load_row(tables: &mut CopyTables, row: LineageRow) {

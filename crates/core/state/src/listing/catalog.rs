@@ -160,8 +160,8 @@ impl<'a> Listing<'a> {
         let instances = || self.listed(Some(name), |row| self.is_searched_service(row));
         let rows: Vec<_> = instances().take(TAGGED_INSTANCES_MAX).collect();
         let all_tags = rows.iter().flat_map(|row| tags(row).take(TAGS_MAX)).collect_set();
-        let problems = (status != Health::Passing).then(instances).into_iter().flatten();
-        let problem = problems.filter_map(|row| self.problem_of(row)).reduce(worse);
+        let find_problem = || instances().filter_map(|row| self.problem_of(row)).reduce(worse);
+        let problem = if status == Health::Passing { None } else { find_problem() };
         ListedService {
             name: rows.first().map_or(name, |row| &row.service).to_string(),
             status,
@@ -283,11 +283,12 @@ impl<'a> Listing<'a> {
         };
         let wants_flapping = self.query.status == Some(StatusSelection::Flapping);
         let skips_passing = nodes.is_none() && self.only_counts_passing();
-        let failing = skips_passing.then(|| self.tables.failing_checks().map(|(_, row)| row));
-        let all = (nodes.is_none() && !skips_passing).then(|| self.tables.checks.iter());
-        let all = failing.into_iter().flatten().chain(all.into_iter().flatten());
-        let some = nodes.iter().flatten().flat_map(|node| self.tables.checks_on(node));
-        let rows = all.chain(some).filter(|row| {
+        let rows: Box<dyn Iterator<Item = &Arc<CheckRow>> + '_> = match &nodes {
+            Some(nodes) => Box::new(nodes.iter().flat_map(|node| self.tables.checks_on(node))),
+            None if skips_passing => Box::new(self.tables.failing_checks().map(|(_, row)| row)),
+            None => Box::new(self.tables.checks.iter()),
+        };
+        let rows = rows.filter(|row| {
             of_service(row)
                 && (self.shows_all || self.rights.shows_check(row))
                 && (!wants_flapping || row.changes.is_flapping(self.query.now_s))
@@ -350,18 +351,18 @@ impl<'a> Listing<'a> {
         matches: impl Fn(&ServiceRow) -> bool,
     ) -> impl Iterator<Item = &'a Arc<ServiceRow>> {
         let node = self.query.node.as_ref();
-        let all = (service.is_none() && node.is_none()).then(|| self.candidates());
-        let of_service = service.map(|service| self.tables.instances(service));
-        let of_node = node.filter(|_| service.is_none()).map(|node| self.instances_on(node));
+        let rows: Box<dyn Iterator<Item = &'a Arc<ServiceRow>> + 'a> = match (service, node) {
+            (Some(service), _) => Box::new(self.tables.instances(service)),
+            (None, Some(node)) => Box::new(self.instances_on(node).into_iter()),
+            (None, None) => self.candidates(),
+        };
         let node = node.map(|node| Folded(node.as_str()));
-        (all.into_iter().flatten())
-            .chain(of_service.into_iter().flatten())
-            .chain(of_node.into_iter().flatten())
-            .filter(move |row| node.is_none_or(|node| node == Folded(row.node.as_str())))
-            .filter(move |row| {
-                self.shows_all && !self.is_narrowed()
-                    || self.rights.shows_instance(row) && matches(row) && self.instance_passes(row)
-            })
+        let rows =
+            rows.filter(move |row| node.is_none_or(|name| name == Folded(row.node.as_str())));
+        rows.filter(move |row| {
+            self.shows_all && !self.is_narrowed()
+                || self.rights.shows_instance(row) && matches(row) && self.instance_passes(row)
+        })
     }
 
     /// The instances to visit. If the filter requires certain services, all others are skipped.
