@@ -1,0 +1,393 @@
+//! The ordered map: a sorted list of entries, cut into chunks so that an insertion moves few.
+//! Invariant: no chunk is empty, and the keys ascend within each chunk and from chunk to chunk.
+
+use std::borrow::Borrow;
+use std::cmp::Ordering;
+use std::ops::Bound;
+use std::{fmt, mem, vec};
+
+use crate::iter::{IntoIter, IntoKeys, IntoValues, Iter, IterMut, Keys, Values, ValuesMut};
+
+/// A map that iterates in the order of its keys.
+#[derive(Clone)]
+pub struct SortedMap<K, V> {
+    chunks: Vec<Vec<(K, V)>>,
+    len: usize,
+}
+
+/// Where an entry is, or where it would be inserted.
+#[derive(Clone, Copy, Default)]
+struct Position {
+    chunk: usize,
+    offset: usize,
+}
+
+impl<K, V> SortedMap<K, V> {
+    pub const fn new() -> Self {
+        SortedMap { chunks: Vec::new(), len: 0 }
+    }
+
+    pub fn len(&self) -> usize {
+        self.len
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.len == 0
+    }
+
+    pub fn clear(&mut self) {
+        *self = SortedMap::new();
+    }
+
+    pub fn get<Q: Ord + ?Sized>(&self, key: &Q) -> Option<&V>
+    where
+        K: Borrow<Q>,
+    {
+        let Ok(at) = self.search(key) else { return None };
+        Some(self.entry_at(at).1)
+    }
+
+    pub fn get_key_value<Q: Ord + ?Sized>(&self, key: &Q) -> Option<(&K, &V)>
+    where
+        K: Borrow<Q>,
+    {
+        let Ok(at) = self.search(key) else { return None };
+        Some(self.entry_at(at))
+    }
+
+    pub fn get_mut<Q: Ord + ?Sized>(&mut self, key: &Q) -> Option<&mut V>
+    where
+        K: Borrow<Q>,
+    {
+        let Ok(at) = self.search(key) else { return None };
+        Some(self.value_at_mut(at))
+    }
+
+    pub fn contains_key<Q: Ord + ?Sized>(&self, key: &Q) -> bool
+    where
+        K: Borrow<Q>,
+    {
+        self.search(key).is_ok()
+    }
+
+    pub fn first_key_value(&self) -> Option<(&K, &V)> {
+        self.iter().next()
+    }
+
+    /// Returns the last entry whose key is low enough. If `is_low` is true for a key, it must be
+    /// true for all smaller keys.
+    pub fn last_where(&self, is_low: impl Fn(&K) -> bool) -> Option<(&K, &V)> {
+        let compare = |key: &K| if is_low(key) { Ordering::Less } else { Ordering::Greater };
+        let (Ok(at) | Err(at)) = self.search_by(compare);
+        let offset = at.offset.checked_sub(1)?;
+        Some(self.entry_at(Position { offset, ..at }))
+    }
+
+    /// Returns the value that the key had before.
+    pub fn insert(&mut self, key: K, value: V) -> Option<V>
+    where
+        K: Ord,
+    {
+        match self.search::<K>(&key) {
+            Ok(at) => Some(mem::replace(self.value_at_mut(at), value)),
+            Err(at) => {
+                self.insert_at(at, key, value);
+                None
+            }
+        }
+    }
+
+    pub fn entry(&mut self, key: K) -> Entry<'_, K, V>
+    where
+        K: Ord,
+    {
+        let found = self.search::<K>(&key);
+        Entry { map: self, key, found }
+    }
+
+    pub fn remove<Q: Ord + ?Sized>(&mut self, key: &Q) -> Option<V>
+    where
+        K: Borrow<Q>,
+    {
+        let Ok(at) = self.search(key) else { return None };
+        Some(self.remove_at(at).1)
+    }
+
+    pub fn pop_first(&mut self) -> Option<(K, V)> {
+        if self.is_empty() { None } else { Some(self.remove_at(Position::default())) }
+    }
+
+    pub fn retain(&mut self, mut is_kept: impl FnMut(&K, &mut V) -> bool) {
+        self.remove_each(&mut |key, value| !is_kept(key, value), &mut |_| {});
+    }
+
+    /// Removes the matching entries at once, and returns them in order.
+    pub fn remove_if(
+        &mut self,
+        mut matches: impl FnMut(&K, &mut V) -> bool,
+    ) -> vec::IntoIter<(K, V)> {
+        let mut removed = Vec::new();
+        self.remove_each(&mut matches, &mut |entry| removed.push(entry));
+        removed.into_iter()
+    }
+
+    pub fn iter(&self) -> Iter<'_, K, V> {
+        Iter { entries: &[], chunks: &self.chunks }
+    }
+
+    /// Iterates from a lower bound to the end of the map.
+    pub fn iter_from<Q: Ord + ?Sized>(&self, start: Bound<&Q>) -> Iter<'_, K, V>
+    where
+        K: Borrow<Q>,
+    {
+        let (Bound::Included(key) | Bound::Excluded(key)) = start else { return self.iter() };
+        let at = match self.search(key) {
+            Ok(at) if matches!(start, Bound::Excluded(_)) => {
+                Position { offset: at.offset + 1, ..at }
+            }
+            Ok(at) | Err(at) => at,
+        };
+        match &self.chunks[at.chunk..] {
+            [first, chunks @ ..] => Iter { entries: &first[at.offset..], chunks },
+            [] => self.iter(),
+        }
+    }
+
+    pub fn iter_mut(&mut self) -> IterMut<'_, K, V> {
+        IterMut { entries: Default::default(), chunks: self.chunks.iter_mut() }
+    }
+
+    pub fn keys(&self) -> Keys<'_, K, V> {
+        Keys(self.iter())
+    }
+
+    pub fn values(&self) -> Values<'_, K, V> {
+        Values(self.iter())
+    }
+
+    pub fn values_mut(&mut self) -> ValuesMut<'_, K, V> {
+        ValuesMut(self.iter_mut())
+    }
+
+    pub fn into_keys(self) -> IntoKeys<K, V> {
+        IntoKeys(self.into_iter())
+    }
+
+    pub fn into_values(self) -> IntoValues<K, V> {
+        IntoValues(self.into_iter())
+    }
+
+    fn search<Q: Ord + ?Sized>(&self, key: &Q) -> Result<Position, Position>
+    where
+        K: Borrow<Q>,
+    {
+        self.search_by(|other| Q::cmp(<K as Borrow<Q>>::borrow(other), key))
+    }
+
+    /// A missing key between two chunks belongs at the end of the earlier one. So its offset is 0
+    /// only if it is smaller than all keys.
+    fn search_by(&self, compare: impl Fn(&K) -> Ordering) -> Result<Position, Position> {
+        let [_, later @ ..] = self.chunks.as_slice() else { return Err(Position::default()) };
+        let chunk = match bisect(later.len(), &|index| compare(&later[index].as_slice()[0].0)) {
+            Ok(index) => index + 1,
+            Err(index) => index,
+        };
+        let entries = self.chunks.as_slice()[chunk].as_slice();
+        match bisect(entries.len(), &|offset| compare(&entries[offset].0)) {
+            Ok(offset) => Ok(Position { chunk, offset }),
+            Err(offset) => Err(Position { chunk, offset }),
+        }
+    }
+
+    fn entry_at(&self, at: Position) -> (&K, &V) {
+        let (key, value) = &self.chunks.as_slice()[at.chunk].as_slice()[at.offset];
+        (key, value)
+    }
+
+    fn value_at_mut(&mut self, at: Position) -> &mut V {
+        &mut self.chunk_mut(at).as_mut_slice()[at.offset].1
+    }
+
+    fn chunk_mut(&mut self, at: Position) -> &mut Vec<(K, V)> {
+        &mut self.chunks.as_mut_slice()[at.chunk]
+    }
+
+    /// Returns the position of the new entry, which differs from `at` if its chunk was split.
+    fn insert_at(&mut self, mut at: Position, key: K, value: V) -> Position {
+        if self.is_empty() {
+            self.chunks.insert(0, Vec::new());
+        } else if self.chunk_mut(at).len() == CHUNK_ENTRIES_MAX {
+            let half = CHUNK_ENTRIES_MAX / 2;
+            let upper_half = self.chunk_mut(at).split_off(half);
+            self.chunks.insert(at.chunk + 1, upper_half);
+            if at.offset > half {
+                at = Position { chunk: at.chunk + 1, offset: at.offset - half };
+            }
+        }
+        self.chunk_mut(at).insert(at.offset, (key, value));
+        self.len += 1;
+        at
+    }
+
+    fn remove_at(&mut self, at: Position) -> (K, V) {
+        self.len -= 1;
+        let chunk = self.chunk_mut(at);
+        let entry = chunk.remove(at.offset);
+        if chunk.is_empty() {
+            self.chunks.remove(at.chunk);
+        } else if chunk.len() < chunk.capacity() / 8 {
+            // Chunks are never merged, so a few lasting entries must not hold on to a full one.
+            chunk.shrink_to_fit();
+        }
+        entry
+    }
+
+    fn remove_each(
+        &mut self,
+        matches: &mut dyn FnMut(&K, &mut V) -> bool,
+        on_removed: &mut dyn FnMut((K, V)),
+    ) {
+        let mut at = Position::default();
+        while at.chunk < self.chunks.len() {
+            let entries = self.chunk_mut(at).as_mut_slice();
+            if at.offset == entries.len() {
+                at = Position { chunk: at.chunk + 1, offset: 0 };
+                continue;
+            }
+            let (key, value) = &mut entries[at.offset];
+            if matches(key, value) {
+                on_removed(self.remove_at(at));
+            } else {
+                at.offset += 1;
+            }
+        }
+    }
+}
+
+impl<K, V> Default for SortedMap<K, V> {
+    fn default() -> Self {
+        SortedMap::new()
+    }
+}
+
+impl<K: fmt::Debug, V: fmt::Debug> fmt::Debug for SortedMap<K, V> {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter.debug_map().entries(self.iter()).finish()
+    }
+}
+
+/// Equal maps may be cut into chunks at different places.
+impl<K: PartialEq, V: PartialEq> PartialEq for SortedMap<K, V> {
+    fn eq(&self, other: &Self) -> bool {
+        self.len == other.len && self.iter().eq(other.iter())
+    }
+}
+
+impl<K: Eq, V: Eq> Eq for SortedMap<K, V> {}
+
+impl<K: Ord, V> Extend<(K, V)> for SortedMap<K, V> {
+    fn extend<I: IntoIterator<Item = (K, V)>>(&mut self, entries: I) {
+        for (key, value) in entries {
+            self.insert(key, value);
+        }
+    }
+}
+
+impl<K: Ord, V> FromIterator<(K, V)> for SortedMap<K, V> {
+    fn from_iter<I: IntoIterator<Item = (K, V)>>(entries: I) -> Self {
+        let mut map = SortedMap::new();
+        map.extend(entries);
+        map
+    }
+}
+
+impl<K, V> IntoIterator for SortedMap<K, V> {
+    type Item = (K, V);
+    type IntoIter = IntoIter<K, V>;
+
+    fn into_iter(self) -> IntoIter<K, V> {
+        IntoIter { entries: Vec::new().into_iter(), chunks: self.chunks.into_iter() }
+    }
+}
+
+impl<'a, K, V> IntoIterator for &'a SortedMap<K, V> {
+    type Item = (&'a K, &'a V);
+    type IntoIter = Iter<'a, K, V>;
+
+    fn into_iter(self) -> Iter<'a, K, V> {
+        self.iter()
+    }
+}
+
+impl<'a, K, V> IntoIterator for &'a mut SortedMap<K, V> {
+    type Item = (&'a K, &'a mut V);
+    type IntoIter = IterMut<'a, K, V>;
+
+    fn into_iter(self) -> IterMut<'a, K, V> {
+        self.iter_mut()
+    }
+}
+
+/// The place of a key in a map, whether or not the map contains it.
+pub struct Entry<'a, K, V> {
+    map: &'a mut SortedMap<K, V>,
+    key: K,
+    found: Result<Position, Position>,
+}
+
+impl<'a, K, V> Entry<'a, K, V> {
+    /// Returns the map's own copy of the key, if it has one.
+    pub fn key(&self) -> &K {
+        match self.found {
+            Ok(at) => self.map.entry_at(at).0,
+            Err(_) => &self.key,
+        }
+    }
+
+    pub fn or_insert(self, value: V) -> &'a mut V {
+        self.or_insert_with_key(|_| value)
+    }
+
+    pub fn or_default(self) -> &'a mut V
+    where
+        V: Default,
+    {
+        self.or_insert_with_key(|_| V::default())
+    }
+
+    pub fn or_insert_with(self, make_value: impl FnOnce() -> V) -> &'a mut V {
+        self.or_insert_with_key(|_| make_value())
+    }
+
+    pub fn or_insert_with_key(self, make_value: impl FnOnce(&K) -> V) -> &'a mut V {
+        let Entry { map, key, found } = self;
+        let at = match found {
+            Ok(at) => at,
+            Err(at) => {
+                let value = make_value(&key);
+                map.insert_at(at, key, value)
+            }
+        };
+        map.value_at_mut(at)
+    }
+}
+
+/// A binary search among the indexes below `len`, with the result of `slice::binary_search_by`.
+/// It is not generic, so that all maps share it.
+fn bisect(len: usize, compare: &dyn Fn(usize) -> Ordering) -> Result<usize, usize> {
+    let mut low = 0;
+    let mut high = len;
+    while low < high {
+        let middle = low + (high - low) / 2;
+        match compare(middle) {
+            Ordering::Less => low = middle + 1,
+            Ordering::Equal => return Ok(middle),
+            Ordering::Greater => high = middle,
+        }
+    }
+    Err(low)
+}
+
+/// An insertion moves up to this many entries. A split, at most once in 32 insertions into a chunk,
+/// also moves the list of chunks, which takes about 100 kB for 200,000 entries.
+const CHUNK_ENTRIES_MAX: usize = 64;
