@@ -7,10 +7,10 @@
 //! the same name never change.
 //! Source: Consul 2.1 documentation, "Anti-entropy".
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use tribune_sorted::{SortedMap, SortedSet};
 use tribune_state::catalog::{
     CatalogCommand, CheckRow, CheckStatus, Deregister, NodeRow, Register, SERF_HEALTH,
     SERVER_SERVICE,
@@ -51,8 +51,8 @@ pub(crate) type QueuePosition = u64;
 /// The changes that are not in the catalog yet.
 #[derive(Debug, Default)]
 pub(crate) struct AntiEntropy {
-    queue: BTreeMap<QueuePosition, Item>,
-    positions: BTreeMap<Item, QueuePosition>,
+    queue: SortedMap<QueuePosition, Item>,
+    positions: SortedMap<Item, QueuePosition>,
     /// The position of the newest change. Once it is written, all earlier changes are too.
     pub last_position: QueuePosition,
     /// The items of the write under way.
@@ -77,14 +77,14 @@ pub(crate) struct AntiEntropy {
     /// Since when each read of the catalog has found the name in use by another agent.
     name_taken_since: Option<Duration>,
     /// Items of failed writes. Such a write may still be applied after the catalog was read.
-    uncertain: BTreeSet<Item>,
+    uncertain: SortedSet<Item>,
 }
 
 /// A read of the catalog that is under way.
 #[derive(Debug)]
 struct Reading {
     /// The items that changed since the read began. The answer may be older than they are.
-    since: BTreeSet<Item>,
+    since: SortedSet<Item>,
     /// True to compare all rows of the node, false to compare only the items of the queue.
     is_full: bool,
     /// The time after which the answer counts as lost.
@@ -165,7 +165,7 @@ pub(crate) fn on_full_sync(state: &mut State) {
 
 fn read_catalog(state: &mut State, is_full: bool) {
     let until = state.now + READ_TIME_MAX;
-    state.sync.reading = Some(Reading { since: BTreeSet::new(), is_full, until });
+    state.sync.reading = Some(Reading { since: SortedSet::new(), is_full, until });
     state.sync.reads_first = false;
     state.effects.push(Effect::ReadCatalog);
 }
@@ -325,7 +325,7 @@ pub(crate) fn on_catalog(state: &mut State, snapshot: &CatalogSnapshot) {
     }
     state.sync.name_taken_since = None;
     let node = snapshot.node.as_ref();
-    let mut differs = BTreeSet::new();
+    let mut differs = SortedSet::new();
     state.sync.node_is_synced = node.is_some_and(|node| node_is_synced(&state.settings.node, node));
     if !state.sync.node_is_synced {
         differs.insert(Item::Node);
@@ -384,9 +384,9 @@ fn compare_services(
     state: &mut State,
     snapshot: &CatalogSnapshot,
     is_full: bool,
-    differs: &mut BTreeSet<Item>,
+    differs: &mut SortedSet<Item>,
 ) {
-    let mut missing: BTreeSet<ServiceId> = state.services.keys().cloned().collect();
+    let mut missing: SortedSet<ServiceId> = state.services.keys().cloned().collect();
     for in_catalog in &snapshot.services {
         missing.remove(&in_catalog.id);
         let Some(service) = state.services.get_mut(&in_catalog.id) else {
@@ -416,8 +416,8 @@ fn compare_services(
     differs.extend(missing.into_iter().map(Item::Service));
 }
 
-fn compare_checks(state: &mut State, snapshot: &CatalogSnapshot, differs: &mut BTreeSet<Item>) {
-    let mut missing: BTreeSet<CheckId> = state.checks.by_id().keys().cloned().collect();
+fn compare_checks(state: &mut State, snapshot: &CatalogSnapshot, differs: &mut SortedSet<Item>) {
+    let mut missing: SortedSet<CheckId> = state.checks.by_id().keys().cloned().collect();
     for in_catalog in &snapshot.checks {
         missing.remove(&in_catalog.id);
         let item = Item::Check(in_catalog.id.clone());
@@ -458,7 +458,7 @@ fn commands(state: &State) -> Vec<CatalogCommand> {
     let register =
         || Register { node: node.clone(), skip_node_update, service: None, checks: Vec::new() };
     let deregister = || Deregister { node: node.node.clone(), ..Deregister::default() };
-    let mut registers: BTreeMap<ServiceId, Register> = BTreeMap::new();
+    let mut registers: SortedMap<ServiceId, Register> = SortedMap::new();
     let mut deregisters = Vec::new();
     for (_, item) in &state.sync.under_way {
         match item {

@@ -5,10 +5,11 @@
 //! comparison writes it again, since a row that happens to be right says nothing of its token.
 //! Source: Consul 2.1 documentation, "Anti-entropy".
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use tribune_ordering::Order;
+use tribune_sorted::{SortedMap, SortedSet};
 use tribune_state::acl::{AgentTokens, Caller, Resource, Rights};
 use tribune_state::catalog::ServiceRow;
 use tribune_state::ids::ServiceId;
@@ -23,15 +24,15 @@ use crate::state::State;
 pub(crate) struct SyncTokens {
     pub of_agent: AgentTokens,
     /// The tokens of removed items, until the catalog has the removal.
-    pub of_removed: BTreeMap<Item, Caller>,
+    pub of_removed: SortedMap<Item, Caller>,
     /// The permissions of the request that the next step carries out.
     pub of_request: Rights,
     /// That of the write under way.
     pub of_write: Caller,
     /// The items whose writes the servers deny. The catalog keeps their old rows.
-    pub denied: BTreeSet<Item>,
+    pub denied: SortedSet<Item>,
     /// The denied items that are in the queue, or under way, only to try their tokens again.
-    pub repeated: BTreeSet<Item>,
+    pub repeated: SortedSet<Item>,
     /// The next such try goes on after this item.
     pub last_repeated: Option<Item>,
     /// How often a refusal has caused a comparison.
@@ -161,7 +162,7 @@ pub(crate) fn on_retry_due(state: &mut State) {
     let mut due = Vec::from_iter(later.into_iter().chain(earlier).take(REPEATED_ITEMS_MAX));
     *last_repeated = due.last().copied().cloned();
     // A service must be written before its checks.
-    due.sort();
+    due.order();
     for item in due {
         if !state.sync.is_unsynced(item) {
             repeated.insert(item.clone());
@@ -190,7 +191,7 @@ pub(crate) fn retry_denied_soon(state: &mut State) {
 }
 
 /// Adds the denied items to those that a full comparison has found, and forgets the removed ones.
-pub(crate) fn retry_denied(state: &mut State, differs: &mut BTreeSet<Item>) {
+pub(crate) fn retry_denied(state: &mut State, differs: &mut SortedSet<Item>) {
     let mut denied = std::mem::take(&mut state.tokens.denied);
     let has_node_token = !state.tokens.of_node().is_anonymous();
     denied.retain(|item| match item {

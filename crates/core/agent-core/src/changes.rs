@@ -1,9 +1,8 @@
 //! What differs between two registrations, for the log.
 
-use std::collections::BTreeSet;
-
 use serde::Serialize;
 use serde_json::{Map, Value};
+use tribune_sorted::SortedSet;
 
 /// A field with its old and its new value. A value that is absent is null.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -19,7 +18,7 @@ pub struct ChangedField {
 /// The fields that differ, by name.
 pub fn changed_fields<T: Serialize + ?Sized>(old: &T, new: &T) -> Vec<ChangedField> {
     let (old, new) = (fields(old), fields(new));
-    let names: BTreeSet<&String> = old.keys().chain(new.keys()).collect();
+    let names: SortedSet<&String> = old.keys().chain(new.keys()).collect();
     let value = |fields: &Map<String, Value>, name| fields.get(name).cloned().unwrap_or_default();
     let changed = names.into_iter().map(|name| ChangedField {
         name: name.clone(),
@@ -33,7 +32,7 @@ pub fn changed_fields<T: Serialize + ?Sized>(old: &T, new: &T) -> Vec<ChangedFie
 fn fields<T: Serialize + ?Sized>(of: &T) -> Map<String, Value> {
     let Ok(Value::Object(mut fields)) = serde_json::to_value(of) else { return Map::new() };
     if let Some(Value::String(others)) = fields.remove(OTHERS)
-        && let Ok(Value::Object(others)) = serde_json::from_str(&others)
+        && let Ok(Value::Object(others)) = serde_json::from_slice(others.as_bytes())
     {
         fields.extend(others);
     }

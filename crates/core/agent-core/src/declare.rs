@@ -4,9 +4,8 @@
 //!
 //! Invariant: an error changes nothing.
 
-use std::collections::{BTreeMap, BTreeSet};
-
 use tribune_api::agent::{CheckRegistration, ServiceDefinition};
+use tribune_sorted::{SortedMap, SortedSet};
 use tribune_state::catalog::SERF_HEALTH;
 use tribune_state::ids::{CheckId, ServiceId};
 
@@ -33,8 +32,8 @@ pub(crate) fn declare(state: &mut State, declared: Declarations) -> Result<(), R
     if let Some(error) = validation.refusals.into_iter().next() {
         return Err(error);
     }
-    let services: BTreeSet<ServiceId> = validation.services.keys().cloned().collect();
-    let checks: BTreeSet<CheckId> = validation.check_ids.into_keys().collect();
+    let services: SortedSet<ServiceId> = validation.services.keys().cloned().collect();
+    let checks: SortedSet<CheckId> = validation.check_ids.into_keys().collect();
     // Remove last: a removed service loses its checks, unless they now belong to another one.
     for ready in validation.services.into_values() {
         register::put_ready(state, ready, false, Origin::File);
@@ -51,11 +50,11 @@ pub(crate) fn declare(state: &mut State, declared: Declarations) -> Result<(), R
 /// The valid declarations, ready to register, and the errors.
 #[derive(Default)]
 struct Validation {
-    services: BTreeMap<ServiceId, ReadyService>,
+    services: SortedMap<ServiceId, ReadyService>,
     /// The checks that are not part of a service's definition.
     checks: Vec<ReadyCheck>,
     /// The id of each check, with the name of its definition.
-    check_ids: BTreeMap<CheckId, String>,
+    check_ids: SortedMap<CheckId, String>,
     refusals: Vec<RequestError>,
 }
 
@@ -142,7 +141,7 @@ impl Validation {
 }
 
 /// Removes the services and checks that are no longer declared.
-fn drop_others(state: &mut State, services: &BTreeSet<ServiceId>, checks: &BTreeSet<CheckId>) {
+fn drop_others(state: &mut State, services: &SortedSet<ServiceId>, checks: &SortedSet<CheckId>) {
     let declared = state.services.iter().filter(|(_, service)| service.persisted.is_declared);
     let gone: Vec<ServiceId> =
         declared.map(|(id, _)| id.clone()).filter(|id| !services.contains(id)).collect();

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use tribune_api::why::{WhyLastRun, WhyRuns};
+use tribune_ordering::CollectOrdered;
 use tribune_state::ids::{CheckId, ServiceId};
 
 use crate::anti_entropy::Item;
@@ -19,7 +20,7 @@ pub(crate) fn of(state: &State, now: Duration, service: &ServiceId) -> BTreeMap<
     let mut ids = state.checks.of_service(service);
     ids.extend(state.checks.of_service(&ServiceId::default()));
     let checks = ids.iter().filter_map(|id| state.checks.get(id));
-    checks.map(|check| (check.row.id.clone(), runs(state, now, check))).collect()
+    checks.map(|check| (check.row.id.clone(), runs(state, now, check))).collect_map()
 }
 
 /// The port that a check tests, if the clients of its service get another one.

@@ -42,6 +42,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 pub use tribune_api::why::WhyRuns;
+use tribune_sorted::SortedMap;
 use tribune_state::acl::{AgentTokens, Caller, Denial, Rights};
 use tribune_state::ids::{CheckId, NodeName, ServiceId};
 
@@ -73,7 +74,7 @@ pub use crate::registration_file::{REGISTRATIONS_FILE, Save, read_registrations}
 #[derive(Debug)]
 pub struct AgentCore {
     state: State,
-    waiting: BTreeMap<RequestId, Waiting>,
+    waiting: SortedMap<RequestId, Waiting>,
     /// How long the agent was not running before this start.
     downtime: Downtime,
 }
@@ -119,7 +120,7 @@ impl AgentCore {
             journal::rewrite_now(&mut state);
         }
         anti_entropy::compare_soon(&mut state);
-        Ok(AgentCore { state, waiting: BTreeMap::new(), downtime })
+        Ok(AgentCore { state, waiting: SortedMap::new(), downtime })
     }
 
     /// False while the file of registrations may still contain results that this start has
@@ -352,7 +353,7 @@ impl AgentCore {
         journal::on_persisted(&mut self.state, saved.is_ok());
         let Err(why) = saved else { return };
         let on_disk = self.state.journal.saved;
-        for (id, _) in self.waiting.extract_if(.., |_, waiting| waiting.saved > on_disk) {
+        for (id, _) in self.waiting.remove_if(|_, waiting| waiting.saved > on_disk) {
             let error = RequestError::NotSaved(why.clone());
             self.state.effects.push(Effect::Reply(id, Err(error)));
         }

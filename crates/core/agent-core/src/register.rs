@@ -6,12 +6,12 @@
 //! Source: Consul 2.1 documentation, "Agent HTTP API", "Services configuration reference",
 //! "Maintenance mode"; transcripts agent/*.
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
 use tribune_api::agent::{CheckDefinition, CheckRegistration, ServiceDefinition};
 use tribune_api::messages;
+use tribune_sorted::SortedSet;
 use tribune_state::Tags;
 use tribune_state::catalog::{CheckRow, CheckStatus};
 use tribune_state::ids::{CheckId, ServiceId};
@@ -99,7 +99,7 @@ pub(crate) fn put_ready(
 ) {
     let of = ready.service.row.id.clone();
     put_service(state, ready.service, origin);
-    let mut ids = BTreeSet::new();
+    let mut ids = SortedSet::new();
     for check in ready.checks {
         if !ids.insert(check.id.clone()) {
             note_replaced(&mut state.effects, &check.id, &of, &of);

@@ -5,8 +5,7 @@
 //! Invariant: everything is registered before the first read of the catalog, so that the agent
 //! never removes a row that is still defined.
 
-use std::collections::BTreeSet;
-
+use tribune_sorted::SortedSet;
 use tribune_state::ids::{CheckId, ServiceId};
 
 use crate::check::plan::CheckScope;
@@ -28,9 +27,9 @@ pub(crate) fn restore(
     persisted: SavedRegistrations,
     declared: Declarations,
 ) -> Result<(), RestoreError> {
-    let saved_states: BTreeSet<CheckId> = persisted.states.keys().cloned().collect();
+    let saved_states: SortedSet<CheckId> = persisted.states.keys().cloned().collect();
     state.journal.restored = persisted.states;
-    let known: BTreeSet<ServiceId> = persisted.services.keys().cloned().collect();
+    let known: SortedSet<ServiceId> = persisted.services.keys().cloned().collect();
     for service in persisted.services.into_values() {
         restore_service(state, service);
     }

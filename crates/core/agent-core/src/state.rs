@@ -3,9 +3,9 @@
 //! part of a change, so that the code that makes one cannot forget a part.
 //! Invariant: every change of a row is published to readers and queued for the catalog.
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
+use tribune_sorted::SortedMap;
 use tribune_state::ids::{CheckId, ServiceId};
 
 use crate::anti_entropy::{AntiEntropy, ITEMS_PER_ENTRY_MAX, Item};
@@ -25,7 +25,7 @@ use crate::settings::Settings;
 pub(crate) struct State {
     pub settings: Settings,
     pub now: Duration,
-    pub services: BTreeMap<ServiceId, Service>,
+    pub services: SortedMap<ServiceId, Service>,
     pub checks: CheckTable,
     pub inheritance: Inheritance,
     pub schedule: Schedule,
@@ -40,7 +40,7 @@ impl State {
     pub fn new(settings: Settings) -> State {
         let mut state = State {
             now: Duration::ZERO,
-            services: BTreeMap::new(),
+            services: SortedMap::new(),
             checks: CheckTable::default(),
             inheritance: Inheritance::default(),
             schedule: Schedule::new(settings.seed, settings.probes_max),

@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 use tribune_api::time::GoTime;
+use tribune_sorted::SortedMap;
 
 use crate::facts::Facts;
 use crate::finding::Finding;
@@ -55,9 +56,9 @@ pub(crate) fn find(facts: &Facts, viewer: Viewer<'_>) -> Vec<Finding> {
     if !viewer.is_operator() {
         return Vec::new();
     }
-    let mut by_name = BTreeMap::<String, Vec<(String, CertificateTrouble)>>::new();
-    let mut by_service = BTreeMap::<String, Finding>::new();
-    let mut failing = BTreeMap::<String, Finding>::new();
+    let mut by_name = SortedMap::<String, Vec<(String, CertificateTrouble)>>::new();
+    let mut by_service = SortedMap::<String, Finding>::new();
+    let mut failing = SortedMap::<String, Finding>::new();
     for row in facts.view.kv().under(&REPORT_PREFIX.into()).take(REPORTS_MAX) {
         let session = row.session().and_then(|id| facts.view.sessions().get(id));
         let Some(session) = session.filter(|_| row.value().len() <= REPORT_BYTES_MAX) else {

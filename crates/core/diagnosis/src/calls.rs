@@ -1,9 +1,8 @@
 //! Calls in the mesh that fail. They are a problem of their own only if nothing else explains them,
 //! and then one for the service at the end of a chain of failing calls.
 
-use std::collections::BTreeMap;
-
 use tribune_mesh_model::traffic::cause_over_tcp;
+use tribune_sorted::SortedMap;
 use tribune_state::ServiceName;
 use tribune_state::config_entry::WILDCARD;
 use tribune_state::connect::FailureCause;
@@ -53,13 +52,13 @@ pub(crate) fn add(
         return;
     }
     // Nodes come first in the list, so the problem of a service itself replaces theirs.
-    let mut explained = BTreeMap::new();
+    let mut explained = SortedMap::new();
     for (position, finding) in findings.iter().enumerate() {
         explained.extend(Dependency::broken_by(finding).map(|broken| (broken, position)));
     }
     let named = pairs.iter().filter(|pair| pair.source != WILDCARD);
-    let by_source = BTreeMap::from_iter(named.map(|pair| (folded(&pair.source), pair)));
-    let mut by_origin = BTreeMap::<Callee<'_>, Vec<&FailingCalls>>::new();
+    let by_source = SortedMap::from_iter(named.map(|pair| (folded(&pair.source), pair)));
+    let mut by_origin = SortedMap::<Callee<'_>, Vec<&FailingCalls>>::new();
     for pair in &pairs {
         by_origin.entry(origin(pair, &by_source, &explained)).or_default().push(pair);
     }
@@ -82,8 +81,8 @@ pub(crate) fn add(
 /// or whose own calls succeed. All services of a circle lead to the same one.
 fn origin<'a>(
     mut pair: &'a FailingCalls,
-    by_source: &BTreeMap<ServiceName, &'a FailingCalls>,
-    explained: &BTreeMap<Dependency, usize>,
+    by_source: &SortedMap<ServiceName, &'a FailingCalls>,
+    explained: &SortedMap<Dependency, usize>,
 ) -> Callee<'a> {
     let mut chain = Vec::new();
     loop {

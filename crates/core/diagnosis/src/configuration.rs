@@ -1,9 +1,11 @@
 //! Keys that nodes cannot apply, and staged rollouts that have failed. Both are listed by prefix,
 //! since one bad value is one problem, however many nodes refuse it.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use tribune_ordering::CollectOrdered;
+use tribune_sorted::SortedMap;
 use tribune_state::catalog::{CheckStatus, SERF_HEALTH};
 use tribune_state::push::{Rollout, has_failed};
 use tribune_state::{Index, Key, NodeName, Rights, View, query};
@@ -28,7 +30,7 @@ pub fn failed_rollouts(view: &View, now_ms: u64) -> BTreeSet<Index> {
             && !all.iter().any(is_repeated)
             && view.kv().under(&rollout.prefix).all(|row| row.modify_index <= end.index)
     };
-    all.iter().filter(is_open).map(|rollout| rollout.id).collect()
+    all.iter().filter(is_open).map(|rollout| rollout.id).collect_set()
 }
 
 pub(crate) fn find(facts: &Facts, viewer: Viewer<'_>) -> Vec<Finding> {
@@ -54,7 +56,7 @@ pub(crate) fn find(facts: &Facts, viewer: Viewer<'_>) -> Vec<Finding> {
 }
 
 fn refusals(facts: &Facts, viewer: Viewer<'_>) -> Vec<Finding> {
-    let mut by_prefix = BTreeMap::<String, Finding>::new();
+    let mut by_prefix = SortedMap::<String, Finding>::new();
     for mut held in facts.leader.refusals.iter().flatten().cloned() {
         if !held.keep(&Key::default(), &viewer.filter()) || is_lost(&facts.view, &held.report.node)
         {

@@ -1,7 +1,7 @@
 //! Other datacenters, and the copies from them. A datacenter that is down is one problem, which
 //! names the copies that wait for it.
 
-use std::collections::BTreeMap;
+use tribune_sorted::SortedMap;
 
 use crate::facts::{CopyState, Facts, FederationFacts, ProbeOutcome};
 use crate::finding::Finding;
@@ -27,7 +27,7 @@ pub(crate) fn find(facts: &Facts, history: &History, viewer: Viewer<'_>) -> Vec<
         Finding::critical(ProblemKind::PrimaryDisputed, "")
             .because("a token or intention that you delete in one keeps working in the other")
     });
-    let mut of_copies = BTreeMap::new();
+    let mut of_copies = SortedMap::new();
     for copy in &federation.copies {
         let cause = broken.get_mut(copy.source.as_str());
         let is_disputed = copy.follows_primary && copy.failure.is_some();
@@ -48,7 +48,7 @@ pub(crate) fn find(facts: &Facts, history: &History, viewer: Viewer<'_>) -> Vec<
 }
 
 /// By their names.
-fn broken_datacenters(federation: &FederationFacts) -> BTreeMap<&str, Finding> {
+fn broken_datacenters(federation: &FederationFacts) -> SortedMap<&str, Finding> {
     let of_datacenter = |kind, name: &str, cause: &str| {
         let mut finding = Finding::warning(kind, name).because(cause);
         name.clone_into(&mut finding.subject.datacenter);
@@ -57,7 +57,7 @@ fn broken_datacenters(federation: &FederationFacts) -> BTreeMap<&str, Finding> {
             Severity::critical_if(is_source || kind == ProblemKind::DatacenterNameShared);
         finding
     };
-    let mut broken = BTreeMap::new();
+    let mut broken = SortedMap::new();
     for other in &federation.others {
         let Some(probe) = other.probe else { continue };
         let (kind, cause) = match probe.outcome {
@@ -96,7 +96,7 @@ fn failure<'a>(copy: &'a CopyState, facts: &Facts, history: &History) -> Option<
 
 /// The copies from one source share a problem.
 fn add_copy<'a>(
-    findings: &'a mut BTreeMap<(ProblemKind, String), Finding>,
+    findings: &'a mut SortedMap<(ProblemKind, String), Finding>,
     kind: ProblemKind,
     copy: &CopyState,
     cause: &str,

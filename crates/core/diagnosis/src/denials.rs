@@ -1,9 +1,8 @@
 //! Callers whose calls are all denied, or nearly all. That may be intended, so it is only a
 //! warning, one for each service that they call. It ends as soon as the intentions allow the calls.
 
-use std::collections::BTreeMap;
-
 use tribune_mesh_model::intention::Verdict;
+use tribune_sorted::SortedMap;
 use tribune_state::ServiceName;
 use tribune_state::connect::BAD_CALLS_MIN;
 
@@ -16,7 +15,7 @@ use crate::viewer::{CallEnds, Viewer};
 const DENIED_PERCENT_MIN: u64 = 90;
 
 pub(crate) fn find(facts: &Facts, viewer: Viewer<'_>) -> Vec<Finding> {
-    let mut by_destination = BTreeMap::<ServiceName, Vec<(&DeniedCalls, Decision)>>::new();
+    let mut by_destination = SortedMap::<ServiceName, Vec<(&DeniedCalls, Decision)>>::new();
     for pair in facts.leader.calls.iter().flat_map(|calls| &calls.denied) {
         let ends = CallEnds { source: &pair.source, destination: &pair.destination };
         let Some(&decision) = facts.decisions.get(&pair.pair()) else { continue };

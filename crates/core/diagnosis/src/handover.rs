@@ -4,8 +4,7 @@
 //!
 //! Invariant: this adds only what a leader has reported, so an election alone raises no alarm.
 
-use std::collections::BTreeMap;
-
+use tribune_sorted::SortedMap;
 use tribune_state::NodeName;
 use tribune_state::connect::BAD_CALLS_MIN;
 use tribune_state::push::HeldReport;
@@ -91,7 +90,7 @@ impl KnownServers {
 struct Troubles<T: Trouble> {
     /// What the current leader last reported.
     current: Vec<Sighting<T>>,
-    inherited: BTreeMap<T::Key, Sighting<T>>,
+    inherited: SortedMap<T::Key, Sighting<T>>,
 }
 
 #[derive(Clone, Debug)]
@@ -104,7 +103,7 @@ struct Sighting<T> {
 
 impl<T: Trouble> Default for Troubles<T> {
     fn default() -> Self {
-        Troubles { current: Vec::new(), inherited: BTreeMap::new() }
+        Troubles { current: Vec::new(), inherited: SortedMap::new() }
     }
 }
 

@@ -1,8 +1,7 @@
 //! What a server remembers of earlier facts: since when each problem exists, and which causes have
 //! just ended. Their effects last a moment longer, and are not new problems.
 
-use std::collections::{BTreeMap, BTreeSet};
-
+use tribune_sorted::{SortedMap, SortedSet};
 use tribune_state::ServiceName;
 
 use crate::facts::Facts;
@@ -21,13 +20,13 @@ const FORMING_MS_MAX: u64 = 60_000;
 #[derive(Clone, Debug, Default)]
 pub struct History {
     /// By the id of the problem.
-    since_ms: BTreeMap<String, u64>,
+    since_ms: SortedMap<String, u64>,
     /// By the name of the server.
-    unhealthy_since_ms: BTreeMap<String, u64>,
+    unhealthy_since_ms: SortedMap<String, u64>,
     /// Since when there has been a leader without a gap, as far as this server has seen.
     led_since_ms: Option<u64>,
-    broken: BTreeSet<Dependency>,
-    recovered_at_ms: BTreeMap<Dependency, u64>,
+    broken: SortedSet<Dependency>,
+    recovered_at_ms: SortedMap<Dependency, u64>,
 }
 
 /// Something whose failure makes other things fail.
@@ -74,10 +73,10 @@ impl History {
         });
         self.since_ms = since.collect();
 
-        let broken = BTreeSet::from_iter(findings.iter().flat_map(Dependency::broken_by));
+        let broken = SortedSet::from_iter(findings.iter().flat_map(Dependency::broken_by));
         self.recovered_at_ms.retain(|_, at_ms| now_ms.abs_diff(*at_ms) < AFTERMATH_MS);
-        let recovered = self.broken.difference(&broken).map(|cause| (cause.clone(), now_ms));
-        self.recovered_at_ms.extend(recovered);
+        let recovered = self.broken.iter().filter(|cause| !broken.contains(*cause));
+        self.recovered_at_ms.extend(recovered.map(|cause| (cause.clone(), now_ms)));
         self.broken = broken;
     }
 

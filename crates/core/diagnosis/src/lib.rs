@@ -30,7 +30,8 @@ mod upkeep;
 mod viewer;
 mod wording;
 
-use std::collections::BTreeMap;
+use tribune_ordering::Order;
+use tribune_sorted::SortedMap;
 
 pub use self::catalog::notable_checks;
 pub use self::clocks::next_clock_offset_s;
@@ -49,8 +50,8 @@ pub const PROBLEMS_MAX: usize = 500;
 
 /// What is wrong, as far as a viewer may know. `history` must have observed these facts.
 pub fn diagnose(facts: &Facts, history: &History, viewer: Viewer<'_>) -> Diagnosis {
-    let (mut problems, mut omitted) = (Vec::new(), BTreeMap::new());
-    let mut listed = BTreeMap::<ProblemKind, usize>::new();
+    let (mut problems, mut omitted) = (Vec::new(), SortedMap::new());
+    let mut listed = SortedMap::<ProblemKind, usize>::new();
     for mut finding in find(facts, history, viewer) {
         let of_kind = listed.entry(finding.kind).or_default();
         if *of_kind >= PROBLEMS_OF_KIND_MAX || problems.len() >= PROBLEMS_MAX {
@@ -84,7 +85,7 @@ fn find(facts: &Facts, history: &History, viewer: Viewer<'_>) -> Vec<Finding> {
     findings.extend(configuration::find(facts, viewer));
     findings.extend(balancers::find(facts, viewer));
     findings.extend(upkeep::find(facts, viewer));
-    findings.sort_by(|one, other| one.order().cmp(&other.order()));
+    findings.order_by(|one, other| one.order().cmp(&other.order()));
     findings
 }
 

@@ -6,6 +6,7 @@ use tribune_api::listing::{Health, ListedCheck, ListedNode, ListedService, Page}
 use tribune_api::messages::{
     NODE_MAINTENANCE_CHECK, SERVICE_DRAIN_CHECK, SERVICE_MAINTENANCE_CHECK,
 };
+use tribune_ordering::Order;
 use tribune_state::ServiceName;
 use tribune_state::catalog::{CheckRow, SERF_HEALTH};
 
@@ -26,7 +27,7 @@ pub fn of_old_servers(datacenter: &str, rows: &FailingRows, remote: Option<&str>
     let nodes = rows.nodes.as_ref().map_or(&[][..], |page| &page.rows);
     let mut findings = Vec::from_iter(nodes.iter().filter_map(|node| of_node(node, services)));
     findings.extend(services.iter().filter_map(|service| of_service(service, services)));
-    findings.sort_by(|one, other| one.order().cmp(&other.order()));
+    findings.order_by(|one, other| one.order().cmp(&other.order()));
     let unlisted = [
         (ProblemKind::NodeCheckFailing, rows.nodes.as_ref().map(unlisted)),
         (ProblemKind::ServiceFailing, rows.services.as_ref().map(unlisted)),

@@ -1,7 +1,8 @@
 //! What a diagnosis could not check, or only in part, and why.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
+use tribune_sorted::{SortedMap, SortedSet};
 use tribune_state::acl::Resource;
 
 use crate::facts::Facts;
@@ -18,11 +19,11 @@ const OPERATOR_AREAS: &[Area] = &[Servers, Disks, Backups, Certificates, Copies]
 
 /// The areas by reason and detail.
 #[derive(Default)]
-struct Gaps<'a>(BTreeMap<(UncheckedReason, &'a str), BTreeSet<Area>>);
+struct Gaps<'a>(SortedMap<(UncheckedReason, &'a str), SortedSet<Area>>);
 
 impl<'a> Gaps<'a> {
     fn add(&mut self, areas: &[Area], reason: UncheckedReason, detail: &'a str) {
-        self.0.entry((reason, detail)).or_default().extend(areas);
+        self.0.entry((reason, detail)).or_default().extend(areas.iter().copied());
     }
 }
 
@@ -53,7 +54,7 @@ pub(crate) fn find(facts: &Facts, viewer: Viewer<'_>) -> Vec<Unchecked> {
     if let Some(new) = facts.federation.others.iter().find(|other| other.probe.is_none()) {
         gaps.add(&[Datacenters], UncheckedReason::NotAsked, &new.name);
     }
-    let unchecked = |((reason, detail), areas): (_, BTreeSet<Area>)| {
+    let unchecked = |((reason, detail), areas): (_, SortedSet<Area>)| {
         Unchecked::new(Vec::from_iter(areas), reason, detail)
     };
     gaps.0.into_iter().map(unchecked).collect()

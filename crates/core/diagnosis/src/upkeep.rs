@@ -1,8 +1,9 @@
 //! What an operator must attend to before it does harm: certificates, backups and releases.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use tribune_api::time::GoTime;
+use tribune_sorted::SortedMap;
 use tribune_state::acl::Resource;
 use tribune_state::connect::BACKDATING_S;
 
@@ -31,7 +32,7 @@ pub(crate) fn find(facts: &Facts, viewer: Viewer<'_>) -> Vec<Finding> {
 
 /// Certificates that expire on one day were made together, or are that of a shared CA.
 fn certificates(facts: &Facts) -> impl Iterator<Item = Finding> {
-    let mut by_day = BTreeMap::<&str, BTreeSet<String>>::new();
+    let mut by_day = SortedMap::<&str, BTreeSet<String>>::new();
     for agent in &facts.agents {
         if let Some(day) = &agent.certificate_end {
             by_day.entry(day).or_default().insert(agent.name.clone());
@@ -122,7 +123,7 @@ fn releases(facts: &Facts, viewer: Viewer<'_>) -> Option<Finding> {
     if agents.clone().all(|agent| agent.build == first.build) {
         return None;
     }
-    let mut by_release = BTreeMap::<String, BTreeSet<String>>::new();
+    let mut by_release = SortedMap::<String, BTreeSet<String>>::new();
     for agent in agents {
         by_release.entry(release(&agent.build)).or_default().insert(agent.name.clone());
     }

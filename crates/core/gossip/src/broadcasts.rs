@@ -7,17 +7,18 @@
 //! Invariant: a packet has each of them at most once.
 
 use std::cmp::Reverse;
-use std::collections::BTreeMap;
 use std::ops::Bound;
+
+use tribune_sorted::SortedMap;
 
 use crate::member::NodeName;
 use crate::wire::packet::PART_BYTES;
 
 #[derive(Debug, Default)]
 pub(crate) struct Broadcasts {
-    queue: BTreeMap<Position, Broadcast>,
+    queue: SortedMap<Position, Broadcast>,
     /// The messages about the life of nodes, by the names of these.
-    subjects: BTreeMap<NodeName, Position>,
+    subjects: SortedMap<NodeName, Position>,
     last_id: u64,
 }
 
@@ -80,8 +81,10 @@ impl Broadcasts {
     /// Queues another message. If there are too many, drops one that was sent most.
     pub fn push_other(&mut self, topic: Topic, message: Vec<u8>) -> BroadcastId {
         if self.queue.len() - self.subjects.len() >= OTHERS_MAX {
-            let last = self.queue.keys().rfind(|position| position.topic < Topic::OldLiveness);
-            last.copied().into_iter().for_each(|position| drop(self.remove(&position)));
+            let last = self.queue.last_where(|position| position.topic < Topic::OldLiveness);
+            if let Some((&position, _)) = last {
+                self.remove(&position);
+            }
         }
         self.push(topic, message, None)
     }
@@ -102,8 +105,8 @@ impl Broadcasts {
         sends_max: impl Fn(Topic) -> u32,
     ) -> Vec<Vec<u8>> {
         let mut taken = Vec::new();
-        let mut from = Bound::Unbounded;
-        while let Some((position, _)) = self.queue.range((from, Bound::Unbounded)).next()
+        let mut from: Bound<Position> = Bound::Unbounded;
+        while let Some((position, _)) = self.queue.iter_from(from.as_ref()).next()
             && position.topic <= last
         {
             let position = *position;

@@ -5,9 +5,10 @@
 //! A partner's claim that a node has failed counts only as a suspicion, so that the node can
 //! object.
 
-use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
+
+use tribune_sorted::SortedMap;
 
 use crate::broadcasts::Topic;
 use crate::effect::{Effect, ExchangeId, JoinId, JoinResult, Notice};
@@ -302,7 +303,7 @@ fn check_tags(state: &State, other: &PushPull<'_>) -> Result<(), JoinConflict> {
     let known: Vec<(&NodeName, &Tags)> =
         others.chain([(&state.local.name, &state.local.tags)]).collect();
     // Everything above the pool ignores the case of names.
-    let names: BTreeMap<String, &NodeName> =
+    let names: SortedMap<String, &NodeName> =
         known.iter().map(|(name, _)| (name.to_lowercase(), *name)).collect();
     if let Some((name, known)) =
         new.iter().find_map(|(name, _)| Some((name, names.get(&name.to_lowercase())?)))
@@ -310,7 +311,7 @@ fn check_tags(state: &State, other: &PushPull<'_>) -> Result<(), JoinConflict> {
         return Err(JoinConflict::SameName { name: (*name).to_owned(), known: known.to_string() });
     }
     if let Some(tag) = state.tag_rules.unique {
-        let known: BTreeMap<&str, &NodeName> =
+        let known: SortedMap<&str, &NodeName> =
             known.iter().filter_map(|(name, tags)| Some((tags.get(tag)?, *name))).collect();
         let holder = |tags: &Tags| known.get(tags.get(tag)?);
         if let Some((name, holder)) =

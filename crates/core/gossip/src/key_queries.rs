@@ -7,6 +7,7 @@
 use std::net::SocketAddr;
 
 use rand_chacha::rand_core::RngCore as _;
+use tribune_ordering::Order;
 
 use crate::broadcasts::Topic;
 use crate::dissemination;
@@ -58,7 +59,7 @@ pub(crate) fn answer(state: &mut State, asker: Asker, answer: KeyAnswer) {
     let living = state.nodes.iter().filter(|(_, node)| !node.is_gone());
     let mut relays: Vec<SocketAddr> = living.map(|(_, node)| node.description.address).collect();
     relays.retain(|relay| *relay != to);
-    relays.sort_by_cached_key(|_| state.rng.next_u32());
+    relays.order_by_cached_key(|_| state.rng.next_u32());
     for relay in relays.into_iter().take(asker.relay_factor.min(RELAY_FACTOR_MAX).into()) {
         dissemination::send(state, relay, &[Message::User(&relayed(to, &bytes))]);
     }

@@ -4,11 +4,13 @@
 //! leaves it sends an intent, so that its silence is not taken for a failure. Intents carry the
 //! time of a Lamport clock: of two about a member, the later one counts.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
+
+use tribune_ordering::Order;
+use tribune_sorted::{SortedMap, SortedSet};
 
 use crate::broadcasts::Topic;
 use crate::config::is_name;
@@ -24,11 +26,11 @@ use crate::wire::stream::NODES_MAX;
 
 #[derive(Debug)]
 pub(crate) struct Members {
-    listed: BTreeMap<NodeName, ListedMember>,
+    listed: SortedMap<NodeName, ListedMember>,
     /// When each of the listed members that have failed or left did so.
-    ended: BTreeMap<NodeName, Duration>,
+    ended: SortedMap<NodeName, Duration>,
     /// The last intents about nodes that are not known yet.
-    early_intents: BTreeMap<NodeName, EarlyIntent>,
+    early_intents: SortedMap<NodeName, EarlyIntent>,
     pub clock: LamportClock,
     pub events: PassedOn,
     pub queries: PassedOn,
@@ -93,7 +95,7 @@ impl Default for LamportClock {
 pub(crate) struct PassedOn {
     pub clock: LamportClock,
     /// Times with hashes of the messages.
-    known: BTreeSet<(LamportTime, u64)>,
+    known: SortedSet<(LamportTime, u64)>,
 }
 
 impl PassedOn {
@@ -114,8 +116,9 @@ impl Members {
     pub fn new(local: &Local) -> Self {
         let description = Arc::new(local.description());
         let member = Member { description, status: MemberStatus::Alive };
-        let listed = BTreeMap::from([(local.name.clone(), ListedMember::new(member, 0))]);
-        let (ended, early_intents) = (BTreeMap::new(), BTreeMap::new());
+        let mut listed = SortedMap::new();
+        listed.insert(local.name.clone(), ListedMember::new(member, 0));
+        let (ended, early_intents) = (SortedMap::new(), SortedMap::new());
         let clock = LamportClock::default();
         let (mut events, queries) = (PassedOn::default(), PassedOn::default());
         // As in Consul, the first event of a user has the time 2.
@@ -324,7 +327,7 @@ pub(crate) fn merge(state: &mut State, other: &SerfState<'_>) -> Result<(), Wire
     observe(&mut state.members.clock, other.time);
     observe(&mut state.members.events.clock, other.event_time);
     observe(&mut state.members.queries.clock, other.query_time);
-    let left: std::collections::BTreeSet<&str> = other.left.iter().copied().collect();
+    let left: SortedSet<&str> = other.left.iter().copied().collect();
     for &(node, time) in &other.status_times {
         if !left.contains(node) {
             on_join_intent(state, &JoinIntent { time, node });
@@ -366,7 +369,7 @@ pub(crate) fn on_reap_due(state: &mut State) {
 fn make_room(state: &mut State) {
     if state.members.listed.len() >= LISTED_MAX {
         let mut times: Vec<Duration> = state.members.ended.values().copied().collect();
-        times.sort_unstable();
+        times.order();
         let last = times.get(times.len() / 4).copied().unwrap_or_default();
         reap(state, |_, ended_at| ended_at <= last);
     }

@@ -4,13 +4,14 @@
 //!
 //! Invariants: `order` has each name of `known` once, and `gone` the names of nodes that are gone.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
 use rand_chacha::ChaCha12Rng;
 use rand_chacha::rand_core::RngCore;
+use tribune_sorted::SortedMap;
 
 use crate::member::{NodeDescription, NodeName};
 use crate::suspicion::Suspicion;
@@ -22,9 +23,9 @@ use crate::wire::stream::State;
 
 #[derive(Debug, Default)]
 pub(crate) struct Nodes {
-    known: BTreeMap<NodeName, Node>,
+    known: SortedMap<NodeName, Node>,
     /// When each of the nodes that have failed or left did so.
-    gone: BTreeMap<NodeName, Duration>,
+    gone: SortedMap<NodeName, Duration>,
     order: Vec<NodeName>,
     next_probe: usize,
     /// Nodes that are probed before the others.
@@ -178,7 +179,7 @@ impl Nodes {
 
     /// Forgets the nodes that ended before a time, and returns their names.
     pub fn forget_gone(&mut self, before: Duration) -> Vec<NodeName> {
-        let forgotten = self.gone.extract_if(.., |_, ended_at| *ended_at < before);
+        let forgotten = self.gone.remove_if(|_, ended_at| *ended_at < before);
         let forgotten: Vec<_> = forgotten.map(|(name, _)| name).collect();
         if !forgotten.is_empty() {
             forgotten.iter().for_each(|name| drop(self.known.remove(name)));

@@ -5,6 +5,8 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
+use tribune_ordering::Order;
+
 use crate::broadcasts::Topic;
 use crate::config::{ConfigError, PoolConfig};
 use crate::effect::{Effect, ExchangeId, JoinId, Notice};
@@ -243,7 +245,7 @@ fn read_packet(state: &mut State, from: SocketAddr, bytes: &[u8]) -> Result<(), 
     let packet = state.envelope.open_packet(bytes)?.into_owned();
     let mut parts = packet::split(&packet)?;
     // A ping comes last, so that its answer contradicts the claims before it.
-    parts.sort_by_key(|part| message::is_ping(part));
+    parts.order_by_key(|part| message::is_ping(part));
     let mut result = Ok(());
     for part in parts {
         result = result.and(on_message(state, from, part));

@@ -1,11 +1,11 @@
 //! The data of a pool. Each part is changed by the functions of its module.
 
-use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
 use rand_chacha::ChaCha12Rng;
 use rand_chacha::rand_core::{RngCore, SeedableRng};
+use tribune_sorted::SortedMap;
 
 use crate::broadcasts::{BroadcastId, Broadcasts};
 use crate::config::{AllowedNetworks, PoolConfig, TagRules, Timing};
@@ -183,7 +183,7 @@ pub(crate) struct Probes {
     last_sequence: u32,
     pub current: Option<Probe>,
     /// Probes for other nodes, by their sequence numbers here.
-    pub forwarded: BTreeMap<u32, ForwardedProbe>,
+    pub forwarded: SortedMap<u32, ForwardedProbe>,
     pub coordinates: Coordinates,
 }
 
@@ -222,8 +222,8 @@ pub(crate) struct Exchanges {
     pub has_joined: bool,
     pub last_id: u64,
     /// Those without an answer yet.
-    pub open: BTreeMap<ExchangeId, Purpose>,
-    pub joins: BTreeMap<JoinId, Join>,
+    pub open: SortedMap<ExchangeId, Purpose>,
+    pub joins: SortedMap<JoinId, Join>,
 }
 
 #[derive(Debug)]

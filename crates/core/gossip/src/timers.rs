@@ -1,8 +1,10 @@
 //! The timers of a pool, ordered by time.
 //! Invariant: each [`Timer`] has at most one time. Setting it again replaces the old time.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Bound::Included;
 use std::time::Duration;
+
+use tribune_sorted::{SortedMap, SortedSet};
 
 use crate::member::NodeName;
 
@@ -33,8 +35,8 @@ pub(crate) enum Timer {
 
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Timers {
-    order: BTreeSet<(Duration, Timer)>,
-    times: BTreeMap<Timer, Duration>,
+    order: SortedSet<(Duration, Timer)>,
+    times: SortedMap<Timer, Duration>,
 }
 
 impl Timers {
@@ -55,7 +57,8 @@ impl Timers {
     }
 
     pub fn has_suspicion(&self) -> bool {
-        self.times.range(Timer::Suspicion("".into())..Timer::Gossip).next().is_some()
+        let first = Timer::Suspicion("".into());
+        matches!(self.times.iter_from(Included(&first)).next(), Some((Timer::Suspicion(_), _)))
     }
 
     pub fn next(&self) -> Option<Duration> {

@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
 
 use tribune_gossip::{Member, MemberStatus, Members, TagRules};
+use tribune_ordering::CollectOrdered;
 use tribune_state::NodeName;
 use tribune_state::ids::is_same_datacenter;
 use uuid::Uuid;
@@ -123,10 +124,9 @@ pub fn servers(members: &Members, datacenter: &str) -> BTreeSet<SocketAddr> {
     let servers = servers.filter_map(|member| Some((status(member), server_address(member)?)));
     let servers: Vec<(PoolStatus, SocketAddr)> = servers.collect();
     let with = |wanted| servers.iter().filter(move |(status, _)| *status == wanted);
-    let alive: BTreeSet<SocketAddr> =
-        with(PoolStatus::Alive).map(|(_, address)| *address).collect();
+    let alive = with(PoolStatus::Alive).map(|(_, address)| *address).collect_set();
     if alive.is_empty() {
-        return with(PoolStatus::Failed).map(|(_, address)| *address).collect();
+        return with(PoolStatus::Failed).map(|(_, address)| *address).collect_set();
     }
     alive
 }
@@ -159,7 +159,7 @@ pub fn keepers(
         let is_living = status(member) == PoolStatus::Alive && is_of(member, datacenter);
         (is_living && !is_foreign).then(|| (member.name.to_string(), address))
     };
-    members.values().filter_map(keeper).collect()
+    members.values().filter_map(keeper).collect_map()
 }
 
 /// The agents in the pool that can prove nothing on the server port.

@@ -8,9 +8,9 @@
 //! Invariants: a cluster with data of users never ends, nor does one that is older than a few
 //! minutes. A new one ends only for one that never does.
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
+use tribune_sorted::SortedMap;
 use tribune_state::NodeName;
 use uuid::Uuid;
 
@@ -175,7 +175,7 @@ impl NewCluster<'_> {
     /// The cluster for which this one ends, with a server of it that answers: of those that never
     /// end themselves, the one with most agents. Of two new ones, both stay.
     pub fn successor(&self) -> Option<(NodeName, ClusterId)> {
-        let mut clusters = BTreeMap::<Uuid, Vec<(&PoolMember, ClusterId)>>::new();
+        let mut clusters = SortedMap::<Uuid, Vec<(&PoolMember, ClusterId)>>::new();
         for server in others(self.pool, self.own).filter(|other| other.is_server) {
             let cluster = server.cluster.cluster().filter(|known| !known.is_temporary);
             if let Some(cluster) = cluster.filter(|_| server.status != PoolStatus::Left) {

@@ -7,6 +7,8 @@ use std::net::SocketAddr;
 
 use serde::{Deserialize, Serialize};
 use tribune_gossip::{Member, Members, NodeName};
+use tribune_ordering::{CollectOrdered, Order};
+use tribune_sorted::SortedMap;
 use tribune_state::coordinate::Coordinate;
 use tribune_state::ids::is_same_datacenter;
 
@@ -39,7 +41,7 @@ impl Datacenter {
     pub fn all(members: &Members, coordinates: &PoolCoordinates, own: &str) -> Vec<Datacenter> {
         let coordinate = |name: &str| coordinates.get(name).map(stored_coordinate);
         let home = members.get(own).and_then(|member| member.tags.get("dc")).unwrap_or_default();
-        let mut by_name: BTreeMap<&str, Vec<WanServer>> = BTreeMap::new();
+        let mut by_name: SortedMap<&str, Vec<WanServer>> = SortedMap::new();
         for member in members.values().filter(|member| takes_requests(member)) {
             let Some((name, address)) = member.tags.get("dc").zip(server_address(member)) else {
                 continue;
@@ -56,7 +58,7 @@ impl Datacenter {
         let mut all = Vec::from_iter(by_name.into_iter().map(datacenter));
         let here = coordinate(own).unwrap_or_default();
         let distance = |it: &Datacenter| if it.name == home { -1.0 } else { it.distance_s(&here) };
-        all.sort_by(|one, other| distance(one).total_cmp(&distance(other)));
+        all.order_by(|one, other| distance(one).total_cmp(&distance(other)));
         all
     }
 
@@ -68,7 +70,7 @@ impl Datacenter {
     pub fn addresses(&self) -> BTreeSet<SocketAddr> {
         let has_living = self.servers.iter().any(|server| server.is_alive);
         let usable = self.servers.iter().filter(|server| server.is_alive || !has_living);
-        usable.map(|server| server.address).collect()
+        usable.map(|server| server.address).collect_set()
     }
 
     /// The median round trip from a server of another datacenter; none until it is measured.
@@ -81,7 +83,7 @@ impl Datacenter {
     fn distance_s(&self, from: &Coordinate) -> f64 {
         let measured = self.servers.iter().filter_map(|server| server.coordinate.as_ref());
         let mut distances = Vec::from_iter(measured.map(|there| from.distance_s(there)));
-        distances.sort_by(f64::total_cmp);
+        distances.order_by(f64::total_cmp);
         distances.get(distances.len() / 2).copied().unwrap_or(f64::INFINITY)
     }
 }

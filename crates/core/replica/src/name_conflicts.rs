@@ -5,12 +5,13 @@
 //! Invariant: only a living server that names its cluster counts. One of an earlier version names
 //! none, and neither does one that has lost its data and waits to join.
 
-use std::collections::BTreeMap;
 use std::fmt;
 use std::net::SocketAddr;
 
 use serde::{Deserialize, Serialize};
 use tribune_gossip::{MemberStatus, Members};
+use tribune_ordering::Order;
+use tribune_sorted::SortedMap;
 use tribune_state::ids::is_same_datacenter;
 use uuid::Uuid;
 
@@ -26,7 +27,7 @@ pub struct NameConflict {
 
 impl NameConflict {
     pub fn all(members: &Members) -> Vec<NameConflict> {
-        let mut by_name = BTreeMap::<&str, BTreeMap<Uuid, Vec<_>>>::new();
+        let mut by_name = SortedMap::<&str, SortedMap<Uuid, Vec<_>>>::new();
         for member in members.values().filter(|member| member.status == MemberStatus::Alive) {
             if let Some((name, cluster)) =
                 member.tags.get("dc").zip(ClusterTag::of(member).cluster())
@@ -38,7 +39,7 @@ impl NameConflict {
         let shared = by_name.into_iter().filter(|(_, clusters)| clusters.len() > 1);
         let conflicts = shared.map(|(name, clusters)| {
             let mut clusters = Vec::from_iter(clusters.into_values());
-            clusters.sort();
+            clusters.order();
             NameConflict { datacenter: name.to_owned(), clusters }
         });
         conflicts.collect()

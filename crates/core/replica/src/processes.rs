@@ -5,8 +5,9 @@
 //! until the earlier process is silent.
 //! Invariant: of two processes with one Raft id, at most one is heard at any time.
 
-use std::collections::BTreeMap;
 use std::time::Duration;
+
+use tribune_sorted::SortedMap;
 
 use crate::membership::GONE_AFTER;
 use crate::message::Hello;
@@ -21,7 +22,7 @@ const RIVAL_AFTER: Duration = Duration::from_secs(1);
 /// The process of each server, by Raft id.
 #[derive(Debug, Default)]
 pub(crate) struct Processes {
-    accepted: BTreeMap<u64, Process>,
+    accepted: SortedMap<u64, Process>,
 }
 
 #[derive(Debug)]

@@ -4,9 +4,8 @@
 //!
 //! Source: Consul 2.1 documentation, "Health checks"; transcripts/agent/alias.txt.
 
-use std::collections::BTreeSet;
-
 use tribune_api::messages;
+use tribune_sorted::SortedSet;
 use tribune_state::catalog::{CheckRow, CheckStatus};
 use tribune_state::ids::{CheckId, ServiceId};
 
@@ -24,7 +23,7 @@ const ROUNDS: usize = 2;
 ///
 /// Source: recordings random/agent1, random/agent8.
 pub(crate) fn follow(state: &mut State) {
-    let mut later = BTreeSet::new();
+    let mut later = SortedSet::new();
     for _ in 0..ROUNDS {
         let due = std::mem::take(&mut state.checks.aliases.due);
         if state.checks.aliases.of.is_empty() || due.is_empty() {

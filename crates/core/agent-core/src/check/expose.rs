@@ -2,12 +2,12 @@
 //! requests. Only the proxy can reach such a service.
 //! Source: Consul 2.1 documentation, "Health checks", `expose` of a proxy.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use tribune_api::address::host_and_port;
 use tribune_api::catalog::rules::KIND_CONNECT_PROXY;
 use tribune_api::proxy::ExposePath;
+use tribune_sorted::SortedMap;
 use tribune_state::ids::{CheckId, ServiceId};
 
 use crate::check::probe::{GrpcProbe, HttpProbe, ProbeSpec};
@@ -18,9 +18,9 @@ use crate::settings::Settings;
 #[derive(Debug, Default)]
 pub(crate) struct Exposes {
     /// The service and the host of each proxy.
-    pub proxies: BTreeMap<ServiceId, (ServiceId, String)>,
+    pub proxies: SortedMap<ServiceId, (ServiceId, String)>,
     /// The port of each exposed check.
-    pub ports: BTreeMap<CheckId, u16>,
+    pub ports: SortedMap<CheckId, u16>,
     /// True if a change may affect which checks are exposed, and where.
     pub is_due: bool,
 }

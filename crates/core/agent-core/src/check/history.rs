@@ -1,9 +1,9 @@
 //! The history of a check's runs: when the last one began, its delay, duration and result, and how
 //! often the status has changed. It decides nothing.
 
-use std::collections::BTreeSet;
 use std::time::Duration;
 
+use tribune_sorted::SortedSet;
 use tribune_state::catalog::CheckStatus;
 use tribune_state::ids::CheckId;
 
@@ -45,8 +45,8 @@ pub(crate) enum RunState {
 pub(crate) enum Inheritance {
     #[default]
     Complete,
-    AwaitsCatalog(BTreeSet<CheckId>),
-    AwaitsResults(BTreeSet<CheckId>),
+    AwaitsCatalog(SortedSet<CheckId>),
+    AwaitsResults(SortedSet<CheckId>),
 }
 
 /// One run that has ended.

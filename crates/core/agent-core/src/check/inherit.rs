@@ -5,9 +5,9 @@
 //!
 //! Invariant: nothing is written to the catalog until each check has a status, or the wait ends.
 
-use std::collections::BTreeSet;
 use std::time::Duration;
 
+use tribune_sorted::SortedSet;
 use tribune_state::ids::CheckId;
 
 use crate::check::history::Inheritance;
@@ -24,8 +24,8 @@ const RESULTS_WAIT_MAX: Duration = Duration::from_secs(10);
 const FIRST_RUN_AT: Duration = INTERVAL_MIN;
 
 /// Notes the checks whose status is unknown. A TTL check knows its own if it is among `saved`.
-pub(crate) fn begin(state: &mut State, saved: &BTreeSet<CheckId>) {
-    let mut unknown = BTreeSet::new();
+pub(crate) fn begin(state: &mut State, saved: &SortedSet<CheckId>) {
+    let mut unknown = SortedSet::new();
     for (id, check) in state.checks.by_id() {
         match check.plan.run {
             Run::Ttl(_) if saved.contains(id) => continue,

@@ -1,10 +1,10 @@
 //! Assigns the listeners of proxies to the checks that they expose.
 //! Invariants: no two checks have the same port; the port of an exposed check does not change.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use tribune_api::health::HealthCheck;
+use tribune_sorted::{SortedMap, SortedSet};
 use tribune_state::OtherFields;
 use tribune_state::ids::CheckId;
 
@@ -22,10 +22,10 @@ pub(crate) fn assign_listeners(state: &mut State) {
     }
     let exposed = checks_to_expose(state);
     let mut ports = std::mem::take(&mut state.checks.exposes.ports);
-    for (id, _) in ports.extract_if(.., |id, _| !exposed.contains_key(id)) {
+    for (id, _) in ports.remove_if(|id, _| !exposed.contains_key(id)) {
         set_listener(state, &id, None);
     }
-    let mut used: BTreeSet<u16> = ports.values().copied().collect();
+    let mut used: SortedSet<u16> = ports.values().copied().collect();
     for (id, host) in exposed {
         let current_port = ports.get(&id).copied();
         let free = || state.settings.proxy_ports.expose.clone().find(|port| !used.contains(port));
@@ -42,8 +42,8 @@ pub(crate) fn assign_listeners(state: &mut State) {
 }
 
 /// The checks to expose, each with the host of its listener.
-fn checks_to_expose(state: &State) -> BTreeMap<CheckId, String> {
-    let mut exposed = BTreeMap::new();
+fn checks_to_expose(state: &State) -> SortedMap<CheckId, String> {
+    let mut exposed = SortedMap::new();
     for (service, host) in state.checks.exposes.proxies.values() {
         for id in state.checks.of_service(service) {
             if state.checks.get(&id).is_some_and(|check| can_be_exposed(&check.plan.run)) {

@@ -1,8 +1,9 @@
 //! The checks of an agent. Services, alias checks and proxies all look for the checks of a service,
 //! so the table has indexes. Checks come and go only here, which keeps these in step.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Bound::Included;
 
+use tribune_sorted::{SortedMap, SortedSet};
 use tribune_state::ids::{CheckId, ServiceId};
 
 use super::Check;
@@ -11,10 +12,10 @@ use super::plan::Run;
 
 #[derive(Debug, Default)]
 pub(crate) struct CheckTable {
-    /// Boxed, because a check is large and the tree moves its values.
-    by_id: BTreeMap<CheckId, Box<Check>>,
+    /// Boxed, because a check is large and the map moves its values.
+    by_id: SortedMap<CheckId, Box<Check>>,
     /// The checks of the node have the empty id.
-    by_service: BTreeSet<(ServiceId, CheckId)>,
+    by_service: SortedSet<(ServiceId, CheckId)>,
     pub aliases: Aliases,
     pub exposes: Exposes,
     generations: u64,
@@ -24,13 +25,13 @@ pub(crate) struct CheckTable {
 #[derive(Debug, Default)]
 pub(crate) struct Aliases {
     /// Alias checks, by the service that they follow.
-    pub of: BTreeSet<(ServiceId, CheckId)>,
+    pub of: SortedSet<(ServiceId, CheckId)>,
     /// Services whose alias checks must be updated; the empty id means all services.
-    pub due: BTreeSet<ServiceId>,
+    pub due: SortedSet<ServiceId>,
 }
 
 impl CheckTable {
-    pub fn by_id(&self) -> &BTreeMap<CheckId, Box<Check>> {
+    pub fn by_id(&self) -> &SortedMap<CheckId, Box<Check>> {
         &self.by_id
     }
 
@@ -83,10 +84,10 @@ impl CheckTable {
 
 /// The checks of a service in an index.
 pub(crate) fn checks_of(
-    index: &BTreeSet<(ServiceId, CheckId)>,
+    index: &SortedSet<(ServiceId, CheckId)>,
     service: &ServiceId,
 ) -> Vec<CheckId> {
     let first = (service.clone(), CheckId::default());
-    let of_service = index.range(first..).take_while(|(of, _)| of == service);
+    let of_service = index.iter_from(Included(&first)).take_while(|(of, _)| of == service);
     of_service.map(|(_, id)| id.clone()).collect()
 }

@@ -3,12 +3,13 @@
 //! One server gets all requests. It is chosen at random, so that the agents of a cluster spread
 //! over all servers, and again from time to time, so that a server that comes back gets its part.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::time::Duration;
 
 use rand_chacha::ChaCha8Rng;
 use rand_chacha::rand_core::{RngCore, SeedableRng};
+use tribune_sorted::SortedMap;
 
 use super::ConnectionId;
 use crate::schedule::random;
@@ -46,7 +47,7 @@ pub(super) struct Connections {
     dialled_until: Duration,
     dial_time: Duration,
     /// Earlier ones that still have requests.
-    replaced: BTreeMap<ConnectionId, SocketAddr>,
+    replaced: SortedMap<ConnectionId, SocketAddr>,
     dial_at: Duration,
     retry: Duration,
     /// True if another server may do what the current one does not.
@@ -76,7 +77,7 @@ impl Connections {
             dialled: None,
             dialled_until: Duration::ZERO,
             dial_time: DIAL_FIRST,
-            replaced: BTreeMap::new(),
+            replaced: SortedMap::new(),
             dial_at: Duration::ZERO,
             retry: RETRY_FIRST,
             is_doubted: false,

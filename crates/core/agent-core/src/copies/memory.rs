@@ -3,10 +3,10 @@
 //! Such a query is followed if it comes again: a waiting query brings each change, until nobody has
 //! used the answer for some time.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use tribune_sorted::SortedMap;
 use tribune_state::codec::encode_query;
 use tribune_state::feed::FeedTopic;
 use tribune_state::{Answer, Body, Caller, Index, Query, Rights};
@@ -32,7 +32,7 @@ pub enum MemoryCopy {
 }
 
 /// The followed queries. A `Task` of the driver repeats each of them until it is dropped.
-pub struct DnsMemory<Task>(BTreeMap<(Query, Caller), FollowedQuery<Task>>);
+pub struct DnsMemory<Task>(SortedMap<(Query, Caller), FollowedQuery<Task>>);
 
 struct FollowedQuery<Task> {
     /// The rows, their index, and when they came.
@@ -45,7 +45,7 @@ struct FollowedQuery<Task> {
 
 impl<Task> Default for DnsMemory<Task> {
     fn default() -> Self {
-        DnsMemory(BTreeMap::new())
+        DnsMemory(SortedMap::new())
     }
 }
 

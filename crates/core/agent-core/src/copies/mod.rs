@@ -16,6 +16,7 @@ use std::cmp::Reverse;
 use std::time::Duration;
 
 use bytes::Bytes;
+use tribune_ordering::Order;
 use tribune_state::acl::{Denial, RowFilter};
 use tribune_state::feed::{Batch, FeedTopic, ResetCause};
 use tribune_state::listing::{KnownService, known_service};
@@ -103,7 +104,7 @@ impl Copies {
                 let age_ms = age.unwrap_or(silence).as_millis().try_into().unwrap_or(u64::MAX);
                 known_service(rows, &RowFilter::new(&rights), age_ms)
             }));
-            found.sort_by_cached_key(|KnownService { name, instances: it, age_ms, .. }| {
+            found.order_by_cached_key(|KnownService { name, instances: it, age_ms, .. }| {
                 (name.clone(), Reverse(it.passing + it.warning + it.critical), *age_ms)
             });
             found.dedup_by(|later, first| later.name == first.name);

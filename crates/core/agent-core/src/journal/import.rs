@@ -3,9 +3,8 @@
 //! The two programs may take turns on a node. What Consul's agent has changed since the last import
 //! wins. All else stays as Tribune left it, so a service deregistered here does not return.
 
-use std::collections::BTreeSet;
-
 use tribune_api::agent::{CheckDefinition, ServiceDefinition};
+use tribune_sorted::SortedSet;
 use tribune_state::Caller;
 use tribune_state::catalog::CheckStatus;
 use tribune_state::ids::{CheckId, ServiceId};
@@ -79,7 +78,7 @@ impl Import {
         saved.checks.retain(|id, check| {
             !self.removed_checks.contains(id) && !self.removed_services.contains(&check.service)
         });
-        let (mut added, mut deregistered_services) = (BTreeSet::new(), Vec::new());
+        let (mut added, mut deregistered_services) = (SortedSet::new(), Vec::new());
         for ImportedService { definition, sidecar_of, is_new } in self.services {
             let id = ServiceId::from(definition.id.as_str());
             let service = PersistedService { definition, sidecar_of, ..Default::default() };

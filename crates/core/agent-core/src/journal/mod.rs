@@ -7,10 +7,10 @@
 mod first_agents;
 pub mod import;
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
+use tribune_sorted::{SortedMap, SortedSet};
 use tribune_state::catalog::CheckStatus;
 use tribune_state::ids::{CheckId, ServiceId};
 use tribune_storage::DiskError;
@@ -63,9 +63,9 @@ pub(crate) struct Journal {
     /// False if the agent has no data directory.
     pub is_on: bool,
     lines: Vec<u8>,
-    states: BTreeSet<CheckId>,
+    states: SortedSet<CheckId>,
     /// States from the disk whose checks are not registered yet.
-    pub restored: BTreeMap<CheckId, PersistedState>,
+    pub restored: SortedMap<CheckId, PersistedState>,
     /// The number of lines so far. The states of one save count as one.
     pub put: u64,
     /// The number of lines on disk.
@@ -85,9 +85,9 @@ pub(crate) struct Journal {
 /// The contents of a file.
 #[derive(Debug, Default)]
 pub(crate) struct SavedRegistrations {
-    pub services: BTreeMap<ServiceId, PersistedService>,
-    pub checks: BTreeMap<CheckId, PersistedCheck>,
-    pub states: BTreeMap<CheckId, PersistedState>,
+    pub services: SortedMap<ServiceId, PersistedService>,
+    pub checks: SortedMap<CheckId, PersistedCheck>,
+    pub states: SortedMap<CheckId, PersistedState>,
     pub inherits_statuses: bool,
     /// The length of the torn end, which is ignored.
     pub torn_bytes: usize,

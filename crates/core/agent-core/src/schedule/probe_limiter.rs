@@ -3,10 +3,11 @@
 //! Invariant: a probe counts from its start until its result arrives, even if its check is removed
 //! meanwhile.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
+use tribune_sorted::SortedMap;
 use tribune_state::ids::CheckId;
 
 /// The most probes that run at a time.
@@ -51,14 +52,14 @@ pub(crate) type Registration = (CheckId, u64);
 #[derive(Debug)]
 pub(crate) struct ProbeLimiter {
     limits: ProbesMax,
-    running: BTreeMap<Registration, Lane>,
+    running: SortedMap<Registration, Lane>,
     /// For each lane the number of running probes, and the waiting ones.
-    lanes: BTreeMap<Lane, (usize, VecDeque<Registration>)>,
+    lanes: SortedMap<Lane, (usize, VecDeque<Registration>)>,
 }
 
 impl ProbeLimiter {
     pub fn new(limits: ProbesMax) -> ProbeLimiter {
-        ProbeLimiter { limits, running: BTreeMap::new(), lanes: BTreeMap::new() }
+        ProbeLimiter { limits, running: SortedMap::new(), lanes: SortedMap::new() }
     }
 
     /// True if the probe may start now, which counts it as running. Otherwise it waits.

@@ -1,6 +1,6 @@
 //! Chooses the ports of sidecars. A reload chooses many, and visits each service and port once.
 
-use std::collections::{BTreeMap, BTreeSet};
+use tribune_sorted::{SortedMap, SortedSet};
 
 use crate::state::State;
 
@@ -8,9 +8,9 @@ use crate::state::State;
 #[derive(Default)]
 pub(crate) struct SidecarPorts {
     /// The ports of the definitions that are about to be registered.
-    reserved: BTreeSet<i64>,
+    reserved: SortedSet<i64>,
     /// How many services and running proxies use each port. They are counted when first needed.
-    user_counts: Option<BTreeMap<i64, usize>>,
+    user_counts: Option<SortedMap<i64, usize>>,
     /// No port below this one is free.
     search_start: i64,
 }
@@ -45,10 +45,10 @@ impl SidecarPorts {
     }
 }
 
-fn count_users(state: &State) -> BTreeMap<i64, usize> {
+fn count_users(state: &State) -> SortedMap<i64, usize> {
     let of_services = state.services.values().map(|service| service.row.port);
     let of_proxies = state.proxies.ports.values().map(|port| i64::from(*port));
-    let mut counts = BTreeMap::new();
+    let mut counts = SortedMap::new();
     for port in of_services.chain(of_proxies) {
         *counts.entry(port).or_default() += 1;
     }

@@ -35,7 +35,7 @@ fn a_flapping_check_is_held_at_its_worse_status() {
     world.ttl("t", "passing", "well").unwrap();
     assert_eq!(world.status("t"), ("critical".into(), "well".into()));
     assert_eq!(world.catalog_status("t"), "critical");
-    assert_eq!(world.core.state.checks.by_id()["t"].judged, CheckStatus::Passing);
+    assert_eq!(world.core.state.checks.by_id().get("t").unwrap().judged, CheckStatus::Passing);
     let damped_for = world.runs("t").damped_for.to_std();
     assert!(damped_for > secs(60.0) && damped_for < secs(180.0), "{damped_for:?}");
     let held = world.notes.iter().filter(|(_, note)| matches!(note, Note::Held { .. })).count();

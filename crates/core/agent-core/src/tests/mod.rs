@@ -380,7 +380,8 @@ impl World {
     }
 
     fn runs(&self, id: &str) -> WhyRuns {
-        crate::diagnostics::runs(&self.core.state, self.now, &self.core.state.checks.by_id()[id])
+        let check = self.core.state.checks.by_id().get(id).unwrap();
+        crate::diagnostics::runs(&self.core.state, self.now, check)
     }
 
     /// The longest delay of the last probes.

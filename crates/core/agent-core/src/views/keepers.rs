@@ -2,6 +2,7 @@
 //! keepers: every pair of keeper and service has a score, and the best ones win (rendezvous
 //! hashing). A keeper that comes or goes moves only its own share of the services.
 
+use tribune_ordering::Order;
 use tribune_state::ServiceName;
 
 /// How many keepers hold each service.
@@ -11,7 +12,7 @@ pub const HOLDERS: usize = 2;
 pub fn holders<'a>(service: &ServiceName, keepers: impl Iterator<Item = &'a str>) -> Vec<&'a str> {
     let service = service.folded();
     let mut scored: Vec<_> = keepers.map(|keeper| (score(&service, keeper), keeper)).collect();
-    scored.sort_unstable();
+    scored.order();
     scored.into_iter().take(HOLDERS).map(|(_, keeper)| keeper).collect()
 }
 

@@ -14,10 +14,11 @@ mod tests;
 mod token;
 mod view;
 
-use std::collections::BTreeMap;
+use std::ops::Bound::Included;
 use std::time::Duration;
 
 use bytes::Bytes;
+use tribune_sorted::SortedMap;
 use tribune_state::feed::{Batch, FeedQuery, FeedTopic, Scope, Seal, TopicRows};
 use tribune_state::{Caller, LogIndex, ServiceName};
 
@@ -72,10 +73,10 @@ pub struct Found {
 
 #[derive(Debug, Default)]
 pub struct Views {
-    tokens: BTreeMap<TokenId, Token>,
-    views: BTreeMap<(FeedTopic, Scope), TopicView>,
+    tokens: SortedMap<TokenId, Token>,
+    views: SortedMap<(FeedTopic, Scope), TopicView>,
     /// The topics that get no view, and until when.
-    paused: BTreeMap<FeedTopic, Duration>,
+    paused: SortedMap<FeedTopic, Duration>,
     bytes: usize,
     last_version: u64,
     /// Counts the changes of who may read which view.
@@ -185,7 +186,7 @@ impl Views {
             return None;
         }
         let topic = FeedTopic::Service(service.folded());
-        let views = self.views.range((topic.clone(), Scope::default())..);
+        let views = self.views.iter_from(Included(&(topic.clone(), Scope::default())));
         let views = views.take_while(|((other, _), _)| *other == topic);
         views.filter_map(|(_, view)| view.sealed.as_ref()).max_by_key(|it| it.recency())
     }
@@ -273,7 +274,7 @@ impl Views {
     /// A caller may not read a topic any more, or does not need it; without a topic, any.
     pub fn revoke(&mut self, topic: Option<&FeedTopic>, caller: &Caller) {
         let Some(token) = self.tokens.get_mut(&caller.digest()) else { return };
-        let lost = token.topics.extract_if(.., |other, _| topic.is_none_or(|it| it == other));
+        let lost = token.topics.remove_if(|other, _| topic.is_none_or(|it| it == other));
         let lost = Vec::from_iter(lost.map(|(topic, _)| topic));
         let scope = token.scope();
         for topic in lost {
@@ -323,7 +324,7 @@ impl Views {
         let mut idle = Vec::new();
         for token in self.tokens.values_mut() {
             let scope = token.scope();
-            let topics = token.topics.extract_if(.., |_, used_at| *used_at + IDLE_MAX < now);
+            let topics = token.topics.remove_if(|_, used_at| *used_at + IDLE_MAX < now);
             idle.extend(topics.map(|(topic, _)| (topic, scope)));
         }
         idle.into_iter().for_each(|(topic, scope)| self.leave(topic, scope));
@@ -432,7 +433,7 @@ impl Views {
     }
 
     fn remove_unused_tokens(&mut self) {
-        let unused = self.tokens.extract_if(.., |_, token| token.topics.is_empty());
+        let unused = self.tokens.remove_if(|_, token| token.topics.is_empty());
         self.effects.extend(unused.map(|(id, _)| ViewEffect::Stop(StreamId::Token(id))));
     }
 }

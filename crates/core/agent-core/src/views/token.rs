@@ -1,8 +1,8 @@
 //! One token with the views that it may read.
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
+use tribune_sorted::SortedMap;
 use tribune_state::Caller;
 use tribune_state::feed::{FeedTopic, Position, Scope};
 
@@ -20,7 +20,7 @@ pub(super) struct Token {
     pub expires_ms: Option<u64>,
     pub stream: Stream,
     /// Those that a server has let it read, with their last use.
-    pub topics: BTreeMap<FeedTopic, Duration>,
+    pub topics: SortedMap<FeedTopic, Duration>,
 }
 
 impl Token {

@@ -1,9 +1,8 @@
 //! Alias checks repeat the status of another service or node. A service that fails only by one is
 //! an effect of that problem. `instances` deals with the aliases of sidecars.
 
-use std::collections::BTreeMap;
-
 use tribune_api::messages::alias_failing;
+use tribune_sorted::SortedMap;
 use tribune_state::NodeName;
 use tribune_state::catalog::CheckRow;
 use tribune_state::listing::is_sidecar;
@@ -23,7 +22,7 @@ pub(super) struct Echo<'a> {
 /// it cannot tell these checks apart.
 struct Origins<'a> {
     first: &'a CheckRow,
-    first_by_node: BTreeMap<&'a NodeName, &'a CheckRow>,
+    first_by_node: SortedMap<&'a NodeName, &'a CheckRow>,
 }
 
 impl<'a> Origins<'a> {
@@ -39,11 +38,11 @@ pub(super) fn take<'a>(standing: &mut Standing<'a>) -> Vec<Echo<'a>> {
     if !failing().any(|check| check.kind == ALIAS) {
         return Vec::new();
     }
-    let mut origins = BTreeMap::new();
+    let mut origins = SortedMap::new();
     for check in failing().filter(|check| check.kind != ALIAS) {
         let same_name = origins
             .entry(alias_failing(&check.name, ""))
-            .or_insert_with(|| Origins { first: check, first_by_node: BTreeMap::new() });
+            .or_insert_with(|| Origins { first: check, first_by_node: SortedMap::new() });
         same_name.first_by_node.entry(&check.node).or_insert(check);
     }
     let (tables, mut echoes) = (standing.tables, Vec::new());
@@ -52,7 +51,7 @@ pub(super) fn take<'a>(standing: &mut Standing<'a>) -> Vec<Echo<'a>> {
         if alias.kind != ALIAS || !is_failing(alias) || row.is_none_or(|row| is_sidecar(row)) {
             return true;
         }
-        let nearest = origins.range(..=alias.output.clone()).next_back();
+        let nearest = origins.last_where(|start| start.as_str() <= alias.output.as_str());
         let named = nearest.filter(|(start, _)| alias.output.starts_with(start.as_str()));
         let origin = named.map(|(_, same_name)| same_name.likeliest_for(alias));
         echoes.extend(origin.map(|origin| Echo { alias, origin }));
@@ -63,7 +62,7 @@ pub(super) fn take<'a>(standing: &mut Standing<'a>) -> Vec<Echo<'a>> {
 
 pub(super) fn add_effects(findings: &mut [Finding], echoes: &[Echo<'_>], standing: &Standing<'_>) {
     // By whether it is about a node, and its key. Failures come before planned work.
-    let mut positions = BTreeMap::new();
+    let mut positions = SortedMap::new();
     for (position, finding) in findings.iter().enumerate() {
         if !is_of_passing_check(finding.kind) {
             let is_of_node = finding.subject.service.is_empty();

@@ -1,12 +1,12 @@
 //! The problems of services: one of each kind for a service, however many instances have it. A
 //! sidecar counts as a part of the instance that it serves.
 
-use std::collections::BTreeMap;
-
 use tribune_api::catalog::rules::SIDECAR_SUFFIX;
 use tribune_api::messages::{SERVICE_DRAIN_CHECK, SERVICE_MAINTENANCE_CHECK};
 use tribune_api::service::NodeService;
 use tribune_mesh_model::stream::{NOTE_HANGS, fails_calls};
+use tribune_ordering::Order;
+use tribune_sorted::SortedMap;
 use tribune_state::catalog::{CheckRow, ServiceRow};
 use tribune_state::listing::is_sidecar;
 use tribune_state::{NodeName, ServiceName};
@@ -41,7 +41,7 @@ impl Symptom<'_> {
 }
 
 pub(super) fn find(standing: &Standing<'_>) -> Vec<Finding> {
-    let mut by_instance = BTreeMap::<(NodeName, String), Vec<Symptom<'_>>>::new();
+    let mut by_instance = SortedMap::<(NodeName, String), Vec<Symptom<'_>>>::new();
     for check in standing.checks.iter().filter(|check| !check.service_id.is_empty()) {
         let Some(row) = standing.tables.service(&check.node, &check.service_id) else { continue };
         let Some(kind) = kind_of(check, row, standing) else { continue };
@@ -51,7 +51,7 @@ pub(super) fn find(standing: &Standing<'_>) -> Vec<Finding> {
         let symptom = Symptom { kind, check, service, is_of_sidecar };
         by_instance.entry(instance).or_default().push(symptom);
     }
-    let mut by_service = BTreeMap::<_, Vec<Symptom<'_>>>::new();
+    let mut by_service = SortedMap::<_, Vec<Symptom<'_>>>::new();
     for symptom in by_instance.into_values().flat_map(causes) {
         by_service.entry((symptom.service.folded(), symptom.kind)).or_default().push(symptom);
     }
@@ -100,7 +100,7 @@ fn causes(mut symptoms: Vec<Symptom<'_>>) -> Vec<Symptom<'_>> {
     if symptoms.iter().any(|symptom| is_failing(symptom.check) && !symptom.is_echo()) {
         symptoms.retain(|symptom| !(symptom.is_echo() && symptom.is_of_sidecar));
     }
-    symptoms.sort_by_key(|symptom| (!is_critical(symptom.check), symptom.is_of_sidecar));
+    symptoms.order_by_key(|symptom| (!is_critical(symptom.check), symptom.is_of_sidecar));
     let mut causes = Vec::<Symptom<'_>>::new();
     let has_failure = symptoms.iter().any(Symptom::is_failure);
     for symptom in symptoms {

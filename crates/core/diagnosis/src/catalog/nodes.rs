@@ -1,8 +1,7 @@
 //! The problems of nodes. Each names the services that it affects, so that these need no entry.
 
-use std::collections::BTreeMap;
-
 use tribune_api::messages::NODE_MAINTENANCE_CHECK;
+use tribune_sorted::SortedMap;
 use tribune_state::NodeName;
 use tribune_state::catalog::{CheckRow, SERVER_SERVICE};
 
@@ -12,7 +11,7 @@ use crate::finding::Finding;
 use crate::report::{ProblemKind, Severity};
 
 pub(super) fn find(standing: &Standing<'_>) -> Vec<Finding> {
-    let mut worst = BTreeMap::new();
+    let mut worst = SortedMap::new();
     for check in standing.checks.iter().filter(|check| check.service_id.is_empty()) {
         let Some(kind) = kind_of(check, standing) else { continue };
         let kept = worst.entry((check.node.folded(), kind)).or_insert(*check);

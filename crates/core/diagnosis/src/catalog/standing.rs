@@ -1,9 +1,10 @@
 //! The part of the catalog that one viewer may read, and which of its instances are out of use.
 
 use std::cell::RefCell;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use tribune_sorted::{SortedMap, SortedSet};
 use tribune_state::acl::RowFilter;
 use tribune_state::catalog::{CatalogTables, CheckRow, SERF_HEALTH, ServiceRow};
 use tribune_state::listing::is_sidecar;
@@ -21,10 +22,10 @@ pub(super) struct Standing<'a> {
     pub checks: Vec<&'a CheckRow>,
     filter: RowFilter<'a>,
     /// The nodes and instances with a critical check. A node has the empty id.
-    critical: BTreeSet<(NodeName, &'a str)>,
+    critical: SortedSet<(NodeName, &'a str)>,
     failing_nodes: BTreeSet<NodeName>,
     /// A service may be on thousands of lost nodes.
-    counted: RefCell<BTreeMap<ServiceName, Usable>>,
+    counted: RefCell<SortedMap<ServiceName, Usable>>,
 }
 
 /// So many of a service's instances have no critical check, and neither have their nodes.

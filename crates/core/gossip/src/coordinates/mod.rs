@@ -5,11 +5,12 @@
 //! and others, "Network Coordinates in the Wild" (2007), for the filter and for gravity.
 //! Invariant: all numbers are finite, whatever other nodes send.
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 use rand_chacha::ChaCha8Rng;
 use rand_chacha::rand_core::{RngCore, SeedableRng};
+use tribune_ordering::Order;
+use tribune_sorted::SortedMap;
 
 use crate::member::NodeName;
 use crate::wire::coordinate::{Coordinate, DIMENSIONS, ERROR_MAX, HEIGHT_MIN};
@@ -20,7 +21,7 @@ pub(crate) struct Coordinates {
     pub own: Coordinate,
     /// What the space has missed in the last round trips, in seconds.
     residuals: [f64; RESIDUALS],
-    peers: BTreeMap<NodeName, Peer>,
+    peers: SortedMap<NodeName, Peer>,
 }
 
 #[derive(Debug)]
@@ -51,7 +52,7 @@ impl Coordinates {
         *peer = Peer { coordinate: other, round_trips: [newest, second, third] };
         // The median ignores a single late answer.
         let mut sorted = peer.round_trips;
-        sorted.sort_by(f64::total_cmp);
+        sorted.order_by(f64::total_cmp);
         let [_, measured, _] = sorted;
 
         let own = &mut self.own;

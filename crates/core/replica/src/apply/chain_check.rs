@@ -5,8 +5,9 @@
 //! server with another state has damaged memory or met a bug, and must stop. If no majority
 //! answers in time, the leader's state counts: two states must not stay in use.
 
-use std::collections::BTreeMap;
 use std::time::Duration;
+
+use tribune_sorted::SortedMap;
 
 use crate::consensus::members::Members;
 use crate::consensus::message::{MessageKind, RaftMessage, StateHash};
@@ -28,7 +29,7 @@ pub(crate) struct ChainCheck {
     /// As the leader: the state to compare, and when it was chosen.
     round: Option<(StateHash, Duration)>,
     /// The chain hashes of the others after the same entry, by Raft id.
-    answers: BTreeMap<u64, u64>,
+    answers: SortedMap<u64, u64>,
 }
 
 impl ChainCheck {

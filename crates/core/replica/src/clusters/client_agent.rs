@@ -4,11 +4,13 @@
 //! the place of its own.
 //! Invariant: an agent uses no server that is known to belong to another cluster.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::time::Duration;
 
 use tribune_gossip::{Member, Members};
+use tribune_ordering::CollectOrdered;
+use tribune_sorted::{SortedMap, SortedSet};
 use uuid::Uuid;
 
 use super::{ClusterId, ClusterTag, SERVERS_USUAL, choose};
@@ -29,7 +31,7 @@ pub struct OwnCluster {
     /// The servers that it uses.
     pub servers: BTreeSet<SocketAddr>,
     /// The servers of other clusters, by their names.
-    pub foreign: BTreeMap<String, ClusterId>,
+    pub foreign: SortedMap<String, ClusterId>,
     /// Where only servers of other clusters are: the agent must have no connection to them.
     pub foreign_addresses: BTreeSet<SocketAddr>,
     /// True until the agent knows the whole pool. Before, it chooses no cluster: the first server
@@ -86,7 +88,7 @@ impl OwnCluster {
         let own_id = self.id?;
         let servers = servers(members, datacenter);
         let answering = || servers.iter().filter(|server| server.status == PoolStatus::Alive);
-        let clusters: BTreeSet<Option<ClusterId>> =
+        let clusters: SortedSet<Option<ClusterId>> =
             answering().map(|server| server.tag.cluster()).collect();
         let only = clusters.first().copied().flatten().filter(|_| clusters.len() == 1)?;
         let may_return = |server: &&PoolServer| {
@@ -162,7 +164,7 @@ impl OwnCluster {
             .filter_map(|server| Some((server.name.clone(), server.tag.cluster()?)))
             .collect();
         let with_cluster = foreign().filter(|server| server.tag.cluster().is_some());
-        self.foreign_addresses = with_cluster.map(|server| server.address).collect();
+        self.foreign_addresses = with_cluster.map(|server| server.address).collect_set();
         // A new server may have the address of one that has failed.
         for server in servers.iter().filter(is_own) {
             self.foreign_addresses.remove(&server.address);
@@ -283,7 +285,7 @@ fn best<'a>(servers: impl Iterator<Item = &'a PoolServer>) -> BTreeSet<SocketAdd
         (PoolStatus::Failed, _) => 2,
         (PoolStatus::Left, _) => 3,
     };
-    let mut ranked = BTreeMap::<u8, BTreeSet<SocketAddr>>::new();
+    let mut ranked = SortedMap::<u8, BTreeSet<SocketAddr>>::new();
     for server in servers.filter(|server| server.status != PoolStatus::Left) {
         ranked.entry(rank(server)).or_default().insert(server.address);
     }
@@ -292,6 +294,8 @@ fn best<'a>(servers: impl Iterator<Item = &'a PoolServer>) -> BTreeSet<SocketAdd
 
 #[cfg(test)]
 mod tests {
+    use std::collections::BTreeMap;
+
     use tribune_gossip::{MemberStatus, NodeDescription, NodeName, Tags};
 
     use super::*;

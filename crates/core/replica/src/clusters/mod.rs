@@ -7,11 +7,11 @@ mod claim;
 mod client_agent;
 mod other_servers;
 
-use std::collections::BTreeMap;
 use std::fmt;
 use std::str::FromStr;
 
 use tribune_gossip::{Member, Members};
+use tribune_sorted::SortedMap;
 use uuid::Uuid;
 
 pub use self::claim::{Claim, ClaimTag, Conduct};
@@ -152,7 +152,7 @@ pub fn apart(members: &Members, names: [&str; 2]) -> Option<[ClusterId; 2]> {
 pub(crate) fn choose(
     pool: impl Iterator<Item = (ClusterTag, Option<PoolStatus>)>,
 ) -> Option<ClusterId> {
-    let mut agents = BTreeMap::<ClusterId, Agents>::new();
+    let mut agents = SortedMap::<ClusterId, Agents>::new();
     for (tag, server) in pool {
         if let Some(cluster) = tag.cluster() {
             let known = agents.entry(cluster).or_default();

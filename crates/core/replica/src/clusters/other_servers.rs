@@ -4,9 +4,10 @@
 //! grant the same lock. Only the cluster with the strongest [`Claim`] may offer itself.
 //! Invariant: servers that see the same members choose the same cluster.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use tribune_gossip::{Member, Members};
+use tribune_sorted::SortedMap;
 use tribune_state::system::Mode;
 use uuid::Uuid;
 
@@ -46,7 +47,7 @@ impl OtherServers {
         let own_cluster = members.get(own_name).and_then(cluster);
         let own_tag = members.get(own_name).and_then(ClaimTag::of).unwrap_or_default();
         let mut found = OtherServers { awaited: own_tag.awaited, ..OtherServers::default() };
-        let mut contenders = BTreeMap::<Uuid, Contender>::new();
+        let mut contenders = SortedMap::<Uuid, Contender>::new();
         for member in members.values().filter(|member| is_of(member, datacenter)) {
             found.lists_consul_server |= Program::of(member).is_consul_server();
             let claimant = ClaimTag::of(member).and_then(|tag| Some((cluster(member)?, tag.claim)));

@@ -1,9 +1,9 @@
 //! The leader's tasks for access control: it writes the built-in rows, removes expired tokens, and
 //! holds what agents have counted. Agents send their counts to each new leader.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use tribune_sorted::{SortedMap, SortedSet};
 use tribune_state::acl::{AclCommand, AclSettings, UsageReport, UsedRight};
 use tribune_state::cache::Cache;
 use tribune_state::codec::encoded_bytes;
@@ -64,8 +64,8 @@ impl AclTasks {
 
     /// The counts for one token. Once half of a message is full, only new rules are added.
     pub fn usage(&self, accessor: &str) -> Vec<UsageReport> {
-        let (mut bytes, mut rules) = (0, BTreeSet::new());
-        let by_node: BTreeMap<_, _> =
+        let (mut bytes, mut rules) = (0, SortedSet::new());
+        let by_node: SortedMap<_, _> =
             self.reports.values().map(|report| (&report.node, report)).collect();
         let of_token = |report: &UsageReport| {
             let mut report = report.clone();

@@ -3,8 +3,9 @@
 //!
 //! Invariant: the last report of an agent counts until the next one, however old it is.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
+use tribune_sorted::SortedMap;
 use tribune_state::NodeName;
 use tribune_state::cache::Cache;
 use tribune_state::codec::encoded_bytes;
@@ -57,7 +58,7 @@ impl ReportedTokens {
     /// An agent that has left uses no new tokens, so any report of it will do.
     pub fn reports(&self, agents: Vec<KnownAgent>) -> TokenReports {
         let rounds =
-            BTreeMap::from_iter(self.reports.values().map(|report| (&report.node, report.round)));
+            SortedMap::from_iter(self.reports.values().map(|report| (&report.node, report.round)));
         let missing =
             agents.into_iter().filter_map(|agent| match rounds.get(&agent.name.folded()) {
                 Some(round) if *round == self.round || agent.has_left => None,

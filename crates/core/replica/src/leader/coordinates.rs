@@ -1,9 +1,9 @@
 //! Collects the network coordinates of nodes and writes them in batches. Single updates of a large
 //! pool would fill the log. A lost update does no harm, because nodes send new ones regularly.
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
+use tribune_sorted::SortedMap;
 use tribune_state::NodeName;
 use tribune_state::coordinate::CoordinateRow;
 
@@ -24,7 +24,7 @@ const NAMES_BYTES_MAX: usize = 512;
 /// The updates since the last batch: the latest of each node.
 #[derive(Debug, Default)]
 pub(crate) struct Coordinates {
-    pending: BTreeMap<(NodeName, String), CoordinateRow>,
+    pending: SortedMap<(NodeName, String), CoordinateRow>,
     written_at: Duration,
 }
 

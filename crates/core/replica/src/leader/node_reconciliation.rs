@@ -12,6 +12,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use tribune_sorted::SortedMap;
 use tribune_state::catalog::{
     CatalogCommand, CheckStatus, Deregister, NodeRow, Register, SERF_HEALTH, serf_health,
 };
@@ -104,7 +105,7 @@ pub(crate) struct PoolNodes {
     /// Nodes that were registered after their agents had left, or with another id than that of
     /// their server, and when they are compared. The agent may be back, or may have been replaced,
     /// and the pool learns it a moment later.
-    returning: BTreeMap<NodeName, Option<Duration>>,
+    returning: SortedMap<NodeName, Option<Duration>>,
     /// False while nodes may name an earlier datacenter.
     has_datacenter: bool,
 }
@@ -255,7 +256,7 @@ impl PoolNodes {
         for at in self.returning.values_mut() {
             at.get_or_insert(now + RETURN_TIME);
         }
-        let due = self.returning.extract_if(.., |_, at| at.is_some_and(|at| at <= now));
+        let due = self.returning.remove_if(|_, at| at.is_some_and(|at| at <= now));
         self.queue.extend(due.map(|(name, _)| name));
         let mut commands = Vec::new();
         if !self.has_datacenter {

@@ -3,11 +3,13 @@
 //! Agents repeat their reports, and the state has the step of each rollout. So a new leader needs
 //! nothing of the old one: it only begins the times of a step again.
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::ops::Bound::{Excluded, Unbounded};
+use std::collections::BTreeSet;
+use std::ops::Bound::Excluded;
 use std::sync::Arc;
 use std::time::Duration;
 
+use tribune_ordering::CollectOrdered;
+use tribune_sorted::SortedMap;
 use tribune_state::acl::RowFilter;
 use tribune_state::codec::encoded_bytes;
 use tribune_state::push::{
@@ -35,12 +37,12 @@ const QUICK_NODES_MAX: usize = 500;
 #[derive(Debug, Default)]
 pub struct Pushes {
     /// By the name of the node in lower case.
-    reports: BTreeMap<NodeName, Held>,
+    reports: SortedMap<NodeName, Held>,
     bytes: usize,
     /// The nodes whose reports have other prefixes than the state.
     changed: BTreeSet<NodeName>,
     /// By the id of a rollout and the number of its step.
-    steps: BTreeMap<(Index, usize), StepTimes>,
+    steps: SortedMap<(Index, usize), StepTimes>,
 }
 
 #[derive(Debug)]
@@ -103,7 +105,7 @@ impl Pushes {
         after: &NodeName,
     ) -> (Vec<HeldReport>, Option<NodeName>) {
         let (mut found, mut bytes) = (Vec::new(), 0);
-        for (node, held) in self.reports.range::<NodeName, _>((Excluded(after), Unbounded)) {
+        for (node, held) in self.reports.iter_from(Excluded(after)) {
             let mut shown = held.at(now);
             if shown.keep(prefix, &RowFilter::new(&Rights::All)) {
                 bytes += encoded_bytes(&shown);
@@ -135,9 +137,9 @@ impl Pushes {
 
     /// The commands that are due.
     pub fn tick(&mut self, now: Duration, view: &View) -> Vec<Command> {
-        let old = self.reports.extract_if(.., |_, held| now > held.came_at + 3 * REPORT_INTERVAL);
+        let old = self.reports.remove_if(|_, held| now > held.came_at + 3 * REPORT_INTERVAL);
         self.bytes -= old.map(|(_, held)| held.bytes).sum::<usize>();
-        let (mut commands, mut steps) = (Vec::from_iter(self.follow()), BTreeMap::new());
+        let (mut commands, mut steps) = (Vec::from_iter(self.follow()), SortedMap::new());
         for rollout in view.pushes().running() {
             let step = (rollout.id, rollout.begun.len());
             let new = StepTimes { began_at: now, reported_at: None, decided_at: None };
@@ -235,7 +237,7 @@ impl Held {
 }
 
 fn prefixes(report: &NodeReport) -> BTreeSet<Key> {
-    report.syncs.iter().map(|sync| sync.prefix.as_str().into()).collect()
+    report.syncs.iter().map(|sync| Key::from(sync.prefix.as_str())).collect_set()
 }
 
 fn is_quick(rollout: &Rollout) -> bool {

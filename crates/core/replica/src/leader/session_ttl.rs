@@ -4,9 +4,9 @@
 //!
 //! Source: <https://developer.hashicorp.com/consul/docs/dynamic-app-config/sessions>.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use tribune_sorted::{SortedMap, SortedSet};
 use tribune_state::SessionId;
 use tribune_state::deadlines::Deadlines;
 use tribune_state::session::Risk;
@@ -19,11 +19,11 @@ const TTL_MULTIPLIER: u32 = 2;
 pub(crate) struct SessionTtl {
     deadlines: Deadlines<SessionId>,
     /// Sessions whose end is proposed. The log may already contain it.
-    ending: BTreeSet<SessionId>,
+    ending: SortedSet<SessionId>,
     /// Sessions that a write in the log may end, with the index of that write.
-    at_risk: BTreeMap<SessionId, u64>,
+    at_risk: SortedMap<SessionId, u64>,
     /// Sessions that a write in the log creates, with the index of that write.
-    beginning: BTreeMap<SessionId, u64>,
+    beginning: SortedMap<SessionId, u64>,
 }
 
 impl SessionTtl {

@@ -1,9 +1,9 @@
 //! The last introduction of every server that this one has met, including foreign servers. An
 //! introduction may be out of date: a member that has a leader does not repeat it.
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
+use tribune_sorted::SortedMap;
 use tribune_state::NodeName;
 use tribune_state::level::Level;
 use uuid::Uuid;
@@ -22,7 +22,7 @@ const ASK_AFTER: Duration = Duration::from_millis(200);
 /// All servers that ever introduced themselves.
 #[derive(Debug, Default)]
 pub(crate) struct MetServers {
-    by_id: BTreeMap<u64, MetServer>,
+    by_id: SortedMap<u64, MetServer>,
 }
 
 /// A server that has introduced itself.

@@ -9,9 +9,9 @@ mod met;
 mod published;
 mod refused;
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
+use tribune_sorted::SortedMap;
 use tribune_state::View;
 use uuid::Uuid;
 
@@ -40,7 +40,7 @@ pub(crate) struct Membership {
     /// The introduction of this server; none in tests with fixed members.
     own: Option<Hello>,
     /// The last introduction of each server that is not a member.
-    others: BTreeMap<u64, Introduction>,
+    others: SortedMap<u64, Introduction>,
     pub refused: RefusedServers,
     pub met: MetServers,
     /// The process that speaks for each server.
@@ -260,7 +260,7 @@ impl Membership {
         members: &Members,
     ) -> Option<Vec<(u64, String)>> {
         let rows = view.servers().filter(|row| members.contains(row.raft_id));
-        let mut wanted: BTreeMap<u64, String> =
+        let mut wanted: SortedMap<u64, String> =
             rows.map(|row| (row.raft_id, row.address.clone())).collect();
         // A server that was removed must learn that.
         let left = view.left_servers().map(|left| &left.server);

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use tribune_ordering::Order;
 use tribune_state::View;
 
 use crate::clusters::ClusterTag;
@@ -63,7 +64,7 @@ impl DriverState {
         let names = |ids: &[u64]| {
             let rows = view.servers().filter(|row| ids.contains(&row.raft_id));
             let mut names: Vec<_> = rows.map(|row| row.name.to_string()).collect();
-            names.sort();
+            names.order();
             names
         };
         let names =

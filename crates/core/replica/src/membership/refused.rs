@@ -1,8 +1,9 @@
 //! The servers that this one has refused. The operator hears of each refusal once, and the refused
 //! server repeatedly, because messages get lost.
 
-use std::collections::BTreeMap;
 use std::time::Duration;
+
+use tribune_sorted::SortedMap;
 
 use super::{GONE_AFTER, OTHERS_MAX};
 use crate::foreign_servers::Refusal;
@@ -14,7 +15,7 @@ const REPORT_AGAIN_AFTER: Duration = Duration::from_secs(60);
 /// The servers that were refused a short time ago.
 #[derive(Debug, Default)]
 pub(crate) struct RefusedServers {
-    by_id: BTreeMap<u64, RefusedServer>,
+    by_id: SortedMap<u64, RefusedServer>,
 }
 
 /// A server that does not belong here.

@@ -1,8 +1,10 @@
 //! What a server holds in order to lead. None of it is in the log: the next leader builds its own
 //! from the state, and from what it hears.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::time::Duration;
+
+use tribune_sorted::SortedMap;
 
 use super::succession::Succession;
 use super::write_delays::WriteDelays;
@@ -34,10 +36,10 @@ impl Leadership {
 #[derive(Default)]
 pub(super) struct MemberHealth {
     /// Since when each healthy member is healthy.
-    stable_since: BTreeMap<u64, Duration>,
+    stable_since: SortedMap<u64, Duration>,
     /// When each member last answered this leader. It starts with the last message of any kind
     /// from before this server led it, so that a new member or leader has time for a first answer.
-    pub answered_at: BTreeMap<u64, Option<Duration>>,
+    pub answered_at: SortedMap<u64, Option<Duration>>,
     /// When members were last found unhealthy.
     pub checked_at: Duration,
     /// The members that were reported as failed, and those with a bad disk.

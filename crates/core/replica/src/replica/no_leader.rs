@@ -1,8 +1,8 @@
 //! Why the cluster has no leader, as far as this server knows. The cause decides what an
 //! operator must do: wait, start a server, correct a setting, or recover.
 
-use std::collections::BTreeSet;
-
+use tribune_ordering::Order;
+use tribune_sorted::SortedSet;
 use tribune_state::system::ServerRow;
 
 use super::autopilot;
@@ -60,7 +60,7 @@ fn cause(replica: &ReplicaState, members: &Members, obstacle: Option<Obstacle>) 
     }
     let found = others.map(|other| &other.server).chain([&own_hello.server]);
     let mut found: Vec<String> = found.map(|server| server.name.to_string()).collect();
-    found.sort();
+    found.order();
     if found.len() >= usize::try_from(expected).unwrap_or(usize::MAX) {
         return NoLeaderCause::Electing;
     }
@@ -83,7 +83,7 @@ fn missing(replica: &ReplicaState, members: &Members) -> Option<MissingVoters> {
     if has_majority(&members.voters) && has_majority(&members.old_voters) {
         return None;
     }
-    let voters: BTreeSet<&u64> = members.voters.iter().chain(&members.old_voters).collect();
+    let voters: SortedSet<&u64> = members.voters.iter().chain(&members.old_voters).collect();
     let is_empty = |row: &ServerRow| {
         replica.membership.newcomers(members).any(|hello| row.conflicts(&hello.server))
     };

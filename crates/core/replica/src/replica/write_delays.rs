@@ -4,7 +4,7 @@
 //!
 //! Delays are counted in ticks, so that they scale with the timeouts of consensus.
 
-use std::collections::BTreeMap;
+use tribune_sorted::SortedMap;
 
 use crate::consensus::Consensus;
 
@@ -14,7 +14,7 @@ const REMEMBERED_TICKS: u32 = 100;
 
 /// The delays of the members, by Raft id.
 #[derive(Debug, Default)]
-pub(super) struct WriteDelays(BTreeMap<u64, WriteDelay>);
+pub(super) struct WriteDelays(SortedMap<u64, WriteDelay>);
 
 impl WriteDelays {
     /// To be called at each tick of a leader.

@@ -7,9 +7,10 @@
 //! [`Priority`](super::Priority) decides what a loaded server refuses; these limits hold also
 //! without load.
 
-use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::time::Duration;
+
+use tribune_sorted::SortedMap;
 
 /// What happens to requests above a limit.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -88,7 +89,7 @@ const SHARES_MAX: usize = 1 << 14;
 /// Equal parts of a limit.
 #[derive(Clone, Debug, Default, PartialEq)]
 struct Shares<K> {
-    by_holder: BTreeMap<K, RateLimit>,
+    by_holder: SortedMap<K, RateLimit>,
     cleaned_at: Duration,
 }
 

@@ -8,10 +8,10 @@ mod series;
 #[cfg(test)]
 mod tests;
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use tribune_sorted::SortedMap;
 use tribune_state::connect::{
     CallHistory, CallReport, Calls, FailureCause, Latencies, PairCalls, PairList, PairSelection,
     ReceivedCalls, SentCalls,
@@ -35,7 +35,7 @@ const CLEANUP_INTERVAL: Duration = Duration::from_secs(10);
 #[derive(Debug, Default)]
 pub(crate) struct Traffic {
     pairs: Pairs,
-    failures: BTreeMap<Arc<Pair>, Failures>,
+    failures: SortedMap<Arc<Pair>, Failures>,
     /// Every busy proxy reports within this time.
     recent: Series<1, 11>,
     minute: Series<10, 6>,
@@ -177,7 +177,7 @@ impl Traffic {
     }
 
     fn history(&self, pair: &Pair, step_s: u64) -> CallHistory {
-        let mut points = BTreeMap::<u64, Tally>::new();
+        let mut points = SortedMap::<u64, Tally>::new();
         for (start_s, tally) in self.hour.steps(pair) {
             points.entry(start_s - start_s % step_s).or_default().add(tally);
         }

@@ -3,10 +3,11 @@
 //! Invariant: only a destination's proxy can say that a call was allowed. The pairs that only their
 //! sources name have room of their own, so they cannot displace any that a destination has seen.
 
-use std::collections::BTreeMap;
+use std::ops::Bound::Included;
 use std::sync::Arc;
 use std::time::Duration;
 
+use tribune_sorted::SortedMap;
 use tribune_state::config_entry::WILDCARD;
 
 /// Twenty callers for each of a thousand services.
@@ -58,12 +59,12 @@ impl Pair {
 pub(super) struct Pairs {
     received: Sightings,
     /// By source.
-    unconfirmed: BTreeMap<String, Sightings>,
+    unconfirmed: SortedMap<String, Sightings>,
     /// The number of pairs in `unconfirmed`, over all sources.
     unconfirmed_count: usize,
 }
 
-type Sightings = BTreeMap<Arc<Pair>, Sighting>;
+type Sightings = SortedMap<Arc<Pair>, Sighting>;
 
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Sighting {
@@ -83,7 +84,7 @@ impl Pairs {
     /// How many pairs there may be while this service adds its callers.
     pub fn room_for(&self, destination: &str) -> usize {
         let first = Pair::local(destination, "");
-        let from_first = self.received.range::<Pair, _>(&first..);
+        let from_first = self.received.iter_from::<Pair>(Included(&first));
         let own = from_first.take_while(|(pair, _)| pair.destination == destination).count();
         PAIRS_MAX.min(self.received.len() - own + CALLERS_MAX)
     }
@@ -114,7 +115,7 @@ impl Pairs {
         }
         let own = self.unconfirmed.get(&pair.source);
         let is_known = own.is_some_and(|own| own.contains_key(&pair));
-        let has_room = own.map_or(0, BTreeMap::len) < DESTINATIONS_MAX
+        let has_room = own.map_or(0, SortedMap::len) < DESTINATIONS_MAX
             && self.unconfirmed_count < UNCONFIRMED_PAIRS_MAX;
         let pair = if is_known || (has_room && pair.fits()) { pair } else { Pair::of_wildcards() };
         let own = self.unconfirmed.entry(pair.source.clone()).or_default();
@@ -130,12 +131,12 @@ impl Pairs {
             own.retain(|_, sighting| now < sighting.last + UNCONFIRMED_SILENCE_MAX);
             !own.is_empty()
         });
-        self.unconfirmed_count = self.unconfirmed.values().map(BTreeMap::len).sum();
+        self.unconfirmed_count = self.unconfirmed.values().map(SortedMap::len).sum();
     }
 
     /// The pairs that a reader wants.
-    pub fn select(&self, is_wanted: impl Fn(&Pair) -> bool) -> BTreeMap<&Pair, Sighting> {
-        let mut found = BTreeMap::new();
+    pub fn select(&self, is_wanted: impl Fn(&Pair) -> bool) -> SortedMap<&Pair, Sighting> {
+        let mut found = SortedMap::new();
         // What the destination says comes last, and replaces the other.
         for (pair, sighting) in self.unconfirmed.values().flatten().chain(&self.received) {
             if is_wanted(pair) {

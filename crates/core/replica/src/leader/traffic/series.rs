@@ -1,8 +1,9 @@
 //! The counts of all pairs of services in the last steps of time.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 use std::sync::Arc;
 
+use tribune_sorted::SortedMap;
 use tribune_state::connect::{CallSummary, Latencies};
 
 use super::pairs::Pair;
@@ -14,11 +15,11 @@ pub(super) struct Series<const STEP_S: u64, const STEPS: u64>(VecDeque<Step>);
 #[derive(Debug)]
 struct Step {
     start_s: u64,
-    tallies: BTreeMap<Arc<Pair>, Tally>,
+    tallies: SortedMap<Arc<Pair>, Tally>,
     bytes: usize,
 }
 
-/// An entry in a map whose nodes are two thirds full.
+/// An entry in a map whose chunks are two thirds full.
 const TALLY_BYTES: usize = size_of::<(Arc<Pair>, Tally)>() * 3 / 2;
 
 impl<const STEP_S: u64, const STEPS: u64> Series<STEP_S, STEPS> {
@@ -30,7 +31,7 @@ impl<const STEP_S: u64, const STEPS: u64> Series<STEP_S, STEPS> {
     pub fn add(&mut self, now_s: u64, pair: &Arc<Pair>, counts: Counts, timed: Option<&Latencies>) {
         let start_s = now_s - now_s % STEP_S;
         if self.0.back().is_none_or(|last| last.start_s != start_s) {
-            self.0.push_back(Step { start_s, tallies: BTreeMap::new(), bytes: 0 });
+            self.0.push_back(Step { start_s, tallies: SortedMap::new(), bytes: 0 });
         }
         let Some(Step { tallies, bytes, .. }) = self.0.back_mut() else { return };
         let tally = tallies.entry(pair.clone()).or_insert_with(|| {

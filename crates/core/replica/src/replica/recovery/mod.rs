@@ -8,6 +8,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use tribune_ordering::Order;
 use tribune_state::View;
 use tribune_state::system::ServerRow;
 use tribune_storage::{Disk, HardState, RecoveredLog, SnapshotError};
@@ -108,7 +109,7 @@ impl Survivor {
         };
         let others = ids.into_iter().filter(|id| *id != self.replica.state.config.id);
         let mut others: Vec<FormerMember> = others.map(former).collect();
-        others.sort_by_key(|other| other.server.as_ref().map(|row| row.name.to_string()));
+        others.order_by_key(|other| other.server.as_ref().map(|row| row.name.to_string()));
         others
     }
 
