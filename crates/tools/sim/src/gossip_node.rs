@@ -1,7 +1,7 @@
 //! The part of a simulated process in the gossip pool, which runs the production code. The worlds
 //! carry out its effects.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -9,6 +9,7 @@ use std::time::Duration;
 use tribune_gossip::{
     AllowedNetworks, DEFAULT_LABEL, Effect, Input, Members, Pool, PoolConfig, Tags, Timing,
 };
+use tribune_ordering::CollectOrdered;
 use tribune_replica::agents;
 
 /// The datacenter of all agents.
@@ -51,7 +52,7 @@ pub fn tags(
     let id = uuid::Uuid::from_u128(id).to_string();
     let common = [("dc", DATACENTER.to_owned()), (agents::ROLE, role.to_owned()), ("id", id)];
     let all = common.into_iter().chain(extra_tags);
-    let all: BTreeMap<String, String> = all.map(|(name, value)| (name.to_owned(), value)).collect();
+    let all = all.map(|(name, value)| (name.to_owned(), value)).collect_map();
     Tags::new(&all).unwrap_or_default()
 }
 

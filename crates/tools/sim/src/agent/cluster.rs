@@ -1,10 +1,10 @@
 //! The cluster as the agent sees it: a log of writes, the real state, and answers that may be late
 //! or lost.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use tribune_agent_core::{CatalogSnapshot, WriteResult};
+use tribune_sorted::{SortedMap, SortedSet};
 use tribune_state::catalog::CatalogCommand;
 use tribune_state::{Command, Outcome};
 
@@ -140,7 +140,7 @@ fn done(world: &mut World, write: Write) -> RuleResult {
     }
 }
 
-fn remember_tags(tags: &mut BTreeMap<String, BTreeSet<Vec<String>>>, command: &CatalogCommand) {
+fn remember_tags(tags: &mut SortedMap<String, SortedSet<Vec<String>>>, command: &CatalogCommand) {
     match command {
         CatalogCommand::Register(register) if register.node.node.as_str() == NODE => {
             if let Some(service) = &register.service {

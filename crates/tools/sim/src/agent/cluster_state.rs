@@ -1,10 +1,11 @@
 //! The catalog of the cluster, and the writes that it has not applied yet.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
 use tribune_agent_core::CatalogSnapshot;
+use tribune_sorted::{SortedMap, SortedSet};
 use tribune_state::catalog::{CatalogCommand, CheckRow, NodeRow, ServiceRow};
 use tribune_state::ids::{LogIndex, NodeName};
 use tribune_state::{Command, Entry, Outcome, Stamp, Store, View};
@@ -27,9 +28,9 @@ pub struct Cluster {
     pub writes: u64,
     /// The last external change of each service and check on the agent's node, as a number of the
     /// model.
-    pub external_changes: BTreeMap<Item, u64>,
+    pub external_changes: SortedMap<Item, u64>,
     /// All tags that each service has ever had in the catalog.
-    pub tags: BTreeMap<String, BTreeSet<Vec<String>>>,
+    pub tags: SortedMap<String, SortedSet<Vec<String>>>,
     /// The rows that do not belong to the agent, as last written.
     pub foreign: Foreign,
 }

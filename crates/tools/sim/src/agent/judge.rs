@@ -1,9 +1,8 @@
 //! Compares the published state with the model after each step, and passes the observations to the
 //! rules.
 
-use std::collections::{BTreeMap, BTreeSet};
-
 use tribune_agent_core::{Change, Effect, Input, Note};
+use tribune_sorted::{SortedMap, SortedSet};
 use tribune_state::catalog::CheckStatus;
 
 use super::client::state::ExpectedResult;
@@ -85,8 +84,8 @@ pub fn shows(
     summary: &InputSummary,
     now: Moment,
 ) -> Result<Vec<Effect>, Violation> {
-    let mut changed = BTreeSet::new();
-    let mut removed = BTreeMap::new();
+    let mut changed = SortedSet::new();
+    let mut removed = SortedMap::new();
     let mut rest = Vec::new();
     for effect in effects {
         match effect {
@@ -113,7 +112,7 @@ pub fn shows(
     Ok(rest)
 }
 
-fn show(world: &mut World, change: Change, changed: &mut BTreeSet<Item>) {
+fn show(world: &mut World, change: Change, changed: &mut SortedSet<Item>) {
     let now = world.queue.now();
     let Some(agent) = &mut world.agent else { return };
     match change {

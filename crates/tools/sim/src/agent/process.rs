@@ -1,10 +1,10 @@
 //! The process of the agent. It uses events where production uses a task, a timer and a thread for
 //! saves.
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 use tribune_agent_core::{AgentCore, Downtime, Input, Settings, read_registrations};
+use tribune_sorted::SortedMap;
 
 use super::desired::node;
 use super::invariants::{RuleResult, Violation, reboot, restart};
@@ -140,13 +140,13 @@ pub fn start(world: &mut World) -> RuleResult {
     world.agent = Some(Box::new(Agent {
         core,
         wall_ms_at_zero,
-        services: BTreeMap::new(),
-        checks: BTreeMap::new(),
-        probes: BTreeMap::new(),
+        services: SortedMap::new(),
+        checks: SortedMap::new(),
+        probes: SortedMap::new(),
         saving: None,
         is_proposing: false,
         reading: None,
-        said: BTreeMap::new(),
+        said: SortedMap::new(),
         timer_at: None,
         timer: 0,
     }));

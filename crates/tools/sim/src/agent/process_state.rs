@@ -1,10 +1,11 @@
 //! What the agent's process holds in memory, and loses when it ends.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
 use tribune_agent_core::{AgentCore, ProbeResult, Save};
+use tribune_sorted::SortedMap;
 use tribune_state::View;
 use tribune_state::catalog::{CheckRow, ServiceRow};
 
@@ -14,10 +15,10 @@ pub struct Agent {
     pub core: AgentCore,
     pub wall_ms_at_zero: u64,
     /// The published services and checks.
-    pub services: BTreeMap<String, Arc<ServiceRow>>,
-    pub checks: BTreeMap<String, Arc<CheckRow>>,
+    pub services: SortedMap<String, Arc<ServiceRow>>,
+    pub checks: SortedMap<String, Arc<CheckRow>>,
     /// The running probes.
-    pub probes: BTreeMap<u64, RunningProbe>,
+    pub probes: SortedMap<u64, RunningProbe>,
     /// The current save, and the last change in it.
     pub saving: Option<(Save, u64)>,
     /// True while a write to the catalog is pending.
@@ -25,7 +26,7 @@ pub struct Agent {
     /// The state that a slow read will return.
     pub reading: Option<View>,
     /// The last outputs of each check, each with the time when it began.
-    pub said: BTreeMap<String, VecDeque<(Duration, String)>>,
+    pub said: SortedMap<String, VecDeque<(Duration, String)>>,
     /// The time of the next timer event.
     pub timer_at: Option<Duration>,
     pub timer: u64,

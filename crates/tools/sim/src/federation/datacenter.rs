@@ -1,9 +1,9 @@
 //! One datacenter: its state, and the processes of its servers.
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 use tribune_federation::{Arranger, Follower, Settings, Site};
+use tribune_sorted::SortedMap;
 use tribune_state::acl::{AclSettings, Denial, Resolver};
 use tribune_state::copies::CopyScope;
 use tribune_state::stamp::Origin;
@@ -52,7 +52,7 @@ pub struct Server {
     pub is_arranging: bool,
     /// The datacenters that it saw in the pool at the last step of the arranger.
     pub pool: [bool; 3],
-    pub followers: BTreeMap<CopyScope, RunningFollower>,
+    pub followers: SortedMap<CopyScope, RunningFollower>,
     started_at: Duration,
     starts: u64,
 }
@@ -64,7 +64,7 @@ impl Server {
             arranger: Arranger::default(),
             is_arranging: false,
             pool: [false; 3],
-            followers: BTreeMap::new(),
+            followers: SortedMap::new(),
             started_at,
             starts,
         }
@@ -209,7 +209,7 @@ pub enum Wait {
 /// The state machines of one server.
 pub struct Machines<'a> {
     pub arranger: &'a mut Arranger,
-    pub followers: &'a mut BTreeMap<CopyScope, RunningFollower>,
+    pub followers: &'a mut SortedMap<CopyScope, RunningFollower>,
 }
 
 pub fn raft_id(server: usize) -> u64 {

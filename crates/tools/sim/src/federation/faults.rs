@@ -1,7 +1,6 @@
 //! The kinds of fault, and those that one world has.
 
-use std::collections::BTreeSet;
-
+use tribune_sorted::SortedSet;
 use tribune_state::Store;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -59,7 +58,7 @@ pub const FAULTS: [(Fault, &str); 22] = [
 #[derive(Default)]
 pub struct Nemesis {
     /// Each seed leaves out some faults.
-    pub absent: BTreeSet<Fault>,
+    pub absent: SortedSet<Fault>,
     /// Earlier states of each datacenter, for backups, recoveries and rollbacks.
     pub earlier: [Vec<Store>; 3],
 }

@@ -1,9 +1,10 @@
 //! Which write each datacenter holds in each cell, and which write has replaced which. It knows
 //! nothing of versions or epochs: it only watches what every entry changes.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::time::Duration;
 
+use tribune_sorted::{SortedMap, SortedSet};
 use tribune_state::acl::{AclCommand, AclKind};
 use tribune_state::copies::{CopyCommand, RowChange, RowFamily, RowId};
 use tribune_state::{Command, Event, View};
@@ -51,17 +52,17 @@ struct Successor {
 #[derive(Default)]
 pub struct Ledger {
     serials: u64,
-    pub held: [BTreeMap<Cell, Holding>; 3],
+    pub held: [SortedMap<Cell, Holding>; 3],
     /// The writes that were put in the place of each, by a client or with a report.
-    successors: BTreeMap<u64, BTreeSet<Successor>>,
+    successors: SortedMap<u64, SortedSet<Successor>>,
     /// The writes that were deleted in the same ways.
     deleted: BTreeSet<u64>,
     /// For each deny that a datacenter has skipped because it had a deny already, the writes with
     /// which clients have replaced that other deny there afterwards.
-    overrides: BTreeMap<u64, BTreeSet<u64>>,
+    overrides: SortedMap<u64, BTreeSet<u64>>,
     /// For each datacenter, the denies that a settlement has replaced there, and the writes that
     /// the operator has chosen instead. A deny leaves the map when the datacenter holds it again.
-    settled_denies: [BTreeMap<u64, u64>; 3],
+    settled_denies: [SortedMap<u64, u64>; 3],
     /// The writes that a client has replaced or deleted.
     ended_by_client: BTreeSet<u64>,
     /// The rows that somebody has deleted by their id, whichever write they held.
@@ -140,7 +141,7 @@ impl Ledger {
             let is_copied = scopes.any(|scope| before.copies().guarded(scope).is_some());
             let is_local = entry.cause == Cause::Client && is_copied && !is_named && old != new;
             hold("a write goes to the owner", !is_local, || format!("{id} in {}", NAMES[place]))?;
-            for cell in BTreeSet::from_iter(old.keys().chain(new.keys())) {
+            for cell in SortedSet::from_iter(old.keys().chain(new.keys())) {
                 let serial = new.get(cell).copied();
                 if old.get(cell).copied() != serial {
                     let is_cached = cell.is_token() && lacks_tokens(after);

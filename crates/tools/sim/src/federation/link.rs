@@ -1,11 +1,12 @@
 //! The way of one datacenter to another: its requests, and the network that carries them.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::rc::Rc;
 use std::time::Duration;
 
 use tribune_agent_core::client_agent::{ConnectionId, SentRequest, ServerRequests};
+use tribune_sorted::{SortedMap, SortedSet};
 
 use super::calls::{Call, Reply};
 use crate::rng::Rng;
@@ -41,11 +42,11 @@ pub struct Link {
     pub to: usize,
     /// A caller is the number of its call.
     pub requests: ServerRequests<usize>,
-    pub open: BTreeSet<ConnectionId>,
+    pub open: SortedSet<ConnectionId>,
     pub wakes_at: Option<Duration>,
     pub paths: [Path; 2],
     /// The last arrival in each direction of each connection.
-    arrivals: BTreeMap<(ConnectionId, usize), Duration>,
+    arrivals: SortedMap<(ConnectionId, usize), Duration>,
 }
 
 impl Link {

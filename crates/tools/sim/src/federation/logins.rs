@@ -4,6 +4,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use tribune_ordering::CollectOrdered;
 use tribune_state::acl::{AclCommand, AclKind, AclRow, Details, MethodDetails};
 use tribune_state::copies::{CopyScope, RowId};
 use tribune_state::{Command, Outcome};
@@ -96,7 +97,7 @@ fn delete_method(world: &mut World, place: usize) -> RuleResult {
 }
 
 fn present_rows(world: &World, place: usize) -> BTreeSet<RowId> {
-    world.ledger.present(place).map(|(cell, _)| cell.row.clone()).collect()
+    world.ledger.present(place).map(|(cell, _)| cell.row.clone()).collect_set()
 }
 
 fn check_ended_logins(world: &mut World) -> RuleResult {

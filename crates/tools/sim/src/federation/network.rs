@@ -1,6 +1,6 @@
 //! The calls between datacenters. Each goes through the shipped requests of its link.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -8,6 +8,7 @@ use bytes::{Buf as _, Bytes};
 use tribune_agent_core::client_agent::{
     AnsweredRequest, ConnectionId, Failure, ServerEffect, Ticket,
 };
+use tribune_sorted::SortedMap;
 
 use super::calls::{Call, Reply, Sender};
 use super::link::{Link, Packet, SERVER_WAIT};
@@ -26,7 +27,7 @@ type Continuation = Box<dyn FnOnce(&mut World, Result<Reply, Failure>) -> RuleRe
 pub struct Network {
     pub links: Vec<Link>,
     /// The calls without an end, by their number.
-    open: BTreeMap<usize, OpenCall>,
+    open: SortedMap<usize, OpenCall>,
     next_number: usize,
     /// The calls whose sender was told that nothing was written.
     pub unsent: BTreeSet<usize>,
@@ -43,7 +44,7 @@ struct OpenCall {
 impl Network {
     pub fn new(rng: &mut Rng) -> Network {
         let links = LINKS.map(|(from, to)| Link::new(from, to, rng)).into();
-        Network { links, open: BTreeMap::new(), next_number: 0, unsent: BTreeSet::new() }
+        Network { links, open: SortedMap::new(), next_number: 0, unsent: BTreeSet::new() }
     }
 
     pub fn link(&self, from: usize, to: usize) -> &Link {

@@ -7,6 +7,7 @@ use std::time::Duration;
 use tribune_api::operator::copies::{Difference, Settlement, Side};
 use tribune_federation::settle::SettleError;
 use tribune_federation::{Settings, differences, settle};
+use tribune_ordering::CollectOrdered;
 use tribune_state::acl::{AclCommand, AclSettings, AclTables};
 use tribune_state::backup::tokens::{TokenUse, fingerprint, keep_needed};
 use tribune_state::backup::{BackupCommand, RestoreScope, Row};
@@ -211,7 +212,7 @@ pub fn settle(world: &mut World, place: usize, is_final: bool) -> RuleResult {
     hold("a difference can be settled", chosen.is_ok(), || format!("{chosen:?}"))?;
     let chosen = chosen.unwrap_or_default();
     for (scope, source) in world.datacenters[place].lead().sources() {
-        let chosen = BTreeSet::from_iter(chosen.iter().filter(|id| scope.has(id)).cloned());
+        let chosen = chosen.iter().filter(|id| scope.has(id)).cloned().collect_set();
         if chosen.is_empty() {
             continue;
         }

@@ -1,8 +1,9 @@
 //! What has been promised, so that the rules can check it later.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::time::Duration;
 
+use tribune_sorted::SortedMap;
 use tribune_state::View;
 use tribune_state::copies::{Claim, CopyScope, RowId};
 
@@ -12,12 +13,12 @@ use super::rows::Cell;
 #[derive(Default)]
 pub struct Promises {
     /// The datacenter that has applied each plain write, while it still knows that.
-    plain_writes: BTreeMap<usize, Option<usize>>,
+    plain_writes: SortedMap<usize, Option<usize>>,
     /// The last promotion, if it was planned and not forced.
     pub planned: Option<Claim>,
     pub handover: Option<Handover>,
     /// The last time at which the source of each copy did not accept its token.
-    pub denied_at: BTreeMap<(usize, CopyScope), Duration>,
+    pub denied_at: SortedMap<(usize, CopyScope), Duration>,
     /// The replication token that an operator has deleted in each datacenter's primary.
     pub revoked_tokens: [Option<(usize, String, Duration)>; 3],
     pub logins: Logins,
@@ -28,7 +29,7 @@ pub struct Handover {
     pub from: usize,
     pub claim: Claim,
     pub at: Duration,
-    pub writes: BTreeMap<Cell, u64>,
+    pub writes: SortedMap<Cell, u64>,
     /// The tokens that have ended since then, because the former primary deleted their auth method.
     pub ended_tokens: BTreeSet<RowId>,
     /// True if the promoted datacenter has turned to a third one that is a primary too.

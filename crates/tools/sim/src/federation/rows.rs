@@ -1,13 +1,13 @@
 //! The rows that clients write. Each write has a serial number, which is stored in its row, so
 //! the content of any datacenter says which writes it holds.
 
-use std::collections::BTreeMap;
 use std::fmt;
 
 use serde_json::json;
 use tribune_mesh_model::entry::{ServiceDefaults, ServiceIntentions, read_row};
 use tribune_mesh_model::kind;
 use tribune_mesh_rules::write::{EntryWrite, IntentionWrite};
+use tribune_sorted::SortedMap;
 use tribune_state::acl::templates::REPLICATION;
 use tribune_state::acl::{AclKind, AclRow, Details, Grant, PolicyDetails, TokenDetails};
 use tribune_state::copies::{CopiedRow, CopyCommand, PartEnd, RowChange, RowId};
@@ -43,7 +43,7 @@ impl fmt::Display for Cell {
 }
 
 /// The serial numbers in a row. The built-in rows and the operator's tokens have none.
-pub fn cells(row: &CopiedRow) -> BTreeMap<Cell, u64> {
+pub fn cells(row: &CopiedRow) -> SortedMap<Cell, u64> {
     let cell = |caller: Option<&str>, serial: &str| {
         Some((Cell { row: row.id(), caller: caller.map(str::to_owned) }, serial.parse().ok()?))
     };

@@ -1,9 +1,10 @@
 //! The rules that compare datacenters. Those about a single entry are in the ledger.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use tribune_agent_core::client_agent::DIAL_LONGEST;
+use tribune_sorted::{SortedMap, SortedSet};
 use tribune_state::acl::AclKind;
 use tribune_state::copies::{Claim, CopyScope, RowFamily, RowId};
 
@@ -80,7 +81,7 @@ pub fn check_handover(world: &mut World, place: usize) -> RuleResult {
     })
 }
 
-fn owned_writes(world: &World, place: usize) -> BTreeMap<Cell, u64> {
+fn owned_writes(world: &World, place: usize) -> SortedMap<Cell, u64> {
     let owned = world.ledger.present(place).filter(|(it, _)| it.row.family() != RowFamily::Keys);
     owned.map(|(cell, serial)| (cell.clone(), serial)).collect()
 }
@@ -113,7 +114,7 @@ pub fn audit(world: &mut World) -> RuleResult {
             let ready_at = disturbed_at + if is_arranged { Duration::ZERO } else { DIAL_LONGEST };
             let calm_since = connected_since(world, copy, source, &scope).max(ready_at);
             // No value of `primary_datacenter` may have a majority. The status then says so.
-            let settings = BTreeSet::from_iter(own.servers.iter().map(|it| &it.settings.primary));
+            let settings = SortedSet::from_iter(own.servers.iter().map(|it| &it.settings.primary));
             let is_calm = now > calm_since + COPY_TIME_MAX && (is_arranged || settings.len() == 1);
             let pair = Pair { copy, source, scope: &scope, is_calm };
             check_revocations(world, pair)?;
@@ -216,7 +217,7 @@ fn check_status(world: &mut World, Pair { copy, source, scope, is_calm }: Pair<'
 /// What still keeps the datacenters from being one federation with equal rows.
 pub fn disagreement(world: &World) -> Option<String> {
     let sites = world.datacenters.each_ref().map(|own| own.lead());
-    let primaries = BTreeSet::from(sites.map(|site| site.primary()));
+    let primaries = SortedSet::from_iter(sites.map(|site| site.primary()));
     if primaries.len() > 1 {
         return Some(format!("they follow {:?}", sites.map(|site| site.primary())));
     }

@@ -1,12 +1,12 @@
 //! A client agent with the shipped views, and the rules for what it answers.
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
 use tribune_agent_core::copies::{Copies, DownPolicy, Moment, RightsCache, RightsStep};
 use tribune_agent_core::views::keepers::holders;
 use tribune_agent_core::views::{Confirmation, Found, StreamId, Views};
+use tribune_sorted::SortedMap;
 use tribune_state::feed::{FeedTopic, Scope};
 use tribune_state::{Caller, Index, Rights, ServiceName};
 
@@ -21,11 +21,11 @@ pub const TOKEN_TTL: Duration = Duration::from_secs(3);
 #[derive(Default)]
 pub struct ToldRights {
     /// The last ones that it fetched for each token.
-    pub fetched: BTreeMap<Caller, Rights>,
+    pub fetched: SortedMap<Caller, Rights>,
     /// The same at the time of each remembered answer.
-    pub of_answers: BTreeMap<Bytes, Option<Rights>>,
+    pub of_answers: SortedMap<Bytes, Option<Rights>>,
     /// The highest index on each stream.
-    pub streamed: BTreeMap<StreamId, Index>,
+    pub streamed: SortedMap<StreamId, Index>,
 }
 
 #[derive(Default)]
@@ -40,7 +40,7 @@ pub struct Agent {
     pub cut_until: Duration,
     pub told: ToldRights,
     /// The number and the token of each stream that a server has.
-    pub streams: BTreeMap<StreamId, Option<(u64, Caller)>>,
+    pub streams: SortedMap<StreamId, Option<(u64, Caller)>>,
     /// None while it has no connection.
     pub server: Option<usize>,
     /// Messages on its connection keep their order.
@@ -48,7 +48,7 @@ pub struct Agent {
     /// The keepers that it takes for living.
     pub keepers: Vec<String>,
     /// The last position of each view that still exists.
-    pub positions: BTreeMap<(FeedTopic, Option<Scope>), Index>,
+    pub positions: SortedMap<(FeedTopic, Option<Scope>), Index>,
 }
 
 impl Agent {

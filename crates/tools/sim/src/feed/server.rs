@@ -1,6 +1,5 @@
 //! A server: it applies the log, and answers each stream with the shipped blocking queries.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -8,6 +7,7 @@ use tribune_replica::requests::answer_cache::CountedAnswer;
 use tribune_replica::requests::local::LocalServer;
 use tribune_replica::requests::{self, Read, ReadRequest, ReadStep, ServerAccess as _, Wait};
 use tribune_replica::{Role, StateUpdate};
+use tribune_sorted::SortedMap;
 use tribune_state::feed::{Batch, FeedQuery, FeedTopic, Seal};
 use tribune_state::{Body, Caller, Entry, Index, LogIndex, Query, Store};
 
@@ -25,7 +25,7 @@ pub struct Server {
     store: Store,
     /// A waker is the number of a stream.
     access: LocalServer<u64>,
-    streams: BTreeMap<u64, Stream>,
+    streams: SortedMap<u64, Stream>,
     /// The streams that are ahead of this server. They read again when it has applied more.
     paused: Vec<u64>,
     pub outbox: Vec<(u64, Message)>,
@@ -63,7 +63,7 @@ impl Server {
         let mut access = LocalServer::new(store.view());
         access.acl = resolver();
         access.role.set(Role { caught_up: true, ..Role::default() });
-        Server { store, access, streams: BTreeMap::new(), paused: Vec::new(), outbox: Vec::new() }
+        Server { store, access, streams: SortedMap::new(), paused: Vec::new(), outbox: Vec::new() }
     }
 
     pub fn applied(&self) -> usize {

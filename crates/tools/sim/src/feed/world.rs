@@ -1,13 +1,13 @@
 //! The events of a world of the feed: writes, reads, messages and faults. At the end all faults
 //! stop, and every view and keeper must catch up.
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
 use tribune_agent_core::copies::DownPolicy::{Allow, AsyncCache, Deny, ExtendCache};
 use tribune_agent_core::views::keepers::holders;
 use tribune_agent_core::views::{Confirmation, StreamId, ViewEffect};
+use tribune_sorted::SortedMap;
 use tribune_state::feed::{FeedQuery, FeedTopic};
 use tribune_state::{Caller, ServiceName, Store};
 
@@ -55,7 +55,7 @@ pub struct World {
     agents: Vec<Agent>,
     readers: Vec<Reader>,
     /// The agent of each stream, by its number.
-    streams: BTreeMap<u64, (usize, StreamId)>,
+    streams: SortedMap<u64, (usize, StreamId)>,
     last_stream: u64,
     stats: Stats,
     trace: Trace,
@@ -77,7 +77,7 @@ impl World {
             replayed,
             agents: (0..AGENTS).map(|number| any_agent(number, &mut rng)).collect(),
             readers: (0..READERS).map(|_| Reader::new(&mut rng)).collect(),
-            streams: BTreeMap::new(),
+            streams: SortedMap::new(),
             last_stream: 0,
             stats: Stats::default(),
             trace: Trace::default(),

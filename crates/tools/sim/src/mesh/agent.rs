@@ -1,7 +1,6 @@
 //! The agent's shell: it admits proxies, carries out the effects of their feeds, and reads from the
 //! servers. Each subscription reads at its own pace, so readings arrive in any order.
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 use tribune_mesh_control_core::{
@@ -9,6 +8,7 @@ use tribune_mesh_control_core::{
     Reader, Reading, Renewal, Roster, Subject, Subscription, SubscriptionId, Topic,
 };
 use tribune_mesh_model::stream::{Certificate, Instances};
+use tribune_sorted::SortedMap;
 use tribune_state::acl::{Denial, Resource};
 use tribune_state::{Rights, Secret};
 
@@ -27,15 +27,15 @@ pub struct Agent {
     pub roster: Roster,
     pub started_at: Duration,
     /// By the position of the proxy.
-    pub streams: BTreeMap<usize, Stream>,
-    leaves: BTreeMap<String, Leaf>,
+    pub streams: SortedMap<usize, Stream>,
+    leaves: SortedMap<String, Leaf>,
 }
 
 pub struct Stream {
     pub id: StreamId,
     connection: ConnectionId,
     feed: Feed,
-    subscriptions: BTreeMap<SubscriptionId, Subscription>,
+    subscriptions: SortedMap<SubscriptionId, Subscription>,
     pub opened_at: Duration,
 }
 
@@ -55,7 +55,7 @@ struct Leaf {
 impl Agent {
     pub fn start(records: Vec<ProxyRecord>, now: Duration) -> Agent {
         let roster = Roster::restore(records, now.as_secs());
-        Agent { roster, started_at: now, streams: BTreeMap::new(), leaves: BTreeMap::new() }
+        Agent { roster, started_at: now, streams: SortedMap::new(), leaves: SortedMap::new() }
     }
 
     pub fn close(&mut self, proxy: usize, now: Duration) {
@@ -100,7 +100,7 @@ pub fn connect(world: &mut World, place: usize) -> RuleResult {
         id,
         connection: admission.connection,
         feed: Feed::new(Subject::Proxy(admission.registration.into()), facts, admission.status),
-        subscriptions: BTreeMap::new(),
+        subscriptions: SortedMap::new(),
         opened_at: now,
     };
     agent.streams.insert(place, stream);

@@ -1,11 +1,11 @@
 //! What must hold for each call to a sidecar, and for each update that it is sent.
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 use tribune_mesh_model::WILDCARD;
 use tribune_mesh_model::plan::SourceKind;
 use tribune_mesh_model::stream::Update;
+use tribune_sorted::SortedMap;
 
 use super::proxy::{Proxy, SERVICES};
 use super::servers::{DATACENTER, NORTH, WEST};
@@ -24,10 +24,10 @@ const NOTICE_TIME_MAX: Duration = Duration::from_secs(15);
 #[derive(Default)]
 pub struct History {
     /// By source and destination.
-    intentions: BTreeMap<(&'static str, &'static str), bool>,
-    verdicts: BTreeMap<Call, Verdict>,
+    intentions: SortedMap<(&'static str, &'static str), bool>,
+    verdicts: SortedMap<Call, Verdict>,
     /// When each has last worked with a proxy that was up to date.
-    proven_at: BTreeMap<Call, Duration>,
+    proven_at: SortedMap<Call, Duration>,
     last_write_at: Duration,
     pub last_fault_at: Duration,
 }

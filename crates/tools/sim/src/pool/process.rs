@@ -1,7 +1,6 @@
 //! The process of a machine: a replica with its log and its connections, or a client agent. It runs
 //! the production code, and carries out its effects.
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 use tribune_replica::clusters::Replacement;
@@ -10,6 +9,7 @@ use tribune_replica::{
     Effect, Fatal, Hello, Input, Proposal, Replica, ReplicaConfig, RequestId, Role, ServerMessage,
     boot,
 };
+use tribune_sorted::SortedMap;
 use tribune_state::catalog::{NodeRow, Register};
 use tribune_state::kv::{KvCommand, KvSet};
 use tribune_state::level::LEVEL_MAX;
@@ -45,11 +45,11 @@ pub struct Server {
     inbox: Vec<Input>,
     introduction: Option<ServerMessage>,
     /// The addresses that the core lists, by Raft id.
-    listed: BTreeMap<u64, String>,
+    listed: SortedMap<u64, String>,
     /// The servers that answered at an address of the pool, by Raft id.
-    found: BTreeMap<u64, String>,
+    found: SortedMap<u64, String>,
     /// The processes that this one has a connection to, by their addresses.
-    open: BTreeMap<String, u64>,
+    open: SortedMap<String, u64>,
 }
 
 impl std::fmt::Debug for Server {
@@ -123,9 +123,9 @@ fn start_server(world: &mut World, machine: usize) -> Result<Server, String> {
         wal,
         inbox: Vec::new(),
         introduction: None,
-        listed: BTreeMap::new(),
-        found: BTreeMap::new(),
-        open: BTreeMap::new(),
+        listed: SortedMap::new(),
+        found: SortedMap::new(),
+        open: SortedMap::new(),
     })
 }
 

@@ -1,8 +1,8 @@
 //! The rules of a pool.
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
+use tribune_sorted::SortedMap;
 use tribune_state::Key;
 use uuid::Uuid;
 
@@ -17,7 +17,7 @@ pub struct Rules {
     /// The id of the cluster.
     cluster: Option<Uuid>,
     /// The acknowledged writes, and when each one was.
-    pub acknowledged: BTreeMap<u64, Duration>,
+    pub acknowledged: SortedMap<u64, Duration>,
     /// When a server last lost its data.
     pub lost_at: Option<Duration>,
     /// The only server that still has data.

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use tribune_sorted::SortedMap;
 use tribune_state::backup::{BackupCommand, RestoreScope};
 use tribune_state::history::{HistoryCommand, KeyOrPrefix};
 use tribune_state::kv::{KvCommand, KvRow, KvSet};
@@ -34,16 +35,16 @@ pub struct Model {
     held_at: Vec<BTreeSet<Key>>,
     pub past: Past,
     /// By id, with the time of the first part.
-    parts: BTreeMap<u64, (u64, Vec<Edit>)>,
+    parts: SortedMap<u64, (u64, Vec<Edit>)>,
     pub running: BTreeMap<Index, Rollout>,
     pub ended: BTreeMap<Index, (Rollout, Ending)>,
     /// The nodes with a critical check, and those that are down. Names are in lower case.
     pub critical: BTreeSet<NodeName>,
     pub down: BTreeSet<NodeName>,
     /// The nodes that have left or lost their service, with the index of that.
-    pub gone: BTreeMap<NodeName, Index>,
+    pub gone: SortedMap<NodeName, Index>,
     /// The last index of their previous absence.
-    pub gone_until: BTreeMap<NodeName, Index>,
+    pub gone_until: SortedMap<NodeName, Index>,
 }
 
 #[derive(Clone, Debug)]

@@ -1,12 +1,12 @@
 //! The events of a world of pushes: writes, reads, the work of nodes and of the leader, and faults.
 //! At the end all faults stop, and every node must have the newest keys.
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 use tribune_agent_core::sync::Step;
 use tribune_api::push::Written;
 use tribune_replica::Pushes;
+use tribune_sorted::SortedMap;
 use tribune_state::catalog::{
     CatalogCommand, CheckRow, Deregister, NodeRow, Register, ServiceRow, serf_health,
 };
@@ -64,7 +64,7 @@ pub struct World {
     nodes: Vec<Node>,
     leader: Pushes,
     /// Since when the leader has been able to end each step, by the index of that step.
-    steps: BTreeMap<Index, Duration>,
+    steps: SortedMap<Index, Duration>,
     /// The sum of the jumps of the wall clock.
     jumped: Duration,
     stats: Stats,
@@ -81,7 +81,7 @@ impl World {
             operator: Operator::default(),
             nodes: NODES.map(|(name, prefix)| Node::new(name, prefix)).into(),
             leader: Pushes::default(),
-            steps: BTreeMap::new(),
+            steps: SortedMap::new(),
             jumped: Duration::ZERO,
             stats: Stats::default(),
             trace: Trace::default(),

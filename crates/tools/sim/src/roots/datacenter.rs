@@ -1,10 +1,10 @@
 //! One datacenter: its state, its server's files and memory, and the certificates it has signed.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use tribune_mesh_ca_core::holds::Countdown;
+use tribune_sorted::SortedMap;
 use tribune_state::connect::{
     CaChange, CaRoot, ConnectCommand, MeshCa, SettingValue, SharedSettings,
 };
@@ -26,9 +26,9 @@ pub struct Datacenter {
     pub outage: Option<Outage>,
     pub clock_ahead_until: Duration,
     /// Maps each signer and chain to the expiry of the last service certificate that uses them.
-    pub service_leaves: BTreeMap<LeafForm, Duration>,
+    pub service_leaves: SortedMap<LeafForm, Duration>,
     /// Maps each root's id to the expiry of the last client agent certificate below that root.
-    pub agent_leaves: BTreeMap<String, Duration>,
+    pub agent_leaves: SortedMap<String, Duration>,
     pub backup: Option<View>,
 }
 
@@ -67,8 +67,8 @@ impl Datacenter {
             promotion: Promotion::default(),
             outage: None,
             clock_ahead_until: Duration::ZERO,
-            service_leaves: BTreeMap::new(),
-            agent_leaves: BTreeMap::new(),
+            service_leaves: SortedMap::new(),
+            agent_leaves: SortedMap::new(),
             backup: None,
         };
         datacenter.apply([

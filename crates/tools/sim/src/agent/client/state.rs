@@ -1,8 +1,7 @@
 //! What the clients remember: their pending requests and their last registrations.
 
-use std::collections::{BTreeMap, BTreeSet};
-
 use tribune_agent_core::RequestId;
+use tribune_sorted::{SortedMap, SortedSet};
 
 use crate::agent::client::choose;
 use crate::agent::desired::{Desired, DesiredCheck, DesiredService};
@@ -13,12 +12,12 @@ use crate::agent::setup::Setup;
 #[derive(Debug)]
 pub struct Clients {
     pub waits: Vec<bool>,
-    pub ops: BTreeMap<RequestId, PendingRequest>,
+    pub ops: SortedMap<RequestId, PendingRequest>,
     pub next: u64,
     pub versions: u64,
     /// The last registration with each id, which a client may repeat.
-    pub services: BTreeMap<String, DesiredService>,
-    pub checks: BTreeMap<String, DesiredCheck>,
+    pub services: SortedMap<String, DesiredService>,
+    pub checks: SortedMap<String, DesiredCheck>,
     /// The services in the configuration files.
     pub declared: Vec<DesiredService>,
 }
@@ -27,11 +26,11 @@ impl Clients {
     pub fn new(setup: &Setup, rng: &mut crate::rng::Rng) -> Clients {
         Clients {
             waits: vec![false; setup.clients],
-            ops: BTreeMap::new(),
+            ops: SortedMap::new(),
             next: 0,
             versions: 0,
-            services: BTreeMap::new(),
-            checks: BTreeMap::new(),
+            services: SortedMap::new(),
+            checks: SortedMap::new(),
             declared: choose::declared(rng),
         }
     }
@@ -75,5 +74,5 @@ pub struct ExpectedResult {
     /// True if it changed the saved registrations.
     pub wrote: bool,
     /// The changed services and checks.
-    pub items: BTreeSet<Item>,
+    pub items: SortedSet<Item>,
 }

@@ -1,8 +1,7 @@
 //! After a calm, the catalog contains exactly the registrations of the agent and the rows of
 //! others. Only a change of a check's output may be missing.
 
-use std::collections::BTreeMap;
-
+use tribune_sorted::SortedMap;
 use tribune_state::catalog::{CheckRow, SERF_HEALTH, SERVER_SERVICE, ServiceRow};
 
 use super::{RuleResult, hold};
@@ -24,7 +23,7 @@ pub fn quiet(
     let known =
         node.as_ref().is_some_and(|row| row.id == own_node.id && row.address == own_node.address);
     hold(RULE, known, || format!("the node is {node:?}"))?;
-    let mut services: BTreeMap<String, _> =
+    let mut services: SortedMap<String, _> =
         cluster.services().into_iter().map(|row| (row.id.to_string(), row)).collect();
     if server {
         services.remove(SERVER_SERVICE);
@@ -35,7 +34,7 @@ pub fn quiet(
         hold(RULE, same, || format!("{shown:?} is in the catalog as {row:?}"))?;
     }
     hold(RULE, services.is_empty(), || format!("no client registered {services:?}"))?;
-    let mut checks: BTreeMap<String, _> =
+    let mut checks: SortedMap<String, _> =
         cluster.checks().into_iter().map(|row| (row.id.to_string(), row)).collect();
     checks.remove(SERF_HEALTH);
     for (id, shown) in &agent.checks {

@@ -1,7 +1,7 @@
 //! A removed service does not return until a client registers it again: not in the published state,
 //! not after a restart, and not in the catalog.
 
-use std::collections::BTreeMap;
+use tribune_sorted::SortedMap;
 
 use super::{RuleResult, Violation, hold};
 use crate::agent::model::PublishedRows;
@@ -12,9 +12,9 @@ const RULE: &str = "a removed service stays removed";
 #[derive(Debug, Default)]
 pub struct Zombies {
     /// Services whose removal was answered or saved.
-    gone: BTreeMap<String, RemovedService>,
+    gone: SortedMap<String, RemovedService>,
     /// Services that the agent has removed itself and whose removal is not saved yet.
-    removed: BTreeMap<String, u64>,
+    removed: SortedMap<String, u64>,
 }
 
 #[derive(Clone, Copy, Debug)]

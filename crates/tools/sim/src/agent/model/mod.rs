@@ -5,8 +5,9 @@ mod check;
 mod restart;
 mod run;
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::VecDeque;
 
+use tribune_sorted::{SortedMap, SortedSet};
 use tribune_state::catalog::CheckStatus;
 
 pub use self::check::{Check, Persisted, Removal};
@@ -39,8 +40,8 @@ pub struct Service {
 /// The model of the agent.
 #[derive(Debug, Default)]
 pub struct Model {
-    pub services: BTreeMap<String, Service>,
-    pub checks: BTreeMap<String, Check>,
+    pub services: SortedMap<String, Service>,
+    pub checks: SortedMap<String, Check>,
     /// The number of the last change.
     pub seq: u64,
     /// The disk certainly contains the changes up to this one.
@@ -48,12 +49,12 @@ pub struct Model {
     /// The changes since then, which a restart may undo.
     undo: VecDeque<Undo>,
     /// The saved states of declared checks, until the disk contains newer ones.
-    remembered: BTreeMap<String, VecDeque<Persisted>>,
+    remembered: SortedMap<String, VecDeque<Persisted>>,
     incarnations: u64,
     /// The number of the change that removed each item.
-    pub gone: BTreeMap<Item, u64>,
+    pub gone: SortedMap<Item, u64>,
     /// The items that the last input concerned.
-    pub touched: BTreeSet<Item>,
+    pub touched: SortedSet<Item>,
 }
 
 /// The state of an item before a change.

@@ -1,10 +1,10 @@
 //! The states that a restart may restore: that of any time since the last successful save. An
 //! interrupted save may contain a part of the next change.
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 use tribune_agent_core::Downtime;
+use tribune_sorted::SortedMap;
 use tribune_state::catalog::{CheckRow, CheckStatus, ServiceRow};
 
 use super::{Check, Item, Model, Moment, Persisted, Service};
@@ -12,8 +12,8 @@ use crate::agent::desired::Kind;
 
 /// The services and checks that the agent publishes after a restart.
 pub struct PublishedRows<'a> {
-    pub services: &'a BTreeMap<String, std::sync::Arc<ServiceRow>>,
-    pub checks: &'a BTreeMap<String, std::sync::Arc<CheckRow>>,
+    pub services: &'a SortedMap<String, std::sync::Arc<ServiceRow>>,
+    pub checks: &'a SortedMap<String, std::sync::Arc<CheckRow>>,
 }
 
 /// What has happened between two processes.
@@ -165,8 +165,11 @@ fn states_of_equals(model: &Model, check: &Check) -> Vec<Persisted> {
 }
 
 /// Finds the restored state of each item that was changed since the last save.
-fn came_back(model: &Model, shown: &PublishedRows<'_>) -> Result<BTreeMap<Item, PastItem>, String> {
-    let mut then: BTreeMap<Item, PastItem> = BTreeMap::new();
+fn came_back(
+    model: &Model,
+    shown: &PublishedRows<'_>,
+) -> Result<SortedMap<Item, PastItem>, String> {
+    let mut then: SortedMap<Item, PastItem> = SortedMap::new();
     for undo in &model.undo {
         then.entry(undo.item.clone()).or_insert_with(|| as_now(model, &undo.item));
     }
@@ -178,7 +181,7 @@ fn came_back(model: &Model, shown: &PublishedRows<'_>) -> Result<BTreeMap<Item, 
             let (one, other) = (then.get(item)?, after.get(item)?);
             [one, other].into_iter().find(|was| was.is(item, shown)).cloned()
         };
-        let picked: Option<BTreeMap<Item, PastItem>> =
+        let picked: Option<SortedMap<Item, PastItem>> =
             then.keys().map(|item| Some((item.clone(), pick(item)?))).collect();
         if let Some(picked) = picked {
             return Ok(picked);
@@ -206,7 +209,7 @@ fn as_now(model: &Model, item: &Item) -> PastItem {
 /// Checks that items without a change since the last save are restored as they were.
 fn others_are_there(
     model: &Model,
-    changed: &BTreeMap<Item, PastItem>,
+    changed: &SortedMap<Item, PastItem>,
     shown: &PublishedRows<'_>,
 ) -> Result<(), String> {
     let services = model.services.keys().chain(shown.services.keys());

@@ -1,12 +1,12 @@
 //! The machine of a client agent, and what its process holds in memory.
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 use tribune_agent_core::client_agent::{ConnectionId, ServerRequests, Ticket};
 use tribune_replica::RequestId;
 use tribune_replica::clusters::OwnCluster;
 use tribune_replica::requests::local::LEADER_WAIT;
+use tribune_sorted::SortedMap;
 
 use crate::server::machine::Host;
 
@@ -40,8 +40,8 @@ pub struct AgentProcess {
     pub requests: ServerRequests<RequestId>,
     /// Identifies it in the origin of its writes.
     pub process: u64,
-    pub connections: BTreeMap<ConnectionId, Connection>,
-    pub tickets: BTreeMap<RequestId, Ticket>,
+    pub connections: SortedMap<ConnectionId, Connection>,
+    pub tickets: SortedMap<RequestId, Ticket>,
     /// The leader that the last answer named.
     pub leader: u64,
     /// The time of the next tick.
@@ -54,8 +54,8 @@ impl AgentProcess {
         AgentProcess {
             requests,
             process,
-            connections: BTreeMap::new(),
-            tickets: BTreeMap::new(),
+            connections: SortedMap::new(),
+            tickets: SortedMap::new(),
             leader: 0,
             tick_at: None,
         }

@@ -1,9 +1,9 @@
 //! The data that one client remembers: its session, its locks, the versions that it has seen, and
 //! the index of its watch.
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
+use tribune_sorted::SortedMap;
 use tribune_state::kv::{KvBody, KvCommand, KvRow};
 use tribune_state::session::SessionCommand;
 use tribune_state::txn::TxnResult;
@@ -24,7 +24,7 @@ pub struct Memory {
     /// The locks that the client believes to hold.
     pub locks: Vec<Key>,
     /// The versions that the client has seen; 0 for a missing key.
-    pub versions: BTreeMap<Key, Index>,
+    pub versions: SortedMap<Key, Index>,
     /// The number of operations left in the current burst.
     burst: u32,
     waits: bool,

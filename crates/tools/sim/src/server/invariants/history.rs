@@ -11,6 +11,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use tribune_sorted::SortedMap;
 use tribune_state::kv::{KvBody, KvQuery, KvRow};
 use tribune_state::session::SessionQuery;
 use tribune_state::{Body, Index, Key, Outcome, Query, View};
@@ -86,7 +87,7 @@ pub fn agrees(query: &Query, body: &Body, model: ModelAt<'_>) -> RuleResult {
             *keys == names(model, prefix, separator)
         }
         (Query::Session(query), Body::Session(rows)) => {
-            let found: BTreeMap<_, _> = rows.iter().map(|row| (row.id, row.ttl_ms)).collect();
+            let found: SortedMap<_, _> = rows.iter().map(|row| (row.id, row.ttl_ms)).collect();
             let wanted = |id| match query {
                 SessionQuery::Info(one) => id == *one,
                 SessionQuery::None => false,

@@ -5,10 +5,10 @@
 //! measured in the running time of the leader that grants the next lock, from the time when the end
 //! of the session was visible there.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use tribune_sorted::SortedMap;
 use tribune_state::{Key, SessionId};
 
 use super::{RuleResult, hold};
@@ -28,12 +28,12 @@ const DELAY_MAX: Duration = Duration::from_secs(15);
 #[derive(Debug, Default)]
 pub struct Locks {
     /// The virtual time until which each session certainly exists; none is forever.
-    sure: BTreeMap<SessionId, Option<Duration>>,
-    holders: BTreeMap<Key, SessionId>,
+    sure: SortedMap<SessionId, Option<Duration>>,
+    holders: SortedMap<Key, SessionId>,
     /// The lock delays by server.
-    delays: BTreeMap<(usize, Key), Delay>,
+    delays: SortedMap<(usize, Key), Delay>,
     /// The running time of each server at its last restart.
-    restarts: BTreeMap<usize, Duration>,
+    restarts: SortedMap<usize, Duration>,
 }
 
 #[derive(Clone, Copy, Debug)]

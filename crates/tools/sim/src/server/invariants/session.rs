@@ -1,10 +1,10 @@
 //! No session ends earlier than its TTL after the last renewal, measured in the running time of the
 //! leader that ends it. A session that is not renewed does end.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use tribune_sorted::SortedMap;
 use tribune_state::SessionId;
 
 use super::lock::RunningTime;
@@ -15,8 +15,8 @@ const RULE: &str = "a session ends in its time";
 /// The running time of each server at the last renewal, and the TTL in milliseconds.
 #[derive(Debug, Default)]
 pub struct Sessions {
-    live: BTreeMap<SessionId, (Arc<[RunningTime]>, u64)>,
-    ended: BTreeMap<SessionId, Arc<[RunningTime]>>,
+    live: SortedMap<SessionId, (Arc<[RunningTime]>, u64)>,
+    ended: SortedMap<SessionId, Arc<[RunningTime]>>,
 }
 
 impl Sessions {

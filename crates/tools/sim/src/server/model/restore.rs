@@ -1,9 +1,9 @@
 //! Restores in the model. It does not read their bytes: a restore brings back the model of the
 //! entry at which the backup was saved.
 
-use std::collections::BTreeMap;
 use std::mem::replace;
 
+use tribune_ordering::CollectOrdered;
 use tribune_state::Outcome;
 use tribune_state::backup::{BackupCommand, RestoreScope};
 
@@ -47,8 +47,7 @@ pub(super) fn run(
 
 fn go_back(model: &mut Model, to: u64, changes: &mut Vec<Change>) {
     let (saved, all) = (model.past.at(to), Default::default());
-    let rows: BTreeMap<_, _> =
-        saved.under(&all).map(|(key, row)| (key.clone(), row.clone())).collect();
+    let rows = saved.under(&all).map(|(key, row)| (key.clone(), row.clone())).collect_map();
     let sessions = saved.sessions().map(|(id, _)| (id, model.restores.sessions[&id].clone()));
     for (id, session) in replace(&mut model.sessions, sessions.collect()) {
         let held = model.keys.rows.iter().filter(|(_, row)| row.session == Some(id));

@@ -6,6 +6,7 @@ use std::time::Duration;
 use tribune_replica::requests::local::LocalServer;
 use tribune_replica::requests::{ReadRequest, ServerAccess as _};
 use tribune_replica::{Input, Replica, RequestId, ServerMessage};
+use tribune_sorted::SortedMap;
 use tribune_storage::crash_disk::CrashDisk;
 use tribune_storage::{LogJob, LogWriter, SegmentPlan, SnapshotDownload, SnapshotError, Wal};
 
@@ -56,7 +57,7 @@ pub struct Connections {
     /// The Raft ids of the servers that the core lists.
     listed: BTreeSet<u64>,
     /// The open connections by machine.
-    pub open: BTreeMap<usize, Connection>,
+    pub open: SortedMap<usize, Connection>,
 }
 
 impl Connections {
