@@ -57,9 +57,10 @@ fn size(manifest: &Source, folder: &str, files: &[Source]) -> Option<Complaint> 
 
 /// True for crates that read requests, packets, files, logs or answers. The command line reads only
 /// arguments. `storage` reads with checked calls, but indexes the pages of its disk in memory.
+/// `ordering` and `sorted` index only by positions that they compute themselves.
 fn reads_foreign_bytes(folder: &str) -> bool {
     Layer::of(folder).is_some_and(|layer| layer <= Layer::Agent)
-        && !["core/storage", "agent/subprocess"].contains(&folder)
+        && !["core/ordering", "core/sorted", "core/storage", "agent/subprocess"].contains(&folder)
 }
 
 const FORBID_UNSAFE: &str = "#![forbid(unsafe_code)]";
