@@ -66,13 +66,22 @@ pub async fn open(
     let mut responder = Responder::new(cluster, access, receiver, registry);
     responder.federation = Some(federation);
     for address in &config.network.dns {
-        // The threads that open a socket also wait for it.
-        let open = async || threads.spawn(bind(*address)).await.map_err(io::Error::other)?;
+        let open = async || bind_on(threads, *address).await;
         let sockets = open_at_start(address, "DNS", ENDING_TIME_MAX, open).await;
         let sockets = sockets.map_err(cannot_listen(address, "DNS"))?;
         tasks.spawn_on(serve(responder.clone(), sockets, random_u64(), shutdown.clone()), threads);
     }
     Ok(sender)
+}
+
+/// The threads that open a socket also wait for it.
+async fn bind_on(
+    threads: &Handle,
+    address: SocketAddr,
+) -> io::Result<(Arc<AnsweringSocket>, TcpListener)> {
+    let (bound, sockets) = tokio::sync::oneshot::channel();
+    threads.spawn(boxed(async move { drop(bound.send(bind(address).await)) }));
+    sockets.await.map_err(io::Error::other)?
 }
 
 /// Binds an address for UDP and TCP. Port 0 takes one that is free for both.

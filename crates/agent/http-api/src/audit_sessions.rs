@@ -37,15 +37,22 @@ struct Ending {
 
 impl EndingSessions {
     /// `cause` returns none if the request can end no session.
-    pub async fn before(
+    pub fn before(
         api: &Api,
         notes: &AuditNotes,
         caller: &Caller,
         cause: impl FnOnce() -> Option<EndCause>,
+    ) -> impl Future<Output = EndingSessions> + Send {
+        EndingSessions::read(api, notes, caller, notes.0.as_ref().and_then(|_| cause()))
+    }
+
+    async fn read(
+        api: &Api,
+        notes: &AuditNotes,
+        caller: &Caller,
+        cause: Option<EndCause>,
     ) -> EndingSessions {
-        let Some(cause) = notes.0.as_ref().and_then(|_| cause()) else {
-            return EndingSessions(None);
-        };
+        let Some(cause) = cause else { return EndingSessions(None) };
         // A client agent can read only the keys that the caller can.
         let has_state = api.config.role.server && !api.membership.is_remote;
         let read = stale_read(if has_state { &Caller::Server } else { caller });

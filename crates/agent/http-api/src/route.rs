@@ -84,7 +84,7 @@ impl Route {
         let work = (action.handler)(api.clone(), call);
         if takes_long {
             let api = api.clone();
-            Box::pin(async move { api.long_work.run(work).await.flatten() })
+            Box::pin(async move { api.long_work.run_boxed(work).await.flatten() })
         } else {
             work
         }

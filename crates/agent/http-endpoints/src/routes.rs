@@ -2,10 +2,12 @@
 //! disabled, or with 501.
 //! Invariant: one row per pattern; adding a route is one row here and one function in its noun.
 
+use std::sync::Arc;
+
 use hyper::Method;
-use tribune_http_api::error::HttpError;
 use tribune_http_api::route::Permission::{Named, Needs, OfPath, Open, Rows, Token};
-use tribune_http_api::route::{Action, Cost, Route};
+use tribune_http_api::route::{Action, Cost, ReplyFuture, Route};
+use tribune_http_api::{Api, Call, HttpError};
 use tribune_state::acl::Access::{Read, Write};
 use tribune_state::acl::AclKind;
 use tribune_state::acl::Resource::*;
@@ -16,14 +18,25 @@ use crate::{
     list, mesh, operator, prepared_query, session, status, txn, unsupported,
 };
 
-/// A handler is a function, or the name of a missing feature.
+/// A handler is a function, or the name of a missing feature. Each gets a function of its own: as
+/// closures, all of them would be part of one body, which is slow to check.
 macro_rules! handler {
-    ($feature:literal) => {
-        |_, _| Box::pin(async { Err(HttpError::not_yet($feature)) })
-    };
-    ($function:path $(, $kind:ident)?) => {
-        |api, call| Box::pin($function(api, call $(, AclKind::$kind)?))
-    };
+    ($feature:literal) => {{
+        fn start(_: Arc<Api>, _: Call) -> ReplyFuture {
+            missing($feature)
+        }
+        start
+    }};
+    ($function:path $(, $kind:ident)?) => {{
+        fn start(api: Arc<Api>, call: Call) -> ReplyFuture {
+            Box::pin($function(api, call $(, AclKind::$kind)?))
+        }
+        start
+    }};
+}
+
+fn missing(feature: &'static str) -> ReplyFuture {
+    Box::pin(async move { Err(HttpError::not_yet(feature)) })
 }
 
 macro_rules! routes {

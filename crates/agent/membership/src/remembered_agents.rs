@@ -61,13 +61,11 @@ pub(crate) async fn use_disk<T: Send + 'static, E: Display + Send + 'static>(
     // Without this, an agent whose directory was removed would make a new one.
     let work = move || dir.is_dir().then(|| work(&dir));
     let done = spawn_blocking(work).await.ok()??;
-    done.inspect_err(|error| {
-        tracing::warn!(
-            %error,
-            "cannot read or write the known agents; a restart may need retry_join"
-        );
-    })
-    .ok()
+    done.inspect_err(|error| warn_of_disk(error)).ok()
+}
+
+fn warn_of_disk(error: &dyn Display) {
+    tracing::warn!(%error, "cannot read or write the known agents; a restart may need retry_join");
 }
 
 #[cfg(test)]

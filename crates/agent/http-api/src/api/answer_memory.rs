@@ -8,8 +8,10 @@ use tribune_http_server::Reply;
 use tribune_http_server::memory::{Reservation, Transfer};
 use tribune_http_server::reply::{ANSWER_BYTES_FREE, ANSWERS_BYTES_MAX};
 use tribune_mesh_rules::OVER_LIMIT;
+use tribune_ordering::Order as _;
 
 use super::budgets::Budgets;
+use super::fragments::list_end;
 use crate::error::ANSWERS_BUSY;
 use crate::{Api, Call, HttpError};
 
@@ -63,8 +65,13 @@ impl AnswerMemory {
 
     /// # Errors
     /// As for [`AnswerMemory::add`].
-    pub fn json(mut self, value: &impl Serialize) -> Result<Reply, HttpError> {
-        let body = to_json(value, self.layout).into_boxed_slice();
+    pub fn json(self, value: &impl Serialize) -> Result<Reply, HttpError> {
+        let body = to_json(value, self.layout);
+        self.encoded(body)
+    }
+
+    fn encoded(mut self, body: Vec<u8>) -> Result<Reply, HttpError> {
+        let body = body.into_boxed_slice();
         self.add(body.len())?;
         Ok(Reply { reservation: self.reservation, ..Reply::encoded(body.into()) })
     }
@@ -77,23 +84,33 @@ impl AnswerMemory {
         mut self,
         items: impl IntoIterator<Item = (K, T)>,
     ) -> Result<Reply, HttpError> {
-        /// A key, and a place in the list of parts.
-        const PART_BYTES: usize = 128;
-        let end: &[u8] = if self.layout == Layout::Pretty { b"\n]\n" } else { b"]" };
         let mut parts = Vec::new();
         for (key, item) in items {
             let alone = to_json(&[item], self.layout);
-            let part = alone.get(1..alone.len().saturating_sub(end.len())).unwrap_or_default();
-            self.add(PART_BYTES + 2 * part.len())?;
-            parts.push((key, Box::<[u8]>::from(part)));
+            parts.push((key, self.part(&alone)?));
         }
+        parts.order_by(|(one, _), (other, _)| one.cmp(other));
+        self.joined(parts.into_iter().map(|(_, part)| part).collect())
+    }
+
+    /// Takes the bytes of an item out of a list that has only this item, and counts them.
+    fn part(&mut self, alone: &[u8]) -> Result<Box<[u8]>, HttpError> {
+        /// A key, and a place in the list of parts.
+        const PART_BYTES: usize = 128;
+        let end = alone.len().saturating_sub(list_end(self.layout).len());
+        let part = alone.get(1..end).unwrap_or_default();
+        self.add(PART_BYTES + 2 * part.len())?;
+        Ok(part.into())
+    }
+
+    fn joined(self, parts: Vec<Box<[u8]>>) -> Result<Reply, HttpError> {
         if parts.is_empty() {
             return self.json(&[(); 0]);
         }
-        parts.sort_by(|(one, _), (other, _)| one.cmp(other));
-        let length: usize = parts.iter().map(|(_, part)| 1 + part.len()).sum();
+        let end = list_end(self.layout);
+        let length: usize = parts.iter().map(|part| 1 + part.len()).sum();
         let mut body = Vec::with_capacity(length + end.len());
-        for (_, part) in parts {
+        for part in parts {
             body.push(if body.is_empty() { b'[' } else { b',' });
             body.extend_from_slice(&part);
         }

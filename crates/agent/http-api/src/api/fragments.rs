@@ -62,7 +62,7 @@ impl Fragments {
         pieces: Vec<Piece>,
         layout: Layout,
         keeps: bool,
-        has_room: &mut impl FnMut(usize) -> bool,
+        has_room: &mut dyn FnMut(usize) -> bool,
     ) -> Option<Bytes> {
         let mut cache = self.lock();
         let find = |piece: &Piece| cache.find(&piece.key(layout), |found| found.bytes_of(piece));
@@ -154,7 +154,7 @@ fn address<T>(row: &Arc<T>) -> usize {
     Arc::as_ptr(row) as usize
 }
 
-fn list_end(layout: Layout) -> &'static [u8] {
+pub(super) fn list_end(layout: Layout) -> &'static [u8] {
     match layout {
         Layout::Compact => b"]",
         Layout::Pretty => b"\n]\n",

@@ -5,7 +5,6 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::FutureExt as _;
 use tokio::runtime::Handle;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::Instant;
@@ -73,18 +72,20 @@ impl LongWork {
     ///
     /// # Errors
     /// 500 if the work panicked, or the agent is stopping.
-    pub async fn run<T: Send + 'static>(
+    pub fn run<T: Send + 'static>(
         &self,
         work: impl Future<Output = T> + Send + 'static,
-    ) -> Result<T, HttpError> {
-        let (done, mut result) = oneshot::channel();
-        self.run_task(boxed(work.map(|result| drop(done.send(result))))).await?;
-        result.try_recv().map_err(|error| HttpError::internal(error.to_string()))
+    ) -> impl Future<Output = Result<T, HttpError>> + Send {
+        self.run_boxed(boxed(work))
     }
 
-    fn run_task(&self, task: Task) -> Task<Result<(), HttpError>> {
-        let done = AbortOnDropHandle::new(self.0.spawn(task));
-        boxed(async { done.await.map_err(|error| HttpError::internal(error.to_string())) })
+    /// The same for work that has a box already. It is compiled once for each type of result.
+    pub(crate) async fn run_boxed<T: Send + 'static>(&self, work: Task<T>) -> Result<T, HttpError> {
+        let (done, mut result) = oneshot::channel();
+        let task = self.0.spawn(boxed(async move { drop(done.send(work.await)) }));
+        let ended = AbortOnDropHandle::new(task).await;
+        ended.map_err(|error| HttpError::internal(error.to_string()))?;
+        result.try_recv().map_err(|error| HttpError::internal(error.to_string()))
     }
 }
 

@@ -9,6 +9,7 @@ use std::sync::Arc;
 
 use hyper::StatusCode;
 use tribune_api::catalog::{NodeServiceList, NodeServices};
+use tribune_api::json::Layout;
 use tribune_api::messages;
 use tribune_cluster::Consistency;
 use tribune_cluster::shared_answer::{FORMS, SharedAnswer};
@@ -22,6 +23,7 @@ use tribune_http_api::options::Options;
 use tribune_http_api::{Api, Call, HttpError, convert, options};
 use tribune_http_server::Reply;
 use tribune_http_server::encode::{encode, encode_with, plain_form};
+use tribune_http_server::memory::Transfer;
 use tribune_http_server::reply::ANSWER_BYTES_FREE;
 use tribune_operations::catalog::limit_tags;
 use tribune_state::acl::Resource;
@@ -155,6 +157,41 @@ pub struct ReadSpec {
     pub near: bool,
 }
 
+impl ReadSpec {
+    /// The query for these rows, with the parameters that the endpoint supports.
+    fn query(
+        self,
+        api: &Api,
+        call: &Call,
+        options: &Options,
+        what: Catalog,
+    ) -> Result<CatalogQuery, HttpError> {
+        // Source for the headers of these errors: recordings catalog/basic, random/query7.
+        if options.read.datacenter.is_some() {
+            return Err(HttpError::internal(messages::NO_PATH_TO_DATACENTER).with_meta());
+        }
+        let filter = self.filter.map(|model| filter(call, model)).transpose();
+        let filter = filter.map_err(|error| HttpError {
+            has_meta: error.status == StatusCode::INTERNAL_SERVER_ERROR,
+            ..error
+        })?;
+        // Peers do not exist yet.
+        let has_peer = !call.params.get("peer").is_empty();
+        let mut query = CatalogQuery::from(if has_peer { Catalog::Nothing } else { what });
+        query.filter = filter.flatten();
+        if self.node_meta {
+            query.node_meta = convert::node_meta(call.params.all("node-meta"));
+        }
+        query.near = match call.params.get("near") {
+            "" => None,
+            _ if !self.near => None,
+            OWN_NODE => Some(api.config.node.name.as_str().into()),
+            name => Some(name.into()),
+        };
+        Ok(query)
+    }
+}
+
 const NO_COPY: &str = "this agent has no copy of the service for this token, and got none from an \
     agent with keeper = true";
 
@@ -189,28 +226,7 @@ impl<'a, T: Default> Read<'a, T> {
         spec: ReadSpec,
     ) -> Result<Self, HttpError> {
         let options = Options::parse(call, &api.config)?;
-        // Source for the headers of these errors: recordings catalog/basic, random/query7.
-        if options.read.datacenter.is_some() {
-            return Err(HttpError::internal(messages::NO_PATH_TO_DATACENTER).with_meta());
-        }
-        let filter = spec.filter.map(|model| filter(call, model)).transpose();
-        let filter = filter.map_err(|error| HttpError {
-            has_meta: error.status == StatusCode::INTERNAL_SERVER_ERROR,
-            ..error
-        })?;
-        // Peers do not exist yet.
-        let has_peer = !call.params.get("peer").is_empty();
-        let mut query = CatalogQuery::from(if has_peer { Catalog::Nothing } else { what });
-        query.filter = filter.flatten();
-        if spec.node_meta {
-            query.node_meta = convert::node_meta(call.params.all("node-meta"));
-        }
-        query.near = match call.params.get("near") {
-            "" => None,
-            _ if !spec.near => None,
-            OWN_NODE => Some(api.config.node.name.as_str().into()),
-            name => Some(name.into()),
-        };
+        let query = spec.query(api, call, &options, what)?;
         let (is_streamed, cached) = (false, Cached::No);
         Ok(Read { api, call, options, query, rows, is_streamed, cached, has_mode: true, spec })
     }
@@ -242,7 +258,7 @@ impl<'a, T: Default> Read<'a, T> {
     where
         T: AsRef<[R]>,
     {
-        let shared = self.ask().await?;
+        let shared = ask(self.api, &self.query, &self.options).await?;
         let (view, layout) = (self.view(view), self.api.layout(&self.call.params));
         let pieces = match shared.is_encoded(plain_form(view, layout)) {
             true => Vec::new(),
@@ -250,31 +266,8 @@ impl<'a, T: Default> Read<'a, T> {
                 self.with_rows(&shared, |rows| rows.as_ref().iter().cloned().map(piece).collect())
             }
         };
-        let is_quick = pieces.iter().flat_map(Piece::rows).nth(ROWS_QUICK_MAX).is_none();
-        let (api, answer) = (self.api.clone(), shared.clone());
-        let transfer = self.call.transfer.clone();
-        let render = move || {
-            encode_with(&answer, view, layout, || {
-                // The length is unknown, so the memory is reserved while the list grows.
-                let (mut reservation, mut reserved_bytes) = (None, ANSWER_BYTES_FREE);
-                let mut has_room = |bytes: usize| {
-                    if bytes <= reserved_bytes {
-                        return true;
-                    }
-                    reserved_bytes = bytes.next_multiple_of(RESERVED_BYTES_MIN);
-                    let new = || api.budgets.answer_reservation(&transfer);
-                    reservation.get_or_insert_with(new).grow_to(reserved_bytes)
-                };
-                // A server sends new rows with each answer.
-                let keeps = answer.contact().is_none() && pieces.len() >= fragments::PIECES_MIN;
-                let list = api.caches.fragments.list(pieces, layout, keeps, &mut has_room);
-                list.map(|list| (list, reservation)).ok_or(HttpError::busy(ANSWERS_BUSY))
-            })
-        };
-        let reply = match is_quick {
-            true => render()?,
-            false => self.api.long_work.run(async move { render() }).await??,
-        };
+        let list = List { shared: shared.clone(), view, layout, pieces };
+        let reply = list.reply(self.api, &self.call.transfer).await?;
         Ok(self.finish(&shared, reply))
     }
 
@@ -284,7 +277,7 @@ impl<'a, T: Default> Read<'a, T> {
         view: usize,
         render: impl FnOnce(&T) -> J,
     ) -> Result<Reply, HttpError> {
-        let shared = self.ask().await?;
+        let shared = ask(self.api, &self.query, &self.options).await?;
         let (view, layout) = (self.view(view), self.api.layout(&self.call.params));
         let reply = encode(&shared, view, layout, || self.with_rows(&shared, render));
         Ok(self.finish(&shared, reply))
@@ -300,31 +293,79 @@ impl<'a, T: Default> Read<'a, T> {
         if self.query.what == Catalog::Nothing { UNSHARED_VIEW } else { view }
     }
 
-    async fn ask(&self) -> Result<Arc<SharedAnswer>, HttpError> {
-        let (api, read) = (self.api, &self.options.read);
-        let mut error = match api.ask(Query::Catalog(self.query.clone()), &self.options).await {
-            Ok(answer) => return Ok(answer),
-            Err(error) => error.with_meta(),
-        };
-        let accepts_copy = read.is_cached || read.consistency == Consistency::Stale;
-        let topic = FeedTopic::of(&Query::Catalog(self.query.clone()));
-        let is_of_service = matches!(topic, Some(FeedTopic::Service(_)));
-        let has_copies = !api.config.role.server && !api.membership.is_remote;
-        if error.lacks_leader && accepts_copy && is_of_service && has_copies {
-            // It is explained here.
-            error.lacks_leader = false;
-            let causes =
-                Box::pin(api.why_no_leader()).await.into_iter().chain([NO_COPY.to_owned()]);
-            error.text = messages::no_leader(&Vec::from_iter(causes).join(". Also, ")).into();
-        }
-        Err(error)
-    }
-
     fn finish(&self, shared: &SharedAnswer, reply: Reply) -> Reply {
         let effective = self.has_mode.then_some(self.options.read.consistency);
         let meta = self.api.meta(shared, &self.options);
         let meta = Meta { effective, is_streamed: self.is_streamed, ..meta };
         let age_s = if meta.known_leader { 0 } else { meta.last_contact_ms / 1000 };
         self.cached.put(meta.put(reply), age_s)
+    }
+}
+
+async fn ask(
+    api: &Api,
+    query: &CatalogQuery,
+    options: &Options,
+) -> Result<Arc<SharedAnswer>, HttpError> {
+    let mut error = match api.ask(Query::Catalog(query.clone()), options).await {
+        Ok(answer) => return Ok(answer),
+        Err(error) => error.with_meta(),
+    };
+    let accepts_copy = options.read.is_cached || options.read.consistency == Consistency::Stale;
+    let topic = FeedTopic::of(&Query::Catalog(query.clone()));
+    let is_of_service = matches!(topic, Some(FeedTopic::Service(_)));
+    let has_copies = !api.config.role.server && !api.membership.is_remote;
+    if error.lacks_leader && accepts_copy && is_of_service && has_copies {
+        // It is explained here.
+        error.lacks_leader = false;
+        let causes = match api.why_no_leader().await {
+            Some(cause) => format!("{cause}. Also, {NO_COPY}"),
+            None => NO_COPY.to_owned(),
+        };
+        error.text = messages::no_leader(&causes).into();
+    }
+    Err(error)
+}
+
+/// An answer that is shown as a list.
+struct List {
+    shared: Arc<SharedAnswer>,
+    view: usize,
+    layout: Layout,
+    /// Empty if the answer is already encoded in this form.
+    pieces: Vec<Piece>,
+}
+
+impl List {
+    async fn reply(self, api: &Arc<Api>, transfer: &Arc<Transfer>) -> Result<Reply, HttpError> {
+        if self.is_quick() {
+            return self.encode(api, transfer);
+        }
+        let (own_api, transfer) = (api.clone(), transfer.clone());
+        api.long_work.run(async move { self.encode(&own_api, &transfer) }).await?
+    }
+
+    fn is_quick(&self) -> bool {
+        self.pieces.iter().flat_map(Piece::rows).nth(ROWS_QUICK_MAX).is_none()
+    }
+
+    fn encode(self, api: &Api, transfer: &Arc<Transfer>) -> Result<Reply, HttpError> {
+        let List { shared, view, layout, pieces } = self;
+        encode_with(&shared, view, layout, || {
+            // The length is unknown, so the memory is reserved while the list grows.
+            let (mut reservation, mut reserved_bytes) = (None, ANSWER_BYTES_FREE);
+            let mut has_room = |bytes: usize| {
+                if bytes <= reserved_bytes {
+                    return true;
+                }
+                reserved_bytes = bytes.next_multiple_of(RESERVED_BYTES_MIN);
+                let new = || api.budgets.answer_reservation(transfer);
+                reservation.get_or_insert_with(new).grow_to(reserved_bytes)
+            };
+            // A server sends new rows with each answer.
+            let keeps = shared.contact().is_none() && pieces.len() >= fragments::PIECES_MIN;
+            let list = api.caches.fragments.list(pieces, layout, keeps, &mut has_room);
+            list.map(|list| (list, reservation)).ok_or_else(|| HttpError::busy(ANSWERS_BUSY))
+        })
     }
 }

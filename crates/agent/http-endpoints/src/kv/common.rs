@@ -11,6 +11,7 @@ use tribune_api::json::Base64;
 use tribune_api::kv::KvPair;
 use tribune_api::push::Written;
 use tribune_base::clock::whole_ms;
+use tribune_base::task::boxed;
 use tribune_cluster::{ClusterError, Read, Write};
 use tribune_http_api::options::parse_u64;
 use tribune_http_api::{Api, Call, HttpError, access};
@@ -83,7 +84,7 @@ pub(super) fn answer<'a, T: Serialize + Send + 'static>(
 ) -> impl Future<Output = Result<Reply, HttpError>> + 'a {
     let layout = api.layout(&call.params);
     let bytes = encoded_bytes(rows) / 3 * 4;
-    api.make_answer(&call.transfer, bytes, async move { Ok(Reply::json(&shown, layout)) })
+    api.make_answer(&call.transfer, bytes, boxed(async move { Ok(Reply::json(&shown, layout)) }))
 }
 
 /// Writes a command of the history or of a push.

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use hyper::Method;
 use tribune_api::history::DryRun;
 use tribune_api::messages;
+use tribune_base::task::boxed;
 use tribune_http_api::{Api, Call, HttpError};
 use tribune_http_server::Reply;
 use tribune_state::history::KeyDiff;
@@ -53,5 +54,5 @@ pub async fn run(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
         listeners: listeners.cloned().collect(),
     };
     let bytes = tribune_state::codec::encoded_bytes(changes) / 3 * 4;
-    api.make_answer(&transfer, bytes, async move { Ok(Reply::json(&shown, layout)) }).await
+    api.make_answer(&transfer, bytes, boxed(async move { Ok(Reply::json(&shown, layout)) })).await
 }
