@@ -5,6 +5,7 @@ use std::sync::Arc;
 use tribune_auth::agent_tokens::AgentAccess;
 use tribune_config::RuntimeConfig;
 use tribune_http_api::ApiHandle;
+use tribune_ordering::CollectOrdered as _;
 use tribune_server::copies::Settings;
 use tribune_server::{Server, copies};
 
@@ -21,7 +22,7 @@ pub fn settings(config: &RuntimeConfig, access: &AgentAccess) -> Settings {
         initial_management: access.resolver.settings.initial_management.clone(),
         key_sources: others
             .map(|(prefix, source)| (prefix.as_str().into(), source.clone()))
-            .collect(),
+            .collect_map(),
     }
 }
 

@@ -3,7 +3,7 @@
 //! It looks at the files once a second. Events of the system would come sooner, but not for network
 //! file systems, nor for what a link leads to.
 
-use std::collections::BTreeMap;
+use std::collections::HashMap;
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -84,7 +84,7 @@ struct ConfigFiles {
 /// What the system tells about the files. A difference means that one was edited, replaced, added
 /// or removed. Links are followed, so that a change of what they lead to counts.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-struct FileStamps(BTreeMap<PathBuf, Option<FileStamp>>);
+struct FileStamps(HashMap<PathBuf, Option<FileStamp>>);
 
 impl ConfigFiles {
     fn new(args: &AgentArgs, config: &RuntimeConfig) -> ConfigFiles {
@@ -146,11 +146,13 @@ impl FileStamps {
 
     /// The first file that differs between the two.
     fn difference<'a>(&'a self, other: &'a FileStamps) -> Option<&'a Path> {
-        let mut paths = self.0.keys().chain(other.0.keys());
-        let stamp = |stamps: &FileStamps, path| stamps.0.get(path).copied().flatten();
         // A folder without this file is as one with a file that is gone.
-        let path = paths.find(|path| stamp(self, *path) != stamp(other, *path));
-        path.map(PathBuf::as_path)
+        let stamp = |stamps: &FileStamps, path: &Path| stamps.0.get(path).copied().flatten();
+        let first_of = |stamps: &'a FileStamps| {
+            let paths = stamps.0.keys().map(PathBuf::as_path);
+            paths.filter(|path| stamp(self, path) != stamp(other, path)).min()
+        };
+        first_of(self).or_else(|| first_of(other))
     }
 }
 

@@ -1,6 +1,6 @@
 //! The agent's own work for the mesh: the settings of its server, and the sidecars that it runs.
 
-use std::collections::BTreeMap;
+use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -74,7 +74,7 @@ pub async fn announce_envoy(api: Arc<Api>) {
 pub async fn run_sidecars(api: Arc<Api>, local: Local) {
     let mut changes = local.changed();
     let mut tokens = api.security.access.tokens.subscribe();
-    let mut running = BTreeMap::<String, Sidecar>::new();
+    let mut running = HashMap::<String, Sidecar>::new();
     let mut proxies = JoinSet::new();
     while !api.lifecycle.ending.is_cancelled() {
         running.retain(|_, sidecar| !sidecar.updates.is_finished());

@@ -12,6 +12,7 @@ use tribune_config::RuntimeConfig;
 use tribune_config::runtime::{BalancerConfig, ListenAddress, PortClaim};
 use tribune_gossip::{Tags, check_names};
 use tribune_membership::{pool_marks, self_registration, wan_pool};
+use tribune_ordering::Order as _;
 use tribune_server::{IDENTITY_FILE, Identity};
 use tribune_takeover::{Takeover, TakeoverError};
 
@@ -174,7 +175,7 @@ fn missing_addresses(config: &RuntimeConfig) -> Vec<String> {
     addresses.extend(network.serf_lan.map(|address| address.ip()));
     addresses.extend(config.role.server.then_some(network.bind));
     addresses.extend(network.http.iter().chain(&network.https).filter_map(crate::listeners::ip));
-    addresses.sort_unstable();
+    addresses.order();
     addresses.dedup();
     addresses.retain(|address| UdpSocket::bind((*address, 0)).is_err());
     addresses.iter().map(|address| format!("it has no address {address}")).collect()

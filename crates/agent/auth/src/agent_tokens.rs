@@ -3,7 +3,7 @@
 //!
 //! Source: Consul 2.1 documentation, "ACL parameters", "Agent HTTP API".
 
-use std::collections::BTreeMap;
+use std::collections::HashMap;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -12,6 +12,7 @@ use tokio::sync::{Notify, watch};
 use tribune_client_agent::{DownPolicy, RightsCache};
 use tribune_config::RuntimeConfig;
 use tribune_disk::private_file;
+use tribune_ordering::CollectOrdered as _;
 use tribune_state::acl::{
     AclSettings, AgentTokens, Caller, Credential, Resolver, Rights, TokenRules, templates,
 };
@@ -45,7 +46,7 @@ impl TokenKind {
     }
 }
 
-type Secrets = BTreeMap<String, Credential>;
+type Secrets = HashMap<String, Credential>;
 
 #[derive(Debug, Default)]
 pub struct AgentAccess {
@@ -120,7 +121,7 @@ impl AgentAccess {
         let (mut of_config, mut of_api) = secrets.clone();
         change(&mut of_config, &mut of_api);
         if let Some(file) = self.file.as_ref().filter(|_| of_api != secrets.1) {
-            private_file::write(file, &serde_json::to_vec(&of_api)?)?;
+            write(file, &of_api)?;
         }
         let secret = |kind| of_api.get(kind).or(of_config.get(kind)).map_or("", Credential::expose);
         let [default, agent, files, dns, recovery, replication] =
@@ -214,10 +215,17 @@ pub(crate) fn read_text(file: &Path) -> io::Result<Option<String>> {
     Ok(Some(tribune_api::text::read(&bytes).map_err(io::Error::other)?.to_string()))
 }
 
+/// Writes the secrets in the order of their kinds.
+fn write(file: &Path, secrets: &Secrets) -> io::Result<()> {
+    let texts = secrets.iter().map(|(kind, secret)| (kind.clone(), secret.expose().to_owned()));
+    private_file::write(file, &serde_json::to_vec(&texts.collect_map())?)
+}
+
 fn read(file: &Path) -> io::Result<Secrets> {
     // The error of the parser could quote a token.
-    let parse =
-        |text: String| serde_json::from_str(&text).map_err(|_| io::Error::other("it is damaged"));
+    let parse = |text: String| {
+        serde_json::from_slice(text.as_bytes()).map_err(|_| io::Error::other("it is damaged"))
+    };
     let secrets = read_text(file).and_then(|text| text.map_or(Ok(Secrets::new()), parse));
     secrets.map_err(|why| {
         io::Error::other(format!(

@@ -49,7 +49,7 @@ pub fn try_initial_file(config: &RuntimeConfig) -> io::Result<()> {
 }
 
 fn parse(text: &str) -> Option<Vec<AclRow>> {
-    let InitialFile { policies, tokens } = serde_json::from_str(text).ok()?;
+    let InitialFile { policies, tokens } = serde_json::from_slice(text.as_bytes()).ok()?;
     let rows = policies.into_iter().map(AclRow::from).chain(tokens.into_iter().map(AclRow::from));
     let checked = |mut row: AclRow| {
         let is_valid = is_uuid(&row.id) && row.token().is_none_or(|it| is_uuid(it.secret.expose()));

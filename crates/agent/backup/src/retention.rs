@@ -8,6 +8,7 @@ use std::{fs, io};
 
 use jiff::Timestamp;
 use tribune_config::runtime::BackupConfig;
+use tribune_ordering::Order as _;
 use tribune_state::Index;
 use tribune_state::age::AgeClock;
 
@@ -49,7 +50,7 @@ pub(super) fn delete_old(
     let others = files(directory)?.into_iter().filter(|file| *file != newest.file);
     let mut others: Vec<_> =
         others.filter_map(|file| Some((newest.index_of(&file)?, directory.join(file)))).collect();
-    others.sort();
+    others.order();
     for (newer_count, (index, path)) in (1..).zip(others.iter().rev()) {
         let by_date = path.metadata()?.modified()?.elapsed().unwrap_or_default();
         let estimated_age = config.interval.saturating_mul(newer_count);

@@ -1,6 +1,5 @@
 //! Tells the leader which tokens this agent uses, so that a restore keeps them.
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -10,6 +9,7 @@ use tribune_auth::agent_tokens::AgentAccess;
 use tribune_cluster::{Cluster, ClusterError, Signal};
 use tribune_config::RuntimeConfig;
 use tribune_local_services::Local;
+use tribune_ordering::Order as _;
 use tribune_state::backup::tokens::fingerprint;
 use tribune_watch::Watching;
 
@@ -58,11 +58,13 @@ fn retry_pause(why: &ClusterError, failing_for: Duration) -> Duration {
 
 async fn own_tokens(config: &RuntimeConfig, access: &AgentAccess, local: &Local) -> Vec<u64> {
     let tokens = access.tokens.borrow().clone();
-    let mut callers = BTreeSet::from([tokens.default, tokens.agent, tokens.files, tokens.dns]);
+    let mut callers = vec![tokens.default, tokens.agent, tokens.files, tokens.dns];
     callers.extend(config.syncs.iter().map(|block| block.token.expose().as_str().into()));
     let watches = config.watches.expose().iter().flat_map(Watching::parse);
     callers.extend(watches.map(|watch| watch.token.secret().into()));
     callers.extend(local.registrations().await.into_iter().map(|item| item.caller));
+    callers.order();
+    callers.dedup();
     callers.iter().map(|caller| fingerprint(caller.expose())).collect()
 }
 

@@ -1,7 +1,7 @@
 //! Lists the certificates that an agent uses, and warns before one of them ends: in the log, and by
 //! a tag in the gossip pool, from which the leader writes a note into the health of the node.
 
-use std::collections::BTreeSet;
+use std::collections::HashSet;
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -15,6 +15,7 @@ use tribune_client::tls::{TlsFiles, read};
 use tribune_config::RuntimeConfig;
 use tribune_config::runtime::BalancerConfig;
 use tribune_membership::LanPool;
+use tribune_ordering::Order as _;
 use tribune_pki::{CertificateInfo, OwnCertificate, built_in};
 use tribune_replica::agents::CERTIFICATE_END;
 
@@ -105,9 +106,12 @@ fn of_block(usage: &'static str, files: &TlsFiles) -> Vec<UsedCertificate> {
         CertificateInfo::parse_pem(&pem).into_iter().map(used)
     };
     let own: Vec<_> = files.cert_file.iter().flat_map(|file| of_file(file, false)).collect();
-    let in_folder = files.ca_path.iter().flat_map(fs::read_dir).flatten().flatten();
-    let ca_files: BTreeSet<_> =
-        in_folder.map(|entry| entry.path()).chain(files.ca_file.clone()).collect();
+    let mut ca_files: Vec<PathBuf> = files.ca_file.iter().cloned().collect();
+    if let Some(Ok(entries)) = files.ca_path.as_ref().map(fs::read_dir) {
+        ca_files.extend(entries.filter_map(|entry| Some(entry.ok()?.path())));
+    }
+    ca_files.order();
+    ca_files.dedup();
     let mut cas: Vec<_> = ca_files.iter().flat_map(|file| of_file(file, true)).collect();
     if cas.len() > LISTED_CAS_MAX {
         cas.retain(|ca| own.iter().any(|own| own.info.issuer == ca.info.subject));
@@ -121,7 +125,7 @@ pub(super) fn of_auto_encrypt(own: &OwnCertificate) -> Option<UsedCertificate> {
 }
 
 /// The warnings that are in the log: the serial number, and the days before and after the end.
-type Warned = BTreeSet<(String, i64, i64)>;
+type Warned = HashSet<(String, i64, i64)>;
 
 /// Warns once on each of the last days of a certificate, and on each day after them. Returns the
 /// first end of those that need a warning.

@@ -9,7 +9,6 @@ pub mod https;
 #[cfg(test)]
 mod tests;
 
-use std::collections::BTreeSet;
 use std::path::Path;
 use std::sync::Arc;
 
@@ -20,6 +19,7 @@ use tokio::sync::watch;
 use tribune_base::Failure;
 use tribune_client::tls::{TlsFiles, certified, identity, read, roots};
 use tribune_config::{RuntimeConfig, TlsListener, tls_provider};
+use tribune_ordering::Order as _;
 use tribune_os::files::can_read;
 use tribune_pki::{OwnCertificate, PortTls, PortTlsSettings, keys, server_name, trial};
 
@@ -81,7 +81,9 @@ impl AgentTls {
     pub fn configured_cas(&self) -> Vec<String> {
         let used = self.of_files.borrow().clone();
         let cas = used.iter().filter(|used| used.is_ca && used.usage == expiry::INTERNAL_RPC);
-        let files: BTreeSet<_> = cas.map(|ca| Path::new(&ca.file)).collect();
+        let mut files: Vec<_> = cas.map(|ca| Path::new(&ca.file)).collect();
+        files.order();
+        files.dedup();
         let texts: Vec<_> = files.into_iter().flat_map(read).collect();
         let certificates = texts.iter().flat_map(|text| CertificateDer::pem_slice_iter(text));
         certificates.flatten().map(|der| keys::to_pem("CERTIFICATE", &der)).collect()

@@ -1,7 +1,7 @@
 //! `/v1/internal/ui/`: summaries of the catalog for Consul's UI.
 //! Invariant: reads of peers are empty.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -14,6 +14,7 @@ use tribune_api::{internal as wire, messages};
 use tribune_http_api::api::fragments::Piece;
 use tribune_http_api::{Api, Call, HttpError, convert, lookup, options};
 use tribune_http_server::Reply;
+use tribune_ordering::Order as _;
 use tribune_state::catalog::{CheckRow, CheckStatus, Instance, NodeInfo};
 use tribune_state::filter::{INSTANCE, NODE_INFO};
 use tribune_state::{NodeName, query};
@@ -82,7 +83,7 @@ const MODE_TRANSPARENT: &str = "transparent";
 ///
 /// Source: transcripts/internal/ui.txt.
 pub fn summaries(found: &[Instance], datacenter: &str) -> Vec<wire::ServiceSummary> {
-    let mut services: BTreeMap<&str, Vec<&Instance>> = BTreeMap::new();
+    let mut services: HashMap<&str, Vec<&Instance>> = HashMap::new();
     let mut proxies = services.clone();
     for instance in found {
         services.entry(instance.service.service.as_str()).or_default().push(instance);
@@ -95,7 +96,9 @@ pub fn summaries(found: &[Instance], datacenter: &str) -> Vec<wire::ServiceSumma
         datacenter: datacenter.to_owned(),
         ..summary(&instances, &proxies.remove(name).unwrap_or_default())
     };
-    services.into_iter().map(named).collect()
+    let mut summaries: Vec<_> = services.into_iter().map(named).collect();
+    summaries.order_by(|one, other| one.name.cmp(&other.name));
+    summaries
 }
 
 fn summary(instances: &[&Instance], proxies: &[&Instance]) -> wire::ServiceSummary {
@@ -107,7 +110,7 @@ fn summary(instances: &[&Instance], proxies: &[&Instance]) -> wire::ServiceSumma
     let sources = services().filter_map(|service| service.meta.as_ref()?.get(EXTERNAL_SOURCE));
     let all = || instances.iter().chain(proxies);
     let checks = all().flat_map(|instance| &instance.checks);
-    let checks: BTreeMap<_, _> =
+    let checks: HashMap<_, _> =
         checks.map(|row| ((row.node.as_str(), row.id.as_str()), &row.status)).collect();
     let count = |wanted: &CheckStatus| checks.values().filter(|status| **status == wanted).count();
     wire::ServiceSummary {
@@ -142,10 +145,10 @@ pub async fn catalog_overview(api: Arc<Api>, call: Call) -> Result<Reply, HttpEr
 
 fn overview(infos: &[NodeInfo]) -> wire::CatalogOverview {
     let checks = infos.iter().flat_map(|info| &info.checks);
-    let mut services: BTreeMap<&str, Vec<&CheckStatus>> = BTreeMap::new();
+    let mut services: HashMap<&str, Vec<&CheckStatus>> = HashMap::new();
     for info in infos {
         // The node's own checks have the empty id.
-        let mut by_id: BTreeMap<&str, &CheckStatus> = BTreeMap::new();
+        let mut by_id: HashMap<&str, &CheckStatus> = HashMap::new();
         for row in &info.checks {
             let status = by_id.entry(row.service_id.as_str()).or_insert(&row.status);
             *status = (*status).max(&row.status);
@@ -157,9 +160,11 @@ fn overview(infos: &[NodeInfo]) -> wire::CatalogOverview {
         }
     }
     let service = |(name, states)| wire::HealthSummary { name: str::to_owned(name), ..sum(states) };
+    let mut services: Vec<_> = services.into_iter().map(service).collect();
+    services.order_by(|one, other| one.name.cmp(&other.name));
     wire::CatalogOverview {
         nodes: Some(vec![sum(infos.iter().map(|info| worst(&info.checks)))]),
-        services: Some(services.into_iter().map(service).collect()),
+        services: Some(services),
         checks: Some(vec![sum(checks.map(|row| &row.status))]),
     }
 }

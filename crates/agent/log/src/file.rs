@@ -12,6 +12,7 @@ use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use tribune_ordering::Order as _;
 use tribune_os::clock::since_boot;
 use tribune_os::files::reserve_after;
 
@@ -186,7 +187,7 @@ impl LogFile {
                 .and_then(|stamp| stamp.parse::<u128>().ok());
             aside.extend(stamp.map(|stamp| (stamp, entry.path())));
         }
-        aside.sort_unstable();
+        aside.order();
         Ok(aside)
     }
 }

@@ -4,12 +4,13 @@
 //! it in a tag of its own, until the others have dropped it.
 //! Invariant: no proof outlives a later refusal by the same server.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeSet, HashMap, HashSet};
 use std::net::IpAddr;
 use std::time::Duration;
 
 use tokio::time::Instant;
 use tribune_gossip::{MemberStatus, Members};
+use tribune_ordering::Order as _;
 use tribune_replica::agents::{CERTIFIED_AGENT, UNCERTIFIED_AGENT};
 use tribune_replica::consul_members::is_consul;
 
@@ -41,11 +42,11 @@ impl Proof {
 #[derive(Debug, Default)]
 pub(crate) struct CertificateRefusals {
     /// By name: the last refusal, and the proof that ends it.
-    refused: BTreeMap<String, (Instant, Proof)>,
+    refused: HashMap<String, (Instant, Proof)>,
     /// By address, since a search of the pool for each connection would take too long.
-    proofs: BTreeMap<IpAddr, (Instant, Proof)>,
+    proofs: HashMap<IpAddr, (Instant, Proof)>,
     /// The agents whose proofs are in the tag.
-    announced: BTreeSet<IpAddr>,
+    announced: HashSet<IpAddr>,
 }
 
 /// The lines of a server's two tags.
@@ -92,7 +93,7 @@ impl CertificateRefusals {
             is_recent(at) && !is_repaired
         });
 
-        let (mut certified, mut announced) = (Vec::new(), BTreeSet::new());
+        let (mut certified, mut announced) = (Vec::new(), HashSet::new());
         for name in lines_of_others(members, own_name, UNCERTIFIED_AGENT) {
             if let Some(address) = address_of(name)
                 && let Some((_, proof)) = self.proofs.get(&address)
@@ -106,7 +107,9 @@ impl CertificateRefusals {
             self.proofs.remove(address);
         }
         self.announced = announced;
-        CertificateTags { uncertified: self.refused.keys().cloned().collect(), certified }
+        let mut uncertified: Vec<String> = self.refused.keys().cloned().collect();
+        uncertified.order();
+        CertificateTags { uncertified, certified }
     }
 }
 

@@ -12,6 +12,7 @@ use tribune_cloud::SearchLog;
 use tribune_config::CloudJoin;
 use tribune_gossip::{Members, NodeName};
 use tribune_gossip_driver::{Gossip, Stopped};
+use tribune_ordering::Order as _;
 use tribune_replica::clusters::ClusterId;
 
 /// The delay after the first failure to join an agent. It doubles with each further one.
@@ -130,7 +131,7 @@ async fn join_through_cloud(
             Ok(found) => {
                 let mut agents = Vec::from_iter(found);
                 tracing::debug!(%cloud, ?agents, "the cloud has named agents to join");
-                agents.sort_by_cached_key(|_| random_u64());
+                agents.order_by_cached_key(|_| random_u64());
                 agents.truncate(CLOUD_AGENTS_MAX);
                 let joined = gossip.join(&agents).await?;
                 let Some((agent, why)) =

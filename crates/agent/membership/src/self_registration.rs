@@ -9,6 +9,7 @@ use std::sync::OnceLock;
 pub use tribune_api::version::{CONSUL_VERSION, TRIBUNE_VERSION};
 use tribune_config::RuntimeConfig;
 use tribune_config::runtime::ListenAddress;
+use tribune_ordering::CollectOrdered as _;
 use tribune_replica::agents;
 use tribune_server::Identity;
 use tribune_state::catalog::{
@@ -65,7 +66,7 @@ pub fn tagged_addresses(config: &RuntimeConfig) -> BTreeMap<String, String> {
     let network = &config.network;
     let main = [("lan".to_owned(), network.advertise), ("wan".to_owned(), network.advertise_wan)];
     let all = main.into_iter().chain(network.by_family.clone());
-    let mut tagged = BTreeMap::from_iter(all.map(|(tag, address)| (tag, address.to_string())));
+    let mut tagged = all.map(|(tag, address)| (tag, address.to_string())).collect_map();
     tagged.extend(config.node.tagged_addresses.clone());
     tagged
 }
@@ -160,7 +161,7 @@ fn server_tags(config: &RuntimeConfig) -> BTreeMap<String, String> {
 }
 
 fn texts<const N: usize>(pairs: [(&str, &str); N]) -> BTreeMap<String, String> {
-    pairs.into_iter().map(|(key, value)| (key.to_owned(), value.to_owned())).collect()
+    pairs.into_iter().map(|(key, value)| (key.to_owned(), value.to_owned())).collect_map()
 }
 
 fn grpc_ports(config: &RuntimeConfig) -> impl Iterator<Item = (String, String)> {

@@ -1,7 +1,6 @@
 //! Says in the pool of all servers to which cluster this one belongs and which datacenter is its
 //! primary, and warns if several clusters use one datacenter name.
 
-use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::time::Duration;
 
@@ -12,6 +11,7 @@ use tokio::time::{sleep, timeout};
 use tribune_client_agent::federation::NameConflict;
 use tribune_gossip::Tags;
 use tribune_gossip_driver::{Gossip, PoolHandle};
+use tribune_ordering::CollectOrdered as _;
 use tribune_replica::agents::{BAD_TOKEN, PRIMARY, PROMOTION};
 use tribune_replica::clusters::{CLUSTER, ClusterTag};
 use tribune_server::copies::Announcement;
@@ -63,7 +63,7 @@ async fn publish(
             let others = own.iter().filter(|(name, _)| wanted.iter().all(|(set, _)| set != name));
             let set = wanted.iter().filter_map(|(name, value)| Some((*name, value.as_deref()?)));
             let all = others.chain(set);
-            let all = BTreeMap::from_iter(all.map(|(name, value)| (name.into(), value.into())));
+            let all = all.map(|(name, value)| (name.to_owned(), value.to_owned())).collect_map();
             let tags = Tags::new(&all).inspect_err(|error| {
                 tracing::warn!(
                     %error,

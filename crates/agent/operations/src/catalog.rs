@@ -2,7 +2,7 @@
 //! Invariant: a registration that reaches the cluster names a node, and every service in it has a
 //! name. Mistakes are reported in Consul's order: datacenter, node, address, service, checks.
 
-use std::collections::BTreeSet;
+use std::collections::HashSet;
 
 use tribune_api::catalog::{
     CatalogDeregistration, CatalogRegistration, Node, NodeService, definition_complaint,
@@ -34,7 +34,7 @@ pub async fn checked_registration(
         // Consul refuses unsuitable checks first, by the rows that are registered now.
         let node = lookup::node(api, caller, command.node.node.clone()).await?;
         let services = node.map(|(_, services)| services).unwrap_or_default();
-        let service_ids: BTreeSet<&ServiceId> = services.iter().map(|row| &row.id).collect();
+        let service_ids: HashSet<&ServiceId> = services.iter().map(|row| &row.id).collect();
         let has_service = |id: &ServiceId| service_ids.contains(id);
         let checks = refuse_strange_checks(has_service, &command);
         let why = checks.err().map_or_else(|| meta.to_string(), |why| why.to_string());

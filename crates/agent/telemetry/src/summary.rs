@@ -6,6 +6,7 @@ use std::fmt::Write as _;
 use tribune_api::agent::metrics::{GaugeValue, MetricsSummary, SampledValue};
 use tribune_api::time::GoTime;
 use tribune_metrics::{INTERVAL, Labels, Reading, Snapshot};
+use tribune_ordering::CollectOrdered as _;
 
 use super::Names;
 
@@ -48,7 +49,7 @@ fn sampled(reading: &Reading, names: &Names) -> SampledValue {
 }
 
 fn by_name(labels: &Labels) -> BTreeMap<String, String> {
-    labels.iter().map(|(name, value)| ((*name).to_owned(), value.clone())).collect()
+    labels.iter().map(|(name, value)| ((*name).to_owned(), value.clone())).collect_map()
 }
 
 /// One line for each series: its kind, its name with the values of its labels, its numbers.

@@ -19,6 +19,7 @@ use tribune_http_server::params::Params;
 use tribune_mesh_control::feed::ProxyRequest;
 use tribune_mesh_model::stream::XdsClient;
 use tribune_metrics::Counter;
+use tribune_ordering::CollectOrdered as _;
 use tribune_state::Caller;
 use tribune_xds::wire::{Protocol, Request};
 use tribune_xds::{Reaction, Session};
@@ -248,7 +249,7 @@ impl Stream<'_> {
         self.requests.count_session(&self.session)?;
         let mut client = self.presence.lock();
         let current = self.session.rejections().map(|(kind, why)| (kind.name(), why.clone()));
-        let earlier = std::mem::replace(&mut client.rejections, current.collect());
+        let earlier = std::mem::replace(&mut client.rejections, current.collect_map());
         match reaction {
             Some(Reaction::Rejected(kind, why)) => {
                 self.shared.rejections.incr();

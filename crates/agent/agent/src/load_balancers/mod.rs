@@ -25,6 +25,7 @@ pub use tribune_front_door::Place;
 use tribune_front_door::{AgentApi, FrontDoor};
 use tribune_http_api::ApiHandle;
 use tribune_http_api::api::balancers::{Observer, Observers};
+use tribune_ordering::Order as _;
 
 use self::in_process::InProcess;
 use self::observers::{FrontDoorObserver, PlainObserver};
@@ -98,7 +99,7 @@ impl LoadBalancers {
     pub async fn prepare(&self, owner: Owner<'_>, time_max: Duration) -> Result<Prepared, Failure> {
         let mut configs = owner.balancers();
         // The agent's entrance gets its port only if no other balancer wants it.
-        configs.sort_by_key(|config| config.balancer().is_optional);
+        configs.order_by_key(|config| config.balancer().is_optional);
         let mut prepared = Vec::new();
         for config in configs {
             let is_optional = config.balancer().is_optional;

@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
+use tribune_ordering::CollectOrdered as _;
 use tribune_state::acl::templates::Template;
 use tribune_state::acl::{AclKind, BindingDetails, Grant, is_identity_name, is_name};
 use tribune_state::filter::{Budget, Filter, Model};
@@ -110,8 +111,12 @@ impl Claims {
     /// Has a valid name for each variable.
     pub fn example(method: &Method) -> Claims {
         let [namespace, name, uid] = ["a"; 3].map(str::to_owned);
-        let value =
-            method.config.claim_mappings.values().map(|to| (to.clone(), name.clone())).collect();
+        let value = method
+            .config
+            .claim_mappings
+            .values()
+            .map(|to| (to.clone(), name.clone()))
+            .collect_map();
         Claims {
             value,
             serviceaccount: ServiceAccount { namespace, name, uid },

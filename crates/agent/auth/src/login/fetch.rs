@@ -97,8 +97,9 @@ impl Endpoint {
         };
         let request = request.map_err(failed)?;
         let answer = outside::send(request, &self.trusted, LIMITS).await.map_err(failed)?;
-        let json =
-            serde_json::from_str(&tribune_api::text::read(answer.body()).unwrap_or_default());
+        let json = serde_json::from_slice(
+            tribune_api::text::read(answer.body()).unwrap_or_default().as_bytes(),
+        );
         let code = json
             .as_ref()
             .ok()

@@ -1,6 +1,6 @@
 //! Answers that walk whole tables, and that requests share for a while.
 
-use std::collections::BTreeMap;
+use std::collections::HashMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -27,7 +27,7 @@ const SHARED_MAX: usize = 256;
 
 /// The last answers, by query and token.
 #[derive(Default)]
-pub struct SharedLists(Mutex<BTreeMap<(ListQuery, Caller, bool), Slot>>);
+pub struct SharedLists(Mutex<HashMap<(ListQuery, Caller, bool), Slot>>);
 
 /// An answer with the time at which it was current. Whoever holds the lock makes the next one,
 /// and others wait for it.

@@ -194,6 +194,8 @@ fn merge(shape: Shape, bodies: &[(String, Bytes)], layout: Layout) -> serde_json
     list.push(']');
     Ok(match layout {
         Layout::Compact => Reply::encoded(list.into()),
-        Layout::Pretty => Reply::json(&serde_json::from_str::<serde_json::Value>(&list)?, layout),
+        Layout::Pretty => {
+            Reply::json(&serde_json::from_slice::<serde_json::Value>(list.as_bytes())?, layout)
+        }
     })
 }

@@ -1,7 +1,7 @@
 //! Questions about permissions, before a request is refused: what may this token do, who may do
 //! that, and what does a token use? They get the authorizer that decides on requests.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::HashMap;
 use std::sync::Arc;
 
 use tribune_api::acl as wire;
@@ -12,6 +12,7 @@ use tribune_cluster::{Read, Signal, SignalOutcome};
 use tribune_gossip::MemberStatus;
 use tribune_http_api::{Api, Call, HttpError, json_body, options};
 use tribune_http_server::Reply;
+use tribune_ordering::Order as _;
 use tribune_state::acl::{
     ANONYMOUS_ID, Access, AclKind, AclQuery, Authorizer, Denial, Grant, Need, Resource, Rights,
     TokenRules, UsageReport,
@@ -61,7 +62,7 @@ pub async fn who_can(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     let all = query::acl(AclQuery::List(AclKind::Token));
     let tokens = api.cluster.read(all, Read::of(&call.caller)).await?;
     // Most tokens share their relevant grants with many others.
-    let mut by_grants = BTreeMap::new();
+    let mut by_grants = HashMap::new();
     let allowed = unexpired(&tokens).filter_map(|token| {
         let grants = token.grants().iter().map(|grant| RelevantGrant::of(grant, need));
         let reason = by_grants.entry(Vec::from_iter(grants)).or_insert_with(|| {
@@ -81,7 +82,7 @@ pub async fn who_can(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
 
 /// What can matter of a grant for one question. Tokens that agree in this get the same decision,
 /// for the same reason.
-#[derive(PartialEq, Eq, PartialOrd, Ord)]
+#[derive(PartialEq, Eq, Hash)]
 enum RelevantGrant<'a> {
     Whole(&'a Grant),
     /// An identity or a templated policy, of which only the rules with fixed names can decide.
@@ -113,12 +114,13 @@ pub async fn usage(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     let reports = if let SignalOutcome::Usage(reports) = outcome { reports } else { Vec::new() };
     let all =
         || reports.iter().flat_map(|report| report.uses.iter().map(move |used| (report, used)));
-    let decided: BTreeSet<_> = all()
+    let mut decided: Vec<_> = all()
         .filter(|(_, used)| used.client.is_none())
         .map(|(_, used)| used.rule.clone())
         .collect();
-    let narrowed = Authorizer::new(&rules.policies, rules.allows_by_default)
-        .narrowed_to(&Vec::from_iter(decided));
+    decided.order();
+    decided.dedup();
+    let narrowed = Authorizer::new(&rules.policies, rules.allows_by_default).narrowed_to(&decided);
     let uses = all().map(|(report, used)| Use {
         node: report.node.to_string(),
         client: used.client.map(|ip| ip.to_string()).unwrap_or_default(),
@@ -140,7 +142,7 @@ fn of_agents(api: &Api, reports: &[UsageReport]) -> Usage {
         complete_since: since_ms.map(GoTime::from_unix_ms).unwrap_or_default(),
         ..Usage::default()
     };
-    let mut reports_by_node = BTreeMap::new();
+    let mut reports_by_node = HashMap::new();
     for report in reports {
         reports_by_node.entry(report.node.as_str().to_ascii_lowercase()).or_insert(report);
     }

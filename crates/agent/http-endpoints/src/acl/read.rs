@@ -1,6 +1,6 @@
 //! Reads of tokens, policies, roles, auth methods and binding rules.
 
-use std::collections::BTreeSet;
+use std::collections::HashSet;
 use std::sync::Arc;
 
 use serde::{Serialize, Serializer};
@@ -55,7 +55,7 @@ async fn read(api: &Api, call: &Call, kind: AclKind, which: AclQuery) -> Result<
 
 /// A token with its policies and roles, and the defaults of this agent.
 fn expanded(api: &Api, tables: &AclTables, token: &AclRow) -> Value {
-    let (mut policies, mut roles, mut seen) = (Vec::new(), Vec::new(), BTreeSet::new());
+    let (mut policies, mut roles, mut seen) = (Vec::new(), Vec::new(), HashSet::new());
     for grant in tables.all_grants(token).filter(|grant| seen.insert(*grant)) {
         if let Some(row) = tables.linked(grant) {
             let list = if row.kind() == AclKind::Role { &mut roles } else { &mut policies };

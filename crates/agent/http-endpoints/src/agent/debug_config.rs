@@ -24,8 +24,8 @@ const DEFAULTS: &str = include_str!("debug_config.json");
 const KEYS: &str = include_str!("debug_config_keys.json");
 
 pub fn debug_config(api: &Api) -> Map<String, Value> {
-    let mut shown: Value = serde_json::from_str(DEFAULTS).unwrap_or_default();
-    let keys: Value = serde_json::from_str(KEYS).unwrap_or_default();
+    let mut shown: Value = serde_json::from_slice(DEFAULTS.as_bytes()).unwrap_or_default();
+    let keys: Value = serde_json::from_slice(KEYS.as_bytes()).unwrap_or_default();
     fill_in(&mut shown, &keys, &api.config);
     let computed = [identity(api), addresses(&api.config), definitions(&api.config)];
     for (path, value) in computed.into_iter().flatten() {

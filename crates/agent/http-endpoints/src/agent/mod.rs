@@ -25,6 +25,7 @@ use tribune_http_api::{Api, Call, HttpError, access};
 use tribune_http_server::Reply;
 use tribune_local_services::Local;
 use tribune_membership::self_registration::{Build, first_port, node_meta};
+use tribune_ordering::CollectOrdered as _;
 use tribune_replica::agents;
 use tribune_state::acl::{Resource, RowFilter};
 use tribune_state::filter::MEMBER;
@@ -77,7 +78,7 @@ pub async fn self_(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
         stats,
         meta: node_meta(&api.config),
         xds: Some(wire::SelfXds {
-            supported_proxies: BTreeMap::from([("envoy".to_owned(), envoys)]),
+            supported_proxies: [("envoy".to_owned(), envoys)].into_iter().collect_map(),
             port: port(&network.grpc),
             ports: wire::XdsPorts { plaintext: port(&network.grpc), tls: port(&network.grpc_tls) },
         }),
@@ -123,7 +124,7 @@ fn member(known: &Member) -> wire::Member {
         name: known.name.to_string(),
         addr: known.address.ip().to_string(),
         port: known.address.port(),
-        tags: tags.collect(),
+        tags: tags.collect_map(),
         // The numbers match serf's.
         status: known.status as i64,
         protocol_min,
@@ -136,7 +137,8 @@ fn member(known: &Member) -> wire::Member {
 }
 
 fn stats(api: &Api, members: &[Member]) -> BTreeMap<String, TextMap> {
-    let mut stats: BTreeMap<String, TextMap> = serde_json::from_str(STATS).unwrap_or_default();
+    let mut stats: BTreeMap<String, TextMap> =
+        serde_json::from_slice(STATS.as_bytes()).unwrap_or_default();
     let mut put = |part: &str, name: &str, value: String| {
         stats.entry(part.to_owned()).or_default().insert(name.to_owned(), value);
     };

@@ -1,7 +1,6 @@
 //! `/v1/agent/`: this agent's own services and checks. `agent-core` has their rules.
 //! Invariant: nothing here needs the cluster, so an agent without a leader answers too.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use hyper::StatusCode;
@@ -59,8 +58,9 @@ async fn renew_rights_if_asked(api: &Api, call: &Call) {
 pub async fn services(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     renew_rights_if_asked(&api, &call).await;
     let rights = access::rights(&api, &call.caller).await?;
-    let (mut services, visible) = (local(&api, &call)?.services(), RowFilter::new(&rights));
-    services.retain(|_, row| visible.uses(Resource::Service, &row.service));
+    let (services, visible) = (local(&api, &call)?.services(), RowFilter::new(&rights));
+    let services =
+        services.into_iter().filter(|(_, row)| visible.uses(Resource::Service, &row.service));
     let shown = |row: &ServiceRow| agent_service(row, &api.config.node.datacenter);
     let rows = matching(filter(&call, &NODE_SERVICE)?, services, |(_, row)| shown(row))?;
     let reply = Reply::json(&ById(rows, shown), api.layout(&call.params));
@@ -69,16 +69,16 @@ pub async fn services(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
 
 pub async fn checks(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     let rights = access::rights(&api, &call.caller).await?;
-    let (mut checks, visible) = (local(&api, &call)?.checks(), RowFilter::new(&rights));
-    checks.retain(|_, row| visible.uses_check(row));
+    let (checks, visible) = (local(&api, &call)?.checks(), RowFilter::new(&rights));
+    let checks = checks.into_iter().filter(|(_, row)| visible.uses_check(row));
     let rows = matching(filter_of_checks(&call)?, checks, |(_, row)| convert::check(row))?;
     let reply = Reply::json(&ById(rows, convert::check), api.layout(&call.params));
     Ok(mark_filtered(reply, visible.is_filtered()))
 }
 
-/// Rows by id. Each row is converted when it is printed: all at once would take more memory than
-/// their text.
-struct ById<R, F>(BTreeMap<String, Arc<R>>, F);
+/// Rows in the order of their ids. Each row is converted when it is printed: all at once would take
+/// more memory than their text.
+struct ById<R, F>(Vec<(String, Arc<R>)>, F);
 
 impl<R, T: Serialize, F: Fn(&R) -> T> Serialize for ById<R, F> {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {

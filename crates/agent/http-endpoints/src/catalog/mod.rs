@@ -26,6 +26,7 @@ use tribune_http_server::encode::{encode, encode_with, plain_form};
 use tribune_http_server::memory::Transfer;
 use tribune_http_server::reply::ANSWER_BYTES_FREE;
 use tribune_operations::catalog::limit_tags;
+use tribune_ordering::CollectOrdered as _;
 use tribune_state::acl::Resource;
 use tribune_state::catalog::{Catalog, CatalogQuery, ServiceRead, ServiceRow};
 use tribune_state::feed::FeedTopic;
@@ -66,7 +67,7 @@ pub async fn nodes(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
 pub async fn services(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     let read = Read::begin(&api, &call, query::services(), SERVICES)?.from_agent_view();
     let render = |found: &BTreeMap<ServiceName, Vec<String>>| -> BTreeMap<String, Vec<String>> {
-        found.iter().map(|(name, tags)| (name.to_string(), tags.clone())).collect()
+        found.iter().map(|(name, tags)| (name.to_string(), tags.clone())).collect_map()
     };
     read.one(CATALOG_VIEW, render).await
 }
@@ -117,7 +118,7 @@ pub async fn node(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
         let by_id = |row: &Arc<ServiceRow>| (row.id.to_string(), convert::service(row));
         Some(NodeServices {
             node: Some(node.as_ref().into()),
-            services: Some(services.iter().map(by_id).collect()),
+            services: Some(services.iter().map(by_id).collect_map()),
         })
     };
     read.one(CATALOG_VIEW, render).await

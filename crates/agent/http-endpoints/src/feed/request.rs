@@ -3,6 +3,7 @@
 use tribune_http_api::filter::filter;
 use tribune_http_api::options::parse_u64;
 use tribune_http_api::{Api, Call, HttpError, access};
+use tribune_ordering::Order as _;
 use tribune_state::feed::{EncodedPosition, EncodedScope, FeedTopic, Position};
 use tribune_state::filter::{CHECK, Filter, INSTANCE, NODE};
 use tribune_state::{Index, NodeName, ServiceName};
@@ -54,7 +55,7 @@ impl FeedRequest {
                 .ok_or_else(|| HttpError::bad(format!("unknown topic {text:?}: use {TOPICS}")))
         });
         let mut topics = topics.collect::<Result<Vec<_>, _>>()?;
-        topics.sort();
+        topics.order();
         topics.dedup();
         if !(1..=TOPICS_MAX).contains(&topics.len()) {
             return Err(HttpError::bad(format!("give topic= 1 to {TOPICS_MAX} times: {TOPICS}")));

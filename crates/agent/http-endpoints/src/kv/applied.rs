@@ -1,6 +1,6 @@
 //! `?applied`: which nodes have the keys of a prefix, and who else follows them.
 
-use std::collections::BTreeMap;
+use std::collections::HashMap;
 
 use tribune_api::push::{Applied, NodeProgress, NodeState, Written};
 use tribune_cluster::{ClusterError, Read, Signal, SignalOutcome};
@@ -37,7 +37,7 @@ pub(super) async fn show(api: &Api, call: &Call, options: &Options) -> Result<Re
             intact => goal = Goal::written(Written { index, keys }, *intact?),
         }
     }
-    let by_node: BTreeMap<_, _> = reports.iter().map(|it| (it.report.node.folded(), it)).collect();
+    let by_node: HashMap<_, _> = reports.iter().map(|it| (it.report.node.folded(), it)).collect();
     let nodes = followers
         .iter()
         .filter(|it| !it.is_hidden())

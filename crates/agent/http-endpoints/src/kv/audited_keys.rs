@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 use tribune_cluster::Read;
 use tribune_http_api::Api;
 use tribune_http_api::audit_notes::AuditNotes;
+use tribune_ordering::CollectOrdered as _;
 use tribune_state::{Caller, Index, Key, Source, query};
 
 pub(crate) struct ChangedKeys {
@@ -48,6 +49,6 @@ impl ChangedKeys {
             self.notes.name("unknown keys under", &prefix);
             return None;
         };
-        Some(rows.iter().map(|row| (row.key_owned(), row.modify_index)).collect())
+        Some(rows.iter().map(|row| (row.key_owned(), row.modify_index)).collect_map())
     }
 }

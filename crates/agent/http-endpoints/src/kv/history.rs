@@ -1,7 +1,6 @@
 //! The past of keys, undo, and the limits of the history. Writes have paths of their own: an agent
 //! of an earlier version would ignore a parameter, and write.
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -16,6 +15,7 @@ use tribune_http_api::options::Options;
 use tribune_http_api::{Api, Call, HttpError, options};
 use tribune_http_server::Reply;
 use tribune_http_server::mux::clean;
+use tribune_ordering::Order as _;
 use tribune_state::history::{
     self, Before, HistoryCommand, KeyOrPrefix, Limits, Trial, VERSIONS_MAX, Version,
 };
@@ -146,9 +146,12 @@ pub async fn purge(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
             call.notes.name("purge", "more keys than these");
         }
         let purged = found.iter().filter(|it| it.value == Before::Purged).map(|it| &it.key);
-        BTreeSet::from_iter(purged)
-            .iter()
-            .for_each(|key| call.notes.name("purge key", &key.to_string()));
+        let mut keys: Vec<_> = purged.collect();
+        keys.order();
+        keys.dedup();
+        for key in keys {
+            call.notes.name("purge key", &key.to_string());
+        }
     }
     Ok(Reply::json(&written, api.layout(&call.params)))
 }

@@ -15,6 +15,7 @@ use tribune_http_api::{Api, Call, HttpError, json_body, options};
 use tribune_http_server::Reply;
 use tribune_http_server::mux::clean;
 use tribune_http_server::params::is_printable;
+use tribune_ordering::Order as _;
 use tribune_state::catalog::{Catalog, CatalogQuery};
 use tribune_state::filter::{Filter, NODE};
 use tribune_state::history::Trial;
@@ -211,9 +212,10 @@ impl Steps {
     ) -> Result<RolloutPlan, HttpError> {
         let read = common::read_before(write);
         let changed = changing(api, write, prefix, edits.to_vec()).await?;
-        let changed: BTreeSet<&[u8]> = changed.iter().map(|edit| edit.row.key()).collect();
+        let mut changed: Vec<&[u8]> = changed.iter().map(|edit| edit.row.key()).collect();
+        changed.order();
         let concerns = |prefix: &Key| {
-            let first = changed.range(prefix.as_bytes()..).next();
+            let first = changed.get(changed.partition_point(|key| *key < prefix.as_bytes()));
             first.is_some_and(|key| key.starts_with(&prefix.0))
         };
         let query = Query::Catalog(CatalogQuery { filter: self.filter, ..Catalog::Nodes.into() });

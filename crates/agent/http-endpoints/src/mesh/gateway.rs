@@ -1,7 +1,7 @@
 //! The services of an ingress or terminating gateway. Source: recordings config_entry/kinds,
 //! internal/ui.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 
 use serde::Serialize;
@@ -78,7 +78,7 @@ pub async fn summary(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     let datacenter = &api.config.node.datacenter;
     let domain = api.config.dns.domain.trim_matches('.');
     let catalog = lookup::ask(&api, &call.caller, query::all_instances()).await?;
-    let mut links_by_service = BTreeMap::<&str, Vec<&GatewayService>>::new();
+    let mut links_by_service = HashMap::<&str, Vec<&GatewayService>>::new();
     for link in &links {
         links_by_service.entry(&link.service.name).or_default().push(link);
     }

@@ -24,6 +24,7 @@ use tribune_mesh_model::{EntryTables, kind};
 use tribune_mesh_rules::intention::{self, Intention};
 use tribune_mesh_rules::write::{EntryWrite, IntentionWrite};
 use tribune_operations::mesh::NAMES_MAX;
+use tribune_ordering::Order as _;
 use tribune_state::acl::{Resource, is_uuid};
 use tribune_state::config_entry::EntryQuery;
 use tribune_state::filter::Model;
@@ -193,7 +194,7 @@ pub async fn matches(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     let is_match =
         |own: &Intention, name: &str| if by_source { own.is_from(name) } else { own.is_to(name) };
     // The answer has an entry once for each name that matches it.
-    found.rows.sort_by_cached_key(|row| row.key());
+    found.rows.order_by_cached_key(|row| row.key());
     found.rows.dedup_by_key(|row| row.key());
     let mut names = Vec::<(&str, &String)>::new();
     for (given, name) in call.params.all("name").zip(&services) {
@@ -212,7 +213,7 @@ pub async fn matches(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
             all.push((intention, shown));
         }
     }
-    all.sort_by_cached_key(|(own, _)| own.rank());
+    all.order_by_cached_key(|(own, _)| own.rank());
     let matches_of = |name: &str| {
         Vec::from_iter(all.iter().filter(|(own, _)| is_match(own, name)).map(|(_, shown)| shown))
     };

@@ -3,7 +3,7 @@
 //!
 //! Invariant: a proxy counts as reporting only if its agent has said so.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -123,12 +123,12 @@ pub async fn announce_silent_proxies(api: Arc<Api>, local: Local) {
 }
 
 /// What the agents of a datacenter say of their proxies, by their names in lower case.
-pub(super) struct Announcements(BTreeMap<String, (NodeId, SilentProxies)>);
+pub(super) struct Announcements(HashMap<String, (NodeId, SilentProxies)>);
 
 impl Announcements {
     /// Empty for another datacenter, whose agents are not in this pool.
     pub fn read(api: &Api) -> Announcements {
-        let mut by_node = BTreeMap::new();
+        let mut by_node = HashMap::new();
         for member in api.membership.agents() {
             let silent = member.tags.get(SILENT_PROXIES).map(SilentProxies::of_tag);
             by_node.extend(

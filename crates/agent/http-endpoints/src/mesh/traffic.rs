@@ -1,7 +1,7 @@
 //! `/v1/connect/traffic`: who calls whom, how those calls go, and which intention decides. Consul
 //! has no such route.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, HashMap, HashSet};
 use std::sync::Arc;
 
 use tribune_api::listing::HealthCounts;
@@ -19,6 +19,7 @@ use tribune_mesh_model::traffic::{
 use tribune_mesh_model::{EntryTables, WILDCARD};
 use tribune_mesh_rules::chain::speaks_tcp;
 use tribune_mesh_rules::intention::{self, Intention, IntentionIndex};
+use tribune_ordering::{CollectOrdered as _, Order as _};
 use tribune_state::acl::{Resource, RowFilter};
 use tribune_state::catalog::{Instance, ServiceRow};
 use tribune_state::config_entry::EntryQuery;
@@ -55,7 +56,7 @@ pub async fn list(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     let needed = service.and_then(|service| needed_for(entries, service));
     let callers = CatalogPart::read(&api, needed, &stale).await?;
     let declarations = Declarations { entries, catalog: &callers.instances, datacenter };
-    let mut pairs = BTreeMap::<Pair, Evidence>::new();
+    let mut pairs = HashMap::<Pair, Evidence>::new();
     let declared = declarations.pairs(service, &mut all.memory)?;
     for pair in declared.pairs {
         pairs.entry(pair).or_default().is_declared = true;
@@ -71,21 +72,23 @@ pub async fn list(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
         };
         pairs.entry(pair).or_default().calls = calls;
     }
+    let mut pairs: Vec<(Pair, Evidence)> = pairs.into_iter().collect();
+    pairs.order_by(|(one, _), (other, _)| one.cmp(other));
     let filter = RowFilter::new(&rights);
-    pairs.retain(|Pair { destination, .. }, _| {
+    pairs.retain(|(Pair { destination, .. }, _)| {
         destination == WILDCARD || filter.shows(Resource::Intention, destination)
     });
     let via = routed_callers(declared.via, &filter);
-    let ends = pairs.keys().flat_map(|pair| [&*pair.source, &*pair.destination]).collect();
+    let ends = pairs.iter().flat_map(|(pair, _)| [&*pair.source, &*pair.destination]).collect();
     let neighbours = callers.with_services(&api, ends, &stale).await?;
     let hides_instances = callers.is_filtered() || neighbours.is_filtered();
     let catalog = neighbours.instances;
     let is_filtered = filter.is_filtered() || list.is_filtered || hides_instances;
     // Proxies and the leader count under a wildcard what they have no room for.
     let uncounted =
-        pairs.extract_if(.., |pair, _| pair.source == WILDCARD || pair.destination == WILDCARD);
+        pairs.extract_if(.., |(pair, _)| pair.source == WILDCARD || pair.destination == WILDCARD);
     let incomplete = Vec::from_iter(uncounted.map(|(pair, _)| pair.destination));
-    let mut destinations = Vec::from_iter(pairs.keys().map(|pair| pair.destination.clone()));
+    let mut destinations = Vec::from_iter(pairs.iter().map(|(pair, _)| pair.destination.clone()));
     destinations.dedup();
     let intentions = EntryQuery::Intentions { services: destinations, by_source: false };
     let found = Entries::read(&api, &call, intentions).await?;
@@ -93,7 +96,7 @@ pub async fn list(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     let services = services(&pairs, &catalog, &Announcements::read(&api), hides_instances);
     if service.is_some() && span.is_some() {
         // A pair that is only declared has an hour without calls.
-        for evidence in pairs.values_mut() {
+        for (_, evidence) in &mut pairs {
             evidence.calls.hour.get_or_insert_default();
         }
     }
@@ -104,24 +107,26 @@ pub async fn list(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     Ok(mark_filtered(reply, is_filtered))
 }
 
-fn routed_callers(
-    via: BTreeMap<String, BTreeSet<Pair>>,
-    filter: &RowFilter<'_>,
-) -> Vec<RoutedCaller> {
+/// In the order of their names.
+fn routed_callers(via: HashSet<Pair>, filter: &RowFilter<'_>) -> Vec<RoutedCaller> {
     let shows = |name: &String| filter.shows(Resource::Service, name);
-    let callers = via.into_iter().filter(|(source, _)| shows(source)).map(|(source, pairs)| {
+    let mut via: Vec<Pair> = via.into_iter().collect();
+    via.order_by(|one, other| one.source.cmp(&other.source).then_with(|| one.cmp(other)));
+    let mut callers = Vec::new();
+    for pairs in via.chunk_by(|one, other| one.source == other.source) {
+        let Some(first) = pairs.first().filter(|pair| shows(&pair.source)) else { continue };
         let (mut targets, mut remote_targets) = (Vec::new(), Vec::new());
-        for pair in pairs.into_iter().filter(|pair| shows(&pair.destination)) {
-            let Pair { destination: service, datacenter, .. } = pair;
+        for pair in pairs.iter().filter(|pair| shows(&pair.destination)) {
+            let Pair { destination: service, datacenter, .. } = pair.clone();
             if datacenter.is_empty() {
                 targets.push(service);
             } else {
                 remote_targets.push(RemoteTarget { service, datacenter });
             }
         }
-        RoutedCaller { source, targets, remote_targets }
-    });
-    callers.collect()
+        callers.push(RoutedCaller { source: first.source.clone(), targets, remote_targets });
+    }
+    callers
 }
 
 /// What the leader knows.
@@ -180,15 +185,19 @@ struct Registered<'a> {
 
 /// The registered services of the pairs, under the names that the pairs have for them.
 fn services(
-    pairs: &BTreeMap<Pair, Evidence>,
+    pairs: &[(Pair, Evidence)],
     catalog: &[Instance],
     announcements: &Announcements,
     hides_instances: bool,
 ) -> BTreeMap<String, TrafficService> {
-    let local =
-        pairs.keys().filter(|pair| pair.datacenter.is_empty()).map(|pair| &pair.destination);
-    let names = BTreeSet::from_iter(pairs.keys().map(|pair| &pair.source).chain(local));
-    let mut registered: BTreeMap<String, Registered<'_>> =
+    let mut names = HashSet::<&str>::new();
+    for (pair, _) in pairs {
+        names.insert(&pair.source);
+        if pair.datacenter.is_empty() {
+            names.insert(&pair.destination);
+        }
+    }
+    let mut registered: HashMap<String, Registered<'_>> =
         names.iter().map(|name| (name.to_lowercase(), Registered::default())).collect();
     for instance in catalog {
         let row = &instance.service;
@@ -204,8 +213,8 @@ fn services(
     }
     let health = FoldedHealth::new(catalog);
     let received = pairs.iter().filter(|(_, evidence)| evidence.calls.is_received);
-    let counted = BTreeSet::from_iter(received.map(|(pair, _)| &pair.destination));
-    let describe = |name: &String| {
+    let counted: HashSet<&str> = received.map(|(pair, _)| pair.destination.as_str()).collect();
+    let describe = |name: &str| {
         let Registered { instances, proxies } = registered.get(&name.to_lowercase())?;
         let kind = instances.first()?.service.kind.to_string();
         let mut counts = HealthCounts::default();
@@ -217,15 +226,15 @@ fn services(
             Some(Reporting::Partial) | None => counted.contains(name),
         };
         Some((
-            name.clone(),
+            name.to_owned(),
             TrafficService { status: counts.overall(), kind, is_counted, reporting },
         ))
     };
-    names.into_iter().filter_map(describe).collect()
+    names.into_iter().filter_map(describe).collect_map()
 }
 
-fn mark_tcp(pairs: &mut BTreeMap<Pair, Evidence>, entries: &EntryTables, catalog: &[Instance]) {
-    let mut by_destination = BTreeMap::<ServiceName, Vec<&mut Evidence>>::new();
+fn mark_tcp(pairs: &mut [(Pair, Evidence)], entries: &EntryTables, catalog: &[Instance]) {
+    let mut by_destination = HashMap::<ServiceName, Vec<&mut Evidence>>::new();
     for (pair, evidence) in pairs {
         if evidence.calls.failing.is_some() && evidence.calls.may_be_tcp() {
             let destination = ServiceName::from(pair.destination.as_str()).folded();
@@ -235,7 +244,7 @@ fn mark_tcp(pairs: &mut BTreeMap<Pair, Evidence>, entries: &EntryTables, catalog
     if by_destination.is_empty() {
         return;
     }
-    let mut sidecars = BTreeMap::<ServiceName, Vec<&ServiceRow>>::new();
+    let mut sidecars = HashMap::<ServiceName, Vec<&ServiceRow>>::new();
     for row in catalog.iter().map(|instance| &*instance.service).filter(|row| is_sidecar(row)) {
         sidecars.entry(row.proxy_destination.folded()).or_default().push(row);
     }
@@ -249,7 +258,7 @@ fn mark_tcp(pairs: &mut BTreeMap<Pair, Evidence>, entries: &EntryTables, catalog
 }
 
 fn judged(
-    pairs: BTreeMap<Pair, Evidence>,
+    pairs: Vec<(Pair, Evidence)>,
     entries: &EntryTables,
     default: Verdict,
 ) -> Vec<TrafficPair> {
@@ -308,7 +317,7 @@ mod tests {
             };
             let (source, destination) = ("web".to_owned(), "db".to_owned());
             let pair = Pair { source, destination, datacenter: String::new() };
-            let mut pairs = BTreeMap::from([(pair, Evidence { calls, ..Evidence::default() })]);
+            let mut pairs = vec![(pair, Evidence { calls, ..Evidence::default() })];
             let entries = EntryTables::default();
             mark_tcp(&mut pairs, &entries, &[]);
             let failure = judged(pairs, &entries, verdict).remove(0).failure;

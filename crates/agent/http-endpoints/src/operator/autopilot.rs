@@ -1,6 +1,6 @@
 //! `/v1/operator/autopilot/`: the settings of autopilot, and the health of the servers.
 
-use std::collections::BTreeMap;
+use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -18,6 +18,7 @@ use tribune_http_api::options::{Options, parse_u64};
 use tribune_http_api::{Api, Call, HttpError, lookup, options};
 use tribune_http_server::Reply;
 use tribune_http_server::body::too_large;
+use tribune_ordering::{CollectOrdered as _, Order as _};
 use tribune_replica::disk_health::DiskHealth;
 use tribune_state::system::{AutopilotRow, AutopilotSet, AutopilotSettings, SystemCommand};
 use tribune_state::{Command, Index, Outcome, query};
@@ -139,13 +140,13 @@ pub async fn state(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     options::own_datacenter(&call.params, &api.config)?;
     let mut members = members(&api, &call, false).await?;
     // The leader is the first of the voters.
-    members.sort_by_key(|member| !member.is_leader);
+    members.order_by_key(|member| !member.is_leader);
     let id = |member: &MemberStatus| member.server.node_id.to_string();
     let voters = members.iter().filter(|member| member.is_voter).map(id).collect();
     let leader = members.iter().find(|member| member.is_leader).map(id).unwrap_or_default();
     let failure_tolerance = failure_tolerance(&members);
     let reasons = Reasons::new(&api, &members);
-    let mut nodes = BTreeMap::new();
+    let mut nodes = HashMap::new();
     for member in &members {
         let node = lookup::node(&api, &call.caller, member.server.name.clone()).await?;
         nodes.insert(id(member), node);
@@ -178,8 +179,7 @@ pub async fn state(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
             disk: reasons.disk(member).and_then(DiskHealth::tag).unwrap_or_default().to_owned(),
         }
     };
-    let servers: BTreeMap<String, wire::ServerState> =
-        members.iter().map(|member| (id(member), server(member))).collect();
+    let servers = members.iter().map(|member| (id(member), server(member))).collect_map();
     let answer = wire::AutopilotState {
         healthy: servers.values().all(|server| server.healthy),
         failure_tolerance,
@@ -209,7 +209,7 @@ pub fn failure_tolerance(members: &[MemberStatus]) -> u64 {
 /// Why servers are not healthy.
 struct Reasons {
     /// The disks of the servers, by the ids of their nodes.
-    disks: BTreeMap<String, DiskHealth>,
+    disks: HashMap<String, DiskHealth>,
     /// The last entry of the leader.
     last: u64,
 }

@@ -11,6 +11,7 @@ use tribune_cluster::server_call::{CallOutcome, ServerCall};
 use tribune_gossip::MemberStatus;
 use tribune_http_api::{Api, Call, HttpError, lookup, options};
 use tribune_http_server::Reply;
+use tribune_ordering::CollectOrdered as _;
 use tribune_pki::CertificateInfo;
 use tribune_replica::agents::CERTIFICATE_END;
 use tribune_state::{Caller, query};
@@ -35,7 +36,7 @@ pub async fn list(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
         Some((member.name.to_string(), member.tags.get(CERTIFICATE_END)?.to_owned()))
     });
     let certificates = used.into_iter().map(shown).collect();
-    let list = Certificates { certificates, expiring_nodes: expiring.collect() };
+    let list = Certificates { certificates, expiring_nodes: expiring.collect_map() };
     let answer = CertificateListing::new(list, signing_root);
     Ok(Reply::json(&answer, api.layout(&call.params)))
 }

@@ -2,7 +2,6 @@
 //!
 //! Source: Consul 2.1 documentation, "Feature gate operator HTTP API".
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use hyper::StatusCode;
@@ -17,6 +16,7 @@ use tribune_http_api::options::{Options, parse_u64};
 use tribune_http_api::{Api, Call, HttpError, options};
 use tribune_http_server::Reply;
 use tribune_http_server::body::too_large;
+use tribune_ordering::CollectOrdered as _;
 use tribune_state::system::{FeatureGates, FeatureGatesSet, GateSource, SystemCommand};
 use tribune_state::{Command, Index, Outcome, query};
 
@@ -64,7 +64,7 @@ pub async fn set(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     let options = Options::default();
     gates(&api, &options).await?.1.ok_or_else(uninitialized)?;
     let set = FeatureGatesSet {
-        gates: BTreeMap::from([(name.clone(), change.enabled)]),
+        gates: [(name.clone(), change.enabled)].into_iter().collect_map(),
         source: GateSource::Operator,
         cas: Some(Index(cas)).filter(|cas| cas.0 > 0),
     };

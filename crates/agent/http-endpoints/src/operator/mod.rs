@@ -19,6 +19,7 @@ use tribune_api::{messages, operator as wire};
 use tribune_cluster::{ClusterError, ElectionCause, HandOver, MemberStatus, Signal, SignalOutcome};
 use tribune_http_api::{Api, Call, HttpError, lookup, options};
 use tribune_http_server::Reply;
+use tribune_ordering::Order as _;
 use tribune_state::system::{LeaveReason, SystemCommand};
 use tribune_state::{Command, Outcome};
 
@@ -142,6 +143,6 @@ pub async fn election(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
 async fn members(api: &Api, call: &Call, is_stale: bool) -> Result<Vec<MemberStatus>, HttpError> {
     let outcome = api.cluster.signal(Signal::Members { is_stale }, call.caller.clone()).await?;
     let SignalOutcome::Members(mut members) = outcome else { return Ok(Vec::new()) };
-    members.sort_by(|one, other| one.server.name.cmp(&other.server.name));
+    members.order_by(|one, other| one.server.name.cmp(&other.server.name));
     Ok(members)
 }

@@ -9,6 +9,7 @@ use tribune_http_api::meta::Meta;
 use tribune_http_api::options::Options;
 use tribune_http_api::{Api, Call, HttpError, lookup, options};
 use tribune_http_server::Reply;
+use tribune_ordering::CollectOrdered as _;
 use tribune_state::catalog::{SERVER_SERVICE, ServiceRow};
 
 /// Instances that support the mesh themselves. They also count as instances without a kind.
@@ -35,7 +36,7 @@ pub async fn usage(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     let effective = Some(options.read.consistency);
     let meta = Meta { effective, ..api.meta(nodes.shared(), &options) };
     let answer = wire::Usage {
-        usage: [(api.config.node.datacenter.clone(), usage)].into(),
+        usage: [(api.config.node.datacenter.clone(), usage)].into_iter().collect_map(),
         meta: QueryMeta {
             index: meta.index,
             last_contact: meta.last_contact_ms,
@@ -64,6 +65,6 @@ pub fn count<'a>(services: impl IntoIterator<Item = &'a ServiceRow>) -> wire::Ca
     }
     usage.services = names.len();
     usage.connect_service_instances =
-        by_kind.into_iter().map(|(kind, number)| (kind.to_owned(), number)).collect();
+        by_kind.into_iter().map(|(kind, number)| (kind.to_owned(), number)).collect_map();
     usage
 }

@@ -1,7 +1,7 @@
 //! The response of `agent/why/service`, with the fields that the client's type `Why` lacks.
 //! Programs construct that type, so it cannot gain any.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, HashSet};
 
 use serde::Serialize;
 use tribune_api::balancing::BalancedService;
@@ -70,7 +70,7 @@ struct ShownSidecar {
 impl DetailedWhy {
     /// `rows` has the row of each instance, in the same order. `endpoints` are those in the mesh.
     pub fn new(why: Why, rows: &[&Instance], endpoints: &[Instance]) -> DetailedWhy {
-        let nodes = BTreeSet::from_iter(rows.iter().map(|row| &row.node.node));
+        let nodes: HashSet<_> = rows.iter().map(|row| &row.node.node).collect();
         let nearby = endpoints.iter().filter(|endpoint| nodes.contains(&endpoint.node.node));
         let sidecars = Sidecars::new(nearby.map(|endpoint| (&*endpoint.service, endpoint)))
             .keep_lowest_by(|sidecar| instance_health(sidecar));

@@ -4,7 +4,7 @@
 
 mod details;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 
 use tribune_api::service::panic_threshold::{PANIC_THRESHOLD, percentage};
@@ -22,6 +22,7 @@ use tribune_http_api::{Api, Call, HttpError, access};
 use tribune_http_server::Reply;
 use tribune_http_server::params::Params;
 use tribune_local_services::Local;
+use tribune_ordering::Order as _;
 use tribune_state::acl::{Resource, Rights};
 use tribune_state::catalog::{
     CheckRow, CheckStatus, Consumer, Instance, Locality, NodeRow, ServiceRead, has_tag,
@@ -87,7 +88,7 @@ pub async fn service(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
             && balanced.service.eq_ignore_ascii_case(&name)
     });
     if total.is_some() {
-        let ids: BTreeSet<_> = instances.iter().map(|it| (&it.node, &it.id)).collect();
+        let ids: HashSet<_> = instances.iter().map(|it| (&it.node, &it.id)).collect();
         balancers
             .iter_mut()
             .for_each(|it| it.instances.retain(|it| ids.contains(&(&it.node, &it.id))));
@@ -142,7 +143,7 @@ fn select<'a>(
     let mut found: Vec<&Instance> = all.iter().filter(is_wanted).collect();
     let (offset, Some(limit)) = page_range(params)? else { return Ok((found, None)) };
     let health = FoldedHealth::new(endpoints);
-    found.sort_by_cached_key(|instance| health.of(instance));
+    found.order_by_cached_key(|instance| health.of(instance));
     let total = found.len();
     Ok((found.into_iter().skip(offset).take(limit).collect(), Some(total)))
 }
@@ -240,7 +241,7 @@ fn unsynced(
 ) -> Vec<Instance> {
     let node = NodeRow { node: api.config.node.name.as_str().into(), ..NodeRow::default() };
     let is_own = |found: &Instance| found.node.node.folded() == node.node.folded();
-    let synced_ids: BTreeSet<_> =
+    let synced_ids: HashSet<_> =
         in_catalog.iter().filter(|found| is_own(found)).map(|found| &found.service.id).collect();
     let local_checks = local.checks_by_service();
     let mut instances = Vec::new();
@@ -267,7 +268,7 @@ async fn add_runs(api: &Api, local: &Local, instances: &mut [WhyInstance]) {
     let is_own = |found: &WhyInstance| found.node.eq_ignore_ascii_case(&api.config.node.name);
     let registrations = local.registrations().await;
     // The registrations of the node have the empty id.
-    let mut registrations_by_service = BTreeMap::<&str, Vec<_>>::new();
+    let mut registrations_by_service = HashMap::<&str, Vec<_>>::new();
     for item in &registrations {
         let service_id = item.service.as_ref().map_or("", |row| row.id.as_str());
         registrations_by_service.entry(service_id).or_default().push(item);
@@ -286,8 +287,8 @@ async fn add_runs(api: &Api, local: &Local, instances: &mut [WhyInstance]) {
             }
         }
         // An agent that is stopping adds no runs. The rest of the answer is still valid.
-        let mut runs = local.runs(&instance.id).await.unwrap_or_default();
-        let current_checks: BTreeMap<_, _> = local_checks
+        let runs = local.runs(&instance.id).await.unwrap_or_default();
+        let current_checks: HashMap<_, _> = local_checks
             .concerning(&instance.id)
             .into_iter()
             .map(|row| (row.id.clone(), row))
@@ -299,7 +300,7 @@ async fn add_runs(api: &Api, local: &Local, instances: &mut [WhyInstance]) {
             {
                 check.output.clone_from(&current.output);
             }
-            check.runs = runs.remove(check.check_id.as_str());
+            check.runs = runs.get(check.check_id.as_str()).cloned();
         }
     }
 }

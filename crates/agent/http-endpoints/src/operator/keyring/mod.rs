@@ -25,6 +25,7 @@ use tribune_http_api::{Api, Call, HttpError, json_body};
 use tribune_http_server::Reply;
 use tribune_http_server::body::BODY_BYTES_FREE;
 use tribune_http_server::params::Params;
+use tribune_ordering::CollectOrdered as _;
 use tribune_state::acl::Resource;
 use tribune_state::{Caller, Secret};
 
@@ -258,7 +259,7 @@ fn failure(errors: &[String], conclusion: Option<&str>) -> HttpError {
 fn listed(report: &PoolReport, datacenter: &str) -> PoolKeyring {
     let counts = |count: fn(&(usize, usize)) -> usize| -> BTreeMap<_, _> {
         let keys = report.keys.expose().iter().map(|(key, counts)| (key.clone(), count(counts)));
-        keys.filter(|(_, count)| *count > 0).collect()
+        keys.filter(|(_, count)| *count > 0).collect_map()
     };
     PoolKeyring {
         wan: report.is_wan,
