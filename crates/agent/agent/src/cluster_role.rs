@@ -107,7 +107,7 @@ impl Participant {
         let offer = shutdown.clone().run_until_cancelled_owned(offer);
         tasks.spawn(boxed(async { offer.await.unwrap_or_default() }));
         tasks.spawn(boxed(own_cluster::publish(pool, config.clone(), cluster, disk, read)));
-        tasks.spawn(boxed(parts.membership.wan.clone().describe(server.clone())));
+        tasks.spawn(parts.membership.wan.clone().describe(server.clone()));
         Ok(Participant::Server(Box::new(ServerPart {
             server,
             control,
@@ -272,7 +272,7 @@ impl ClientPart {
         if tribune_auth::agent_tokens::has_auto_encrypt(config) {
             let (config, node_id) = (config.clone(), node_id.clone());
             let (agent, access, own) = (agent.clone(), access.clone(), tls.automatic.clone());
-            tasks.spawn(boxed(AutoEncrypt { config, node_id, agent, port, access, own }.run()));
+            tasks.spawn(AutoEncrypt { config, node_id, agent, port, access, own }.run());
         }
         let (_, disk) = watch::channel(DiskHealth::Good);
         let read = |cluster: &OwnCluster| (cluster.tag(), cluster.earlier(), cluster.size);

@@ -321,7 +321,7 @@ impl Agent {
             run_on_server(replica, &handle, shutdown, tasks);
         }
         tasks.extend(participant.serve_consul_agents(&handle));
-        tasks.spawn(boxed(telemetry.run(Collector::all(&config.telemetry), shutdown.clone())));
+        tasks.spawn(telemetry.run(Collector::all(&config.telemetry), shutdown.clone()));
         let (all, dns) = ((cluster, federation), (dns_threads, tasks));
         let dns = tribune_dns::open(config.clone(), all, access, &registry, shutdown, dns).await?;
         participant.sync_after_loss(local.clone());

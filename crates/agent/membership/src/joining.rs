@@ -64,8 +64,8 @@ pub async fn keep_joining_agent(
     gossip: &Gossip,
     agent: &str,
     retry_interval: Duration,
-    is_complete: impl Fn(&Members) -> bool,
-    answered: impl Fn(Vec<NodeName>),
+    is_complete: &dyn Fn(&Members) -> bool,
+    answered: Box<dyn Fn(Vec<NodeName>) + '_>,
     loss: &str,
 ) {
     let (cloud, agent) = (CloudJoin::parse(agent).ok(), &CloudJoin::shown(agent));
@@ -82,7 +82,7 @@ pub async fn keep_joining_agent(
         // A name that leads only to this agent may get more addresses in a moment.
         pause = if names.is_empty() { (pause * 2).min(retry_interval) } else { retry_interval };
         answered(names);
-        let found = timeout(pause, members.wait_for(&is_complete)).await;
+        let found = timeout(pause, members.wait_for(is_complete)).await;
         let is_found = found.is_ok_and(|found| found.is_ok());
         if is_found && members.wait_for(|members| !is_complete(members)).await.is_ok() {
             tracing::warn!(agent, "{loss}: this agent joins the address again");

@@ -11,11 +11,12 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::future::join_all;
+use futures_util::future::{LocalBoxFuture, join_all};
 use tokio::sync::watch;
 use tokio::time::sleep;
 use tribune_base::Failure;
 use tribune_base::listeners::{ENDING_TIME_MAX, ENDING_TIME_OPTIONAL, open_at_start};
+use tribune_base::task::Task;
 use tribune_config::RuntimeConfig;
 use tribune_config::runtime::JoinConfig;
 use tribune_gossip::{
@@ -118,50 +119,62 @@ impl WanPool {
     }
 
     /// Joins the configured servers and this datacenter's servers. Never returns.
-    pub async fn keep_joining(&self, config: &JoinConfig, datacenter: &str, lan: &LanPool) {
-        let Some(gossip) = &self.gossip else { return pending().await };
-        let has_other = |members: &Members| {
-            let mut living = members.values().filter(|member| member.status == MemberStatus::Alive);
-            living.any(|member| member.tags.get("dc").is_some_and(|tag| tag != datacenter))
-        };
-        let interval = config.retry_interval_wan;
-        let loss = "no server of another datacenter answers";
-        let join = |agent| keep_joining_agent(gossip, agent, interval, has_other, |_| (), loss);
-        let joins = async {
-            if config.label.is_empty() && !config.wan_agents.is_empty() {
-                crate::consul_agents::await_no_consul_server(lan, datacenter).await;
-            }
-            join_all(config.wan_agents.iter().map(|agent| join(agent))).await
-        };
-        let follow = async {
-            let mut pause = FIRST_PAUSE;
-            loop {
-                for address in missing(&lan.members(), &self.members()) {
-                    // The next comparison tries again.
-                    let _ = join_one(gossip, address).await;
+    pub fn keep_joining<'a>(
+        &'a self,
+        config: &'a JoinConfig,
+        datacenter: &'a str,
+        lan: &'a LanPool,
+    ) -> LocalBoxFuture<'a, ()> {
+        Box::pin(async move {
+            let Some(gossip) = &self.gossip else { return pending().await };
+            let has_other = |members: &Members| {
+                let mut living =
+                    members.values().filter(|member| member.status == MemberStatus::Alive);
+                living.any(|member| member.tags.get("dc").is_some_and(|tag| tag != datacenter))
+            };
+            let interval = config.retry_interval_wan;
+            let loss = "no server of another datacenter answers";
+            let join = |agent| {
+                keep_joining_agent(gossip, agent, interval, &has_other, Box::new(|_| ()), loss)
+            };
+            let joins = async {
+                if config.label.is_empty() && !config.wan_agents.is_empty() {
+                    crate::consul_agents::await_no_consul_server(lan, datacenter).await;
                 }
-                sleep(pause).await;
-                pause = COMPARE_INTERVAL.min(pause * 2);
-            }
-        };
-        let rejoin = async {
-            // The file of an earlier version has only addresses.
-            let earlier = use_disk(self.data_dir.clone(), |dir| known_agents::read(dir, WAN)).await;
-            let (earlier, mut pause) = (earlier.unwrap_or_default(), FIRST_PAUSE);
-            while !has_other(&gossip.watch().borrow()) {
-                let known = KnownServer::outside(&gossip.watch().borrow(), datacenter);
-                let addresses = known.iter().map(|server| &server.address).chain(&earlier);
-                let addresses = Vec::from_iter(addresses.map(SocketAddr::to_string));
-                if addresses.is_empty() || gossip.join(&addresses).await.is_err() {
-                    break;
+                join_all(config.wan_agents.iter().map(|agent| join(agent))).await
+            };
+            let follow = async {
+                let mut pause = FIRST_PAUSE;
+                loop {
+                    for address in missing(&lan.members(), &self.members()) {
+                        // The next comparison tries again.
+                        let _ = join_one(gossip, address).await;
+                    }
+                    sleep(pause).await;
+                    pause = COMPARE_INTERVAL.min(pause * 2);
                 }
-                sleep(pause).await;
-                pause = interval.max(FIRST_PAUSE).min(pause * 2);
-            }
-        };
-        let record = self.record_servers(gossip, datacenter);
-        let removals = removed_datacenters::follow(gossip, self.data_dir.clone(), &self.removed);
-        tokio::join!(joins, follow, rejoin, record, removals, warn_of_primaries(gossip));
+            };
+            let rejoin = async {
+                // The file of an earlier version has only addresses.
+                let earlier =
+                    use_disk(self.data_dir.clone(), |dir| known_agents::read(dir, WAN)).await;
+                let (earlier, mut pause) = (earlier.unwrap_or_default(), FIRST_PAUSE);
+                while !has_other(&gossip.watch().borrow()) {
+                    let known = KnownServer::outside(&gossip.watch().borrow(), datacenter);
+                    let addresses = known.iter().map(|server| &server.address).chain(&earlier);
+                    let addresses = Vec::from_iter(addresses.map(SocketAddr::to_string));
+                    if addresses.is_empty() || gossip.join(&addresses).await.is_err() {
+                        break;
+                    }
+                    sleep(pause).await;
+                    pause = interval.max(FIRST_PAUSE).min(pause * 2);
+                }
+            };
+            let record = self.record_servers(gossip, datacenter);
+            let removals =
+                removed_datacenters::follow(gossip, self.data_dir.clone(), &self.removed);
+            tokio::join!(joins, follow, rejoin, record, removals, warn_of_primaries(gossip));
+        })
     }
 
     /// Keeps the servers of other datacenters on disk, for the next start.
@@ -183,16 +196,18 @@ impl WanPool {
 
     /// Tells the others the cluster and the primary of this server, and warns if several clusters
     /// share a name.
-    pub async fn describe(self: Arc<Self>, server: Server) {
-        if let Some(gossip) = &self.gossip {
-            crate::wan_clusters::run(
-                gossip,
-                server.watch_cluster(),
-                copies::state(&server).announcement(),
-                self.removed.subscribe(),
-            )
-            .await;
-        }
+    pub fn describe(self: Arc<Self>, server: Server) -> Task {
+        Box::pin(async move {
+            if let Some(gossip) = &self.gossip {
+                crate::wan_clusters::run(
+                    gossip,
+                    server.watch_cluster(),
+                    copies::state(&server).announcement(),
+                    self.removed.subscribe(),
+                )
+                .await;
+            }
+        })
     }
 
     /// Joins the server of another datacenter.

@@ -21,7 +21,7 @@ use tokio::task::JoinSet;
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 use tribune_api::agent::metrics::MetricsSummary;
-use tribune_base::task::boxed;
+use tribune_base::task::{Task, boxed};
 use tribune_config::runtime::TelemetryConfig;
 use tribune_metrics::{INTERVAL, Registry, Snapshot};
 use tribune_os::clock::unix_time;
@@ -119,18 +119,21 @@ impl Telemetry {
 
     /// Ends an interval every ten seconds, when the clock's seconds are a multiple of ten.
     /// The collectors get its metrics.
-    pub async fn run(self: Arc<Self>, collectors: Vec<Collector>, shutdown: CancellationToken) {
-        let sending = collectors
-            .into_iter()
-            .map(|collector| boxed(collector.run(self.clone(), shutdown.clone())));
-        let mut sending: JoinSet<()> = sending.collect();
-        let next_end = || tokio::time::sleep(INTERVAL.saturating_sub(into_interval()));
-        while shutdown.run_until_cancelled(next_end()).await.is_some() {
+    pub fn run(self: Arc<Self>, collectors: Vec<Collector>, shutdown: CancellationToken) -> Task {
+        Box::pin(async move {
+            let sending = collectors
+                .into_iter()
+                .map(|collector| boxed(collector.run(self.clone(), shutdown.clone())));
+            let mut sending: JoinSet<()> = sending.collect();
+            let next_end = || tokio::time::sleep(INTERVAL.saturating_sub(into_interval()));
+            while shutdown.run_until_cancelled(next_end()).await.is_some() {
+                self.registry.rotate();
+            }
+            // Collectors wait for the rest, and the end of the agent for them.
             self.registry.rotate();
-        }
-        // Collectors wait for the rest, and the end of the agent for them.
-        self.registry.rotate();
-        let _ = timeout(END_TIME_MAX, async { while sending.join_next().await.is_some() {} }).await;
+            let _ =
+                timeout(END_TIME_MAX, async { while sending.join_next().await.is_some() {} }).await;
+        })
     }
 
     fn snapshot(&self) -> Snapshot {
