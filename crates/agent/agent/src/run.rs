@@ -33,8 +33,10 @@ use tribune_membership::self_registration::{Build, CONSUL_VERSION, TRIBUNE_VERSI
 use tribune_membership::wan_pool::WanPool;
 use tribune_membership::{LanPool, own_cluster};
 use tribune_metrics::Registry;
+use tribune_replica::agents::CERTIFICATE_END;
 use tribune_server::mesh::{roots, upkeep};
 use tribune_server::{DataDir, Identity, Server};
+use tribune_state::View;
 use tribune_telemetry::{Collector, Telemetry};
 
 use crate::cluster_role::Participant;
@@ -309,7 +311,7 @@ impl Agent {
         spawn_until(shutdown, tasks, local_services::cut_off::announce(handle.api()));
         spawn_until(shutdown, tasks, announce_silent_proxies(handle.api(), local.clone()));
         let mut listeners = Listeners::open(&config, &handle, shutdown, tasks).await?;
-        spawn_until(shutdown, tasks, expiry::warn(own_tls.clone(), pool.clone()));
+        spawn_until(shutdown, tasks, expiry::warn(own_tls.clone(), announce_expiry(pool.clone())));
         gauges::register(&registry, config.clone(), cluster.clone(), pool, own_tls);
         if config.security.runs_sidecars {
             tasks.spawn(boxed(mesh::run_sidecars(handle.api(), local.clone())));
@@ -409,14 +411,14 @@ fn run_on_server(
     spawn_until(shutdown, tasks, backups);
     spawn_until(shutdown, tasks, upkeep::run(server.clone()));
     let (config, access) = (api.config.clone(), api.security.access.clone());
-    let deletion = tribune_auth::initial_file::delete_when_stored(server.clone(), config, access);
+    let deletion = tribune_auth::initial_file::delete_when_stored(view_of(&server), config, access);
     spawn_until(shutdown, tasks, deletion);
     spawn_until(shutdown, tasks, crate::copies::run(server.clone(), handle.clone()));
     if api.config.security.connect_enabled {
         spawn_until(shutdown, tasks, roots::run(server.clone()));
     }
     spawn_until(shutdown, tasks, bootstrap_entries::run(server.clone(), handle.clone()));
-    spawn_until(shutdown, tasks, tribune_auth::vault_warning::warn_of_history(server.clone()));
+    spawn_until(shutdown, tasks, tribune_auth::vault_warning::warn_of_history(view_of(&server)));
     if api.security.audit.is_on() {
         spawn_until(shutdown, tasks, audit_session_ends(api.clone()));
     }
@@ -427,6 +429,20 @@ fn run_on_server(
     }
 
     gauges::register_state(registry, api.config.clone(), move || server.view());
+}
+
+fn view_of(server: &Server) -> impl Fn() -> View + use<> {
+    let server = server.clone();
+    move || server.view()
+}
+
+/// Names the day on which a certificate ends in a tag of this agent.
+fn announce_expiry(pool: Arc<LanPool>) -> impl Fn(Option<String>) -> Task {
+    move |day| {
+        let pool = pool.clone();
+        // It fails only after this agent has left the pool.
+        boxed(async move { _ = pool.set_tags([(CERTIFICATE_END, day.as_deref())]).await })
+    }
 }
 
 #[expect(clippy::print_stdout, reason = "the banner comes before the log")]

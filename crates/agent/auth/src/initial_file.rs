@@ -10,7 +10,7 @@ use serde::Deserialize;
 use tokio::time::sleep;
 use tribune_api::acl::{Policy, Token};
 use tribune_config::{RuntimeConfig, policy};
-use tribune_server::Server;
+use tribune_state::View;
 use tribune_state::acl::{AclRow, is_uuid};
 
 use crate::agent_tokens::{AgentAccess, read_text};
@@ -58,8 +58,9 @@ fn parse(text: &str) -> Option<Vec<AclRow>> {
     rows.map(checked).collect()
 }
 
+/// `view` returns the current state of this server.
 pub async fn delete_when_stored(
-    server: Server,
+    view: impl Fn() -> View,
     config: Arc<RuntimeConfig>,
     access: Arc<AgentAccess>,
 ) {
@@ -67,10 +68,10 @@ pub async fn delete_when_stored(
     let Some(file) = config.security.acl_initial_file.as_ref().filter(|_| !rows.is_empty()) else {
         return;
     };
-    while !server.view().acl().is_initialized() {
+    while !view().acl().is_initialized() {
         sleep(CHECK_INTERVAL).await;
     }
-    let (view, path) = (server.view(), file.display());
+    let (view, path) = (view(), file.display());
     if rows.iter().all(|row| view.acl().get(row.kind(), &row.id).is_none()) {
         tracing::warn!(%path, "acl.initial_file belongs to another cluster: delete it");
     } else if let Err(error) = tokio::fs::remove_file(file).await {

@@ -3,18 +3,18 @@
 use std::time::Duration;
 
 use tokio::time::sleep;
-use tribune_server::Server;
+use tribune_state::View;
 use tribune_state::history::VAULT_PREFIX;
 
 /// The time between two checks doubles up to this.
 const INTERVAL_MAX: Duration = Duration::from_secs(600);
 const WARNING_INTERVAL: Duration = Duration::from_secs(24 * 3600);
 
-/// Never returns.
-pub async fn warn_of_history(server: Server) {
+/// Never returns. `view` returns the current state of this server.
+pub async fn warn_of_history(view: impl Fn() -> View) {
     let mut interval = Duration::from_secs(1);
     loop {
-        if server.view().has_old_values(VAULT_PREFIX) {
+        if view().has_old_values(VAULT_PREFIX) {
             tracing::warn!(
                 "the history keeps old values under {VAULT_PREFIX}, including secrets that Vault \
                  has destroyed: run `tribune kv limits -history=0 {VAULT_PREFIX}`"

@@ -10,14 +10,13 @@ use std::time::Duration;
 use tokio::time::sleep;
 use tribune_api::time::GoTime;
 use tribune_base::clock::now_s;
+use tribune_base::task::Task;
 use tribune_cert_store::{CertificateStore, FileStatus, is_near_end};
 use tribune_client::tls::{TlsFiles, read};
 use tribune_config::RuntimeConfig;
 use tribune_config::runtime::BalancerConfig;
-use tribune_membership::LanPool;
 use tribune_ordering::Order as _;
 use tribune_pki::{CertificateInfo, OwnCertificate, built_in};
-use tribune_replica::agents::CERTIFICATE_END;
 
 use super::AgentTls;
 
@@ -179,15 +178,13 @@ pub async fn warn_of_store(store: Arc<CertificateStore>, usage: &'static str) {
     }
 }
 
-/// Never returns.
-pub async fn warn(tls: Arc<AgentTls>, pool: Arc<LanPool>) {
+/// Never returns. `announce` gets the first day on which a certificate ends, while that is soon.
+pub async fn warn(tls: Arc<AgentTls>, announce: impl Fn(Option<String>) -> Task) {
     let (mut warned, mut changes) = (Warned::new(), tls.of_files.subscribe());
     let mut automatic = tls.automatic.0.subscribe();
     loop {
         let first_end_s = check(&tls.certificates(), &mut warned);
-        let day = first_end_s.map(day_of);
-        // It fails only after this agent has left the pool.
-        let _ = pool.set_tags([(CERTIFICATE_END, day.as_deref())]).await;
+        announce(first_end_s.map(day_of)).await;
         tokio::select! {
             () = sleep(CHECK_INTERVAL), if !tls.certificates().is_empty() => {}
             _ = automatic.changed() => {}
