@@ -17,8 +17,10 @@ use std::io::{self, Write as _};
 use bytes::Bytes;
 use futures_util::stream::{self, BoxStream, StreamExt as _};
 use tokio::runtime::Handle;
+use tokio::sync::oneshot;
 use tribune_archive::Meta;
 use tribune_base::clock::wall_ms;
+use tribune_base::task::boxed;
 use tribune_cluster::export::{Export, ExportHead};
 use tribune_cluster::{Cluster as _, Read};
 use tribune_config::runtime::BackupConfig;
@@ -36,7 +38,7 @@ pub fn archive(export: Export, long_work: Handle) -> io::Result<ArchiveParts> {
     let id = format!("{term}-{index}-{}", wall_ms());
     let writer = tribune_archive::begin(Vec::new(), Meta { id, size, index, term, version: 0 })?;
     let parts = stream::try_unfold(Some((writer, export.parts)), move |state| {
-        let next = long_work.spawn(async move {
+        let compress = async move {
             let Some((mut writer, mut rows)) = state else { return Ok(None) };
             while writer.output().is_empty() {
                 match rows.next().await {
@@ -45,8 +47,10 @@ pub fn archive(export: Export, long_work: Handle) -> io::Result<ArchiveParts> {
                 }
             }
             Ok(Some((std::mem::take(writer.output()).into(), Some((writer, rows)))))
-        });
-        async { next.await? }
+        };
+        let (done, next) = oneshot::channel();
+        long_work.spawn(boxed(async move { drop(done.send(compress.await)) }));
+        async { next.await.map_err(io::Error::other)? }
     });
     Ok(parts.boxed())
 }

@@ -173,62 +173,69 @@ impl CheckedArchive {
     /// Writes the rows to the log, and puts them in place. With `saves`, a server first saves the
     /// current data.
     pub fn restore<'a>(
-        mut self,
+        self,
         cluster: &'a dyn Cluster,
         access: &'a AgentAccess,
         options: &'a Write,
         saves: bool,
     ) -> BoxFuture<'a, Result<RestoreReport, RestoreError>> {
-        Box::pin(async move {
-            let (id, caller) = (random_u64(), &options.caller);
-            if self.has_acl {
-                // The leader refuses this unless all servers can read such rows.
-                write(cluster, options, Command::Acl(AclCommand::RemoveExpired)).await?;
+        Box::pin(self.send_and_finish(cluster, access, options, saves))
+    }
+
+    async fn send_and_finish(
+        mut self,
+        cluster: &dyn Cluster,
+        access: &AgentAccess,
+        options: &Write,
+        saves: bool,
+    ) -> Result<RestoreReport, RestoreError> {
+        let (id, caller) = (random_u64(), &options.caller);
+        if self.has_acl {
+            // The leader refuses this unless all servers can read such rows.
+            write(cluster, options, Command::Acl(AclCommand::RemoveExpired)).await?;
+        }
+        if let Some(level) = self.level {
+            await_level(cluster, caller, level).await?;
+        }
+        if saves {
+            self.report.previous = before_restore::request(cluster, caller, id).await?;
+        }
+        let send = async {
+            let offset = send_parts(cluster, options, (id, 0), self.rows).await?;
+            let restored = (&mut self.acl, Index(self.report.index));
+            let kept = kept_tokens::keep(cluster, access, caller, restored).await;
+            self.report.tokens = kept.map_err(|why| RestoreError::Unchanged(why.to_string()))?;
+            let mut rows = Vec::new();
+            self.acl.all().for_each(|row| Row::Acl(row.clone()).put(&mut rows));
+            let rows = Box::new(io::Cursor::new(rows));
+            let bytes = send_parts(cluster, options, (id, offset), rows).await?;
+            if self.needs_standby {
+                // The end of standby cancels a staged restore, so no later change can be missed.
+                require_standby(cluster, caller).await?;
             }
-            if let Some(level) = self.level {
-                await_level(cluster, caller, level).await?;
+            Ok(bytes)
+        };
+        match send.await {
+            Ok(bytes) => {
+                let finish = BackupCommand::Finish { id, bytes, scope: self.scope };
+                write(cluster, options, Command::Backup(finish)).await?
             }
-            if saves {
-                self.report.previous = before_restore::request(cluster, caller, id).await?;
+            Err(error) => {
+                // If this fails too, the leader does it later.
+                let cancel = Command::Backup(BackupCommand::Cancel { id });
+                let _ = cluster.propose(cancel, options.clone()).await;
+                // `Finish` was never sent, so the data is unchanged whatever became of the parts.
+                return Err(match error {
+                    RestoreError::Unknown(why) => RestoreError::Unchanged(why),
+                    error => error,
+                });
             }
-            let send = async {
-                let offset = send_parts(cluster, options, (id, 0), self.rows).await?;
-                let restored = (&mut self.acl, Index(self.report.index));
-                let kept = kept_tokens::keep(cluster, access, caller, restored).await;
-                self.report.tokens =
-                    kept.map_err(|why| RestoreError::Unchanged(why.to_string()))?;
-                let mut rows = Vec::new();
-                self.acl.all().for_each(|row| Row::Acl(row.clone()).put(&mut rows));
-                let rows = Box::new(io::Cursor::new(rows));
-                let bytes = send_parts(cluster, options, (id, offset), rows).await?;
-                if self.needs_standby {
-                    // The end of standby cancels a staged restore, so no later change can be missed.
-                    require_standby(cluster, caller).await?;
-                }
-                Ok(bytes)
-            };
-            match send.await {
-                Ok(bytes) => {
-                    let finish = BackupCommand::Finish { id, bytes, scope: self.scope };
-                    write(cluster, options, Command::Backup(finish)).await?
-                }
-                Err(error) => {
-                    // If this fails too, the leader does it later.
-                    let cancel = Command::Backup(BackupCommand::Cancel { id });
-                    let _ = cluster.propose(cancel, options.clone()).await;
-                    // `Finish` was never sent, so the data is unchanged whatever became of the parts.
-                    return Err(match error {
-                        RestoreError::Unknown(why) => RestoreError::Unchanged(why),
-                        error => error,
-                    });
-                }
-            }
-            self.report.tokens.iter().for_each(kept_tokens::log_warnings);
-            // The restore has succeeded, even if the caller may not read the mode.
-            self.report.is_in_standby =
-                !self.needs_standby && is_in_standby(cluster, caller).await.unwrap_or(false);
-            Ok(self.report)
-        })
+        }
+        self.report.tokens.iter().for_each(kept_tokens::log_warnings);
+        // The restore has succeeded, even if the caller may not read the mode.
+        self.report.is_in_standby =
+            !self.needs_standby && is_in_standby(cluster, caller).await.unwrap_or(false);
+        Ok(self.report)
     }
 }
 

@@ -1,6 +1,6 @@
 //! `/v1/kv-push/`: writes many keys at one index, at once or in steps.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, HashSet};
 use std::sync::Arc;
 
 use hyper::StatusCode;
@@ -222,7 +222,7 @@ impl Steps {
         let matching = TypedQuery { query, rows: query::nodes().rows };
         let options = Options { read: read.clone(), ..Options::default() };
         let matching = api.read(matching, &options).await?;
-        let matching: BTreeSet<NodeName> = matching.iter().map(|row| row.node.folded()).collect();
+        let matching: HashSet<NodeName> = matching.iter().map(|row| row.node.folded()).collect();
         let followers = api.cluster.read(query::followers(prefix.clone()), read).await?;
         if followers.iter().any(Follower::is_hidden) {
             let why = "a staged rollout needs to read all nodes that apply these keys, and their \
