@@ -13,12 +13,16 @@ use tribune_state::cache::Cache;
 use tribune_state::{Caller, Index, Query};
 
 use super::request::Request;
-use super::wire::{Code, Data, HEADER_BYTES, Limits, Name, POINTER_TAG, Record, Reply, Writer};
+use super::wire::{Code, Data, HEADER_BYTES, Limits, POINTER_TAG, Record, Reply, Writer};
 use super::{Shuffler, Source};
 
 /// The record sets by name and type.
 #[derive(Default)]
-pub struct RecordSets(Cache<(Name, u16), RecordSet, RECORD_SETS_BYTES_MAX>);
+pub struct RecordSets {
+    sets: Cache<Vec<u8>, RecordSet, RECORD_SETS_BYTES_MAX>,
+    /// The key of the last request. It is reused, so that a lookup allocates nothing.
+    key: Vec<u8>,
+}
 
 /// What the answer for a service was made of.
 pub struct Basis {
@@ -48,7 +52,8 @@ impl RecordSets {
         source: &Source,
         shuffler: &mut Shuffler,
     ) -> Option<Vec<u8>> {
-        self.0.find(&(request.name.clone(), request.qtype), |set| {
+        self.set_key(request);
+        self.sets.find(&self.key, |set| {
             let is_current = Arc::ptr_eq(&set.config, &source.config)
                 && set.caller == source.caller
                 && source.unix_s.abs_diff(set.made_s) < AGE_S_MAX
@@ -84,7 +89,14 @@ impl RecordSets {
         let (answers, config) = (answers.collect(), source.config.clone());
         let (caller, made_s) = (source.caller.clone(), source.unix_s);
         let set = RecordSet { basis, config, caller, made_s, answers, hosts };
-        self.0.insert((request.name.clone(), request.qtype), set, bytes);
+        self.set_key(request);
+        self.sets.insert(self.key.clone(), set, bytes);
+    }
+
+    fn set_key(&mut self, request: &Request) {
+        self.key.clear();
+        self.key.extend_from_slice(request.name.as_bytes());
+        self.key.extend_from_slice(&request.qtype.to_be_bytes());
     }
 }
 
