@@ -2,16 +2,16 @@
 
 use tribune_os::process::{Priority, lower_thread_priority};
 
+use crate::task::spawn_thread;
+
 /// Runs long work on a thread that gives way to requests.
 ///
 /// # Errors
 /// If the thread cannot start.
 pub fn spawn(name: &str, work: impl FnOnce() + Send + 'static) -> std::io::Result<()> {
-    let thread = std::thread::Builder::new().name(name.to_owned());
-    thread
-        .spawn(|| {
-            lower_thread_priority(Priority::Low);
-            work();
-        })
-        .map(drop)
+    let run = || {
+        lower_thread_priority(Priority::Low);
+        work();
+    };
+    spawn_thread(name, run).map(drop)
 }

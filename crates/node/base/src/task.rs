@@ -2,12 +2,18 @@
 //!
 //! Tokio compiles its whole machinery again for each type of task, and each crate that awaits an
 //! `async fn` compiles its body again. A box prevents both, so all but the hottest tasks have one.
+//! The generic functions here only box their arguments, and leave the rest to ordinary functions.
 
 use std::any::Any;
+use std::io;
+use std::marker::PhantomData;
+use std::thread;
 
+use futures_util::StreamExt as _;
 pub use futures_util::future::BoxFuture;
+use futures_util::stream::FuturesUnordered;
 use tokio::sync::{mpsc, oneshot};
-use tokio::task::{JoinError, JoinHandle};
+use tokio::task::{JoinError, JoinHandle, JoinSet};
 
 /// Work that can be spawned.
 pub type Task<T = ()> = BoxFuture<'static, T>;
@@ -16,19 +22,135 @@ pub fn boxed<T>(work: impl Future<Output = T> + Send + 'static) -> Task<T> {
     Box::pin(work)
 }
 
+/// Starts a task on the current runtime. It goes on if the handle is dropped.
+pub fn spawn(work: Task) -> JoinHandle<()> {
+    tokio::spawn(work)
+}
+
+/// Starts a thread with a name.
+///
+/// # Errors
+/// If the system cannot start it.
+pub fn spawn_thread(
+    name: &str,
+    work: impl FnOnce() + Send + 'static,
+) -> io::Result<thread::JoinHandle<()>> {
+    spawn_boxed_thread(name, Box::new(work))
+}
+
+fn spawn_boxed_thread(
+    name: &str,
+    work: Box<dyn FnOnce() + Send>,
+) -> io::Result<thread::JoinHandle<()>> {
+    thread::Builder::new().name(name.to_owned()).spawn(work)
+}
+
 /// Starts work on a thread that may block. It goes on if the result is dropped.
-#[expect(clippy::expect_used, reason = "the box holds what the work returned")]
 pub fn spawn_blocking<T: Send + 'static>(
     work: impl FnOnce() -> T + Send + 'static,
 ) -> impl Future<Output = Result<T, JoinError>> {
     let running = spawn_erased(Box::new(|| Box::new(work())));
-    async { Ok(*running.await?.downcast().expect("the type of the result")) }
+    async { running.await.map(downcast) }
 }
 
 type AnyResult = Box<dyn Any + Send>;
+type BlockingWork = Box<dyn FnOnce() -> AnyResult + Send>;
 
-fn spawn_erased(work: Box<dyn FnOnce() -> AnyResult + Send>) -> JoinHandle<AnyResult> {
+fn spawn_erased(work: BlockingWork) -> JoinHandle<AnyResult> {
     tokio::task::spawn_blocking(work)
+}
+
+#[expect(clippy::expect_used, reason = "the box holds what the work returned")]
+fn downcast<T: 'static>(result: AnyResult) -> T {
+    *result.downcast().expect("the type of the result")
+}
+
+/// A [`JoinSet`] whose results are boxed, so that all types of results share its code. Dropping it
+/// aborts its tasks.
+#[derive(Debug)]
+pub struct TaskSet<T> {
+    tasks: JoinSet<AnyResult>,
+    result: PhantomData<fn() -> T>,
+}
+
+impl<T> Default for TaskSet<T> {
+    fn default() -> TaskSet<T> {
+        TaskSet { tasks: JoinSet::new(), result: PhantomData }
+    }
+}
+
+impl<T: Send + 'static> TaskSet<T> {
+    pub fn spawn(&mut self, work: Task<T>) {
+        spawn_into(&mut self.tasks, Box::pin(async { Box::new(work.await) as AnyResult }));
+    }
+
+    /// Starts work on a thread that may block. Once it has begun, it cannot be aborted.
+    pub fn spawn_blocking(&mut self, work: impl FnOnce() -> T + Send + 'static) {
+        spawn_blocking_into(&mut self.tasks, Box::new(|| Box::new(work())));
+    }
+
+    /// True if the results of all tasks have been taken.
+    pub fn is_empty(&self) -> bool {
+        self.tasks.is_empty()
+    }
+
+    /// Waits for a task to end; none if the set is empty. Cancelling the wait loses no result.
+    pub async fn join_next(&mut self) -> Option<Result<T, JoinError>> {
+        Some(self.tasks.join_next().await?.map(downcast))
+    }
+
+    /// Takes the result of a task that has ended, without a wait.
+    pub fn try_join_next(&mut self) -> Option<Result<T, JoinError>> {
+        Some(self.tasks.try_join_next()?.map(downcast))
+    }
+
+    /// The tasks stay in the set until their results are taken.
+    pub fn abort_all(&mut self) {
+        self.tasks.abort_all();
+    }
+
+    /// Aborts all tasks, and waits until they have ended.
+    pub async fn shutdown(&mut self) {
+        self.tasks.shutdown().await;
+    }
+}
+
+fn spawn_into(tasks: &mut JoinSet<AnyResult>, work: Task<AnyResult>) {
+    tasks.spawn(work);
+}
+
+fn spawn_blocking_into(tasks: &mut JoinSet<AnyResult>, work: BlockingWork) {
+    tasks.spawn_blocking(work);
+}
+
+/// Runs futures concurrently in the caller's task, and returns their outputs in the same order.
+/// Unlike the function of `futures_util`, it compiles no queue for each type of future.
+pub fn join_all<'a, T: Send + 'a>(
+    futures: impl IntoIterator<Item = impl Future<Output = T> + Send + 'a>,
+) -> BoxFuture<'a, Vec<T>> {
+    let mut parts: Vec<(BoxFuture<'a, T>, Option<T>)> = Vec::new();
+    for future in futures {
+        parts.push((Box::pin(future), None));
+    }
+    Box::pin(async move {
+        let mut runs: Vec<BoxFuture<'_, ()>> = Vec::new();
+        for (future, output) in &mut parts {
+            runs.push(Box::pin(async move { *output = Some(future.await) }));
+        }
+        run_all(runs).await;
+        let mut outputs = Vec::with_capacity(parts.len());
+        for (_, output) in parts {
+            if let Some(output) = output {
+                outputs.push(output);
+            }
+        }
+        outputs
+    })
+}
+
+fn run_all<'a>(runs: Vec<BoxFuture<'a, ()>>) -> BoxFuture<'a, ()> {
+    let mut running: FuturesUnordered<_> = runs.into_iter().collect();
+    Box::pin(async move { while running.next().await.is_some() {} })
 }
 
 /// Sends a request to a task, and waits for its answer. None if the task has ended.
@@ -51,6 +173,29 @@ mod tests {
     use futures_util::FutureExt as _;
 
     use super::*;
+
+    #[tokio::test]
+    async fn joined_futures_run_concurrently_and_keep_their_order() {
+        let (sender, received) = oneshot::channel();
+        let first = boxed(async { received.await.unwrap() });
+        let second = boxed(async {
+            sender.send("first").unwrap();
+            "second"
+        });
+        assert_eq!(join_all([first, second]).await, ["first", "second"]);
+    }
+
+    #[tokio::test]
+    async fn a_set_returns_the_results_of_both_kinds_of_tasks() {
+        let mut tasks = TaskSet::<u8>::default();
+        tasks.spawn(boxed(async { 1 }));
+        tasks.spawn_blocking(|| 2);
+        let mut sum = 0;
+        while let Some(result) = tasks.join_next().await {
+            sum += result.unwrap();
+        }
+        assert_eq!(sum, 3);
+    }
 
     #[test]
     fn a_request_that_stays_in_a_closed_channel_does_not_wait_forever() {

@@ -7,13 +7,12 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::Duration;
 
-use futures_util::future::join_all;
 use tokio::runtime::Handle;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
-use tribune_base::task::boxed;
+use tribune_base::task::{boxed, join_all};
 use tribune_cluster::server_call::{CallOutcome, ServerCall};
 use tribune_cluster::{Cluster, ClusterError};
 use tribune_metrics::Registry;
@@ -96,9 +95,9 @@ impl Federation {
     }
 
     /// Sends a request to all datacenters at once. Returns their names and results.
-    pub async fn ask_all<T, F: Future<Output = Result<T, ClusterError>>>(
+    pub async fn ask_all<T: Send, F: Future<Output = Result<T, ClusterError>> + Send>(
         self: &Arc<Self>,
-        request: impl Fn(Arc<dyn Cluster>, &str) -> F,
+        request: impl Fn(Arc<dyn Cluster>, &str) -> F + Sync,
     ) -> Vec<(String, Result<T, ClusterError>)> {
         let request = &request;
         let ask = |name: String| async move {

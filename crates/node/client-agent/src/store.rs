@@ -107,6 +107,11 @@ impl CopyStore {
         let moment = self.link.moment();
         let mut state = self.lock();
         let result = change(&mut state, &moment);
+        self.carry_out_effects(&mut state);
+        result
+    }
+
+    fn carry_out_effects(self: &Arc<Self>, state: &mut StoreState) {
         for effect in state.copies.views.take_effects() {
             match effect {
                 ViewEffect::Start(id) => {
@@ -118,7 +123,6 @@ impl CopyStore {
                 ViewEffect::Changed(topic) => drop(state.waiting.remove(&topic)),
             }
         }
-        result
     }
 
     /// The answer of a view.
@@ -178,9 +182,8 @@ impl CopyStore {
             RightsStep::Refuse(why) => Err(why.into()),
             RightsStep::UseAndRenew(rights) => {
                 let (store, caller) = (self.clone(), caller.clone());
-                self.link
-                    .runtime
-                    .spawn(boxed(async move { store.renew(&caller, consistency).await }));
+                let renewal = async move { _ = store.renew(&caller, consistency).await };
+                self.link.runtime.spawn(boxed(renewal));
                 Ok(rights)
             }
             RightsStep::AskServer { wait_max, outdated } => {

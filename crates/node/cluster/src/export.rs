@@ -9,7 +9,7 @@ use futures_util::stream::{self, BoxStream, StreamExt as _};
 use serde::{Deserialize, Serialize};
 use tokio::sync::{OwnedSemaphorePermit, mpsc, oneshot};
 use tribune_base::background;
-use tribune_base::task::boxed;
+use tribune_base::task::{boxed, spawn};
 use tribune_state::View;
 
 use crate::ClusterError;
@@ -63,7 +63,7 @@ impl Export {
         let bytes = bytes.await.map_err(|_| ClusterError::Stopping)?;
         // The thread cannot keep the time limit: timers end with their runtime.
         let (sender, mut parts) = mpsc::channel(1);
-        tokio::spawn(boxed(async move {
+        spawn(boxed(async move {
             while let Some(part) = encoded.recv().await
                 && sender.send_timeout(Ok(part), EXPORT_PAUSE_MAX).await.is_ok()
             {}

@@ -8,7 +8,7 @@ use tokio::sync::{broadcast, mpsc, oneshot, watch};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep_until};
 use tracing::debug;
-use tribune_base::task::boxed;
+use tribune_base::task::{TaskSet, boxed};
 use tribune_gossip::{
     Asker, Effect, Input, JoinId, JoinResult, KeyAnswer, KeyRequest, Keyring, MemberEvent, Members,
     NodeName, Pool, UserEvent,
@@ -70,7 +70,7 @@ pub(super) struct Driver {
     /// For the time of the event that is being sent.
     event_answer: Option<oneshot::Sender<u64>>,
     /// The exchanges with other agents. Each one ends with an input.
-    exchanges: JoinSet<Input>,
+    exchanges: TaskSet<Input>,
     joins: BTreeMap<JoinId, oneshot::Sender<JoinResult>>,
     leaving: Vec<oneshot::Sender<()>>,
     has_left: bool,
@@ -98,7 +98,7 @@ impl Driver {
             receiver: tokio::net::UdpSocket::from_std(socket)?,
             published,
             event_answer: None,
-            exchanges: JoinSet::new(),
+            exchanges: TaskSet::default(),
             joins: BTreeMap::new(),
             leaving: Vec::new(),
             has_left: false,

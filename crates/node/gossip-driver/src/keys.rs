@@ -9,10 +9,9 @@ use std::path::{Path, PathBuf};
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use futures_util::future::join_all;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::{Instant, timeout_at};
-use tribune_base::task::spawn_blocking;
+use tribune_base::task::{join_all, spawn_blocking};
 pub use tribune_cluster::server_call::{KeyringRequest, PoolReport};
 use tribune_disk::private_file;
 use tribune_gossip::{

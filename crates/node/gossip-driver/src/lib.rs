@@ -27,7 +27,7 @@ use tokio::net::lookup_host;
 use tokio::sync::{broadcast, mpsc, oneshot, watch};
 use tokio_util::sync::{CancellationToken, DropGuard};
 use tribune_base::entropy::random_bytes;
-use tribune_base::task::{BoxFuture, boxed};
+use tribune_base::task::{BoxFuture, boxed, spawn_thread};
 use tribune_gossip::{
     ConfigError, Input, JoinResult, Member, Members, Pool, PoolConfig, Tags, UserEvent,
 };
@@ -129,7 +129,7 @@ impl Gossip {
         };
         let stop = CancellationToken::new();
         let stopped = stop.clone();
-        let thread = std::thread::Builder::new().name("gossip".to_owned()).spawn(move || {
+        let thread = spawn_thread("gossip", move || {
             let work = driver.run(sockets.tcp, inbox, keyring);
             runtime.block_on(stopped.run_until_cancelled(work));
             // Connections are cancelled: nothing else is left.

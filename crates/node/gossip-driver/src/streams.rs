@@ -9,10 +9,10 @@ use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpSocket, TcpStream};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
-use tokio::task::{JoinSet, yield_now};
+use tokio::task::yield_now;
 use tokio::time::{sleep, timeout};
 use tracing::debug;
-use tribune_base::task::boxed;
+use tribune_base::task::{TaskSet, boxed};
 use tribune_gossip::{MessageEnd, STREAM_BYTES_MAX};
 use tribune_os::net::sockets::canonical;
 use tribune_os::net::tcp::is_client_gone;
@@ -45,7 +45,7 @@ pub(super) async fn serve(listener: std::net::TcpListener, requests: mpsc::Sende
     };
     let slots = Arc::new(Semaphore::new(CONNECTIONS_MAX));
     let inbox = Arc::new(Semaphore::new(INBOX_BYTES_MAX));
-    let mut connections = JoinSet::new();
+    let mut connections = TaskSet::<IpAddr>::default();
     let mut open: BTreeMap<IpAddr, usize> = BTreeMap::new();
     while let Ok(slot) = slots.clone().acquire_owned().await {
         let accepted = listener.accept().await.map(|(stream, from)| (stream, canonical(from)));

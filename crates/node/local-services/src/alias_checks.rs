@@ -5,10 +5,9 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use tokio::task::JoinSet;
 use tracing::warn;
 use tribune_agent_core::{Follow, FollowResult, FollowedNode, Input, SeenIndexes};
-use tribune_base::task::boxed;
+use tribune_base::task::{TaskSet, boxed};
 use tribune_cluster::{Cluster, ClusterError, Consistency, Read, Wait};
 use tribune_state::ids::{CheckId, NodeName};
 use tribune_state::{Caller, Index, Source, query};
@@ -22,7 +21,7 @@ type NodeRead = (NodeName, SeenIndexes, Caller);
 /// The reads under way.
 #[derive(Debug, Default)]
 pub(super) struct NodeWatches {
-    tasks: JoinSet<(NodeRead, Result<FollowedNode, ClusterError>)>,
+    tasks: TaskSet<(NodeRead, Result<FollowedNode, ClusterError>)>,
     /// The checks that wait for each read, with the numbers of their registrations.
     waiting: BTreeMap<NodeRead, Vec<(CheckId, u64)>>,
 }

@@ -9,7 +9,6 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use tokio::sync::{mpsc, oneshot, watch};
-use tokio::task::JoinSet;
 use tokio::time::{Instant, MissedTickBehavior};
 use tokio_util::sync::CancellationToken;
 use tracing::{error, info, warn};
@@ -17,7 +16,7 @@ use tribune_agent_core::{
     AgentCore, CatalogSnapshot, Effect, HEARTBEAT_INTERVAL, Input, Note, ProbeOutcome,
     ProbeRequest, ProbeResult, RequestError, RequestId, Save, WriteResult,
 };
-use tribune_base::task::boxed;
+use tribune_base::task::{TaskSet, boxed};
 use tribune_cluster::{Cluster, ClusterError, Read, Write};
 use tribune_disk::FileDisk;
 use tribune_state::acl::Denial;
@@ -38,7 +37,7 @@ pub(super) struct Driver {
     pub published: watch::Sender<LocalRows>,
     pub began: Instant,
     /// The probes, writes and saves under way. Each one ends with an input.
-    pub running: JoinSet<Input>,
+    pub running: TaskSet<Input>,
     pub watches: NodeWatches,
     pub answers: BTreeMap<RequestId, oneshot::Sender<Result<(), RequestError>>>,
     pub requests: u64,
@@ -66,7 +65,7 @@ impl Driver {
         self.step(Input::Tick);
         let mut heartbeats = tokio::time::interval(HEARTBEAT_INTERVAL);
         heartbeats.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        let mut heartbeat_write = JoinSet::new();
+        let mut heartbeat_write = TaskSet::default();
         loop {
             let is_heartbeat_wanted = self.disk.is_some() && self.core.may_write_heartbeat();
             let deadline = self.core.next_deadline().map(|at| self.began + at);
@@ -111,7 +110,7 @@ impl Driver {
     }
 
     /// Starts the write of a heartbeat, unless a stalled disk still holds up the last one.
-    fn write_heartbeat(&self, pending_write: &mut JoinSet<()>) {
+    fn write_heartbeat(&self, pending_write: &mut TaskSet<()>) {
         // The set holds at most one write. This removes it if it has finished.
         pending_write.try_join_next();
         if let Some(disk) = &self.disk

@@ -29,7 +29,7 @@ use tribune_agent_core::{
 };
 use tribune_api::proxy::ExposePath;
 use tribune_base::clock::wall_ms;
-use tribune_base::task::{ask, boxed};
+use tribune_base::task::{TaskSet, ask, boxed};
 use tribune_cluster::Cluster;
 use tribune_disk::FileDisk;
 use tribune_state::ServiceName;
@@ -137,7 +137,7 @@ impl Local {
             disk,
             published: publisher,
             began: Instant::now(),
-            running: JoinSet::new(),
+            running: TaskSet::default(),
             watches: NodeWatches::default(),
             answers: BTreeMap::new(),
             requests: 0,

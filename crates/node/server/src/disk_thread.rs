@@ -6,6 +6,7 @@ use std::thread::JoinHandle;
 use std::time::Duration;
 
 use tribune_base::clock::Clock;
+use tribune_base::task::spawn_thread;
 use tribune_replica::Input;
 use tribune_storage::{
     AppendError, Disk, DiskError, LogEvent, LogJob, LogOutput, LogWriter, Obstacle, SegmentPlan,
@@ -140,7 +141,7 @@ fn start_prefill<D: Disk + Clone + 'static>(
     jobs: &Sender<DiskJob>,
 ) -> Option<JoinHandle<()>> {
     let (mut disk, done) = (disk.clone(), jobs.clone());
-    let spawned = std::thread::Builder::new().name("prefill".to_owned()).spawn(move || {
+    let spawned = spawn_thread("prefill", move || {
         let _ = done.send(DiskJob::Prefilled(plan.run(&mut disk)));
     });
     spawned

@@ -4,13 +4,13 @@ use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::mpsc::{Sender, channel};
-use std::thread::JoinHandle;
 use std::time::Duration;
 
 use tokio::sync::{Semaphore, mpsc, oneshot};
 use tribune_agent_core::{Downtime, HEARTBEAT_FILE, Heartbeat};
 use tribune_base::clock::{Clock, wall_ms};
 use tribune_base::entropy::random_u64;
+use tribune_base::task::spawn_thread;
 use tribune_cluster::ClusterStatus as _;
 use tribune_disk::FileDisk;
 use tribune_metrics::{ComputedGauge, Registry, count_as_f64};
@@ -195,7 +195,7 @@ pub fn start(
             let replica = boot::boot(&disk, recovered, replica_config, clock.now())?;
             let thread = DiskThread::new(LogWriter::new(wal), disk.clone(), sender.clone(), clock);
             let handle = (disk, thread.own_jobs.clone());
-            (replica, Some(handle), Some(spawn(DISK, move || thread.run())?))
+            (replica, Some(handle), Some(spawn_thread(DISK, move || thread.run())?))
         }
     };
     metrics.raft.restore_duration.set(clock.now().as_secs_f64() * 1e3);
@@ -227,7 +227,7 @@ pub fn start(
         meter: Meter::new(metrics.clone(), clock.now()),
     };
     let ((end, ended), turns) = (oneshot::channel(), sender.turns.clone());
-    spawn(REPLICA_THREAD, move || {
+    spawn_thread(REPLICA_THREAD, move || {
         let mut result = turns.run(Box::new(driver));
         if disk_thread.is_some_and(|thread| thread.join().is_err()) && result.is_ok() {
             result = Err(ServerFailure::Thread(DISK));
@@ -247,10 +247,6 @@ pub fn start(
     register_gauges(&server, &config.metrics);
     let agents = Some(ClientConnections(accepted));
     Ok((server, ServerControl { jobs: sender, ended, agents }))
-}
-
-fn spawn(name: &str, run: impl FnOnce() + Send + 'static) -> std::io::Result<JoinHandle<()>> {
-    std::thread::Builder::new().name(name.to_owned()).spawn(run)
 }
 
 /// Registers the gauges that are computed on each read of the metrics.
@@ -378,7 +374,7 @@ pub(super) fn recover_identity<D: Disk + Clone>(
 /// Starts the thread that wakes the blocking queries whose answers have changed.
 fn start_notifier(shared: Arc<Shared>) -> std::io::Result<Sender<()>> {
     let (notifier, published) = channel();
-    spawn(NOTIFIER, move || {
+    spawn_thread(NOTIFIER, move || {
         while published.recv().is_ok() {
             requests::announce(&*shared, |waker, woken| {
                 // The client may have disconnected.

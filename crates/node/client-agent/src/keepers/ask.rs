@@ -7,12 +7,12 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use arc_swap::{ArcSwap, ArcSwapOption};
-use futures_util::future::join_all;
 use tokio::sync::OnceCell;
 use tokio::time::timeout;
 use tribune_agent_core::copies::KeeperAccess;
 use tribune_agent_core::views::keepers::holders;
 use tribune_agent_core::views::{SealedRows, VIEW_BYTES_MAX};
+use tribune_base::task::join_all;
 use tribune_rpc::{agent_message, frame};
 use tribune_state::ServiceName;
 use tribune_state::cache::Cache;

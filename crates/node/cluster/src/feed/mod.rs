@@ -17,7 +17,7 @@ use futures_util::future::BoxFuture;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, sleep_until};
 use tokio_util::task::AbortOnDropHandle;
-use tribune_base::task::boxed;
+use tribune_base::task::{boxed, spawn};
 use tribune_state::feed::{Batch, FeedQuery, Fit, Position};
 use tribune_state::{Body, Caller, Query, Source};
 
@@ -142,8 +142,7 @@ impl FeedReader {
                 let first = Latest { batch: Ok(None), quiet: (position, position), rewinds: 0 };
                 let (sender, latest) = watch::channel(first);
                 let direct = Arc::<DirectReaders>::default();
-                let task =
-                    tokio::spawn(boxed(follow(source.clone(), sender, direct.clone(), position)));
+                let task = spawn(boxed(follow(source.clone(), sender, direct.clone(), position)));
                 let _task = AbortOnDropHandle::new(task);
                 let group = Arc::new(Group { source, latest, direct, _task });
                 feeds.lock().insert(key, Arc::downgrade(&group));

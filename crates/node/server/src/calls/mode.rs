@@ -6,10 +6,10 @@ use std::io::{self, ErrorKind};
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use futures_util::future::join_all;
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 use tribune_api::operator::mode::{self as api, ModeChange, ModeReport, ModeServer};
+use tribune_base::task::join_all;
 use tribune_cluster::server_call::CallOutcome;
 use tribune_cluster::{Cluster, ClusterError, ClusterStatus as _, Consistency, Read, Write};
 use tribune_gossip::{Member, MemberStatus, Members};

@@ -23,7 +23,7 @@ use std::time::Duration;
 
 use tokio::sync::{Semaphore, mpsc, watch};
 use tokio_util::sync::{CancellationToken, DropGuard};
-use tribune_base::task::{boxed, spawn_blocking};
+use tribune_base::task::{boxed, spawn_blocking, spawn_thread};
 use tribune_gossip::Members;
 use tribune_metrics::Registry;
 use tribune_replica::ServerMessage;
@@ -109,7 +109,7 @@ impl Connections {
         runtime.spawn(boxed(async move { receiver.inbox.process().await }));
         let (served, stop) = (peers.clone(), CancellationToken::new());
         let stopped = stop.clone();
-        let thread = std::thread::Builder::new().name("rpc".to_owned()).spawn(move || {
+        let thread = spawn_thread("rpc", move || {
             let work = async {
                 tokio::join!(
                     port.serve(&listener),

@@ -3,11 +3,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use futures_util::future::join_all;
 use tokio::time::{sleep, timeout};
 use tokio_util::task::AbortOnDropHandle;
 use tribune_agent_core::client_agent::DIAL_LONGEST;
-use tribune_base::task::boxed;
+use tribune_base::task::{boxed, join_all};
 use tribune_cluster::server_call::{CallOutcome, CopyCall, CopyOutcome, ServerCall};
 use tribune_cluster::{Cluster as _, ClusterError};
 use tribune_federation::{ArrangeStep, CopyError, Peer, Silence, Site, Standing, promotion};

@@ -3,9 +3,9 @@
 
 use std::sync::Arc;
 
-use futures_util::future::join_all;
 use tokio::time::timeout;
 use tribune_api::operator::copies::Promotion;
+use tribune_base::task::join_all;
 use tribune_client_agent::federation::ALL_WAIT_MAX;
 use tribune_cluster::server_call::{
     CallOutcome, CopyCall, CopyOutcome, PromoteOptions, ServerCall,

@@ -3,9 +3,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::future::join_all;
 use tokio::time::{Instant, sleep, timeout};
-use tribune_base::task::spawn_blocking;
+use tribune_base::task::{join_all, spawn_blocking};
 use tribune_cluster::{Cluster, ClusterError, Read, Wait, Write};
 use tribune_federation::logins::REVOCATION_WAIT_MAX;
 use tribune_federation::{CopyError, FollowInput, FollowStep, Follower, differences};

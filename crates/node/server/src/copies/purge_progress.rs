@@ -3,10 +3,10 @@
 
 use std::time::Duration;
 
-use futures_util::future::join_all;
 use tokio::time::timeout;
 use tribune_agent_core::client_agent::DIAL_LONGEST;
 use tribune_api::operator::copies::Unreached;
+use tribune_base::task::join_all;
 use tribune_cluster::server_call::{CallOutcome, CopyCall, ServerCall};
 use tribune_cluster::{Cluster as _, ClusterError};
 use tribune_state::copies::{CopyScope, EpochIndex, RowId};

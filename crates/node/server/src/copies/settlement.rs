@@ -3,10 +3,10 @@
 use std::collections::BTreeSet;
 use std::fmt::Display;
 
-use futures_util::future::join_all;
 use tokio::time::timeout;
 use tribune_agent_core::client_agent::DIAL_LONGEST;
 use tribune_api::operator::copies::{Differences, Settlement, Side};
+use tribune_base::task::join_all;
 use tribune_cluster::{Cluster as _, ClusterError, Write, WriteNote};
 use tribune_federation::settle::{self, SettleError};
 use tribune_federation::{CopyError, differences};

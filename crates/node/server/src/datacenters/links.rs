@@ -6,12 +6,12 @@
 use std::io::{self, ErrorKind};
 use std::time::Duration;
 
-use futures_util::future::join_all;
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 use tribune_agent_core::client_agent::DIAL_LONGEST;
 use tribune_api::operator::datacenter::{DatacenterReport, Link, LinkState, LinkTest};
 use tribune_base::entropy::random_u64;
+use tribune_base::task::join_all;
 use tribune_client_agent::federation::{Datacenter, WanServer};
 use tribune_cluster::server_call::{CallOutcome, ServerCall};
 use tribune_cluster::{ClusterError, Consistency};

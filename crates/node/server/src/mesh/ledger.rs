@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use futures_util::future::join_all;
 use tokio::time::timeout;
 use tribune_agent_core::client_agent::DIAL_LONGEST;
+use tribune_base::task::join_all;
 use tribune_cluster::server_call::{MeshCall, MeshOutcome};
 use tribune_cluster::{ClusterError, Read, Write};
 use tribune_mesh_ca_core::datacenters::{self, PrimaryReport, Reports, RootReport};

@@ -11,7 +11,7 @@ use std::time::Duration;
 use tokio::runtime::Handle;
 use tribune_base::background;
 use tribune_base::clock::{Clock, wall_ms};
-use tribune_base::task::boxed;
+use tribune_base::task::{boxed, spawn_thread};
 use tribune_cluster::ClusterError;
 use tribune_replica::disk_health::DiskHealth;
 use tribune_replica::requests::{Priority, ServerAccess as _};
@@ -297,7 +297,7 @@ impl<D: Disk + Clone + 'static> Driver<D> {
         };
         let (mut disk, done) = (disk.clone(), self.sender.clone());
         let (clock, metrics) = (self.clock, self.meter.raft().clone());
-        let spawned = std::thread::Builder::new().name("snapshot".to_owned()).spawn(move || {
+        let spawned = spawn_thread("snapshot", move || {
             let began = clock.now();
             let job = match boot::write_snapshot(&mut disk, &order) {
                 Ok((input, None)) => {

@@ -4,9 +4,9 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use futures_util::future::join_all;
 use tokio::time::{Instant, sleep_until, timeout};
 use tribune_base::clock::wall_ms;
+use tribune_base::task::join_all;
 use tribune_cluster::server_call::{CallOutcome, ServerCall};
 use tribune_cluster::{Cluster as _, ClusterError};
 use tribune_diagnosis::facts::{Probe, ProbeOutcome};
