@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
+use tribune_ordering::CollectOrdered as _;
 use tribune_state::Command;
 use tribune_state::connect::{Confirmations, LeafKind, LedgerChange, Trust};
 
@@ -45,7 +46,7 @@ impl RootReport {
 
     /// The report for a datacenter with an earlier version, which cannot say what it needs.
     pub fn of_trust(trust: &Trust) -> RootReport {
-        let trusted: BTreeSet<String> = trust.roots.iter().map(|root| root.id.clone()).collect();
+        let trusted = trust.roots.iter().map(|root| root.id.clone()).collect_set();
         RootReport {
             needed: trusted.clone(),
             trusted,

@@ -4,9 +4,10 @@
 //! life. The leader counts each hold down by its monotonic clock, so neither a shorter life in the
 //! settings nor a wrong wall clock can end a hold early.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::time::Duration;
 
+use tribune_ordering::{CollectOrdered as _, Order as _};
 use tribune_state::Command;
 use tribune_state::connect::{LeafKind, LedgerChange, RootUse};
 
@@ -47,12 +48,14 @@ pub fn before_signing(site: CaSite<'_>, kind: LeafKind) -> Option<Command> {
 /// What a leader remembers between its steps. A new leader starts with the default.
 #[derive(Debug, Default)]
 pub struct Countdown {
-    readings: BTreeMap<RootUse, Reading>,
+    /// At most one for each use of a root.
+    readings: Vec<Reading>,
 }
 
 /// A hold, and the time when the leader first saw it with this value.
-#[derive(Clone, Copy, Debug)]
+#[derive(Debug)]
 struct Reading {
+    root_use: RootUse,
     hold_ms: u64,
     since: Duration,
 }
@@ -67,14 +70,14 @@ impl Countdown {
         let current = current_uses(site);
         let mut changes = Vec::new();
         // An old root that the ledger does not know gets its first hold.
-        for root_use in trusted_uses(site).difference(&current) {
-            if !holds_ms.contains_key(root_use) {
+        for root_use in trusted_uses(site) {
+            if !current.contains(&root_use) && !holds_ms.contains_key(&root_use) {
                 let hold_ms = first_hold_ms(site, root_use.kind);
-                changes.push(LedgerChange::Extend { root_use: root_use.clone(), hold_ms });
+                changes.push(LedgerChange::Extend { root_use, hold_ms });
             }
         }
         // If a hold has changed, its step starts again.
-        self.readings.retain(|root_use, reading| holds_ms.get(root_use) == Some(&reading.hold_ms));
+        self.readings.retain(|reading| holds_ms.get(&reading.root_use) == Some(&reading.hold_ms));
         // The holds of the roots that sign are kept full, and the others are counted down.
         for (root_use, &hold_ms) in holds_ms {
             let root_use = root_use.clone();
@@ -83,7 +86,7 @@ impl Countdown {
             if hold_ms < floor_ms {
                 changes.push(LedgerChange::Extend { root_use, hold_ms: floor_ms });
             } else if hold_ms == floor_ms {
-                self.readings.remove(&root_use);
+                self.readings.retain(|reading| reading.root_use != root_use);
             } else if let Some(to_ms) = self.lowered_ms(&root_use, hold_ms, now) {
                 let to_ms = to_ms.max(floor_ms);
                 changes.push(LedgerChange::CountDown { root_use, from_ms: hold_ms, to_ms });
@@ -94,11 +97,16 @@ impl Countdown {
 
     /// The next value of a hold, once the time of one step has passed.
     fn lowered_ms(&mut self, root_use: &RootUse, hold_ms: u64, now: Duration) -> Option<u64> {
-        let first_reading = Reading { hold_ms, since: now };
-        let reading = self.readings.entry(root_use.clone()).or_insert(first_reading);
+        let since = match self.readings.iter().find(|reading| reading.root_use == *root_use) {
+            Some(reading) => reading.since,
+            None => {
+                self.readings.push(Reading { root_use: root_use.clone(), hold_ms, since: now });
+                now
+            }
+        };
         let step_ms =
             if hold_ms <= LAST_STEP_MS { hold_ms } else { STEP_MS_MAX.min(hold_ms / STEP_DIVISOR) };
-        let has_passed = now.saturating_sub(reading.since) >= Duration::from_millis(step_ms);
+        let has_passed = now.saturating_sub(since) >= Duration::from_millis(step_ms);
         has_passed.then_some(hold_ms - step_ms)
     }
 }
@@ -113,13 +121,13 @@ pub(crate) fn needed_roots(site: CaSite<'_>, kind: LeafKind) -> BTreeSet<String>
     let running = holds_ms.iter().filter(|(_, hold_ms)| **hold_ms > 0);
     needed.extend(running.map(|(root_use, _)| root_use.clone()));
     let of_kind = needed.into_iter().filter(|root_use| root_use.kind == kind);
-    of_kind.map(|root_use| root_use.root_id).collect()
+    of_kind.map(|root_use| root_use.root_id).collect_set()
 }
 
 /// The roots on which new certificates depend. Their holds stay full.
-fn current_uses(site: CaSite<'_>) -> BTreeSet<RootUse> {
+fn current_uses(site: CaSite<'_>) -> Vec<RootUse> {
     let own = site.view.connect().active().map(|root| root.id.clone());
-    let mut uses: BTreeSet<RootUse> = uses_of(own, LeafKind::Agent).collect();
+    let mut uses: Vec<RootUse> = uses_of(own, LeafKind::Agent).collect();
     if site.has_mesh {
         let active = site.view.trust().active().map(|root| root.id.clone());
         uses.extend(uses_of(active, LeafKind::Service));
@@ -128,13 +136,16 @@ fn current_uses(site: CaSite<'_>) -> BTreeSet<RootUse> {
     uses
 }
 
-fn trusted_uses(site: CaSite<'_>) -> BTreeSet<RootUse> {
+/// In ascending order, and each once.
+fn trusted_uses(site: CaSite<'_>) -> Vec<RootUse> {
     let own = site.view.connect().roots().iter().map(|root| root.id.clone());
-    let mut uses: BTreeSet<RootUse> = uses_of(own, LeafKind::Agent).collect();
+    let mut uses: Vec<RootUse> = uses_of(own, LeafKind::Agent).collect();
     if site.has_mesh {
         let of_mesh = site.view.trust().roots.into_iter().map(|root| root.id.clone());
         uses.extend(uses_of(of_mesh, LeafKind::Service));
     }
+    uses.order();
+    uses.dedup();
     uses
 }
 

@@ -5,6 +5,7 @@
 
 use std::collections::BTreeSet;
 
+use tribune_ordering::CollectOrdered as _;
 use tribune_state::Command;
 use tribune_state::connect::{ConnectCommand, LeafKind};
 
@@ -64,8 +65,7 @@ pub fn decide(site: CaSite<'_>, wan: &WanDatacenters, reports: &Reports) -> Reti
 fn unused_here(site: CaSite<'_>) -> BTreeSet<String> {
     let needed_by_agents = holds::needed_roots(site, LeafKind::Agent);
     let roots = site.view.connect().roots().iter().map(|root| root.id.clone());
-    let mut unused: BTreeSet<String> =
-        roots.filter(|root| !needed_by_agents.contains(root)).collect();
+    let mut unused = roots.filter(|root| !needed_by_agents.contains(root)).collect_set();
     if site.owns_mesh_roots() {
         // The primary judges its own report as it judges that of any other datacenter.
         let own = RootReport::of(site);

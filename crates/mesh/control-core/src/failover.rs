@@ -5,9 +5,10 @@
 //! Invariant: no target is removed. A target that has moved back still gets the calls that no other
 //! target can take.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use tribune_mesh_model::plan::{Plan, Source};
+use tribune_ordering::Order as _;
 
 use crate::service_health::FailoverRank;
 
@@ -85,8 +86,9 @@ impl FailoverOrder {
 
     /// Sorts the targets of each failover, and forgets the sources that the plan no longer has.
     pub fn arrange(&mut self, plan: &mut Plan) {
-        let planned: BTreeSet<&Source> = plan.targets.iter().map(|target| &target.source).collect();
-        self.sources.retain(|source, _| planned.contains(source));
+        let mut planned: Vec<&Source> = plan.targets.iter().map(|target| &target.source).collect();
+        planned.order();
+        self.sources.retain(|source, _| planned.binary_search(&source).is_ok());
         let rank_at = |position: &usize| {
             let target = plan.targets.get(*position);
             let state = target.and_then(|target| self.sources.get(&target.source));
@@ -95,12 +97,12 @@ impl FailoverOrder {
         let sites = plan.listeners.iter_mut().flat_map(|listener| &mut listener.sites);
         let routes = sites.flat_map(|site| &mut site.routes);
         for split in routes.flat_map(|route| &mut route.splits) {
-            split.targets.sort_by_key(rank_at);
+            split.targets.order_by_key(rank_at);
         }
         // Only `own_targets` are sorted: the routes of a client without a sidecar name other
         // services, which have their own plans.
         if let Some(direct) = &mut plan.direct {
-            direct.own_targets.sort_by_key(rank_at);
+            direct.own_targets.order_by_key(rank_at);
         }
     }
 }

@@ -8,6 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use tribune_mesh_model::Registration;
 use tribune_mesh_model::stream::{ALIVE_INTERVAL_S, NOTE_HANGS, ProxyState};
+use tribune_ordering::{CollectOrdered as _, Order as _};
 use tribune_state::Rights;
 use tribune_state::acl::{Denial, Resource};
 
@@ -49,16 +50,17 @@ pub struct Roster {
 #[derive(Debug)]
 struct Member {
     record: ProxyRecord,
-    connections: BTreeMap<ConnectionId, Connection>,
+    /// In the order of their ids.
+    connections: Vec<Connection>,
     /// When the last connection ended, or the agent started.
     left_s: u64,
     /// Until then, it is expected back.
     expected_until_s: u64,
     /// True if it had an old configuration when it left.
     has_left_behind: bool,
-    /// Maps each token of the record to the time when its last connection ended, or when the agent
-    /// started.
-    token_left_s: BTreeMap<[u8; 32], u64>,
+    /// The few tokens of the record, each with the time when its last connection ended, or when the
+    /// agent started.
+    token_left_s: Vec<([u8; 32], u64)>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -71,6 +73,7 @@ impl ConnectionId {
 
 #[derive(Debug)]
 struct Connection {
+    id: ConnectionId,
     token: [u8; 32],
     /// False for a proxy of a version that reports no plans.
     confirms_plans: bool,
@@ -131,7 +134,7 @@ impl Roster {
             let member = Member::new(record, now_s, now_s + RETURN_AFTER_START_S_MAX);
             (member.record.registration.id.clone(), member)
         };
-        Roster { members: records.into_iter().map(member).collect(), ..Roster::default() }
+        Roster { members: records.into_iter().map(member).collect_map(), ..Roster::default() }
     }
 
     /// Notes where the machine's clock stands. Setting it shortens and extends no wait.
@@ -198,6 +201,7 @@ impl Roster {
             Member::new(record, now_s, now_s)
         });
         let new = Connection {
+            id: connection,
             token,
             confirms_plans,
             status: status.clone(),
@@ -206,8 +210,8 @@ impl Roster {
             alive_at_s: None,
             confirmed_version: None,
         };
-        self.index.insert(new.index_keys(connection), &id);
-        member.connections.insert(connection, new);
+        self.index.insert(new.index_keys(), &id);
+        member.connections.push(new);
         Ok(Admission { connection, registration, status })
     }
 
@@ -222,16 +226,17 @@ impl Roster {
         let Some(Member { record, connections, .. }) = self.members.get_mut(&proxy.id) else {
             return RosterChange::Nothing;
         };
-        let Some(connection) = connections.get_mut(&id) else { return RosterChange::Nothing };
+        let found = position_of(connections, id).and_then(|position| connections.get_mut(position));
+        let Some(connection) = found else { return RosterChange::Nothing };
         if connection.status == *status && record.registration == *proxy {
             return RosterChange::Nothing;
         }
-        self.index.remove(connection.index_keys(id));
+        self.index.remove(connection.index_keys());
         if connection.confirms_plans && status.version != connection.status.version {
             connection.unconfirmed_since_s.get_or_insert(now_s);
         }
         let before = std::mem::replace(&mut connection.status, status.clone());
-        self.index.insert(connection.index_keys(id), &proxy.id);
+        self.index.insert(connection.index_keys(), &proxy.id);
         let has_new_record = !status.is_revoked && record.renew(proxy, connection.token, status);
         let is_only_plan = FeedStatus { version: status.version, ..before } == *status;
         if is_only_plan && !has_new_record { RosterChange::Plan } else { RosterChange::Facts }
@@ -249,11 +254,11 @@ impl Roster {
             let found = find_connection(&mut self.members, &proxy, id);
             if let Some(connection) = found.filter(|found| found.status.version == version) {
                 is_news |= connection.fault != fault || connection.is_overdue(now_s);
-                self.index.remove(connection.index_keys(id));
+                self.index.remove(connection.index_keys());
                 connection.unconfirmed_since_s = None;
                 connection.confirmed_version = Some(version);
                 connection.fault.clone_from(&fault);
-                self.index.insert(connection.index_keys(id), &proxy);
+                self.index.insert(connection.index_keys(), &proxy);
             }
         }
         is_news
@@ -276,17 +281,19 @@ impl Roster {
 
     /// The next time at which a proxy counts as hung, unless it gives a sign of life before.
     pub fn next_silence_s(&self, now_s: u64) -> Option<u64> {
-        let connections = self.members.values().flat_map(|member| member.connections.values());
+        let connections = self.members.values().flat_map(|member| member.connections.iter());
         let ends = connections.filter_map(|own| Some(own.alive_at_s? + SILENCE_S_MAX));
         ends.filter(|end_s| now_s < *end_s).min()
     }
 
     pub fn disconnect(&mut self, proxy: &str, id: ConnectionId, now_s: u64) {
         if let Some(member) = self.members.get_mut(proxy) {
-            let ended = member.connections.remove(&id);
+            let position = position_of(&member.connections, id);
+            let ended = position.map(|position| member.connections.remove(position));
             if let Some(ended) = &ended {
-                self.index.remove(ended.index_keys(id));
-                member.token_left_s.insert(ended.token, now_s);
+                self.index.remove(ended.index_keys());
+                member.token_left_s.retain(|(digest, _)| *digest != ended.token);
+                member.token_left_s.push((ended.token, now_s));
             }
             member.has_left_behind =
                 ended.is_some_and(|ended| ended.why_outdated(now_s, self.calendar).is_some());
@@ -306,7 +313,7 @@ impl Roster {
         });
         let absent = self.members.iter().filter(|(_, member)| member.connections.is_empty());
         let mut absent = Vec::from_iter(absent.map(|(id, member)| (member.left_s, id.clone())));
-        absent.sort();
+        absent.order();
         for (_, id) in absent.iter().take(self.members.len().saturating_sub(MEMBERS_MAX)) {
             self.members.remove(id);
         }
@@ -327,12 +334,12 @@ impl Roster {
     pub fn authorized(&self, now_s: u64) -> BTreeSet<String> {
         let is_authorized = |member: &Member| {
             !member.connections.is_empty()
-                && member.connections.values().all(|connection| {
+                && member.connections.iter().all(|connection| {
                     !connection.status.is_revoked && connection.silent_since_s(now_s).is_none()
                 })
         };
         let members = self.members.iter().filter(|(_, member)| is_authorized(member));
-        members.map(|(id, _)| id.clone()).collect()
+        members.map(|(id, _)| id.clone()).collect_set()
     }
 
     /// The proxies that lack a part of their configuration, by their ids.
@@ -340,7 +347,7 @@ impl Roster {
         let states =
             self.members.iter().map(|(id, member)| (id, member.state(now_s, self.calendar)));
         let faults = states.filter(|(_, state)| *state != ProxyState::default());
-        let mut faults = BTreeMap::from_iter(faults.map(|(id, state)| (id.clone(), state)));
+        let mut faults = faults.map(|(id, state)| (id.clone(), state)).collect_map();
         for id in self.refused_at_s.keys() {
             let outdated = &mut faults.entry(id.clone()).or_default().outdated;
             let why = outdated.get_or_insert_with(|| "it is not connected to its agent".to_owned());
@@ -362,7 +369,7 @@ impl Member {
         Member {
             token_left_s: record.tokens.iter().map(|token| (token.digest, now_s)).collect(),
             record,
-            connections: BTreeMap::new(),
+            connections: Vec::new(),
             left_s: now_s,
             expected_until_s,
             has_left_behind: false,
@@ -374,12 +381,12 @@ impl Member {
     fn forget_ended_tokens(&mut self, now_s: u64, calendar: Calendar) {
         self.record.tokens.retain(|token| {
             let is_connected =
-                self.connections.values().any(|connection| connection.token == token.digest);
-            let left_s = self.token_left_s.get(&token.digest);
-            let may_return = left_s.is_some_and(|left_s| now_s < left_s + ABSENCE_S_MAX);
+                self.connections.iter().any(|connection| connection.token == token.digest);
+            let left = self.token_left_s.iter().find(|(digest, _)| *digest == token.digest);
+            let may_return = left.is_some_and(|(_, left_s)| now_s < left_s + ABSENCE_S_MAX);
             calendar.date_s(now_s) < token.certificate_end_s || is_connected || may_return
         });
-        self.token_left_s.retain(|digest, _| self.record.find(digest).is_some());
+        self.token_left_s.retain(|(digest, _)| self.record.find(digest).is_some());
     }
 
     fn is_expected(&self, now_s: u64) -> bool {
@@ -396,12 +403,12 @@ impl Member {
         ProxyState {
             outdated: self
                 .connections
-                .values()
+                .iter()
                 .find_map(|connection| connection.why_outdated(now_s, calendar)),
-            is_revoked: self.connections.values().any(|connection| connection.status.is_revoked),
+            is_revoked: self.connections.iter().any(|connection| connection.status.is_revoked),
             forbidden: self
                 .connections
-                .values()
+                .iter()
                 .flat_map(|connection| connection.status.forbidden.clone())
                 .collect(),
         }
@@ -409,8 +416,8 @@ impl Member {
 }
 
 impl Connection {
-    fn index_keys(&self, id: ConnectionId) -> IndexKeys {
-        let Connection { confirmed_version, .. } = *self;
+    fn index_keys(&self) -> IndexKeys {
+        let Connection { id, confirmed_version, .. } = *self;
         IndexKeys { id, sent_version: self.status.version, confirmed_version, due_s: self.due_s() }
     }
 
@@ -449,5 +456,11 @@ fn find_connection<'a>(
     proxy: &str,
     id: ConnectionId,
 ) -> Option<&'a mut Connection> {
-    members.get_mut(proxy)?.connections.get_mut(&id)
+    let connections = &mut members.get_mut(proxy)?.connections;
+    let position = position_of(connections, id)?;
+    connections.get_mut(position)
+}
+
+fn position_of(connections: &[Connection], id: ConnectionId) -> Option<usize> {
+    connections.binary_search_by_key(&id, |connection| connection.id).ok()
 }

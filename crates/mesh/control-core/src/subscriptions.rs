@@ -80,7 +80,7 @@ pub struct ReadError {
 }
 
 /// A subscription that starts again has another one, so a late reading of the first is ignored.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct SubscriptionId(u64);
 
 #[derive(Debug, Default)]

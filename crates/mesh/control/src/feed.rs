@@ -1,7 +1,7 @@
 //! Runs the feed of one proxy or client: a task for the state machine, and one for each of its
 //! subscriptions.
 
-use std::collections::BTreeMap;
+use std::collections::HashMap;
 use std::future::pending;
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::task::{Context, Poll};
@@ -320,7 +320,7 @@ impl Driver {
     async fn run(mut self) {
         let mut token_checks = interval(RETRY_PAUSE);
         token_checks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        let mut subscriptions = BTreeMap::new();
+        let mut subscriptions = HashMap::new();
         let mut rights_renewal = None;
         let mut input = Input::Wake;
         loop {

@@ -1,7 +1,7 @@
 //! Shares the roster of proxies between their feeds, keeps its records in a file, and passes the
 //! ports and the faults of proxies on to the agent's own services.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::path::Path;
 use std::sync::{Arc, LazyLock, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -20,6 +20,7 @@ use tribune_mesh_control_core::{
 };
 use tribune_mesh_model::Registration;
 use tribune_mesh_model::stream::{NOTE_START, ProxyState};
+use tribune_ordering::CollectOrdered as _;
 
 use crate::{MeshControl, MeshMemory};
 
@@ -91,10 +92,10 @@ impl SharedRoster {
             let faults = roster.faults(now_s()).into_iter();
             let ports = roster.held_ports(now_s()).into_iter();
             ProxyFacts {
-                ports: ports.map(|(port, id)| (id.into(), port)).collect::<BTreeMap<_, _>>(),
+                ports: ports.map(|(port, id)| (id.into(), port)).collect_map(),
                 notes: faults
                     .map(|(id, state)| (id.into(), format!("{NOTE_START}{state}.")))
-                    .collect(),
+                    .collect_map(),
             }
         };
         // This fails only while the agent stops.

@@ -2,13 +2,15 @@
 //! occupied, a new client ends the oldest occupant of the client with the most slots.
 //! Invariant: no more than `slots_max` are occupied; dropping a [`ClientSlot`] frees it.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::HashMap;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
+
+use crate::number_map::NumberMap;
 
 /// The slots that all clients share.
 #[derive(Debug)]
@@ -21,8 +23,8 @@ pub struct ClientSlots {
 
 #[derive(Debug, Default)]
 struct Occupants {
-    /// The oldest first.
-    by_number: BTreeMap<u64, Occupant>,
+    /// The oldest has the lowest number.
+    by_number: NumberMap<u64, Occupant>,
     next: u64,
 }
 
@@ -85,7 +87,8 @@ impl Occupants {
         let held = counts.get(&client).copied().unwrap_or_default();
         let most = counts.values().max().copied().unwrap_or_default();
         let has_most = |other: &Occupant| counts.get(&other.client) == Some(&most);
-        let oldest = self.by_number.iter().find(|(_, other)| has_most(other));
+        let candidates = self.by_number.iter().filter(|(_, other)| has_most(other));
+        let oldest = candidates.min_by_key(|(number, _)| **number);
         let Some((&number, oldest)) = oldest else { return false };
         if most <= held + 1 && oldest.since.elapsed() < time_min {
             return false;

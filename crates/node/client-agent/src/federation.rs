@@ -3,7 +3,7 @@
 //!
 //! Invariant: nothing of another datacenter is cached, so its servers check every token.
 
-use std::collections::BTreeMap;
+use std::collections::HashMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::Duration;
 
@@ -45,7 +45,7 @@ pub struct Federation {
     config: FederationConfig,
     runtime: Handle,
     /// By the datacenter's name in lower case.
-    links: Mutex<BTreeMap<String, Link>>,
+    links: Mutex<HashMap<String, Link>>,
     list: tokio::sync::Mutex<DatacenterList>,
 }
 
@@ -184,7 +184,7 @@ impl Federation {
         Link { agent, servers, used_at, _task: AbortOnDropHandle::new(task) }
     }
 
-    fn links(&self) -> MutexGuard<'_, BTreeMap<String, Link>> {
+    fn links(&self) -> MutexGuard<'_, HashMap<String, Link>> {
         self.links.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -3,7 +3,7 @@
 //!
 //! Invariant: while the copies are locked, nobody builds an answer or locks the link.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashMap};
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
@@ -76,7 +76,7 @@ pub(super) struct StoreState {
     pub dns: DnsMemory<AbortOnDropHandle<()>>,
     streams: BTreeMap<StreamId, AbortOnDropHandle<()>>,
     /// An entry is dropped at the next change of its topic.
-    pub waiting: BTreeMap<FeedTopic, watch::Sender<()>>,
+    pub waiting: HashMap<FeedTopic, watch::Sender<()>>,
     /// With the version of their views.
     answers: Cache<Query, (u64, Arc<SharedAnswer>), ANSWERS_BYTES_MAX>,
 }

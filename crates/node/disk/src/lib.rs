@@ -17,6 +17,7 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use tribune_base::entropy::random_bytes;
+use tribune_ordering::Order as _;
 use tribune_os::files::{FileStatus, preallocate, statuses, sync_all, sync_data};
 use tribune_os::posix::Errno;
 use tribune_storage::{Disk, DiskError, ballast};
@@ -222,7 +223,7 @@ impl Disk for FileDisk {
                 names.push(name);
             }
         }
-        names.sort_unstable();
+        names.order();
         Ok(names)
     }
 

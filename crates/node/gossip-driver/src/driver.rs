@@ -1,6 +1,6 @@
 //! The task that drives the pool: it waits for the next input, steps, and carries out the effects.
 
-use std::collections::BTreeMap;
+use std::collections::HashMap;
 use std::io;
 use std::net::{IpAddr, SocketAddr, TcpListener, UdpSocket};
 
@@ -13,6 +13,7 @@ use tribune_gossip::{
     Asker, Effect, Input, JoinId, JoinResult, KeyAnswer, KeyRequest, Keyring, MemberEvent, Members,
     NodeName, Pool, UserEvent,
 };
+use tribune_ordering::CollectOrdered as _;
 use tribune_os::net::sockets::{canonical, set_receive_buffer};
 use tribune_replica::datacenters::PoolCoordinates;
 
@@ -38,7 +39,7 @@ type KeyAnswers = mpsc::Sender<(NodeName, KeyAnswer)>;
 
 struct KeyQueries {
     /// The queries that this agent sent, by their ids.
-    sent: BTreeMap<u32, KeyAnswers>,
+    sent: HashMap<u32, KeyAnswers>,
     /// Those that this agent has to carry out.
     received: mpsc::Sender<(Asker, KeyRequest)>,
 }
@@ -71,7 +72,8 @@ pub(super) struct Driver {
     event_answer: Option<oneshot::Sender<u64>>,
     /// The exchanges with other agents. Each one ends with an input.
     exchanges: TaskSet<Input>,
-    joins: BTreeMap<JoinId, oneshot::Sender<JoinResult>>,
+    /// By the number in their [`JoinId`].
+    joins: HashMap<u64, oneshot::Sender<JoinResult>>,
     leaving: Vec<oneshot::Sender<()>>,
     has_left: bool,
     keys: KeyQueries,
@@ -99,10 +101,10 @@ impl Driver {
             published,
             event_answer: None,
             exchanges: TaskSet::default(),
-            joins: BTreeMap::new(),
+            joins: HashMap::new(),
             leaving: Vec::new(),
             has_left: false,
-            keys: KeyQueries { sent: BTreeMap::new(), received: key_requests },
+            keys: KeyQueries { sent: HashMap::new(), received: key_requests },
             log: Log::default(),
         })
     }
@@ -153,10 +155,9 @@ impl Driver {
     fn accept(&mut self, request: Request) {
         match request {
             Request::Join(addresses, answer) => {
-                let last = self.joins.last_key_value().map_or(0, |(id, _)| id.0);
-                let id = JoinId(last + 1);
-                self.joins.insert(id, answer);
-                self.step(Input::Join(id, addresses));
+                let number = self.joins.keys().max().map_or(1, |last| last + 1);
+                self.joins.insert(number, answer);
+                self.step(Input::Join(JoinId(number), addresses));
             }
             Request::Leave(answer) => {
                 self.leaving.push(answer);
@@ -175,7 +176,8 @@ impl Driver {
             Request::Coordinates(of_all, answer) => {
                 let others = self.pool.members().take_while(|_| of_all).map(|it| &it.name);
                 let known = |name: &NodeName| Some((name.clone(), self.pool.coordinate(name)?));
-                let _ = answer.send(others.chain([self.pool.name()]).filter_map(known).collect());
+                let names = others.chain([self.pool.name()]);
+                let _ = answer.send(names.filter_map(known).collect_map());
             }
             Request::Step(input, answer) => {
                 self.step(input);
@@ -241,7 +243,7 @@ impl Driver {
                 });
             }
             Effect::Joined(id, result) => {
-                if let Some(answer) = self.joins.remove(&id) {
+                if let Some(answer) = self.joins.remove(&id.0) {
                     let _ = answer.send(result);
                 }
             }

@@ -7,6 +7,7 @@ use tribune_base::task::ask;
 use tribune_gossip::{
     ConsulEvent, Input, Member, MemberStatus, Members, NodeName, Tags, UserEvent,
 };
+use tribune_ordering::CollectOrdered as _;
 use tribune_replica::consul_members::is_consul;
 use tribune_replica::datacenters::{Datacenter, stored_coordinate};
 use tribune_replica::name_conflicts::NameConflict;
@@ -53,7 +54,7 @@ impl PoolHandle {
     /// For the same pool: the names of its datacenters, also of those whose servers have all left.
     pub fn known_datacenters(&self) -> BTreeSet<String> {
         let members = self.members.borrow();
-        members.values().filter_map(|member| member.tags.get("dc")).map(str::to_owned).collect()
+        members.values().filter_map(|member| member.tags.get("dc")).map(str::to_owned).collect_set()
     }
 
     /// For the same pool: the datacenter names that several clusters use.

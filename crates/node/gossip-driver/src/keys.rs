@@ -3,7 +3,7 @@
 //! Invariants: an agent saves a change before it confirms it. A key is used or removed only if
 //! every living member has just said that it can do so: otherwise the pool would fall apart.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, HashSet};
 use std::io;
 use std::path::{Path, PathBuf};
 
@@ -39,7 +39,7 @@ type Answers = BTreeMap<NodeName, Option<KeyAnswer>>;
 
 impl PoolKeys {
     async fn ask(&self, request: KeyRequest, relay_factor: u8) -> Answers {
-        let living = || -> BTreeSet<NodeName> {
+        let living = || -> HashSet<NodeName> {
             let members = self.members.borrow();
             let living = members.values().filter(|member| member.status == MemberStatus::Alive);
             living.map(|member| member.name.clone()).collect()

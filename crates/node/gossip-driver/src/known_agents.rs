@@ -9,6 +9,7 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use tribune_disk::FileDisk;
 use tribune_gossip::{Member, MemberStatus, Members};
+use tribune_ordering::{CollectOrdered as _, Order as _};
 use tribune_replica::agents;
 use tribune_storage::{DiskError, read_file, replace_file};
 
@@ -37,7 +38,7 @@ impl KnownServer {
         let known = |member: &Member| KnownServer {
             name: member.name.to_string(),
             address: member.address,
-            tags: member.tags.iter().map(|(name, value)| (name.into(), value.into())).collect(),
+            tags: member.tags.iter().map(|(name, value)| (name.into(), value.into())).collect_map(),
         };
         members.values().filter(is_kept).map(known).collect()
     }
@@ -50,7 +51,7 @@ pub fn others(members: &Members, own_name: &str) -> Vec<SocketAddr> {
     });
     let mut others: Vec<_> =
         others.map(|member| (!agents::is_server(member), member.address)).collect();
-    others.sort_unstable();
+    others.order();
     others.truncate(AGENTS_MAX);
     others.into_iter().map(|(_, address)| address).collect()
 }

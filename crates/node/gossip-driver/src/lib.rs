@@ -31,6 +31,7 @@ use tribune_base::task::{BoxFuture, boxed, spawn_thread};
 use tribune_gossip::{
     ConfigError, Input, JoinResult, Member, Members, Pool, PoolConfig, Tags, UserEvent,
 };
+use tribune_ordering::CollectOrdered as _;
 
 use self::driver::{Driver, Published, Request};
 pub use self::handle::PoolHandle;
@@ -111,7 +112,7 @@ impl Gossip {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
         let (requests, inbox) = mpsc::channel(REQUESTS_MAX);
         let members = pool.members().map(|member| (member.name.clone(), member.clone()));
-        let (publisher, members) = watch::channel(members.collect());
+        let (publisher, members) = watch::channel(members.collect_map());
         let events = broadcast::Sender::new(EVENTS_WAITING_MAX);
         let (holder, name_holder) = watch::channel(None);
         let knows_pool = watch::Sender::new(false);

@@ -1,6 +1,6 @@
 //! The log lines about the pool.
 
-use std::collections::BTreeSet;
+use std::collections::HashSet;
 use std::net::IpAddr;
 use std::time::Duration;
 
@@ -19,7 +19,7 @@ pub(super) struct Log {
     accused_at: Option<Instant>,
     refused_at: Option<Instant>,
     /// The addresses outside of the allowed networks that the log has named.
-    not_allowed: BTreeSet<IpAddr>,
+    not_allowed: HashSet<IpAddr>,
 }
 
 /// Further addresses outside of the allowed networks are logged at DEBUG only.

@@ -1,6 +1,6 @@
 //! The TCP connections of the pool. Each has one request and at most one answer.
 
-use std::collections::BTreeMap;
+use std::collections::HashMap;
 use std::io::{self, ErrorKind};
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
@@ -46,7 +46,7 @@ pub(super) async fn serve(listener: std::net::TcpListener, requests: mpsc::Sende
     let slots = Arc::new(Semaphore::new(CONNECTIONS_MAX));
     let inbox = Arc::new(Semaphore::new(INBOX_BYTES_MAX));
     let mut connections = TaskSet::<IpAddr>::default();
-    let mut open: BTreeMap<IpAddr, usize> = BTreeMap::new();
+    let mut open: HashMap<IpAddr, usize> = HashMap::new();
     while let Ok(slot) = slots.clone().acquire_owned().await {
         let accepted = listener.accept().await.map(|(stream, from)| (stream, canonical(from)));
         while let Some(ended) = connections.try_join_next() {

@@ -1,7 +1,7 @@
 //! Reads the rows of other nodes for alias checks, and waits until they change.
 //! Invariant: all checks of a node that wait for changes after the same indexes share one read.
 
-use std::collections::BTreeMap;
+use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -16,20 +16,31 @@ use tribune_state::{Caller, Index, Source, query};
 const WAIT_MAX: Duration = Duration::from_secs(60);
 
 /// A node, the indexes of its last read, and the token of the checks.
-type NodeRead = (NodeName, SeenIndexes, Caller);
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+struct NodeRead {
+    name: NodeName,
+    node_index: Index,
+    checks_index: Index,
+    caller: Caller,
+}
 
 /// The reads under way.
 #[derive(Debug, Default)]
 pub(super) struct NodeWatches {
     tasks: TaskSet<(NodeRead, Result<FollowedNode, ClusterError>)>,
     /// The checks that wait for each read, with the numbers of their registrations.
-    waiting: BTreeMap<NodeRead, Vec<(CheckId, u64)>>,
+    waiting: HashMap<NodeRead, Vec<(CheckId, u64)>>,
 }
 
 impl NodeWatches {
     /// Reads the node, or waits for the same read that is under way.
     pub fn begin(&mut self, cluster: &Arc<dyn Cluster>, follow: Follow, caller: Caller) {
-        let target = (follow.node, follow.after, caller);
+        let target = NodeRead {
+            name: follow.node,
+            node_index: follow.after.node,
+            checks_index: follow.after.checks,
+            caller,
+        };
         let waiting = self.waiting.entry(target.clone()).or_default();
         waiting.push((follow.check, follow.generation));
         if waiting.len() == 1 {
@@ -68,14 +79,13 @@ impl NodeWatches {
     }
 }
 
-async fn read_node(
-    cluster: &dyn Cluster,
-    (name, after, caller): &NodeRead,
-) -> Result<FollowedNode, ClusterError> {
+async fn read_node(cluster: &dyn Cluster, target: &NodeRead) -> Result<FollowedNode, ClusterError> {
+    let NodeRead { name, caller, .. } = target;
+    let after = SeenIndexes { node: target.node_index, checks: target.checks_index };
     let read = |after| Read { caller: caller.clone(), ..read(after) };
     let node = query::node(name.clone());
     let checks = query::node_checks(name.clone());
-    if *after != SeenIndexes::default() {
+    if after != SeenIndexes::default() {
         let of_node = cluster.read(node.clone(), read(after.node));
         let of_checks = cluster.read(checks.clone(), read(after.checks));
         tokio::select! {

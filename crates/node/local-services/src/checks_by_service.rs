@@ -1,18 +1,19 @@
 //! Groups the agent's checks, so that a request about many services visits each check only once.
 
-use std::collections::BTreeMap;
+use std::collections::HashMap;
 use std::sync::Arc;
 
+use tribune_ordering::Order as _;
 use tribune_state::catalog::CheckRow;
 use tribune_state::ids::ServiceId;
 
 /// The checks of an agent at one moment. The checks of the node have the empty service id.
 #[derive(Debug)]
-pub struct ChecksByService(BTreeMap<ServiceId, Vec<Arc<CheckRow>>>);
+pub struct ChecksByService(HashMap<ServiceId, Vec<Arc<CheckRow>>>);
 
 impl ChecksByService {
     pub(crate) fn new<'a>(checks: impl Iterator<Item = &'a Arc<CheckRow>>) -> ChecksByService {
-        let mut groups = BTreeMap::<_, Vec<_>>::new();
+        let mut groups = HashMap::<_, Vec<_>>::new();
         for check in checks {
             groups.entry(check.service_id.clone()).or_default().push(check.clone());
         }
@@ -23,7 +24,7 @@ impl ChecksByService {
     pub fn concerning(&self, service_id: &str) -> Vec<Arc<CheckRow>> {
         let groups = [self.0.get(service_id), self.0.get("")];
         let mut checks: Vec<_> = groups.into_iter().flatten().flatten().cloned().collect();
-        checks.sort_by(|one, other| one.id.cmp(&other.id));
+        checks.order_by(|one, other| one.id.cmp(&other.id));
         checks
     }
 }

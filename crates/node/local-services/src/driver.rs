@@ -2,7 +2,7 @@
 //! effects.
 //! It makes no decision, and a restart loses none of its state.
 
-use std::collections::BTreeMap;
+use std::collections::HashMap;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -39,7 +39,8 @@ pub(super) struct Driver {
     /// The probes, writes and saves under way. Each one ends with an input.
     pub running: TaskSet<Input>,
     pub watches: NodeWatches,
-    pub answers: BTreeMap<RequestId, oneshot::Sender<Result<(), RequestError>>>,
+    /// By the number of the request.
+    pub answers: HashMap<u64, oneshot::Sender<Result<(), RequestError>>>,
     pub requests: u64,
     /// True if the last write was denied only as in a first installation: the cluster has no
     /// tokens yet, or this agent has just started without one.
@@ -133,9 +134,8 @@ impl Driver {
                     return drop(answer.send(Err(RequestError::Denied(why))));
                 }
                 self.requests += 1;
-                let id = RequestId(self.requests);
-                self.answers.insert(id, answer);
-                self.step(Input::Request(id, Box::new(request)));
+                self.answers.insert(self.requests, answer);
+                self.step(Input::Request(RequestId(self.requests), Box::new(request)));
             }
             Message::Registrations(answer) => drop(answer.send(self.core.registrations())),
             Message::ExposedPaths(service, answer) => {
@@ -171,8 +171,8 @@ impl Driver {
             Effect::Propose(command) => self.propose(*command),
             Effect::ReadCatalog => self.read_catalog(),
             Effect::Persist(save) => self.persist(save),
-            Effect::Reply(request, result) => {
-                if let Some(answer) = self.answers.remove(&request) {
+            Effect::Reply(RequestId(number), result) => {
+                if let Some(answer) = self.answers.remove(&number) {
                     // The caller may be gone.
                     let _ = answer.send(result);
                 }

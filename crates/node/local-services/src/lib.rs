@@ -13,7 +13,7 @@ mod log;
 #[cfg(test)]
 mod tests;
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, HashMap, VecDeque};
 use std::net::SocketAddr;
 use std::path::Path;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -89,7 +89,7 @@ pub struct LocalRows {
     services: BTreeMap<String, Arc<ServiceRow>>,
     checks: BTreeMap<String, Arc<CheckRow>>,
     /// For the services that a task waits on. Each is cancelled by the next change of its row.
-    signals: Mutex<BTreeMap<ServiceId, CancellationToken>>,
+    signals: Mutex<HashMap<ServiceId, CancellationToken>>,
     /// The latest removals, oldest first.
     removed: VecDeque<RemovedService>,
 }
@@ -139,7 +139,7 @@ impl Local {
             began: Instant::now(),
             running: TaskSet::default(),
             watches: NodeWatches::default(),
-            answers: BTreeMap::new(),
+            answers: HashMap::new(),
             requests: 0,
             awaits_token: Arc::default(),
             denied,

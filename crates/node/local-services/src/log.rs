@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 
 use tracing::{debug, field, info, warn};
 use tribune_agent_core::{Change, ChangedField, Downtime, Note, changed_fields};
+use tribune_ordering::Order as _;
 use tribune_state::catalog::CheckStatus;
 use tribune_state::ids::ServiceId;
 
@@ -33,8 +34,10 @@ pub(super) fn changes(published: &LocalRows, changes: &[Change]) {
         return;
     }
     // A step may change a service or check more than once: the log has the result, services first.
-    let last: BTreeMap<_, _> = changes.iter().map(|change| (subject(change), change)).collect();
-    let lines: Vec<_> = last.into_values().filter_map(|change| line(published, change)).collect();
+    let mut last: Vec<&Change> = changes.iter().rev().collect();
+    last.order_by(|one, other| subject(one).cmp(&subject(other)));
+    last.dedup_by(|one, other| subject(one) == subject(other));
+    let lines: Vec<_> = last.into_iter().filter_map(|change| line(published, change)).collect();
     let mut counts = BTreeMap::new();
     lines.iter().for_each(|line| *counts.entry(line.text).or_insert(0) += 1);
     for Line { text, service, check, name, reason, changed } in lines {

@@ -6,6 +6,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use arc_swap::ArcSwap;
 use tokio::sync::watch;
+use tribune_ordering::Order as _;
 
 use super::family::{CounterFamily, Family};
 use super::sample::Sample;
@@ -134,7 +135,7 @@ impl Registry {
     pub fn snapshot(&self) -> Snapshot {
         let all = self.all();
         let shown = self.shared.epoch.now().saturating_sub(1);
-        let mut gauges = Vec::new();
+        let mut gauges: Vec<ComputedGauge> = Vec::new();
         all.sources.iter().for_each(|source| source(&mut gauges));
         let mut counters: Vec<Reading> =
             all.counters.iter().map(|counter| counter.read(shown)).collect();
@@ -143,9 +144,9 @@ impl Registry {
             all.samples.iter().map(|sample| sample.read(shown)).collect();
         drop(all);
         samples.retain(|sample| sample.total_count > 0);
-        gauges.sort_by(|a: &ComputedGauge, b| (a.name, &a.labels).cmp(&(b.name, &b.labels)));
+        gauges.order_by(|a, b| (a.name, &a.labels).cmp(&(b.name, &b.labels)));
         for readings in [&mut counters, &mut samples] {
-            readings.sort_by(|a, b| (a.name, &a.labels).cmp(&(b.name, &b.labels)));
+            readings.order_by(|a, b| (a.name, &a.labels).cmp(&(b.name, &b.labels)));
         }
         Snapshot { gauges, counters, samples }
     }

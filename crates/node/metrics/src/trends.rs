@@ -4,7 +4,7 @@
 //! Invariant: every change after `ServiceHistory::since_s` is in the ring. When the ring is full,
 //! the history gets shorter, but never wrong.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, HashMap, VecDeque};
 use std::hash::{BuildHasher, RandomState};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
@@ -29,7 +29,7 @@ pub struct Trends {
 struct ServiceHistory {
     /// None before the first count.
     since_s: Option<u64>,
-    current: BTreeMap<u64, Counts>,
+    current: HashMap<u64, Counts>,
     changes: VecDeque<Change>,
 }
 
@@ -68,7 +68,7 @@ impl Trends {
             let total = narrow(it.passing + it.warning + it.critical);
             (self.hasher.hash_one(name), Counts { passing: narrow(it.passing), total })
         });
-        let new: BTreeMap<u64, Counts> = counts.collect();
+        let new: HashMap<u64, Counts> = counts.collect();
         let ServiceHistory { since_s, current, changes } = &mut *lock(&self.services);
         let old = std::mem::replace(current, new);
         let Some(since_s) = since_s else {

@@ -1,6 +1,6 @@
 //! The work of a keeper: it keeps views of its share of the services, and hands them out.
 
-use std::collections::BTreeSet;
+use std::collections::HashSet;
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,6 +13,7 @@ use tokio::time::{sleep, timeout};
 use tribune_agent_core::views::keepers::holders;
 use tribune_base::task::boxed;
 use tribune_cluster::{Cluster, Read, Wait};
+use tribune_ordering::Order as _;
 use tribune_os::net::tcp::is_client_gone;
 use tribune_rpc::agent_message;
 use tribune_state::acl::AgentTokens;
@@ -46,7 +47,9 @@ impl Keeper {
     }
 
     pub async fn hold(&self, agent: &dyn Cluster, tokens: &watch::Receiver<AgentTokens>) {
-        let (mut index, mut held) = (Index(0), BTreeSet::new());
+        let mut index = Index(0);
+        // In ascending order.
+        let mut held: Vec<FeedTopic> = Vec::new();
         loop {
             let own = tokens.borrow().clone();
             let caller = own.agent.or(&own.default);
@@ -64,10 +67,14 @@ impl Keeper {
                 let share =
                     names.keys().filter(is_own).map(|name| FeedTopic::Service(name.folded()));
                 let before = std::mem::replace(&mut held, share.collect());
+                held.order();
+                held.dedup();
                 self.store.step(|state, moment| {
                     let (views, now) = (&mut state.copies.views, moment.now);
                     held.iter().for_each(|topic| views.want(now, topic.clone(), &caller));
-                    before.difference(&held).for_each(|topic| views.revoke(Some(topic), &caller));
+                    for topic in before.iter().filter(|topic| held.binary_search(topic).is_err()) {
+                        views.revoke(Some(topic), &caller);
+                    }
                 });
             }
             sleep(NAMES_PAUSE).await;
@@ -82,7 +89,7 @@ impl Keeper {
             let FeedTopic::Service(name) = topic else { return false };
             views.hand_out(name, own_name, living.keys().map(String::as_str)).is_some()
         };
-        BTreeSet::from_iter(views.topics().filter(is_held)).len()
+        views.topics().filter(is_held).collect::<HashSet<_>>().len()
     }
 
     pub async fn serve(&self, listener: std::net::TcpListener) {

@@ -1,13 +1,13 @@
 //! Saves the rules of the agent's tokens for DNS and for requests without a token. Without a
 //! server only known permissions count, so a restart must not forget them. The file has no secret.
 
-use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::Arc;
 
 use ring::digest::{SHA256, digest};
 use tribune_base::task::spawn_blocking;
 use tribune_cluster::Consistency;
+use tribune_ordering::Order as _;
 use tribune_state::Caller;
 use tribune_state::acl::{AgentTokens, TokenRules};
 
@@ -17,16 +17,20 @@ use crate::cache_file;
 
 const FILE: &str = "keeper-rights.bin";
 
-/// By the hash of the token.
-type SavedRules = BTreeMap<Vec<u8>, TokenRules>;
+/// The hashes of the tokens in ascending order, each once, with their rules.
+type SavedRules = Vec<(Vec<u8>, TokenRules)>;
 
 pub(super) async fn renew(store: &Arc<CopyStore>, tokens: &AgentTokens, data_dir: Option<&Path>) {
     let mut all = SavedRules::new();
     for (hash, caller) in callers(tokens) {
         let _ = store.rights(&caller, Consistency::Stale).await;
         let confirmed = store.step(|it, moment| it.copies.rights.last(moment, &caller));
-        all.extend(confirmed.and_then(|it| Some((hash, it.rules()?.clone()))));
+        if let Some(rules) = confirmed.and_then(|rights| Some(rights.rules()?.clone())) {
+            all.retain(|(known, _)| *known != hash);
+            all.push((hash, rules));
+        }
     }
+    all.order_by(|(one, _), (other, _)| one.cmp(other));
     if let Some(file) =
         data_dir.filter(|_| store.resolver.settings.is_enabled).map(|dir| dir.join(FILE))
     {
@@ -38,7 +42,8 @@ pub(super) fn load(store: &CopyStore, tokens: &AgentTokens, data_dir: &Path) {
     let mut all: SavedRules =
         cache_file::read(&data_dir.join(FILE), FILE_BYTES_MAX).unwrap_or_default();
     for (hash, caller) in callers(tokens) {
-        if let Some(rules) = all.remove(&hash) {
+        if let Some(position) = all.iter().position(|(known, _)| *known == hash) {
+            let (_, rules) = all.swap_remove(position);
             store.lock().copies.rights.recall(&caller, rules);
         }
     }

@@ -9,6 +9,7 @@ use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 use tribune_cluster::{Cluster, Consistency};
+use tribune_ordering::Order as _;
 use tribune_pki::built_in::CertificateRequest;
 use tribune_replica::clusters::OwnCluster;
 use tribune_rpc::agent_message::{AgentRead, AgentWork, Content, Greeting, Hop};
@@ -147,7 +148,7 @@ impl Dialer {
         let mut servers = Vec::from_iter(
             known.map_err(|why| NoCertificate::Other(why.to_string()))?.servers.clone(),
         );
-        servers.sort_by_cached_key(|_| tribune_base::entropy::random_u64());
+        servers.order_by_cached_key(|_| tribune_base::entropy::random_u64());
         let (mut refusal, mut failure) = (None, NoCertificate::Other(String::new()));
         for address in servers {
             match self.ask_for_certificate(address, request).await {

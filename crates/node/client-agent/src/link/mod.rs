@@ -9,7 +9,6 @@ mod dialer;
 mod parts;
 mod traffic;
 
-use std::collections::BTreeMap;
 use std::io;
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -28,6 +27,7 @@ use tribune_agent_core::copies::Moment;
 use tribune_agent_core::views::Confirmation;
 use tribune_base::clock::{Clock, wall_ms, whole_ms};
 use tribune_base::entropy::random_bytes;
+use tribune_base::number_map::NumberMap;
 use tribune_base::task::boxed;
 use tribune_cluster::shared_answer::Rows;
 use tribune_cluster::{ClusterError, Consistency, Contact};
@@ -133,17 +133,18 @@ impl ServerLink {
                     let (outgoing, frames) = mpsc::unbounded_channel();
                     let connection = self.clone().connect(id, address, frames);
                     let task = AbortOnDropHandle::new(self.runtime.spawn(boxed(connection)));
-                    let connection = Connection { outgoing, parts: BTreeMap::new(), _task: task };
-                    state.connections.insert(id, connection);
+                    let connection =
+                        Connection { outgoing, parts: NumberMap::default(), _task: task };
+                    state.connections.insert(id.0, connection);
                 }
-                ServerEffect::Close(id) => drop(state.connections.remove(&id)),
+                ServerEffect::Close(id) => drop(state.connections.remove(&id.0)),
                 ServerEffect::Send(id, request) => state.send(id, request),
                 ServerEffect::AskStatus(id, number) => {
                     state.send_work(id, number, &AgentWork::Status)
                 }
                 ServerEffect::Cancel(id, number) => {
                     state.send_work(id, number, &AgentWork::Cancel);
-                    if let Some(connection) = state.connections.get_mut(&id) {
+                    if let Some(connection) = state.connections.get_mut(&id.0) {
                         connection.parts.remove(&number);
                     }
                 }
@@ -404,7 +405,7 @@ impl ServerLink {
             self.carry_out(&mut state);
             // Drop the connection last: that ends the task which runs this.
             let is_unreachable = state.requests.is_unreachable();
-            let _ = state.connections.remove(&id);
+            let _ = state.connections.remove(&id.0);
             is_unreachable && !std::mem::replace(&mut state.is_loss_reported, is_unreachable)
         };
         if is_unreachable {

@@ -1,6 +1,5 @@
 //! The requests of a client agent that are in flight: frames them, and matches their answers.
 
-use std::collections::BTreeMap;
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
@@ -10,6 +9,7 @@ use tokio::sync::{mpsc, oneshot};
 use tokio_util::task::AbortOnDropHandle;
 use tribune_agent_core::client_agent::{ConnectionId, RequestKind, SentRequest, ServerRequests};
 use tribune_base::clock::whole_ms;
+use tribune_base::number_map::NumberMap;
 use tribune_cluster::shared_answer::ANSWER_BYTES_MAX;
 use tribune_cluster::{ClusterError, Contact, Status};
 use tribune_replica::requests::RateLimit;
@@ -24,7 +24,8 @@ const PARTS_BYTES_MAX: usize = 4 * ANSWER_BYTES_MAX;
 
 pub struct Traffic {
     pub requests: ServerRequests<Recipient>,
-    pub connections: BTreeMap<ConnectionId, Connection>,
+    /// By the number in their [`ConnectionId`].
+    pub connections: NumberMap<u64, Connection>,
     /// When the timer's task wakes.
     pub wakes_at: Option<Duration>,
     pub contact: LastContact,
@@ -42,7 +43,7 @@ impl Traffic {
     pub fn new(requests: ServerRequests<Recipient>) -> Traffic {
         Traffic {
             requests,
-            connections: BTreeMap::new(),
+            connections: NumberMap::default(),
             wakes_at: None,
             contact: LastContact::default(),
             is_loss_reported: false,
@@ -148,7 +149,7 @@ impl Traffic {
     ) -> io::Result<Receipt> {
         // The caller may have gone while the server sent it.
         let is_wanted = self.requests.received_part(now, id, number);
-        let Some(Connection { parts, .. }) = self.connections.get_mut(&id).filter(|_| is_wanted)
+        let Some(Connection { parts, .. }) = self.connections.get_mut(&id.0).filter(|_| is_wanted)
         else {
             return Ok(Receipt::Handled);
         };
@@ -183,7 +184,7 @@ impl Traffic {
 
     /// The whole answer, of which these bytes are the last part.
     fn complete(&mut self, id: ConnectionId, number: u64, last: Bytes) -> Bytes {
-        let connection = self.connections.get_mut(&id);
+        let connection = self.connections.get_mut(&id.0);
         match connection.and_then(|connection| connection.parts.remove(&number)) {
             Some(parts) => parts.complete(&last),
             None => last,
@@ -194,10 +195,11 @@ impl Traffic {
         let SentRequest { number, answered, remaining, body } = request;
         let remaining_ms = whole_ms(remaining);
         let request = AgentRequest { number, answered, remaining_ms, work: body };
-        let mut framed = Vec::new();
+        let content = agent_message::encode(&request);
+        let mut framed = Vec::with_capacity(frame::HEAD_BYTES + content.len());
         // Longer requests are refused before.
-        frame::put_frame(&mut framed, &agent_message::encode(&request));
-        if let Some(connection) = self.connections.get(&id) {
+        frame::put_frame(&mut framed, &content);
+        if let Some(connection) = self.connections.get(&id.0) {
             // The task reports its end.
             let _ = connection.outgoing.send(framed);
         }
@@ -239,7 +241,7 @@ pub struct Connection {
     /// Frames to send. The limit on all requests also limits them.
     pub outgoing: mpsc::UnboundedSender<Vec<u8>>,
     /// The first parts of long answers.
-    pub parts: BTreeMap<u64, Parts>,
+    pub parts: NumberMap<u64, Parts>,
     pub _task: AbortOnDropHandle<()>,
 }
 

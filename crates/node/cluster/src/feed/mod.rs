@@ -9,7 +9,7 @@
 
 mod direct;
 
-use std::collections::BTreeMap;
+use std::collections::HashMap;
 use std::sync::{Arc, Mutex, PoisonError, Weak};
 use std::time::Duration;
 
@@ -43,7 +43,7 @@ type GroupKey = (FeedQuery, Caller);
 
 /// The groups of an agent. A clone shares them.
 #[derive(Clone, Default)]
-pub struct Feeds(Arc<Mutex<BTreeMap<GroupKey, Weak<Group>>>>);
+pub struct Feeds(Arc<Mutex<HashMap<GroupKey, Weak<Group>>>>);
 
 struct Group {
     source: FeedSource,
@@ -248,7 +248,7 @@ impl FeedReader {
 }
 
 impl Feeds {
-    fn lock(&self) -> std::sync::MutexGuard<'_, BTreeMap<GroupKey, Weak<Group>>> {
+    fn lock(&self) -> std::sync::MutexGuard<'_, HashMap<GroupKey, Weak<Group>>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

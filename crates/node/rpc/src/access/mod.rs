@@ -11,7 +11,7 @@ mod session;
 #[cfg(test)]
 mod tests;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeSet, HashMap};
 use std::io::{self, ErrorKind};
 use std::net::{IpAddr, Ipv4Addr, UdpSocket};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
@@ -100,7 +100,7 @@ impl OtherKey {
 
 /// The addresses that the log has named, with the reason and the time.
 #[derive(Debug, Default)]
-pub struct ReportedAddresses(BTreeMap<(IpAddr, String), Instant>);
+pub struct ReportedAddresses(HashMap<(IpAddr, String), Instant>);
 
 impl ReportedAddresses {
     /// True if the log must name an address now, and not again for a while for this reason.

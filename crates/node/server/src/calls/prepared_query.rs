@@ -13,6 +13,7 @@ use tribune_cluster::server_call::{CallOutcome, ServerCall};
 use tribune_cluster::{Cluster, ClusterError, Consistency, Read};
 use tribune_mesh_control_core::FailoverRank;
 use tribune_mesh_control_core::endpoints::{Endpoints, ServiceBehindProxies, has_proxies};
+use tribune_ordering::Order as _;
 use tribune_state::catalog::{CatalogBody, ServiceRead, translate_instance};
 use tribune_state::ids::is_same_datacenter;
 use tribune_state::prepared_query::execute::{
@@ -122,7 +123,7 @@ async fn execute(
     };
     let mut random = random_u64();
     if purpose == Purpose::Lookup {
-        found.instances.sort_by_cached_key(|_| {
+        found.instances.order_by_cached_key(|_| {
             // A step of Knuth's generator: a system call for each instance would be slow.
             random = random.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
             random

@@ -1,7 +1,7 @@
 //! Accepts client agents, up to a number for each address and in all. An agent that is refused
 //! learns the reason, and tries another server.
 
-use std::collections::BTreeMap;
+use std::collections::HashMap;
 use std::io;
 use std::net::{IpAddr, Ipv4Addr};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -156,7 +156,7 @@ impl Visit {
 }
 
 /// The number of connections of each address.
-type ConnectionCounts = Arc<Mutex<BTreeMap<IpAddr, usize>>>;
+type ConnectionCounts = Arc<Mutex<HashMap<IpAddr, usize>>>;
 
 /// Counts as a connection of an address until it is dropped.
 struct CountedConnection {

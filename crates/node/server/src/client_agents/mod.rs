@@ -10,7 +10,6 @@ mod frames;
 mod memory;
 mod streams;
 
-use std::collections::BTreeMap;
 use std::io;
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -24,6 +23,7 @@ use tokio::task::{AbortHandle, JoinSet};
 use tokio::time::error::Elapsed;
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
+use tribune_base::number_map::NumberMap;
 use tribune_base::task::spawn_blocking;
 use tribune_cluster::shared_answer::SharedAnswer;
 use tribune_cluster::{Cluster, ClusterError, ClusterStatus as _, Consistency, Read, Wait, Write};
@@ -116,7 +116,7 @@ struct AgentConnection {
     agent: Arc<Agent>,
     /// The tasks of the requests, which return their numbers.
     tasks: JoinSet<u64>,
-    running: BTreeMap<u64, AbortHandle>,
+    running: NumberMap<u64, AbortHandle>,
 }
 
 /// Serves an agent that was welcomed until its connection ends. `process` is from its greeting.
@@ -145,7 +145,7 @@ pub(super) async fn serve_agent(
         frames,
         stopping: stopping.clone(),
     };
-    let (tasks, running) = (JoinSet::new(), BTreeMap::new());
+    let (tasks, running) = (JoinSet::new(), NumberMap::default());
     let agent = Arc::new(agent);
     let mut connection = AgentConnection { agent: agent.clone(), tasks, running };
     tokio::select! {

@@ -1,6 +1,6 @@
 //! The connections that other servers dial, and on which this server receives.
 
-use std::collections::BTreeMap;
+use std::collections::HashMap;
 use std::io::{self, ErrorKind};
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
@@ -82,7 +82,7 @@ impl ServerPort {
         let (mut connections, handshakes) =
             (JoinSet::new(), Arc::new(Semaphore::new(HANDSHAKES_MAX)));
         // Each connection holds the semaphore of its address.
-        let mut of_addresses = BTreeMap::<IpAddr, Arc<Semaphore>>::new();
+        let mut of_addresses = HashMap::<IpAddr, Arc<Semaphore>>::new();
         loop {
             let (socket, address) = match listener.accept().await {
                 Ok((socket, from)) => {

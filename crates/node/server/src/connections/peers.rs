@@ -1,6 +1,6 @@
 //! The other servers: the connections that this server dials, and on which it sends.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::io::{self, ErrorKind};
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -10,6 +10,7 @@ use tokio::runtime::Handle;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
 use tokio_util::task::AbortOnDropHandle;
+use tribune_base::number_map::NumberMap;
 use tribune_base::task::boxed;
 use tribune_metrics::{Counter, Registry};
 use tribune_replica::{MessageBody, ServerMessage};
@@ -28,7 +29,7 @@ pub(super) struct Peers {
     /// The introduction of this server; none until the core gives the first one.
     introduction: watch::Sender<Option<Vec<u8>>>,
     /// The servers to which messages can be sent, by their Raft ids.
-    by_id: Mutex<BTreeMap<u64, Peer>>,
+    by_id: Mutex<NumberMap<u64, Peer>>,
     dropped_messages: Counter,
 }
 
@@ -142,7 +143,7 @@ impl Peers {
         }
     }
 
-    fn by_id(&self) -> MutexGuard<'_, BTreeMap<u64, Peer>> {
+    fn by_id(&self) -> MutexGuard<'_, NumberMap<u64, Peer>> {
         // The map is consistent even after a panic.
         self.by_id.lock().unwrap_or_else(PoisonError::into_inner)
     }

@@ -1,7 +1,7 @@
 //! Follows the gossip pool: connects to the servers there, also before they are members of the
 //! cluster, and passes the agents to the replica.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeSet, HashMap};
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -28,7 +28,7 @@ pub(super) async fn follow_pool(
     mut knows_pool: watch::Receiver<bool>,
     datacenter: &str,
 ) {
-    let mut introductions = BTreeMap::new();
+    let mut introductions = HashMap::new();
     loop {
         // The members are complete before this is true.
         let is_complete = *knows_pool.borrow_and_update();

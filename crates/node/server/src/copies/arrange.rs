@@ -1,6 +1,6 @@
 //! Runs the arranger, and one follower for each scope that this server copies.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeSet, HashMap, HashSet};
 use std::time::Duration;
 
 use tokio::time::{sleep, timeout};
@@ -11,6 +11,7 @@ use tribune_cluster::server_call::{CallOutcome, CopyCall, CopyOutcome, ServerCal
 use tribune_cluster::{Cluster as _, ClusterError};
 use tribune_federation::{ArrangeStep, CopyError, Peer, Silence, Site, Standing, promotion};
 use tribune_gossip::{Member, MemberStatus, NodeName};
+use tribune_ordering::CollectOrdered as _;
 use tribune_replica::agents::{BAD_TOKEN, PROMOTION};
 use tribune_state::Caller;
 use tribune_state::copies::CopyScope;
@@ -25,15 +26,16 @@ pub(super) const ATTEMPTS_MAX: usize = 8;
 
 pub(super) async fn run(server: Server) {
     let (mut followers, mut log) = (Followers::default(), Log::default());
-    let (mut living, mut pool) = (BTreeSet::new(), wan(&server).map(|pool| pool.watch()));
+    let (mut living, mut pool) = (HashSet::new(), wan(&server).map(|pool| pool.watch()));
     loop {
         let now = SiteNow::of(&server);
         followers.update(&server, now.site());
         announce(&server, now.site());
         let others = other_members(&server);
         let alive = others.iter().filter(|member| member.status == MemberStatus::Alive);
-        let names = BTreeSet::<NodeName>::from_iter(alive.clone().map(|it| it.name.clone()));
-        let is_pool_new = !names.is_subset(&std::mem::replace(&mut living, names.clone()));
+        let names: HashSet<NodeName> = alive.clone().map(|member| member.name.clone()).collect();
+        let is_pool_new = !names.is_subset(&living);
+        living = names;
         let announced = alive.filter_map(|member| {
             let (term, primary) = member.tags.get(PROMOTION)?.split_once('/')?;
             Some((term.parse().ok()?, primary))
@@ -180,7 +182,7 @@ pub(crate) fn known_datacenters(server: &Server) -> BTreeSet<String> {
 
 pub(super) fn other_datacenters(server: &Server) -> BTreeSet<String> {
     let members = other_members(server);
-    members.iter().filter_map(|member| member.tags.get("dc")).map(str::to_owned).collect()
+    members.iter().filter_map(|member| member.tags.get("dc")).map(str::to_owned).collect_set()
 }
 
 /// True for a primary that has nothing to do with any other datacenter.
@@ -211,7 +213,7 @@ fn announce(server: &Server, site: Site<'_>) {
 
 /// The task of each scope, with its source.
 #[derive(Default)]
-struct Followers(BTreeMap<CopyScope, (String, AbortOnDropHandle<()>)>);
+struct Followers(HashMap<CopyScope, (String, AbortOnDropHandle<()>)>);
 
 impl Followers {
     fn update(&mut self, server: &Server, site: Site<'_>) {

@@ -1,6 +1,6 @@
 //! What the tasks of copying share with each other, and with the requests.
 
-use std::collections::BTreeMap;
+use std::collections::HashMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use arc_swap::ArcSwap;
@@ -18,7 +18,7 @@ pub struct CopiesState {
     /// Wakes the task that arranges the copies.
     pub(super) changed: Notify,
     pub(super) arranger: Mutex<Arranger>,
-    pub(super) statuses: Mutex<BTreeMap<CopyScope, CopyStatus>>,
+    pub(super) statuses: Mutex<HashMap<CopyScope, CopyStatus>>,
     pub(super) announcement: watch::Sender<Announcement>,
     pub(super) lookups: Semaphore,
 }

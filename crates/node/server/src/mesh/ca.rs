@@ -31,7 +31,7 @@ const BURST: Duration = Duration::from_secs(1);
 const NAME_BYTES_MAX: usize = 256;
 
 pub(super) fn stored_config(view: &View) -> Option<RawConfig> {
-    serde_json::from_str(view.mesh_ca().config.as_ref()?.expose()).ok()
+    serde_json::from_slice(view.mesh_ca().config.as_ref()?.expose().as_bytes()).ok()
 }
 
 pub(super) fn settings(server: &dyn MeshHost, view: &View) -> CaSettings {
@@ -83,7 +83,7 @@ pub(super) async fn configure(
 ) -> Result<(), MeshError> {
     let (view, of_files) = (newest_view(server).await?, server.mesh().settings.lifetimes);
     let failed = |why: &dyn Display| format!("error configuring provider: {why}");
-    let fields = serde_json::from_str(config.expose()).unwrap_or_default();
+    let fields = serde_json::from_slice(config.expose().as_bytes()).unwrap_or_default();
     let old = settings(server, &view);
     let new = CaSettings::parse(&fields, of_files).map_err(|why| failed(&why))?;
     new.check(of_files).map_err(|why| failed(&why))?;

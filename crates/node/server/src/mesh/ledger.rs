@@ -9,6 +9,7 @@ use tribune_cluster::server_call::{MeshCall, MeshOutcome};
 use tribune_cluster::{ClusterError, Read, Write};
 use tribune_mesh_ca_core::datacenters::{self, PrimaryReport, Reports, RootReport};
 use tribune_mesh_ca_core::{change_ledger, holds};
+use tribune_ordering::CollectOrdered as _;
 use tribune_state::connect::{LeafKind, LedgerChange};
 use tribune_state::{Caller, Command, View, query};
 
@@ -41,7 +42,7 @@ pub(super) async fn survey(
         Some((name, report))
     };
     let reports: Reports =
-        join_all(names.into_iter().map(ask)).await.into_iter().flatten().collect();
+        join_all(names.into_iter().map(ask)).await.into_iter().flatten().collect_map();
     let commands = datacenters::writes_to_confirm(ca::site(server, &server.state()), &reports);
     write(server, commands).await?;
     Ok(reports)

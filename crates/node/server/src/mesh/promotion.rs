@@ -95,7 +95,7 @@ async fn settings_of_primary(
     }
     let outcome = ask_datacenter(server, primary, MeshCall::CaConfig, caller.clone()).await;
     let Ok(MeshOutcome::CaConfig(json)) = outcome else { return None };
-    let response: Value = serde_json::from_str(json.expose()).ok()?;
+    let response: Value = serde_json::from_slice(json.expose().as_bytes()).ok()?;
     let config = response.get("Config")?.as_object()?;
     let settings = CaSettings::parse(config, server.mesh().settings.lifetimes).ok()?;
     let view = server.state();

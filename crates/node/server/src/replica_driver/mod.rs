@@ -3,7 +3,6 @@
 pub(crate) mod meter;
 pub(crate) mod turns;
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::mpsc::Sender;
 use std::time::Duration;
@@ -11,6 +10,7 @@ use std::time::Duration;
 use tokio::runtime::Handle;
 use tribune_base::background;
 use tribune_base::clock::{Clock, wall_ms};
+use tribune_base::number_map::NumberMap;
 use tribune_base::task::{boxed, spawn_thread};
 use tribune_cluster::ClusterError;
 use tribune_replica::disk_health::DiskHealth;
@@ -59,11 +59,11 @@ pub(crate) struct Driver<D> {
 #[derive(Default)]
 pub(crate) struct Requests {
     next: u64,
-    writes: BTreeMap<RequestId, Responder<Outcome>>,
+    writes: NumberMap<RequestId, Responder<Outcome>>,
     /// The writes that this step has answered.
     answers: Vec<(Responder<Outcome>, Result<Outcome, ClusterError>)>,
-    reads: BTreeMap<RequestId, Responder<ConfirmedRead>>,
-    signals: BTreeMap<RequestId, Responder<SignalOutcome>>,
+    reads: NumberMap<RequestId, Responder<ConfirmedRead>>,
+    signals: NumberMap<RequestId, Responder<SignalOutcome>>,
 }
 
 impl Requests {
@@ -82,7 +82,7 @@ impl Requests {
 }
 
 fn respond<T>(
-    requests: &mut BTreeMap<RequestId, Responder<T>>,
+    requests: &mut NumberMap<RequestId, Responder<T>>,
     request: RequestId,
     result: Result<T, ClusterError>,
 ) {

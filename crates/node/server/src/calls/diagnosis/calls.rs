@@ -6,6 +6,7 @@ use tribune_diagnosis::facts::{Decision, DeniedCalls, FailingCalls, ServicePair,
 use tribune_mesh_model::intention::Verdict;
 use tribune_mesh_rules::chain::speaks_tcp;
 use tribune_mesh_rules::intention::{Call, Intention, IntentionIndex};
+use tribune_ordering::CollectOrdered as _;
 use tribune_state::View;
 use tribune_state::connect::PairCalls;
 
@@ -64,5 +65,5 @@ pub(super) fn decisions(
         let verdict = intention.map_or(default, Intention::verdict);
         (pair, Decision { verdict, has_intention: intention.is_some() })
     };
-    pairs.map(decide).collect()
+    pairs.map(decide).collect_map()
 }

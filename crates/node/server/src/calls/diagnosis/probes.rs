@@ -10,6 +10,7 @@ use tribune_base::task::join_all;
 use tribune_cluster::server_call::{CallOutcome, ServerCall};
 use tribune_cluster::{Cluster as _, ClusterError};
 use tribune_diagnosis::facts::{Probe, ProbeOutcome};
+use tribune_ordering::CollectOrdered as _;
 use tribune_state::Caller;
 
 use super::state::lock;
@@ -42,7 +43,7 @@ pub(super) async fn run(server: &Server) {
 pub(super) fn other_datacenters(server: &Server) -> BTreeSet<String> {
     let pools = server.profile.calls.wan.iter();
     let members = pools.flat_map(|(pool, _)| pool.members_outside(&server.profile.datacenter));
-    members.filter_map(|member| member.tags.get("dc").map(str::to_owned)).collect()
+    members.filter_map(|member| member.tags.get("dc").map(str::to_owned)).collect_set()
 }
 
 async fn probe(server: &Server, name: String) {

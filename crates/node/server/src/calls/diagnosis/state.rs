@@ -1,6 +1,6 @@
 //! What a server keeps between the rounds of its diagnosis.
 
-use std::collections::BTreeMap;
+use std::collections::HashMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -27,7 +27,7 @@ pub struct DiagnosisState {
     /// Locked while a round is made.
     pub(super) memory: tokio::sync::Mutex<Memory>,
     /// By the name of the other datacenter.
-    pub(super) probes: Mutex<BTreeMap<String, Probe>>,
+    pub(super) probes: Mutex<HashMap<String, Probe>>,
     /// How far the clock was ahead of the leader's when that last answered; 0 if they agreed.
     pub(crate) clock_offset_s: watch::Sender<i64>,
     /// That of the last round, with nothing hidden.
@@ -57,8 +57,12 @@ pub(super) struct Round {
     pub basis: Basis,
     pub facts: Facts,
     pub history: Arc<History>,
-    pub answers: Mutex<BTreeMap<(RightsId, Audience), Bytes>>,
+    /// A few at most.
+    pub answers: Mutex<Vec<(AnswerKey, Bytes)>>,
 }
+
+/// Callers with the same key get the same answer.
+type AnswerKey = (RightsId, Audience);
 
 /// What callers can see change by other routes.
 #[derive(PartialEq)]
