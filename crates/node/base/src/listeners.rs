@@ -49,17 +49,20 @@ pub async fn open_at_start<T>(
         match open().await {
             Err(error) if error.kind() == io::ErrorKind::AddrInUse && Instant::now() < until => {
                 if !std::mem::replace(&mut is_reported, true) {
-                    tracing::warn!(
-                        %address, purpose,
-                        "the address is in use, perhaps by a process that is exiting: retrying \
-                         for {time_max:?}"
-                    );
+                    report_address_in_use(address, purpose, time_max);
                 }
                 sleep(ENDING_INTERVAL).await;
             }
             result => return result,
         }
     }
+}
+
+fn report_address_in_use(address: &dyn Display, purpose: &str, time_max: Duration) {
+    tracing::warn!(
+        %address, purpose,
+        "the address is in use, perhaps by a process that is exiting: retrying for {time_max:?}"
+    );
 }
 
 #[cfg(test)]

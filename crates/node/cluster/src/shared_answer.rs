@@ -141,14 +141,17 @@ impl SharedAnswer {
         if let Some(bytes) = self.named_encoding(name) {
             return Ok(bytes);
         }
-        let bytes = render()?;
+        Ok(self.keep_named(name, render()?))
+    }
+
+    fn keep_named(&self, name: &str, bytes: Bytes) -> Bytes {
         self.answer.add_bytes(name.len() + bytes.len());
         let mut named = self.named.write().unwrap_or_else(PoisonError::into_inner);
         if named.len() >= NAMED_ENCODINGS_MAX {
             named.remove(0);
         }
         named.push((name.into(), bytes.clone()));
-        Ok(bytes)
+        bytes
     }
 
     /// True if it is quick to encode. Others need a thread for blocking work.

@@ -9,6 +9,7 @@ use tracing::warn;
 use tribune_agent_core::{Follow, FollowResult, FollowedNode, Input, SeenIndexes};
 use tribune_base::task::{TaskSet, boxed};
 use tribune_cluster::{Cluster, ClusterError, Consistency, Read, Wait};
+use tribune_ordering::CollectOrdered as _;
 use tribune_state::ids::{CheckId, NodeName};
 use tribune_state::{Caller, Index, Source, query};
 
@@ -100,7 +101,7 @@ async fn read_node(cluster: &dyn Cluster, target: &NodeRead) -> Result<FollowedN
             node: node.shared().answer().index,
             checks: checks.shared().answer().index,
         },
-        services: node.iter().flat_map(|(_, rows)| rows).map(|row| row.id.clone()).collect(),
+        services: node.iter().flat_map(|(_, rows)| rows).map(|row| row.id.clone()).collect_set(),
         checks: checks.to_vec(),
     })
 }

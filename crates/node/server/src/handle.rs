@@ -59,7 +59,7 @@ pub struct Server {
     pub(crate) shared: Arc<Shared>,
     pub(crate) jobs: JobSender,
     pub(crate) profile: Arc<Profile>,
-    pub(crate) metrics: RequestMetrics,
+    pub(crate) metrics: Arc<RequestMetrics>,
     /// True while Consul's servers in the pool could elect a leader. It mirrors the pool's duty,
     /// which is behind a lock, because reads and DNS queries check it.
     pub(crate) has_rivals: Arc<AtomicBool>,

@@ -240,7 +240,7 @@ pub fn start(
         shared,
         jobs: sender.clone(),
         profile,
-        metrics: metrics.requests,
+        metrics: Arc::new(metrics.requests),
         has_rivals: Arc::default(),
         export_permits: Arc::new(Semaphore::new(EXPORTS_MAX)),
     };

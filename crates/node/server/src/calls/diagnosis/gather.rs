@@ -14,6 +14,7 @@ use tribune_diagnosis::report::UncheckedReason;
 use tribune_diagnosis::{failed_rollouts, next_clock_offset_s, notable_checks};
 use tribune_gossip::Member;
 use tribune_mesh_model::intention::Verdict;
+use tribune_ordering::CollectOrdered as _;
 use tribune_replica::agents::{
     CERTIFICATE_END, CLOCK_OFFSET, CUT_OFF, ENVOY, LOW_SPACE, REFUSED_TOKEN, STREAMING_AGENT,
     UNCERTIFIED_AGENT, server_address,
@@ -181,16 +182,16 @@ fn consul(server: &Server) -> ConsulFacts {
     let others = OtherServers::of(&members, &server.profile.datacenter, pool.name());
     let with_setting = |is_set: bool| {
         let found = servers.iter().filter(|own| own.alive && own.serves_consul_agents == is_set);
-        found.map(|own| own.name.clone()).collect()
+        found.map(|own| own.name.clone()).collect_set()
     };
     let running =
         members.values().filter(|member| member.status == tribune_gossip::MemberStatus::Alive);
     let named_by = |tag: &str| {
         let lists = running.clone().filter_map(|member| member.tags.get(tag));
-        lists.flat_map(str::lines).map(str::to_owned).collect()
+        lists.flat_map(str::lines).map(str::to_owned).collect_set()
     };
     ConsulFacts {
-        living_servers: census.living_servers().map(str::to_owned).collect(),
+        living_servers: census.living_servers().map(str::to_owned).collect_set(),
         could_elect: census.rivals == Rivals::Electable,
         has_failed_servers: others.were_met
             || census.consul_servers.iter().any(|server| !server.is_alive),
