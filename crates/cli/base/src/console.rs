@@ -6,9 +6,11 @@
 use std::borrow::Cow;
 use std::ffi::OsString;
 use std::fmt::Display;
+use std::future::poll_fn;
 use std::io::{self, BufRead as _, BufReader, IsTerminal as _, Read, Write};
 use std::os::unix::ffi::OsStrExt as _;
-use std::pin::Pin;
+use std::pin::{Pin, pin};
+use std::task::{Context, Poll, ready};
 
 use tokio::runtime::Builder;
 use tribune_client::Client;
@@ -198,8 +200,8 @@ impl Console {
         request: impl IntoFuture<Output = Result<T, E>>,
         failure: &str,
     ) -> Result<T, Failure> {
-        let answer = runtime()?.block_on(request.into_future());
-        answer.map_err(|error| Failure::of_error(failure, &error))
+        let request = pin!(request.into_future());
+        wait_for(request, failure)
     }
 
     /// A console with these streams and variables, for tests of commands.
@@ -230,6 +232,17 @@ impl Console {
     }
 }
 
+/// The body of [`Console::wait`], which all requests with the same result share.
+fn wait_for<T, E: Display>(
+    request: Pin<&mut dyn Future<Output = Result<T, E>>>,
+    failure: &str,
+) -> Result<T, Failure> {
+    match runtime()?.result_of(request) {
+        Ok(answer) => Ok(answer),
+        Err(error) => Err(Failure::of_error(failure, &error)),
+    }
+}
+
 /// For a command that prints between its requests.
 pub fn runtime() -> Result<Runtime, Failure> {
     let built = Builder::new_current_thread().enable_all().build();
@@ -240,12 +253,23 @@ pub fn runtime() -> Result<Runtime, Failure> {
 pub struct Runtime(tokio::runtime::Runtime);
 
 impl Runtime {
-    #[expect(clippy::expect_used, reason = "tokio returns only when the future is complete")]
     pub fn block_on<T>(&self, work: impl Future<Output = T>) -> T {
+        let work = pin!(work);
+        self.result_of(work)
+    }
+
+    #[expect(clippy::expect_used, reason = "tokio returns only when the future is complete")]
+    fn result_of<T>(&self, mut work: Pin<&mut dyn Future<Output = T>>) -> T {
         let mut result = None;
-        let work: Pin<Box<dyn Future<Output = ()>>> = Box::pin(async { result = Some(work.await) });
-        self.0.block_on(work);
+        self.poll_until_ready(&mut |context| {
+            result = Some(ready!(work.as_mut().poll(context)));
+            Poll::Ready(())
+        });
         result.expect("the result of the future")
+    }
+
+    fn poll_until_ready(&self, poll: &mut dyn FnMut(&mut Context<'_>) -> Poll<()>) {
+        self.0.block_on(poll_fn(poll));
     }
 }
 
