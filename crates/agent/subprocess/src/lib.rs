@@ -3,6 +3,7 @@
 
 use std::io::{self, PipeReader};
 use std::os::fd::OwnedFd;
+use std::pin::{Pin, pin};
 use std::process::{ExitStatus, Stdio};
 use std::time::Duration;
 
@@ -22,7 +23,7 @@ pub async fn run(
     command: Command,
     input: &[u8],
     limit: Duration,
-    take: impl FnMut(&[u8]),
+    take: impl FnMut(&[u8]) + Send,
 ) -> io::Result<Option<ExitStatus>> {
     let stdin = if input.is_empty() { Stdio::null() } else { Stdio::piped() };
     run_with_stdin(command, stdin, input, limit, take).await
@@ -37,12 +38,12 @@ pub async fn run_with_stdin(
     stdin: Stdio,
     input: &[u8],
     limit: Duration,
-    take: impl FnMut(&[u8]),
+    mut take: impl FnMut(&[u8]) + Send,
 ) -> io::Result<Option<ExitStatus>> {
     let (reader, writer) = without_leaking_pipes(io::pipe)?;
     command.stdin(stdin);
     command.stdout(writer.try_clone()?).stderr(writer);
-    run_piped(command, input, reader, limit, take).await
+    run_piped(command, input, reader, limit, &mut take).await
 }
 
 /// The same without input. `take` receives only the standard output.
@@ -52,26 +53,40 @@ pub async fn run_with_stdin(
 pub async fn run_for_stdout(
     mut command: Command,
     limit: Duration,
-    take: impl FnMut(&[u8]),
+    mut take: impl FnMut(&[u8]) + Send,
 ) -> io::Result<Option<ExitStatus>> {
     let (reader, writer) = without_leaking_pipes(io::pipe)?;
     command.stdin(Stdio::null()).stdout(writer);
-    run_piped(command, &[], reader, limit, take).await
+    run_piped(command, &[], reader, limit, &mut take).await
 }
 
-async fn run_piped(
+/// Receives the output of a program, part by part.
+type Take<'a> = &'a mut (dyn FnMut(&[u8]) + Send);
+
+/// Returns a box, so that the crates that await it do not compile it again.
+fn run_piped<'a>(
+    command: Command,
+    input: &'a [u8],
+    output: PipeReader,
+    limit: Duration,
+    take: Take<'a>,
+) -> Pin<Box<dyn Future<Output = io::Result<Option<ExitStatus>>> + Send + 'a>> {
+    Box::pin(start_and_wait(command, input, output, limit, take))
+}
+
+async fn start_and_wait(
     mut command: Command,
     input: &[u8],
     output: PipeReader,
     limit: Duration,
-    mut take: impl FnMut(&[u8]),
+    take: Take<'_>,
 ) -> io::Result<Option<ExitStatus>> {
     let child = without_leaking_pipes(|| command.process_group(0).kill_on_drop(true).spawn())?;
     // The command holds the writing end of the pipe, which must close with the program.
     drop(command);
     let id = child.id().and_then(|id| i32::try_from(id).ok()).and_then(Pid::from_raw);
     let mut group = Group { child, id };
-    let ended = timeout(limit, group.finish(input, output, &mut take)).await;
+    let ended = timeout(limit, group.finish(input, output, take)).await;
     match ended {
         Ok(status) => status.map(Some),
         Err(_) => {
@@ -94,7 +109,7 @@ impl Group {
         &mut self,
         input: &[u8],
         output: PipeReader,
-        take: &mut impl FnMut(&[u8]),
+        take: Take<'_>,
     ) -> io::Result<ExitStatus> {
         let mut output = Receiver::from_owned_fd(OwnedFd::from(output))?;
         let stdin = self.child.stdin.take();
@@ -113,7 +128,7 @@ impl Group {
             };
             tokio::join!(write, read)
         };
-        let mut piping = std::pin::pin!(piping);
+        let mut piping = pin!(piping);
         let mut piped = false;
         let status = loop {
             tokio::select! {
