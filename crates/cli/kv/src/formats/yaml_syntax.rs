@@ -7,7 +7,8 @@
 use std::borrow::Cow;
 use std::collections::BTreeSet;
 
-use granit_parser::{ErrorKind, Event, Parser, ScanError, StrInput, StructureStyle, options};
+use granit_parser::{ErrorKind, Event, ScanError, StructureStyle, options};
+use tribune_yaml::Parser;
 
 /// The text is parsed again after each repair. It may have this many, or one for each line as long
 /// as the parser reads no more than so many bytes in all.
@@ -60,14 +61,14 @@ fn private_characters(text: &str) -> BTreeSet<char> {
     text.chars().filter(|character| u32::from(*character) >= MASK_START).collect()
 }
 
-fn parser(text: &str) -> Parser<'_, StrInput<'_>> {
+fn parser(text: &str) -> Parser<'_> {
     let options = options! {
         // Files that were joined together have a byte-order mark in the middle.
         bom_inside_document_as_content: true,
         flow_nesting_limit: NESTING_MAX,
         block_nesting_limit: NESTING_MAX,
     };
-    Parser::new_from_str_with_options(text, options)
+    Parser::new(text, options)
 }
 
 /// None if the error is a real mistake.

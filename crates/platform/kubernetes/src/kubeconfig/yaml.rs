@@ -3,9 +3,10 @@
 
 use std::collections::BTreeMap;
 
-use granit_parser::{Event, Parser, ScanError};
+use granit_parser::{Event, Options, ScanError};
 use serde::Deserialize;
 use serde_json::{Map, Value};
+use tribune_yaml::Parser;
 
 use super::warning::Warning;
 use crate::error::ConfigError;
@@ -119,7 +120,7 @@ impl Anchors {
 fn parse(text: &str) -> Result<Value, ConfigError> {
     let mut open: Vec<Collection> = Vec::new();
     let mut anchors = Anchors::default();
-    for step in Parser::new_from_str(text) {
+    for step in Parser::new(text, Options::default()) {
         let (event, _) = step.map_err(syntax_error)?;
         let is_map = matches!(event, Event::MappingStart { .. });
         let (node, anchor_id) = match event {
