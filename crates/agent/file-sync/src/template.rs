@@ -113,7 +113,7 @@ fn environment(
         Ok(found)
     });
     environment.add_filter("fromjson", move |text: String| {
-        let parsed = serde_json::from_str::<Json>(&text);
+        let parsed = serde_json::from_slice::<Json>(text.as_bytes());
         parsed.map(|json| Value::from(Serde(json))).map_err(|error| invalid(error.to_string()))
     });
     Ok(environment)

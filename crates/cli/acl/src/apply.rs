@@ -49,7 +49,7 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     if !json.trim_start().starts_with('{') {
         return Err(Failure::text("-config is not a JSON object. For a file, use -config=@FILE"));
     }
-    let file: AclFile = serde_json::from_str(&json).map_err(unreadable)?;
+    let file: AclFile = serde_json::from_slice(json.as_bytes()).map_err(unreadable)?;
     let lists = [
         (Noun::Policy, file.policies),
         (Noun::Role, file.roles),

@@ -116,7 +116,9 @@ fn update(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
 fn filled(requests: &mut Requests<'_>, mut method: Value) -> Result<Value, Failure> {
     requests.fill(&mut method, FIELDS);
     if let Some(word) = requests.flags.given("config") {
-        let config = serde_json::from_str::<Value>(&load_text(requests.console, word, "-config")?);
+        let config = serde_json::from_slice::<Value>(
+            load_text(requests.console, word, "-config")?.as_bytes(),
+        );
         let config =
             config.map_err(|why| Failure::text(format!("Error parsing -config: {why}")))?;
         method["Config"] = Some(config)

@@ -5,6 +5,7 @@
 
 pub mod command;
 pub mod console;
+pub mod decode;
 pub mod flags;
 pub mod gossip_key;
 pub mod help;

@@ -12,10 +12,10 @@ use tribune_api::operator::copies::Unreached;
 use tribune_api::operator::datacenter::{DatacenterStatus, Replication};
 use tribune_api::push::{Applied, NodeProgress, NodeState, Written};
 use tribune_cli_base::http::DATACENTERS_ROUTE;
-use tribune_cli_base::{Console, Failure, Parsed};
+use tribune_cli_base::{Console, Failure, Parsed, decode};
 
 use super::applied::{self, conclude, settle};
-use super::requests::{Requests, failure};
+use super::requests::{Requests, failure, unexpected_answer};
 
 const PAUSE: Duration = Duration::from_millis(100);
 
@@ -51,8 +51,8 @@ fn list(
     home: &Requests,
     prefix: &str,
 ) -> Result<(Option<DatacenterStatus>, Vec<DatacenterStatus>), Failure> {
-    let mut all: Vec<DatacenterStatus> =
-        home.get((DATACENTERS_ROUTE, ""), &vec![("prefix", prefix.to_owned())])?;
+    let (answer, _) = home.read((DATACENTERS_ROUTE, ""), &vec![("prefix", prefix.to_owned())])?;
+    let mut all = decode::datacenters(answer).map_err(unexpected_answer)?;
     let name = flags.given("datacenter");
     let own = all.iter().position(|it| name.is_none_or(|name| it.name.eq_ignore_ascii_case(name)));
     Ok((own.map(|own| all.remove(own)), all))

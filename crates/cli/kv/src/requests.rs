@@ -45,11 +45,16 @@ impl Requests {
         &self,
         request: impl IntoFuture<Output = Result<T, tribune_client::Error>>,
     ) -> Result<T, Failure> {
-        self.runtime.block_on(request.into_future()).map_err(|error| {
-            self.may_pass.set(error.is_transient());
-            let has_no_route = error.status() == Some(404);
-            failure(if has_no_route { EARLIER_VERSION.to_owned() } else { error.to_string() })
-        })
+        match self.runtime.block_on(request.into_future()) {
+            Ok(answer) => Ok(answer),
+            Err(error) => Err(self.note_failure(&error)),
+        }
+    }
+
+    fn note_failure(&self, error: &tribune_client::Error) -> Failure {
+        self.may_pass.set(error.is_transient());
+        let has_no_route = error.status() == Some(404);
+        failure(if has_no_route { EARLIER_VERSION.to_owned() } else { error.to_string() })
     }
 
     /// True if the last error may pass by itself.
@@ -70,8 +75,14 @@ impl Requests {
         path: (&str, &str),
         params: &Params,
     ) -> Result<(T, u64), Failure> {
+        let (answer, index) = self.read(path, params)?;
+        Ok((decode(answer)?, index))
+    }
+
+    /// The JSON of an answer, and its index.
+    pub fn read(&self, path: (&str, &str), params: &Params) -> Result<(Value, u64), Failure> {
         let answer = self.wait(raw::read(&self.client, path, &borrowed(params)).answer())?;
-        Ok((decode(answer.value)?, answer.meta.index))
+        Ok((answer.value, answer.meta.index))
     }
 
     /// Lets the servers check a write without making it. None if they or the agent have an earlier
@@ -154,7 +165,11 @@ fn borrowed(params: &Params) -> Vec<(&'static str, &str)> {
 }
 
 pub(super) fn decode<T: DeserializeOwned>(answer: Value) -> Result<T, Failure> {
-    serde_json::from_value(answer).map_err(|error| failure(format!("unexpected answer: {error}")))
+    tribune_cli_base::decode::answer(&answer).map_err(unexpected_answer)
+}
+
+pub(super) fn unexpected_answer(error: serde_json::Error) -> Failure {
+    failure(format!("unexpected answer: {error}"))
 }
 
 pub(super) fn failure(why: impl std::fmt::Display) -> Failure {

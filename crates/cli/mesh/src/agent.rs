@@ -1,10 +1,11 @@
 //! Requests to the agent that block until they have their response.
 
+use serde::Serialize;
 use serde::de::DeserializeOwned;
-use serde::{Deserialize as _, Serialize};
-use serde_json::json;
+use serde_json::{Value, json};
+use tribune_api::agent::ServiceDefinition;
 use tribune_cli_base::console::{Runtime, runtime};
-use tribune_cli_base::{Console, Failure, Parsed};
+use tribune_cli_base::{Console, Failure, Parsed, decode};
 use tribune_client::{Client, raw};
 
 pub(crate) type Params<'a> = &'a [(&'static str, &'a str)];
@@ -43,12 +44,11 @@ impl Agent {
         name: &str,
         params: Params<'_>,
     ) -> Result<T, RequestError> {
-        Ok(serde_json::from_value(self.runtime.block_on(raw::get(
-            &self.client,
-            route,
-            name,
-            params,
-        ))?)?)
+        Ok(decode::answer(&self.read(route, name, params)?)?)
+    }
+
+    fn read(&self, route: &str, name: &str, params: Params<'_>) -> Result<Value, RequestError> {
+        Ok(self.runtime.block_on(raw::get(&self.client, route, name, params))?)
     }
 
     /// None if it does not exist.
@@ -72,9 +72,24 @@ impl Agent {
         params: Params<'_>,
         body: &impl Serialize,
     ) -> Result<bool, RequestError> {
-        let body = json!(body);
+        self.send(method, path, params, &json!(body))
+    }
+
+    pub fn register(&self, service: &ServiceDefinition) -> Result<(), RequestError> {
+        // `json!` would compile a second encoder for this large type.
+        let body: Value = serde_json::from_slice(&serde_json::to_vec(service)?)?;
+        self.send("PUT", ("/v1/agent/service/register", ""), &[], &body).map(drop)
+    }
+
+    fn send(
+        &self,
+        method: &'static str,
+        path: (&str, &str),
+        params: Params<'_>,
+        body: &Value,
+    ) -> Result<bool, RequestError> {
         let response =
-            self.runtime.block_on(raw::send_with(&self.client, method, path, params, &body))?;
-        Ok(bool::deserialize(response).unwrap_or(true))
+            self.runtime.block_on(raw::send_with(&self.client, method, path, params, body))?;
+        Ok(response.as_bool().unwrap_or(true))
     }
 }

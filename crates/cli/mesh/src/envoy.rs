@@ -134,9 +134,7 @@ fn identify(console: &Console, agent: &Agent, flags: &Parsed) -> Result<String, 
         (_, None) if flags.bool("register") => Err(Failure::text("-register needs -gateway")),
         ([id, None], Some(kind)) if flags.bool("register") => {
             let service = registration::of_envoy_gateway(kind, id.as_deref(), flags)?;
-            agent
-                .write("PUT", ("/v1/agent/service/register", ""), &[], &service)
-                .map_err(failed("Error registering the gateway"))?;
+            agent.register(&service).map_err(failed("Error registering the gateway"))?;
             Ok(service.id)
         }
         ([Some(id), None], _) => Ok(id),

@@ -130,7 +130,7 @@ fn described(console: &mut Console, flags: &Parsed) -> Result<Vec<ApiIntention>,
         paths @ [_, ..] if flags.bool("file") => {
             let read = |path: &String| {
                 let text = read_text(console, path).map_err(failed("Error"))?;
-                serde_json::from_str(&text).map_err(failed(path))
+                serde_json::from_slice(text.as_bytes()).map_err(failed(path))
             };
             paths.iter().map(read).collect()
         }

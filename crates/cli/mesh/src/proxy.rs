@@ -165,9 +165,7 @@ fn identify(
         [None, Some(id), None] => find(Wanted::SidecarOf(&id)),
         [None, None, Some(name)] if flags.bool("register") => {
             let service = registration::of_built_in(&name, flags)?;
-            agent
-                .write("PUT", ("/v1/agent/service/register", ""), &[], &service)
-                .map_err(failed("Error registering the proxy"))?;
+            agent.register(&service).map_err(failed("Error registering the proxy"))?;
             Ok((service.id, None))
         }
         [None, None, Some(name)] if flags.given("gateway").is_some() => {

@@ -203,8 +203,8 @@ pub(crate) async fn count(client: &Client, path: &str, is_stale: bool) -> Result
 pub(crate) async fn gossip_keys(client: &Client) -> Result<Vec<String>, Failure> {
     let answer = keyring(client, "GET", &Value::Null).await;
     let pools = answer.map_err(failed("Cannot list the gossip keys"))?;
-    let pools: Vec<PoolKeyring> =
-        serde_json::from_value(pools).map_err(failed("The list of gossip keys is invalid"))?;
+    let pools: Vec<PoolKeyring> = tribune_cli_base::decode::answer(&pools)
+        .map_err(failed("The list of gossip keys is invalid"))?;
     let pool = pools.into_iter().find(|pool| !pool.wan).unwrap_or_default();
     let mut keys = Vec::from_iter(pool.keys.into_keys());
     keys.sort_by_key(|key| std::cmp::Reverse(pool.primary_keys.get(key)));

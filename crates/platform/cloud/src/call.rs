@@ -154,7 +154,7 @@ impl Call {
 /// A field that is null or missing has its default, and an unknown field is ignored. The error
 /// quotes no string, which might be a secret.
 pub(crate) fn decode_json<T: DeserializeOwned + Default>(text: &str) -> Result<T, CallError> {
-    let tree = serde_json::from_str(text).map_err(|_| CallError::NotJson)?;
+    let tree = serde_json::from_slice(text.as_bytes()).map_err(|_| CallError::NotJson)?;
     decode::from_value(tree, Unknown::Ignore).map_err(CallError::WrongType)
 }
 

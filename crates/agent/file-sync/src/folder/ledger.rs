@@ -38,7 +38,7 @@ impl Ledger {
         let json =
             text.lines().find_map(|line| line.strip_prefix(if is_template { '#' } else { '/' }));
         let found = json
-            .and_then(|json| serde_json::from_str::<Ledger>(json).ok())
+            .and_then(|json| serde_json::from_slice::<Ledger>(json.as_bytes()).ok())
             .filter(|it| it.prefix == prefix);
         let mut ledger = Ledger { prefix: prefix.to_owned(), ..found.unwrap_or_default() };
         if let Some((first, names)) = text.split_once('\n').filter(|_| !is_template) {

@@ -85,7 +85,7 @@ impl<'a> Moves<'a> {
         let text =
             intent.clone().or(tree.text(&moves.list("plan")).ok().flatten()).unwrap_or_default();
         // A plan that was cut short has no other files yet.
-        moves.all = serde_json::from_str(&text).unwrap_or_default();
+        moves.all = serde_json::from_slice(text.as_bytes()).unwrap_or_default();
         if moves.all.iter().any(|(name, _)| name.split('/').any(|it| matches!(it, "" | "." | "..")))
         {
             moves.all.clear();

@@ -393,7 +393,8 @@ impl Folder {
                 self.0.join(PLAN).display()
             ))
         };
-        let parse = |text: String| serde_json::from_str(text.trim_start_matches('\u{feff}'));
+        let parse =
+            |text: String| serde_json::from_slice(text.trim_start_matches('\u{feff}').as_bytes());
         self.read(PLAN)?.map(parse).transpose().map_err(damaged)
     }
 

@@ -8,6 +8,7 @@ use std::io::{self, Seek as _};
 use tribune_api::operator::datacenter::DatacenterStatus;
 use tribune_archive::Origin;
 use tribune_cli_base::console::runtime;
+use tribune_cli_base::decode;
 use tribune_cli_base::http::DATACENTERS_ROUTE;
 use tribune_cli_base::{Console, Failure, Parsed};
 use tribune_client::{Client, raw};
@@ -32,7 +33,7 @@ pub(super) fn check(
     let origin = read_origin(file).map_err(super::failed("Error reading snapshot"))?;
     let Some(origin) = origin.other_than(target) else { return Ok(false) };
     let all = runtime.block_on(raw::get(client, DATACENTERS_ROUTE, "", &[])).unwrap_or_default();
-    let all: Vec<DatacenterStatus> = serde_json::from_value(all).unwrap_or_default();
+    let all: Vec<DatacenterStatus> = decode::datacenters(all).unwrap_or_default();
     if !all.iter().any(|row| row.name == origin && row.alive_servers > 0) {
         return Ok(false);
     }

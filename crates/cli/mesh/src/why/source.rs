@@ -72,7 +72,7 @@ fn with_sidecars(
     for CheckServiceNode { node, service, .. } in &all {
         // Most sidecars of a service have the same upstreams. A set needs them as JSON, because
         // upstreams do not implement `Ord`.
-        let upstreams_as_json = serde_json::json!(service.proxy.upstreams).to_string();
+        let upstreams_as_json = serde_json::to_string(&service.proxy.upstreams).unwrap_or_default();
         if seen.insert(upstreams_as_json) {
             way = Some(way_of_sidecar(catalog.inputs(&[]), service, &node.node, destination)?);
         }

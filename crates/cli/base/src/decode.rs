@@ -1,0 +1,38 @@
+//! Turns the JSON of an agent's answer into a type.
+
+use serde::de::{DeserializeOwned, Error as _};
+use serde_json::{Error, Value};
+use tribune_api::operator::datacenter::DatacenterStatus;
+
+/// Like `serde_json::from_value`, but by way of bytes. The client has compiled decoders of bytes
+/// for most types, while `from_value` would compile a second one for each.
+pub fn answer<T: DeserializeOwned>(answer: &Value) -> Result<T, Error> {
+    serde_json::from_slice(&serde_json::to_vec(answer)?).map_err(without_position)
+}
+
+/// The answer of [`DATACENTERS_ROUTE`](crate::http::DATACENTERS_ROUTE), which commands of several
+/// crates read.
+pub fn datacenters(answer: Value) -> Result<Vec<DatacenterStatus>, Error> {
+    serde_json::from_value(answer)
+}
+
+/// The position would refer to bytes that the user never sees.
+fn without_position(error: Error) -> Error {
+    let position = format!(" at line {} column {}", error.line(), error.column());
+    let text = error.to_string();
+    Error::custom(text.strip_suffix(&position).unwrap_or(&text))
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn an_answer_is_decoded_and_an_error_has_no_position() {
+        assert_eq!(answer::<Vec<String>>(&json!(["dc1"])).unwrap(), ["dc1"]);
+        let error = answer::<Vec<String>>(&json!([1])).unwrap_err();
+        assert_eq!(error.to_string(), "invalid type: integer `1`, expected a string");
+    }
+}
