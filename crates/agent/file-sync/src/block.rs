@@ -10,6 +10,7 @@ use ring::digest::{Context, SHA256};
 use tokio::time::{Instant, sleep_until, timeout};
 use tribune_agent_core::sync::{HeldKeys, LostKey, Step, Updater};
 use tribune_api::push::{KeysVersion, SyncStatus};
+use tribune_base::task::spawn_blocking;
 
 use crate::error::UpdateError;
 use crate::folder::{Changes, Files, Folder, Ledger, Permissions, has_staging};
@@ -176,7 +177,7 @@ impl Block {
         }
         if let Some(staged) = staged {
             let owes_reload = self.updater.owes_reload();
-            let _ = tokio::task::spawn_blocking(move || staged.clean_up(owes_reload)).await;
+            let _ = spawn_blocking(move || staged.clean_up(owes_reload)).await;
         }
     }
 }
@@ -270,5 +271,5 @@ pub fn hash(files: &Files) -> String {
 async fn blocking<T: Send + 'static>(
     work: impl FnOnce() -> Result<T, UpdateError> + Send + 'static,
 ) -> Result<T, UpdateError> {
-    tokio::task::spawn_blocking(work).await.map_err(|error| error.to_string())?
+    spawn_blocking(work).await.map_err(|error| error.to_string())?
 }

@@ -4,6 +4,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use tribune_acme::{CertificateFile, Cluster, FileReporter};
+use tribune_base::task::boxed;
 use tribune_cert_store::{CertificateStore, FilePair, Files};
 use tribune_certificates::expiry::{INGRESS_GATEWAY, warn_of_store};
 use tribune_cli_base::{Failure, Parsed};
@@ -43,7 +44,7 @@ impl GatewayCertificates {
     /// `tribune status` as long as the reporter does.
     pub fn start(self, client: &Client, id: &str) -> (PublicTls, FileReporter) {
         let GatewayCertificates { store, tls } = self;
-        tokio::spawn(warn_of_store(store.clone(), INGRESS_GATEWAY));
+        tokio::spawn(boxed(warn_of_store(store.clone(), INGRESS_GATEWAY)));
         let (cluster, owner) = (Cluster::of_client(client.clone()), format!("the gateway {id}"));
         (tls, FileReporter::start(cluster, owner, move || CertificateFile::of_store(&store)))
     }

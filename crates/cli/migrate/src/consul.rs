@@ -152,13 +152,18 @@ pub(crate) enum KeyChange {
 }
 
 pub(crate) async fn get<T: DeserializeOwned>(client: &Client, path: &str) -> Result<T, Error> {
-    let body = client.get(path).timeout(ANSWER_TIME_MAX).await?;
-    decode(path, &body)
+    decode(path, &body_of(client, path).await?)
+}
+
+async fn body_of(client: &Client, path: &str) -> Result<Bytes, Error> {
+    client.get(path).timeout(ANSWER_TIME_MAX).await
 }
 
 pub(crate) fn decode<T: DeserializeOwned>(path: &str, body: &[u8]) -> Result<T, Error> {
-    serde_json::from_slice(body)
-        .map_err(|why| Error::Invalid(format!("the answer of {path} has an unknown form: {why}")))
+    match serde_json::from_slice(body) {
+        Ok(answer) => Ok(answer),
+        Err(why) => Err(Error::Invalid(format!("the answer of {path} has an unknown form: {why}"))),
+    }
 }
 
 /// As [`get`], with an error for the operator.

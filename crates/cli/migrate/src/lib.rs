@@ -9,6 +9,7 @@
 pub mod back;
 mod consul;
 mod directory;
+mod join;
 pub mod plan;
 mod roll_call;
 pub mod run;
@@ -65,14 +66,25 @@ async fn interruptible<T>(work: impl Future<Output = Result<T, Failure>>) -> Res
 
 /// Puts what failed before an error.
 fn failed<E: Display>(what: impl Display) -> impl FnOnce(E) -> Failure {
-    move |error| Failure::text(format!("{what}: {error}"))
+    move |error| failure_of(&what, &error)
+}
+
+fn failure_of(what: &dyn Display, error: &dyn Display) -> Failure {
+    Failure::text(format!("{what}: {error}"))
 }
 
 /// Names for a message: `a, b and 3 more`.
 fn listed<T: Display>(names: impl IntoIterator<Item = T>) -> String {
-    let mut names = names.into_iter();
-    let shown = Vec::from_iter(names.by_ref().take(NAMES_MAX).map(|name| name.to_string()));
-    match names.count() {
+    let mut all = Vec::new();
+    for name in names {
+        all.push(name.to_string());
+    }
+    first_names(&all)
+}
+
+fn first_names(names: &[String]) -> String {
+    let (shown, others) = names.split_at(names.len().min(NAMES_MAX));
+    match others.len() {
         0 => shown.join(", "),
         more => format!("{} and {more} more", shown.join(", ")),
     }

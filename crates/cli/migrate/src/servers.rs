@@ -9,7 +9,6 @@ use std::net::{IpAddr, SocketAddr};
 use std::process::Stdio;
 use std::time::{Duration, Instant};
 
-use futures_util::future::join_all;
 use tokio::net::TcpStream;
 use tokio::process::{Child, Command};
 use tokio::time::{sleep, timeout};
@@ -20,6 +19,7 @@ use tribune_os::posix::Signal;
 use tribune_os::process::Processes;
 
 use crate::consul::{self, AgentInfo};
+use crate::join::join_all;
 use crate::{failed, listed};
 
 pub(crate) const STOP_FLAG: Flag = Flag::text(

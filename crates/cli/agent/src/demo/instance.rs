@@ -7,6 +7,7 @@ use std::time::Instant;
 use hyper::Uri;
 use serde_json::{Value, json};
 use tokio::task::JoinSet;
+use tribune_base::task::boxed;
 use tribune_http_server::{Reply, pages};
 
 use super::sample::{CANARY, Health, SAMPLES, Sample};
@@ -38,7 +39,7 @@ impl Fleet {
                 let (status, text) = sample.answer(url.path(), started.elapsed().as_secs());
                 Reply::text(status, text)
             };
-            tasks.spawn(pages::serve(listener, page, std::future::pending()));
+            tasks.spawn(boxed(pages::serve(listener, page, std::future::pending())));
         }
         Ok(())
     }

@@ -17,6 +17,7 @@ use tribune_api::catalog::Locality;
 use tribune_balancer::Instance;
 use tribune_balancer::selection::Prefer;
 use tribune_base::rlimit;
+use tribune_base::task::boxed;
 use tribune_certificates::expiry;
 use tribune_cli_base::console::runtime;
 use tribune_cli_base::log::install_log;
@@ -94,7 +95,7 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
             let listener = listen(&address, ENDING_TIME_MAX).await.map_err(failed)?;
             listener.set_nonblocking(true).map_err(failed)?;
             let listener = tokio::net::TcpListener::from_std(listener).map_err(failed)?;
-            tasks.spawn(async move { status::serve(listener, observers, &telemetry).await });
+            tasks.spawn(boxed(async move { status::serve(listener, observers, &telemetry).await }));
         }
         let mut reloads = signal(SignalKind::hangup()).map_err(failed)?;
         let mut ends = Ends::listen().map_err(failed)?;
@@ -147,7 +148,7 @@ impl Balancing {
         replaced.map_err(|error| Failure::text(error.to_string()))?;
         let certificates = configs.iter().flat_map(expiry::of_balancer);
         self.expiry = JoinSet::new();
-        self.expiry.spawn(expiry::warn_in_log(certificates.collect()));
+        self.expiry.spawn(boxed(expiry::warn_in_log(certificates.collect())));
         self.reporters = configs.iter().filter_map(|config| self.reporter(config)).collect();
         self.configs = configs;
         Ok(())

@@ -11,6 +11,7 @@ use tokio::task::JoinHandle;
 use tokio::time::timeout;
 use tribune_api::push::SyncStatus;
 use tribune_api::visible;
+use tribune_base::task::boxed;
 use tribune_client::{Client, Error, raw};
 use tribune_file_sync::inputs::Fetch;
 
@@ -35,7 +36,7 @@ impl Reporter {
     pub fn start(client: &Client) -> Reporter {
         let (statuses, mut changes) = watch::channel(Vec::new());
         let sender = client.clone();
-        let task = tokio::spawn(async move {
+        let task = tokio::spawn(boxed(async move {
             let mut has_warned = false;
             loop {
                 let statuses = changes.borrow_and_update().clone();
@@ -47,7 +48,7 @@ impl Reporter {
                 }
                 let _ = timeout(REPEAT_INTERVAL, changes.changed()).await;
             }
-        });
+        }));
         Reporter { client: client.clone(), statuses, task }
     }
 

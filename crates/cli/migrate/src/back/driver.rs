@@ -6,7 +6,6 @@ use std::net::{IpAddr, SocketAddr};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use futures_util::future::join_all;
 use serde::{Deserialize, Serialize};
 use tokio::time::sleep;
 use tribune_api::operator::RaftConfiguration;
@@ -22,6 +21,7 @@ use super::reach::{self, JoinedServers};
 use super::{JOURNAL, Journal, fresh, marker};
 use crate::consul::{self, AgentInfo, KeyChange, Member};
 use crate::directory::Directory;
+use crate::join::join_all;
 use crate::servers::{self, POLL_INTERVAL, Servers};
 use crate::target::{self, Tribune};
 use crate::{failed, interruptible, seconds, since};
@@ -324,7 +324,7 @@ impl Driver {
 
     async fn convert(&self, archive: Bytes) -> Result<Converted, Failure> {
         let version = self.version;
-        let converted = tokio::task::spawn_blocking(move || {
+        let converted = tribune_base::task::spawn_blocking(move || {
             tribune_archive::convert_for_consul_in_memory(&archive, version)
         });
         let converted = converted.await.map_err(io::Error::from).flatten();

@@ -6,13 +6,13 @@
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
-use futures_util::future::join_all;
 use tokio::time::sleep;
 use tribune_api::operator::RaftConfiguration;
 use tribune_cli_base::{Console, Failure};
 use tribune_client::Client;
 
 use crate::consul::{self, Member};
+use crate::join::join_all;
 use crate::servers::{self, Liveness, POLL_INTERVAL, Servers};
 use crate::{failed, listed, roll_call};
 

@@ -6,11 +6,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use futures_util::future::join_all;
 use tribune_cli_base::{Failure, Flag, Parsed};
 use tribune_client::{Client, raw};
 
 use crate::consul::{self, AgentInfo, Member};
+use crate::join::join_all;
 use crate::plan::findings::Finding;
 use crate::servers;
 use crate::target::Tribune;

@@ -9,7 +9,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::time::{Duration, Instant};
 
-use futures_util::future::join_all;
 use tokio::time::sleep;
 use tribune_api::catalog::Node;
 use tribune_api::coordinate::{Coordinate, CoordinateEntry};
@@ -18,6 +17,7 @@ use tribune_client::{Client, Error, ErrorKind};
 
 use super::agents::{self, AgentApis};
 use crate::consul::{self, Member};
+use crate::join::join_all;
 use crate::listed;
 use crate::servers::{Routes, ServerApis, Servers};
 use crate::target::Tribune;

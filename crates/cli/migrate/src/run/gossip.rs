@@ -3,10 +3,10 @@
 //! Being alive in the pool does not show that. Consul's servers pass messages on between members
 //! that cannot reach each other, until the move stops them.
 
-use futures_util::future::join_all;
 use tribune_cli_base::Failure;
 use tribune_client::Client;
 
+use crate::join::join_all;
 use crate::plan::findings::Finding;
 use crate::roll_call::{self, Replies};
 use crate::servers::{ServerApis, Servers};

@@ -6,11 +6,11 @@
 use std::net::{IpAddr, SocketAddr, UdpSocket};
 use std::time::Duration;
 
-use futures_util::future::join_all;
 use tokio::net::TcpSocket;
 use tokio::time::timeout;
 
 use crate::consul::Member;
+use crate::join::join_all;
 use crate::servers::Servers;
 
 /// This leaves time for two lost packets.

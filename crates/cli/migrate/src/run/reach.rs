@@ -9,7 +9,6 @@ use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
-use futures_util::future::join_all;
 use tokio::time::sleep;
 use tribune_cli_base::Failure;
 use tribune_client::{Client, Error};
@@ -18,6 +17,7 @@ use super::agents::AgentApis;
 use super::own_machine;
 use super::temporary_tokens::{self, TemporaryPolicy};
 use crate::consul::{self, AgentInfo, Member};
+use crate::join::join_all;
 use crate::plan::findings::Finding;
 use crate::servers::Servers;
 use crate::{failed, listed};

@@ -9,7 +9,6 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::future::join_all;
 use rustls::ClientConfig;
 use rustls::crypto::ring::default_provider;
 use rustls::pki_types::{CertificateDer, InvalidDnsNameError, ServerName};
@@ -26,6 +25,7 @@ use x509_parser::extensions::ParsedExtension;
 use x509_parser::parse_x509_certificate;
 
 use crate::consul::{self, Member};
+use crate::join::join_all;
 use crate::plan::findings::Finding;
 use crate::servers::{ServerApis, Servers};
 

@@ -11,11 +11,11 @@ mod values;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 
-use futures_util::future::join_all;
 use tribune_client::{Client, Error, Token};
 
 use self::values::{AgentSelf, DefaultToken};
 pub(crate) use self::values::{SecuritySettings, default_settings};
+use crate::join::join_all;
 use crate::plan::findings::Finding;
 use crate::servers::{Routes, Servers, Unreachable};
 use crate::{consul, listed};

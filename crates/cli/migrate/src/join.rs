@@ -1,0 +1,42 @@
+//! Waits for many futures at once, with one copy of the machinery for all their types.
+
+use std::cell::RefCell;
+
+use futures_util::future::LocalBoxFuture;
+
+/// Runs the futures concurrently, and returns their results in the same order.
+pub(crate) async fn join_all<F: Future>(futures: impl Iterator<Item = F>) -> Vec<F::Output> {
+    let slots: RefCell<Vec<Option<F::Output>>> = RefCell::default();
+    let mut boxed: Vec<LocalBoxFuture<'_, ()>> = Vec::new();
+    for future in futures {
+        let slots = &slots;
+        let position = boxed.len();
+        slots.borrow_mut().push(None);
+        boxed.push(Box::pin(async move {
+            let result = future.await;
+            slots.borrow_mut()[position] = Some(result);
+        }));
+    }
+    futures_util::future::join_all(boxed).await;
+    slots.take().into_iter().flatten().collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use tokio::time::{Instant, sleep};
+
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn futures_run_concurrently_and_keep_their_order() {
+        let began = Instant::now();
+        let waits = [3, 1, 2].into_iter().map(async |seconds: u64| {
+            sleep(Duration::from_secs(seconds)).await;
+            seconds
+        });
+        assert_eq!(join_all(waits).await, [3, 1, 2]);
+        assert_eq!(began.elapsed().as_secs(), 3);
+    }
+}
