@@ -10,7 +10,7 @@ use ring::digest::{Context, SHA256};
 use tokio::time::{Instant, sleep_until, timeout};
 use tribune_agent_core::sync::{HeldKeys, LostKey, Step, Updater};
 use tribune_api::push::{KeysVersion, SyncStatus};
-use tribune_base::task::spawn_blocking;
+use tribune_base::task::{BoxFuture, spawn_blocking};
 
 use crate::error::UpdateError;
 use crate::folder::{Changes, Files, Folder, Ledger, Permissions, has_staging};
@@ -80,7 +80,11 @@ impl Block {
 
     /// Waits for the next change, and applies it. The status then says how that went. True if it
     /// has other files or an error other than before.
-    pub async fn update(&mut self) -> bool {
+    pub fn update(&mut self) -> BoxFuture<'_, bool> {
+        Box::pin(self.wait_and_apply())
+    }
+
+    async fn wait_and_apply(&mut self) -> bool {
         if let Some(next_at) = self.next_at {
             sleep_until(next_at).await;
             let pause = self.updater.retry_after().unwrap_or(COMPARE_INTERVAL);

@@ -146,7 +146,11 @@ impl Inputs {
     }
 
     /// Waits until a source has new data or an error. It may be cancelled.
-    pub async fn changed(&mut self) {
+    pub fn changed(&mut self) -> BoxFuture<'_, ()> {
+        Box::pin(self.take_changes())
+    }
+
+    async fn take_changes(&mut self) {
         let Some(first) = self.streams.next().await else { return std::future::pending().await };
         let others = std::iter::from_fn(|| self.streams.next().now_or_never().flatten());
         let all = Vec::from_iter([first].into_iter().chain(others.take(self.followed.len())));

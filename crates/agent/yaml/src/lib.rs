@@ -4,6 +4,7 @@
 //! it. This crate compiles it once, for strings.
 
 #![forbid(unsafe_code)]
+#![deny(clippy::indexing_slicing, clippy::string_slice)]
 
 use granit_parser::{Options, ParseResult, StrInput};
 

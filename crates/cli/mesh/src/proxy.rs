@@ -181,7 +181,8 @@ fn identify(
                 proxy: given.proxy.unwrap_or_default(),
                 ..NodeService::default()
             };
-            Ok((name, Some(serde_json::json!(service).to_string())))
+            let json = serde_json::to_string(&service).map_err(failed("Error"))?;
+            Ok((name, Some(json)))
         }
         _ => Err(Failure::with_usage("Give one of -sidecar-for, -proxy-id and -service")),
     }
