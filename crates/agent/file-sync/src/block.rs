@@ -11,6 +11,7 @@ use tokio::time::{Instant, sleep_until, timeout};
 use tribune_agent_core::sync::{HeldKeys, LostKey, Step, Updater};
 use tribune_api::push::{KeysVersion, SyncStatus};
 use tribune_base::task::{BoxFuture, spawn_blocking};
+use tribune_ordering::CollectOrdered as _;
 
 use crate::error::UpdateError;
 use crate::folder::{Changes, Files, Folder, Ledger, Permissions, has_staging};
@@ -133,7 +134,7 @@ impl Block {
             };
             let (prefix, services) = (self.settings.prefix.clone(), self.inputs.services.clone());
             let text = |(name, it): (String, Bytes)| (name, String::from_utf8(it.into()).ok());
-            let values = keys.values.into_iter().map(text).collect();
+            let values = keys.values.into_iter().map(text).collect_map();
             let job = template::Job { path: path.clone(), prefix, keys: values, services };
             let failed = |output| {
                 (

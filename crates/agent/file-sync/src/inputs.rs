@@ -1,7 +1,7 @@
 //! Follows the keys of prefixes and the instances of services, by blocking queries to one agent.
 //! It asks only while its user waits, so a slow user misses values between, but never the last.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -14,6 +14,7 @@ use serde_json::Value;
 use tribune_agent_core::sync::HeldKeys;
 use tribune_api::push::{KeysOrigin, KeysVersion, NodeKeys, NodeKeysWithOrigin};
 use tribune_client::Error;
+use tribune_ordering::CollectOrdered as _;
 use tribune_watch::Fetched;
 
 /// Reads a path with its query from the agent.
@@ -27,12 +28,12 @@ const PATH: &AsciiSet = &NON_ALPHANUMERIC.remove(b'/');
 pub struct Inputs {
     fetch: Fetch,
     streams: SelectAll<BoxStream<'static, (Source, Result<Data, ReadError>)>>,
-    followed: BTreeMap<Source, AbortHandle>,
+    followed: HashMap<Source, AbortHandle>,
     errors: BTreeMap<Source, ReadError>,
     /// By prefix.
     pub keys: BTreeMap<String, Keys>,
     /// The answers of the health API, by service.
-    pub(crate) services: BTreeMap<String, Value>,
+    pub(crate) services: HashMap<String, Value>,
 }
 
 /// The keys of a prefix.
@@ -71,7 +72,7 @@ impl ReadError {
     }
 }
 
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 enum Source {
     Keys(String),
     Service(String),
@@ -87,10 +88,10 @@ impl Inputs {
         let mut inputs = Inputs {
             fetch,
             streams: SelectAll::new(),
-            followed: BTreeMap::new(),
+            followed: HashMap::new(),
             errors: BTreeMap::new(),
             keys: BTreeMap::new(),
-            services: BTreeMap::new(),
+            services: HashMap::new(),
         };
         prefixes.into_iter().for_each(|prefix| inputs.follow(Source::Keys(prefix)));
         inputs
@@ -99,7 +100,7 @@ impl Inputs {
     /// Follows these services from now on, and no others.
     pub(crate) fn follow_services(&mut self, names: &BTreeSet<String>) {
         let stays = |source: &Source| !matches!(source, Source::Service(it) if !names.contains(it));
-        self.followed.extract_if(.., |source, _| !stays(source)).for_each(|(_, it)| it.abort());
+        self.followed.extract_if(|source, _| !stays(source)).for_each(|(_, it)| it.abort());
         self.errors.retain(|source, _| stays(source));
         self.services.retain(|name, _| names.contains(name));
         names.iter().for_each(|name| self.follow(Source::Service(name.clone())));
@@ -237,7 +238,7 @@ impl Reader {
         let after = format!("&index={}&steps={steps_index}{of_origin}", version.index);
         Ok((
             after,
-            Data::Keys(Keys { version, values: values.collect(), origin, has_restored_key }),
+            Data::Keys(Keys { version, values: values.collect_map(), origin, has_restored_key }),
         ))
     }
 }

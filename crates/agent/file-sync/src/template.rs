@@ -1,7 +1,7 @@
 //! Renders a template over keys and services. A name that is not defined is an error, and so is a
 //! template that runs or writes without end.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::io::{self, Read as _};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -31,7 +31,7 @@ pub(crate) struct Job {
     pub prefix: Option<String>,
     /// None for a value that is not text.
     pub keys: BTreeMap<String, Option<String>>,
-    pub services: BTreeMap<String, Json>,
+    pub services: HashMap<String, Json>,
 }
 
 /// The output, and the services that the template has asked for. The output is of no use unless
@@ -101,7 +101,7 @@ fn environment(
         };
         found.ok_or_else(|| invalid(format!("the key \"{prefix}{name}\" {why}")))
     });
-    let services: BTreeMap<String, Value> =
+    let services: HashMap<String, Value> =
         services.into_iter().map(|(name, all)| (name, instances(&all))).collect();
     environment.add_function("service", move |name: String| {
         let mut used = used.lock().unwrap_or_else(PoisonError::into_inner);

@@ -13,6 +13,7 @@ use tokio::sync::mpsc;
 use tokio::time::timeout;
 use tribune_cli_base::Failure;
 use tribune_http_server::{Reply, pages};
+use tribune_ordering::CollectOrdered as _;
 use tribune_os::process::BROWSER_OPENER;
 
 use super::requests::{Requests, text};
@@ -70,5 +71,5 @@ fn params(url: &str) -> Params {
     let decoded =
         |text: &str| percent_decode_str(&text.replace('+', " ")).decode_utf8_lossy().into();
     let pairs = url.split(['?', '&']).filter_map(|pair| pair.split_once('='));
-    pairs.map(|(name, value)| (name.to_owned(), decoded(value))).collect()
+    pairs.map(|(name, value)| (name.to_owned(), decoded(value))).collect_map()
 }

@@ -5,6 +5,7 @@ use tribune_api::json::recode;
 use tribune_api::visible;
 use tribune_cli_base::output::{FORMAT_FLAG, table};
 use tribune_cli_base::{Command, Console, Failure, Flag, Parsed, Run};
+use tribune_ordering::Order as _;
 
 use super::requests::{Noun, Requests, required};
 use super::show::{self};
@@ -148,7 +149,7 @@ fn report(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     let clients = usage.uses.into_iter().filter(|used| !used.client.is_empty());
     let mut rows: Vec<_> =
         clients.map(|used| [used.node, used.client, used.rule, used.count.to_string()]).collect();
-    rows.sort();
+    rows.order();
     shown += &match rows.is_empty() {
         true => "No program has sent an HTTP request without a token.\n".to_owned(),
         false => format!(

@@ -1,6 +1,6 @@
 //! The flags of commands, as data, and their values. It knows no command.
 
-use std::collections::BTreeMap;
+use std::collections::HashMap;
 use std::time::Duration;
 
 use tribune_api::duration::GoDuration;
@@ -68,7 +68,7 @@ impl Flag {
 /// The flags of a command line, with valid values, and the words after them.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Parsed {
-    values: BTreeMap<&'static str, Vec<String>>,
+    values: HashMap<&'static str, Vec<String>>,
     pub words: Vec<String>,
 }
 

@@ -6,6 +6,7 @@ use tribune_cli_base::output::{columns, table};
 use tribune_cli_base::{Command, Console, Failure, Flag, Parsed, Run};
 use tribune_client::api::catalog::{Node, ServiceNode};
 use tribune_client::{Client, Error, Meta, Read};
+use tribune_ordering::Order as _;
 
 pub const COMMAND: Command = Command {
     name: "catalog",
@@ -219,7 +220,7 @@ async fn find_services(
         }
     }
     for tags in services.values_mut() {
-        tags.sort();
+        tags.order();
         tags.dedup();
     }
     Ok((services, meta))

@@ -1,6 +1,6 @@
 //! `why`: explains the answers of the agent. Consul has no such command.
 
-use std::collections::BTreeMap;
+use std::collections::HashMap;
 
 use tribune_cli_base::output::{FORMAT_FLAG, show, wants_json};
 use tribune_cli_base::{Command, Console, Failure, Flag, Parsed, Run};
@@ -73,12 +73,12 @@ fn service(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
 /// A load balancer, with its instances by node and id.
 struct IndexedBalancer<'a> {
     balancer: &'a BalancedService,
-    instances: BTreeMap<(&'a str, &'a str), &'a BalancedInstance>,
+    instances: HashMap<(&'a str, &'a str), &'a BalancedInstance>,
 }
 
 impl<'a> IndexedBalancer<'a> {
     fn new(balancer: &'a BalancedService) -> IndexedBalancer<'a> {
-        let mut instances = BTreeMap::new();
+        let mut instances = HashMap::new();
         for known in &balancer.instances {
             instances.entry((known.node.as_str(), known.id.as_str())).or_insert(known);
         }

@@ -6,6 +6,7 @@ use tribune_cli_base::output::table;
 use tribune_cli_base::{Command, Console, Failure, Flag, Parsed, Run, WordRule};
 use tribune_client::api::agent::Member;
 use tribune_client::api::messages;
+use tribune_ordering::Order as _;
 
 use super::event::refused;
 
@@ -69,7 +70,7 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     }
     members.iter_mut().for_each(name_segment);
     // Servers first, then by name.
-    members.sort_by(|a, b| (kind(b), &a.name).cmp(&(kind(a), &b.name)));
+    members.order_by(|a, b| (kind(b), &a.name).cmp(&(kind(a), &b.name)));
     let rows = match flags.bool("detailed") {
         true => detailed(&members),
         false => plain(&members, !console.is_consul()),

@@ -9,6 +9,7 @@ use tribune_api::push::{Applied, Listener, NodeProgress, NodeState, Written};
 use tribune_cli_base::input::one_word;
 use tribune_cli_base::output::{FORMAT_FLAG, table, wants_json};
 use tribune_cli_base::{Command, Console, Failure, Flag, Parsed, Run, WordRule, output};
+use tribune_ordering::Order as _;
 
 use super::requests::{KV, Requests, count};
 use super::without_slash;
@@ -184,7 +185,7 @@ fn summary(nodes: &[NodeProgress]) -> String {
 pub(super) fn live_table(nodes: &[NodeProgress]) -> String {
     let mut open =
         Vec::from_iter(nodes.iter().filter(|it| it.state != NodeState::Current).cloned());
-    open.sort_by_key(|node| Reverse(node.state));
+    open.order_by_key(|node| Reverse(node.state));
     open.truncate(LIVE_ROWS_MAX);
     nodes_table(&open) + &summary(nodes)
 }

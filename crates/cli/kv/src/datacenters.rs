@@ -3,7 +3,7 @@
 //!
 //! Invariant: a datacenter that cannot be asked counts as one that lacks the keys.
 
-use std::collections::BTreeMap;
+use std::collections::HashMap;
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
@@ -143,11 +143,17 @@ fn wait_for_one(
 
 /// Locks are not copied, and the copy keeps its own locks.
 fn first_difference<'a>(copy: &'a [KvPair], source: &'a [KvPair]) -> Option<&'a KvPair> {
-    let mut pairs = BTreeMap::from_iter(copy.iter().map(|pair| (&pair.key, (Some(pair), None))));
-    source.iter().for_each(|pair| pairs.entry(&pair.key).or_default().1 = Some(pair));
-    pairs.into_values().find_map(|(old, new)| {
+    let mut pairs = HashMap::<&str, (Option<&KvPair>, Option<&KvPair>)>::new();
+    for pair in copy {
+        pairs.entry(&pair.key).or_default().0 = Some(pair);
+    }
+    for pair in source {
+        pairs.entry(&pair.key).or_default().1 = Some(pair);
+    }
+    let differing = pairs.into_values().filter_map(|(old, new)| {
         let content = |pair: &'a KvPair| (&pair.value, pair.flags);
         let is_lock = new.or(old).is_some_and(|pair| !pair.session.is_empty());
         old.or(new).filter(|_| !is_lock && old.map(content) != new.map(content))
-    })
+    });
+    differing.min_by(|one, other| one.key.cmp(&other.key))
 }

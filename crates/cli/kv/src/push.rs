@@ -11,6 +11,7 @@ use tribune_cli_base::message::escape_message;
 use tribune_cli_base::{Command, Console, Failure, Flag, Parsed, Run, WordRule};
 use tribune_file_sync::folder::{Files, Folder, FolderError, Permissions};
 use tribune_file_sync::folder_prefix;
+use tribune_ordering::CollectOrdered as _;
 
 use super::applied::{self, TIMEOUT, WAIT};
 use super::difference::{self, Content, Difference, SHORT};
@@ -106,7 +107,7 @@ fn read_keys(
     let named = |pair: KvPair| Some((pair.key.strip_prefix(prefix)?.to_owned(), pair));
     let (pairs, index) = requests.list(prefix)?;
     let keys = pairs.into_iter().filter(|pair| !pair.key.ends_with('/')).filter_map(named);
-    Ok((keys.filter(|(name, _)| !is_hidden(name)).collect(), index))
+    Ok((keys.filter(|(name, _)| !is_hidden(name)).collect_map(), index))
 }
 
 fn push(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
@@ -360,7 +361,7 @@ fn pull(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     if flags.bool("delete") {
         requests.require_read(&prefix)?;
     }
-    let values: Files = keys.into_iter().map(|(name, pair)| (name, pair.value.0)).collect();
+    let values: Files = keys.into_iter().map(|(name, pair)| (name, pair.value.0)).collect_map();
     tribune_file_sync::folder::check_names(&values).map_err(failure)?;
     let files = if root.exists() { folder::read(root).map_err(failure)?.0 } else { Files::new() };
     let old: BTreeSet<String> = files.keys().filter(|_| flags.bool("delete")).cloned().collect();

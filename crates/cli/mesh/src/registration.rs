@@ -10,6 +10,7 @@ use tribune_api::service::ServiceAddress;
 use tribune_cli_base::{Failure, Parsed};
 use tribune_mesh_model::ProxyKind;
 use tribune_mesh_model::settings::{Binding, ProxyConfig};
+use tribune_ordering::CollectOrdered as _;
 
 use crate::{Agent, failed, link};
 
@@ -29,7 +30,7 @@ pub(crate) enum Wanted<'a> {
 
 /// The id of the only such proxy.
 pub(crate) fn find_proxy(agent: &Agent, wanted: Wanted<'_>) -> Result<String, Failure> {
-    let mut all: BTreeMap<String, AgentService> = agent
+    let all: BTreeMap<String, AgentService> = agent
         .get("/v1/agent/services", "", &[CURRENT_PERMISSIONS])
         .map_err(failed("Error reading the agent's services"))?;
     let (what, name) = match wanted {
@@ -37,7 +38,7 @@ pub(crate) fn find_proxy(agent: &Agent, wanted: Wanted<'_>) -> Result<String, Fa
         Wanted::GatewayNamed(name) => ("gateway", name),
         Wanted::GatewayOfKind(kind) => ("gateway", kind.into()),
     };
-    all.retain(|_, service| {
+    let mut matching = all.into_iter().filter(|(_, service)| {
         let own = match wanted {
             Wanted::SidecarOf(_) => {
                 service.proxy.as_ref().map_or("", |proxy| &proxy.destination_service_id)
@@ -47,12 +48,12 @@ pub(crate) fn find_proxy(agent: &Agent, wanted: Wanted<'_>) -> Result<String, Fa
         };
         !service.kind.is_empty() && own.eq_ignore_ascii_case(name)
     });
-    match (all.pop_first(), all.is_empty()) {
-        (Some((id, _)), true) => Ok(id),
+    match (matching.next(), matching.next()) {
+        (Some((id, _)), None) => Ok(id),
         (None, _) => Err(Failure::text(format!(
             "No {what} registered for {name}, or the token may not read it"
         ))),
-        (Some(_), false) => Err(Failure::text(format!(
+        (Some(_), Some(_)) => Err(Failure::text(format!(
             "More than one {what} is registered for {name}: choose one with -proxy-id"
         ))),
     }
@@ -167,11 +168,11 @@ pub(crate) fn of_envoy_gateway(
     };
     if let Some(text) = flags.given("wan-address") {
         let Binding { address, port } = binding("wan-address", text)?;
-        service.tagged_addresses =
-            Some([("wan".to_owned(), ServiceAddress { address, port: port.into() })].into());
+        let wan = ServiceAddress { address, port: port.into() };
+        service.tagged_addresses.get_or_insert_default().insert("wan".to_owned(), wan);
     }
     if !bindings.is_empty() {
-        let gateway_bindings = bindings.into_iter().collect();
+        let gateway_bindings = bindings.into_iter().collect_map();
         let config = ProxyConfig {
             gateway_bindings,
             gateway_no_default_bind: true,

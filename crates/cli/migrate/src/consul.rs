@@ -15,6 +15,7 @@ use tokio::time::timeout;
 use tribune_api::operator::keys::{KeyringChange, PoolKeyring};
 use tribune_cli_base::Failure;
 use tribune_client::{Client, Config, Error, raw};
+use tribune_ordering::Order as _;
 
 use crate::failed;
 
@@ -181,7 +182,7 @@ pub(crate) fn failed_without(what: &str, permission: &str) -> impl FnOnce(Error)
 
 pub(crate) async fn members(client: &Client) -> Result<Vec<Member>, Failure> {
     let mut members: Vec<Member> = read(client, "/v1/agent/members").await?;
-    members.sort_by(|one, other| one.name.cmp(&other.name));
+    members.order_by(|one, other| one.name.cmp(&other.name));
     Ok(members)
 }
 
@@ -212,7 +213,7 @@ pub(crate) async fn gossip_keys(client: &Client) -> Result<Vec<String>, Failure>
         .map_err(failed("The list of gossip keys is invalid"))?;
     let pool = pools.into_iter().find(|pool| !pool.wan).unwrap_or_default();
     let mut keys = Vec::from_iter(pool.keys.into_keys());
-    keys.sort_by_key(|key| std::cmp::Reverse(pool.primary_keys.get(key)));
+    keys.order_by_key(|key| std::cmp::Reverse(pool.primary_keys.get(key)));
     Ok(keys)
 }
 

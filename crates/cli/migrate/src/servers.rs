@@ -15,6 +15,7 @@ use tokio::time::{sleep, timeout};
 use tribune_api::operator::mode::ModeReport;
 use tribune_cli_base::{Console, Failure, Flag, Parsed};
 use tribune_client::{Client, raw};
+use tribune_ordering::CollectOrdered as _;
 use tribune_os::posix::Signal;
 use tribune_os::process::Processes;
 
@@ -60,7 +61,9 @@ pub(crate) enum Liveness {
 /// Consul's servers that are alive in Tribune's gossip pool.
 pub(crate) fn alive_in_pool(report: &ModeReport) -> Servers {
     let alive = report.consul_servers.iter().filter(|server| server.alive);
-    alive.filter_map(|server| Some((server.name.clone(), server.address.parse().ok()?))).collect()
+    alive
+        .filter_map(|server| Some((server.name.clone(), server.address.parse().ok()?)))
+        .collect_map()
 }
 
 /// Consul's servers that have failed there, unless one of Tribune's has taken over the address.
@@ -68,7 +71,7 @@ pub(crate) fn failed_in_pool(report: &ModeReport) -> Servers {
     let failed = report.consul_servers.iter().filter(|server| !server.alive);
     let failed =
         failed.filter_map(|server| Some((server.name.clone(), server.address.parse().ok()?)));
-    failed.filter(|(_, address)| !is_tribune(report, *address)).collect()
+    failed.filter(|(_, address)| !is_tribune(report, *address)).collect_map()
 }
 
 pub(crate) fn is_tribune(report: &ModeReport, address: SocketAddr) -> bool {
@@ -91,7 +94,13 @@ pub(crate) async fn probe(
         };
         (name.clone(), liveness)
     });
-    join_all(probes).await.into_iter().collect()
+    join_all(probes).await.into_iter().collect_map()
+}
+
+/// The names of the probed servers whose liveness is not `expected`.
+pub(crate) fn other_than(probed: &BTreeMap<String, Liveness>, expected: Liveness) -> Vec<&String> {
+    let others = probed.iter().filter(|(_, liveness)| **liveness != expected);
+    others.map(|(name, _)| name).collect()
 }
 
 /// Asks for servers to be stopped or started: by the operator's command, or the operator.
@@ -99,12 +108,12 @@ pub(crate) struct Requests {
     script: Option<String>,
     verb: &'static str,
     /// Each server is asked for once. None if no command is running for it.
-    asked: BTreeMap<String, Option<(Child, Processes)>>,
+    asked: Vec<(String, Option<(Child, Processes)>)>,
 }
 
 impl Requests {
     pub fn new(script: Option<&str>, verb: &'static str) -> Requests {
-        Requests { script: script.map(str::to_owned), verb, asked: BTreeMap::new() }
+        Requests { script: script.map(str::to_owned), verb, asked: Vec::new() }
     }
 
     pub fn is_by_hand(&self) -> bool {
@@ -118,13 +127,14 @@ impl Requests {
         name: &str,
         address: SocketAddr,
     ) -> Result<(), Failure> {
-        if self.asked.contains_key(name) {
+        let Err(position) = self.asked.binary_search_by(|(asked, _)| asked.as_str().cmp(name))
+        else {
             return Ok(());
-        }
+        };
         let (verb, ip) = (self.verb, address.ip().to_string());
         let Some(script) = &self.script else {
             console.line(&format!("  Now {verb} Consul on {name} ({ip})."));
-            self.asked.insert(name.to_owned(), None);
+            self.asked.insert(position, (name.to_owned(), None));
             return Ok(());
         };
         let mut command = Command::new("/bin/sh");
@@ -133,7 +143,7 @@ impl Requests {
         // ssh may ask for a password at the terminal.
         let child = Processes::spawn(&mut command, io::stdin().is_terminal());
         let child = child.map_err(failed(format!("Cannot run the {verb} command")))?;
-        self.asked.insert(name.to_owned(), Some(child));
+        self.asked.insert(position, (name.to_owned(), Some(child)));
         Ok(())
     }
 
@@ -146,18 +156,21 @@ impl Requests {
         switched_off: &[String],
         is_done: impl Fn(&String, Liveness) -> bool,
     ) -> Result<Option<String>, Failure> {
-        let mut rest = probe(servers, switched_off).await;
-        rest.retain(|name, liveness| !is_done(name, *liveness));
-        for (name, address) in servers.iter().filter(|(name, _)| rest.contains_key(*name)) {
-            self.ask(console, name, *address)?;
+        let probed = probe(servers, switched_off).await;
+        let mut rest = Vec::new();
+        for (name, address) in servers {
+            if probed.get(name).is_some_and(|liveness| !is_done(name, *liveness)) {
+                self.ask(console, name, *address)?;
+                rest.push(name);
+            }
         }
         self.poll(console);
-        Ok((!rest.is_empty()).then(|| listed(rest.keys())))
+        Ok((!rest.is_empty()).then(|| listed(rest)))
     }
 
     /// Lets a server that has come back be asked for again.
     pub fn forget_ended(&mut self, is_done: impl Fn(&str) -> bool) {
-        self.asked.retain(|name, child| child.is_some() || !is_done(name));
+        self.asked.retain(|(name, child)| child.is_some() || !is_done(name));
     }
 
     /// Reports the commands that have failed since the last call.
@@ -179,15 +192,19 @@ impl Requests {
 
     /// Ends the commands that are still running, so that none stops a server after an undo.
     pub fn cancel(&mut self) {
-        for (_, processes) in std::mem::take(&mut self.asked).into_values().flatten() {
-            processes.send(Signal::KILL);
+        for (_, running) in self.asked.drain(..) {
+            if let Some((_, processes)) = running {
+                processes.send(Signal::KILL);
+            }
         }
     }
 
     /// Waits a little for the commands that are still running.
     pub async fn finish(&mut self, console: &mut Console) {
         let began = Instant::now();
-        while self.asked.values().any(Option::is_some) && began.elapsed() < COMMAND_REST_MAX {
+        while self.asked.iter().any(|(_, running)| running.is_some())
+            && began.elapsed() < COMMAND_REST_MAX
+        {
             sleep(POLL_INTERVAL).await;
             self.poll(console);
         }
@@ -217,7 +234,7 @@ pub(crate) struct Routes {
 impl Routes {
     pub fn new(entry: Client, flags: &Parsed) -> Routes {
         let given = flags.map("server-addr").map(|(name, to)| (name.to_owned(), to.to_owned()));
-        Routes { entry, given: given.collect() }
+        Routes { entry, given: given.collect_map() }
     }
 
     #[cfg(test)]
@@ -248,7 +265,7 @@ impl Routes {
             let client = self.reach(name, *address).await.ok()?;
             Some((name.clone(), client))
         });
-        join_all(attempts).await.into_iter().flatten().collect()
+        join_all(attempts).await.into_iter().flatten().collect_map()
     }
 
     async fn identify(&self, address: &str) -> Result<(Client, String), tribune_client::Error> {

@@ -10,6 +10,7 @@ use tribune_api::operator::backup::RestoreReport;
 use tribune_api::operator::mode::{Mode, ModeChange, ModeReport, ModeServer, PATH};
 use tribune_cli_base::{Console, Failure, Flag, Parsed};
 use tribune_client::{Client, Error, raw};
+use tribune_ordering::CollectOrdered as _;
 
 use crate::servers::Servers;
 use crate::{consul, failed, listed};
@@ -148,7 +149,9 @@ impl Tribune {
         let mut report = self.report().await?;
         self.take_foreign_servers(&mut report).await?;
         let alive = report.servers.into_iter().filter(|server| server.alive);
-        Ok(alive.filter_map(|server| Some((server.name, server.address.parse().ok()?))).collect())
+        Ok(alive
+            .filter_map(|server| Some((server.name, server.address.parse().ok()?)))
+            .collect_map())
     }
 
     /// What a restore would do.

@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
+use tribune_ordering::CollectOrdered as _;
 
 const ANNOTATION_PREFIX: &str = "consul.hashicorp.com/";
 
@@ -65,7 +66,7 @@ impl From<BTreeMap<String, String>> for Annotations {
             let name = key.strip_prefix(ANNOTATION_PREFIX)?;
             Some((name.to_owned(), value))
         });
-        Annotations(ours.collect())
+        Annotations(ours.collect_map())
     }
 }
 

@@ -9,6 +9,7 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use tribune_agent_core::sync::HeldKeys;
+use tribune_ordering::CollectOrdered as _;
 
 use super::permissions::FileAccess;
 use super::{Changes, Folder, FolderError, RESERVED, check_names};
@@ -50,8 +51,9 @@ impl Ledger {
                      delete {name}"
                 )));
             }
-            let is_plain =
-                |name: &String| check_names(&[(name.clone(), Bytes::new())].into()).is_ok();
+            let is_plain = |name: &String| {
+                check_names(&[(name.clone(), Bytes::new())].into_iter().collect_map()).is_ok()
+            };
             ledger.keys.names = names.lines().map(str::to_owned).filter(is_plain).collect();
         }
         folder.private.clone_from(&ledger.private);
@@ -72,10 +74,12 @@ impl Ledger {
         let kept =
             changes.written.keys().chain(keys.names.iter().filter(|_| folder.tag.is_empty()));
         let kept = kept.filter(|_| folder.permissions.mode.is_none());
-        let found = BTreeMap::from_iter(changes.deleted.iter().chain(kept).filter_map(access));
-        self.private.retain(|name, _| !found.contains_key(name));
-        let private = found.into_iter().filter(|(_, it)| it.is_private()).chain(self.private);
-        (self.private, self.keys) = (private.take(PRIVATE_MAX).collect(), keys);
+        let found = changes.deleted.iter().chain(kept).filter_map(access).collect_map();
+        let earlier = self.private.into_iter().filter(|(name, _)| !found.contains_key(name));
+        let private = found.iter().filter(|(_, access)| access.is_private());
+        let private = private.map(|(name, access)| (name.clone(), *access));
+        self.private = private.chain(earlier).take(PRIVATE_MAX).collect_map();
+        self.keys = keys;
         let start = if folder.tag.is_empty() {
             let names = String::from_iter(
                 std::mem::take(&mut self.keys.names).into_iter().map(|it| it + "\n"),

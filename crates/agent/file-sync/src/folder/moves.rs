@@ -5,11 +5,12 @@
 //! whoever finds that name rolls back. The remaining files show how far each move has got.
 //! Invariant: a rollback needs no new file, and may itself be interrupted.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::io::{self, Write as _};
 use std::os::unix::fs::MetadataExt as _;
 
 use serde::{Deserialize, Serialize};
+use tribune_ordering::CollectOrdered as _;
 use tribune_os::files::{NEEDS_WRITE_OUT, sync_all, sync_file_system, write_out};
 use tribune_os::posix::fs::FileType;
 
@@ -207,8 +208,8 @@ impl<'a> Moves<'a> {
     }
 
     /// The top and each directory with a move, with their hidden directories.
-    fn directories(&self) -> BTreeMap<&str, String> {
-        let names = BTreeSet::from_iter(self.all.iter().map(|(name, _)| split(name).0).chain([""]));
+    fn directories(&self) -> Vec<(&str, String)> {
+        let names = self.all.iter().map(|(name, _)| split(name).0).chain([""]).collect_set();
         names.into_iter().map(|name| (name, self.hidden(name))).collect()
     }
 

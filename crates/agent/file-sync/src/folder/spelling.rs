@@ -5,7 +5,7 @@
 //! tree. A preview may not write, so it finds only clashes of ASCII letters.
 //! Invariant: a key never changes or deletes what belongs to another spelling.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::io;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
@@ -82,12 +82,12 @@ pub(super) struct Spellings<'a, N> {
     scratch: &'a str,
     experiments: usize,
     /// None for what cannot be listed.
-    listings: BTreeMap<String, Option<BTreeSet<String>>>,
+    listings: HashMap<String, Option<BTreeSet<String>>>,
 }
 
 impl<'a, N: Names> Spellings<'a, N> {
     pub fn new(names: &'a N, scratch: &'a str) -> Self {
-        Spellings { names, scratch, experiments: 0, listings: BTreeMap::new() }
+        Spellings { names, scratch, experiments: 0, listings: HashMap::new() }
     }
 
     /// True if it has created files.
@@ -138,11 +138,12 @@ impl<'a, N: Names> Spellings<'a, N> {
                 directories.entry(split(path).0).or_default().entry(path).or_insert(key);
             }
         }
-        directories.retain(|_, keys| may_clash(keys.keys().map(|path| split(path).1)));
+        let mut directories: Vec<_> = directories.into_values().collect();
+        directories.retain(|keys| may_clash(keys.keys().map(|path| split(path).1)));
         if directories.is_empty() || !self.ignores_spelling()? {
             return Ok(());
         }
-        for keys in directories.values() {
+        for keys in &directories {
             let together = self.new_experiment();
             for (path, key) in keys {
                 let part = split(path).1;
@@ -254,7 +255,7 @@ pub(super) fn check_case<'n>(
 ) -> Result<(), SpellingError> {
     let folded = |path: &'n str| (split(path).0, split(path).1.to_ascii_lowercase());
     // The first spelling of each path, and its key if it has one.
-    let mut first: BTreeMap<_, _> =
+    let mut first: HashMap<_, _> =
         kept.flat_map(paths).map(|path| (folded(path), (path, None))).collect();
     let mut tried = BTreeSet::new();
     for key in wanted {

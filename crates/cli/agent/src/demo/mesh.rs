@@ -11,6 +11,7 @@ use tribune_mesh_model::entry::{
     ServiceRouter, ServiceSplit, ServiceSplitter, Subset,
 };
 use tribune_mesh_model::kind;
+use tribune_ordering::CollectOrdered as _;
 
 use super::instance::Fleet;
 use super::sample::{CANARY, STABLE};
@@ -22,7 +23,7 @@ pub(super) const CANARY_PERCENT: u8 = 10;
 pub(super) fn entries() -> Vec<Entry> {
     let defaults = ProxyDefaults {
         name: kind::GLOBAL.into(),
-        config: Some([("protocol".into(), Opaque("http".into()))].into()),
+        config: Some([("protocol".into(), Opaque("http".into()))].into_iter().collect_map()),
         ..ProxyDefaults::default()
     };
     let routing = [defaults.into(), resolver().into(), splitter().into(), router().into()];
@@ -37,7 +38,9 @@ fn resolver() -> ServiceResolver {
     ServiceResolver {
         name: "api".into(),
         default_subset: "stable".into(),
-        subsets: [("stable".into(), subset(STABLE)), ("canary".into(), subset(CANARY))].into(),
+        subsets: [("stable".into(), subset(STABLE)), ("canary".into(), subset(CANARY))]
+            .into_iter()
+            .collect_map(),
         ..ServiceResolver::default()
     }
 }

@@ -42,8 +42,8 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
         return Err(Failure::text("Cannot specify both -billable and -connect flags"));
     }
     let client = console.client(flags)?;
-    let mut found = console.wait(client.operator().usage(), "Error fetching usage information")?;
-    let (datacenter, usage) = found.usage.pop_first().unwrap_or_default();
+    let found = console.wait(client.operator().usage(), "Error fetching usage information")?;
+    let (datacenter, usage) = found.usage.into_iter().next().unwrap_or_default();
     let head = |first: &str, second: &str| vec![first.to_owned(), second.to_owned()];
     let row = |name: &str, count: usize| head(name, &count.to_string());
     let mut parts = Vec::new();

@@ -8,6 +8,7 @@ use tribune_api::visible;
 use tribune_archive::{Count, Meta, Row, record_name, to_json};
 use tribune_cli_base::output::{FORMAT_FLAG, columns, indented, wants_json};
 use tribune_cli_base::{Command, Console, Failure, Flag, Parsed, Run};
+use tribune_ordering::Order as _;
 
 use super::{is_selected, size};
 
@@ -104,7 +105,7 @@ struct Sizes(Vec<(String, Count)>);
 impl Sizes {
     fn of(groups: BTreeMap<impl Into<String>, Count>) -> Sizes {
         let mut groups: Vec<_> = groups.into_iter().map(|(name, sum)| (name.into(), sum)).collect();
-        groups.sort_by_key(|(_, sum)| Reverse(sum.bytes));
+        groups.order_by_key(|(_, sum)| Reverse(sum.bytes));
         Sizes(groups)
     }
 

@@ -1,7 +1,7 @@
 //! YAML as a stream of events. So values keep their spelling, and aliases have a limit: a few lines
 //! of them can stand for gigabytes.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeSet, HashMap};
 
 use granit_parser::Event;
 
@@ -18,7 +18,7 @@ pub(super) fn check(text: &str) -> Result<(), FormatError> {
 
 pub(super) fn spread(text: &str) -> Result<Leaves, FormatError> {
     let yaml = validate(text)?;
-    let mut reader = Reader { events: yaml.events(), anchors: BTreeMap::new(), anchors_bytes: 0 };
+    let mut reader = Reader { events: yaml.events(), anchors: HashMap::new(), anchors_bytes: 0 };
     let mut documents = Vec::new();
     while let Some(event) = reader.events.next() {
         documents.extend(reader.node(event, 0)?);
@@ -43,7 +43,7 @@ fn has_content(document: &Leaves) -> bool {
 
 struct Reader<I> {
     events: I,
-    anchors: BTreeMap<usize, Leaves>,
+    anchors: HashMap<usize, Leaves>,
     anchors_bytes: usize,
 }
 

@@ -5,7 +5,7 @@
 //! Invariant: a repair keeps the number of each line.
 
 use std::borrow::Cow;
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, HashSet};
 
 use granit_parser::{ErrorKind, Event, ScanError, StructureStyle, options};
 use tribune_yaml::Parser;
@@ -25,7 +25,7 @@ const MASK_START: u32 = 0x10_ff00;
 pub(super) struct ValidYaml<'a> {
     text: Cow<'a, str>,
     /// The stand-ins that repairs have put into it.
-    masks: BTreeSet<char>,
+    masks: HashSet<char>,
 }
 
 impl ValidYaml<'_> {
@@ -57,7 +57,7 @@ impl ValidYaml<'_> {
     }
 }
 
-fn private_characters(text: &str) -> BTreeSet<char> {
+fn private_characters(text: &str) -> HashSet<char> {
     text.chars().filter(|character| u32::from(*character) >= MASK_START).collect()
 }
 

@@ -3,7 +3,7 @@
 //!
 //! Invariant: a read that is only for a note never fails a command.
 
-use std::collections::BTreeMap;
+use std::collections::HashMap;
 
 use tribune_api::history::{KeyDiff, KeyVersion};
 use tribune_cli_base::Failure;
@@ -117,7 +117,8 @@ pub(super) fn burst_start<'a>(
 /// A line for each shortened burst after an index, or else for each that the last change ends.
 pub(crate) fn burst_notes(versions: &[KeyVersion], from: Option<&str>) -> Vec<String> {
     let from = from.and_then(|index| index.parse::<u64>().ok());
-    let (mut newer, mut notes) = (BTreeMap::<&str, Vec<u64>>::new(), Vec::new());
+    let mut newer = HashMap::<&str, Vec<u64>>::new();
+    let mut notes = Vec::new();
     let last_index = versions.first().map(|last| last.index);
     for version in versions {
         let newer = newer.entry(&version.key).or_default();

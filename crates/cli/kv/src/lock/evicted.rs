@@ -6,7 +6,7 @@
 //! A read shows only the latest state, so a release just before the deletion may go unseen. The
 //! contender then waits needlessly, because it cannot tell that holder from one that still runs.
 
-use std::collections::BTreeMap;
+use std::collections::HashMap;
 use std::convert::Infallible;
 use std::time::Duration;
 
@@ -46,7 +46,7 @@ impl Sighting {
 pub(super) struct EvictedHolders {
     last_sighting: Option<Sighting>,
     /// The latest time by which each session's program has stopped.
-    deadlines: BTreeMap<String, Instant>,
+    deadlines: HashMap<String, Instant>,
 }
 
 impl EvictedHolders {

@@ -1,7 +1,7 @@
 //! `run`: starts a program with keys as environment variables, and again when they change.
 //! Invariant: keys that cannot be variables leave the running program alone.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::ffi::OsStr;
 use std::io::{self, IsTerminal as _};
 use std::os::unix::ffi::OsStrExt as _;
@@ -83,7 +83,7 @@ struct Runner<'a> {
     /// Those that the program was last told of.
     variables: Files,
     /// The keys behind them, by prefix.
-    held: BTreeMap<String, HeldKeys>,
+    held: HashMap<String, HeldKeys>,
     /// True until a new process has run for one interval: bad keys may end it at once.
     is_on_trial: bool,
     /// The Ctrl-C to pass on after the last report.
@@ -116,7 +116,7 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
         stop_time,
         program,
         variables,
-        held: BTreeMap::new(),
+        held: HashMap::new(),
         is_on_trial: false,
         interrupt: None,
     };
@@ -251,7 +251,7 @@ impl Runner<'_> {
     }
 
     /// What to remember of the newest keys; none if the cluster may have lost some.
-    fn unless_lost(&mut self, console: &mut Console) -> Option<BTreeMap<String, HeldKeys>> {
+    fn unless_lost(&mut self, console: &mut Console) -> Option<HashMap<String, HeldKeys>> {
         let all = self.inputs.keys.iter().map(|(prefix, keys)| {
             let before = self.held.get(prefix).cloned().unwrap_or_default();
             Ok((prefix.clone(), before.replaced_by(keys.held())?))

@@ -4,6 +4,7 @@
 //! once, to add the operator's, and the restore removes it.
 
 use std::net::IpAddr;
+use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
 use serde::Deserialize;
@@ -13,6 +14,7 @@ use tribune_api::operator::mode::ModeReport;
 use tribune_archive::ConsulVersion;
 use tribune_cli_base::Failure;
 use tribune_client::{Client, Token, raw};
+use tribune_ordering::CollectOrdered as _;
 
 use super::decision::{self, Contact, Progress};
 use super::{JOURNAL, Journal, marker};
@@ -42,30 +44,30 @@ pub(super) async fn find(
     report: &ModeReport,
     gossip_port: u16,
 ) -> Result<Servers, Failure> {
-    let mut found = crate::run::old_servers(directory)?;
+    let old = crate::run::old_servers(directory)?;
     let members = consul::members(consul).await.unwrap_or_default();
     let new = members.iter().filter(|member| member.is_server() && member.port == gossip_port);
-    let new = Servers::from_iter(
-        new.filter_map(|member| Some((member.name.clone(), member.raft_address()?))),
-    );
-    found.retain(|_, address| {
-        !servers::is_tribune(report, *address) && !new.values().any(|other| other == address)
-    });
+    let new = new.filter_map(|member| Some((member.name.clone(), member.raft_address()?)));
+    let new: Servers = new.collect_map();
+    let is_vacant = |address: SocketAddr| {
+        !servers::is_tribune(report, address) && !new.values().any(|other| *other == address)
+    };
+    let mut found = old.into_iter().filter(|(_, address)| is_vacant(*address)).collect_map();
     found.extend(new);
     let probed = servers::probe(&found, &[]).await;
-    found.retain(|name, _| probed.get(name) == Some(&Liveness::Running));
-    Ok(found)
+    let is_running = |name: &String| probed.get(name) == Some(&Liveness::Running);
+    Ok(found.into_iter().filter(|(name, _)| is_running(name)).collect_map())
 }
 
 /// For a run that continues in the gap, where the wait for a healthy cluster is an outage.
 pub(super) async fn warning_of_absent(new_servers: &Servers) -> Option<String> {
-    let mut probed = servers::probe(new_servers, &[]).await;
-    probed.retain(|_, liveness| *liveness != Liveness::Running);
-    (!probed.is_empty()).then(|| {
+    let probed = servers::probe(new_servers, &[]).await;
+    let absent = servers::other_than(&probed, Liveness::Running);
+    (!absent.is_empty()).then(|| {
         format!(
             "Warning: these Consul servers do not run: {}. Writes may fail until they do. Start \
              them, or stop this command and run it with -undo",
-            listed(probed.keys())
+            listed(absent)
         )
     })
 }

@@ -10,6 +10,7 @@ use tokio::time::sleep;
 use tribune_api::operator::RaftConfiguration;
 use tribune_cli_base::{Console, Failure};
 use tribune_client::Client;
+use tribune_ordering::CollectOrdered as _;
 
 use crate::consul::{self, Member};
 use crate::join::join_all;
@@ -24,23 +25,23 @@ const JOIN_TIME_MAX: Duration = Duration::from_secs(5);
 pub(super) async fn raft_servers(consul: &Client) -> Result<Servers, Failure> {
     let raft: RaftConfiguration = consul::read(consul, "/v1/operator/raft/configuration").await?;
     let servers = raft.servers.into_iter();
-    Ok(servers.filter_map(|server| Some((server.node, server.address.parse().ok()?))).collect())
+    Ok(servers.filter_map(|server| Some((server.node, server.address.parse().ok()?))).collect_map())
 }
 
 /// Before the gap: only by TCP, and only from this machine.
 pub(super) async fn check_from_here(consul: &Client, port: u16) -> Result<(), Failure> {
     let mut addresses = raft_servers(consul).await?;
     addresses.values_mut().for_each(|address| address.set_port(port));
-    let mut probed = servers::probe(&addresses, &[]).await;
-    probed.retain(|_, liveness| *liveness != Liveness::Running);
-    if probed.is_empty() {
+    let probed = servers::probe(&addresses, &[]).await;
+    let closed = servers::other_than(&probed, Liveness::Running);
+    if closed.is_empty() {
         return Ok(());
     }
     Err(Failure::text(format!(
         "Cannot connect to port {port} of {}. Let all agents reach it, by TCP and UDP. If they \
          can, and only this machine cannot, add -force. If they cannot, -force causes an outage, \
          in which sessions can expire",
-        listed(probed.keys())
+        listed(closed)
     )))
 }
 

@@ -130,8 +130,9 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
 async fn compare_security(routes: &Routes, survey: &Survey, old: &OldConfig) -> Vec<Finding> {
     let running = security::read(routes, &survey.servers()).await;
     // All new servers get the same settings, so one label stands for them in the messages.
-    let planned = [("the new servers".to_owned(), Ok(new_config::security(old, survey)))];
-    security::compare(&running, &planned.into(), security::ADVICE_FOR_PLAN)
+    let mut planned = security::ServerSettings::new();
+    planned.insert("the new servers".to_owned(), Ok(new_config::security(old, survey)));
+    security::compare(&running, &planned, security::ADVICE_FOR_PLAN)
 }
 
 fn new_servers(flags: &Parsed) -> Result<BTreeMap<String, IpAddr>, Failure> {

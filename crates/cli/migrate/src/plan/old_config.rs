@@ -9,6 +9,7 @@ use tribune_cli_base::Failure;
 use tribune_config::table::{self, KeyType, Row};
 use tribune_config::value::{Data, Position, Value};
 use tribune_config::{Environment as _, Machine, hcl, json};
+use tribune_ordering::Order as _;
 
 use crate::failed;
 
@@ -109,7 +110,7 @@ fn files(path: &Path) -> std::io::Result<Vec<PathBuf>> {
     }
     let mut files = Vec::from_iter(Machine.list_dir(path)?.into_iter().map(|name| path.join(name)));
     files.retain(|file| file.extension().is_some_and(|end| end == "hcl" || end == "json"));
-    files.sort();
+    files.order();
     Ok(files)
 }
 

@@ -6,6 +6,7 @@ use serde::{Deserialize, Serialize};
 use tribune_api::operator::RaftConfiguration;
 use tribune_cli_base::Failure;
 use tribune_client::Client;
+use tribune_ordering::CollectOrdered as _;
 use tribune_state::acl::templates::MANAGEMENT_ID;
 
 use crate::consul::{self, AgentInfo, Member};
@@ -140,7 +141,7 @@ impl Survey {
         let servers = self.raft.servers.iter();
         servers
             .filter_map(|server| Some((server.node.clone(), server.address.parse().ok()?)))
-            .collect()
+            .collect_map()
     }
 
     /// Consul's own agents that have not left.

@@ -3,11 +3,12 @@
 //! Invariant: the HTTP clients made here carry no token. Any member of the pool can name any
 //! address, and a client machine must not learn the operator's token.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::time::Duration;
 
 use tribune_cli_base::{Failure, Flag, Parsed};
 use tribune_client::{Client, raw};
+use tribune_ordering::{CollectOrdered as _, Order as _};
 
 use crate::consul::{self, AgentInfo, Member};
 use crate::join::join_all;
@@ -41,7 +42,7 @@ pub(super) async fn living(tribune: &Tribune) -> Result<Vec<Member>, Failure> {
 /// Tries the addresses that the operator has given, and a sample of other agents. For those, it
 /// takes the port of `entry`, which is the agent of `-http-addr`.
 pub(super) async fn find(entry: &Client, flags: &Parsed, agents: &[Member]) -> AgentApis {
-    let given: BTreeMap<&str, &str> = flags.map("agent-addr").collect();
+    let given: HashMap<&str, &str> = flags.map("agent-addr").collect();
     let entry_info = consul::get::<AgentInfo>(entry, "/v1/agent/self").await;
     let entry_name = entry_info.ok().map(|info| info.config.node_name);
     let mut apis = AgentApis::new();
@@ -61,7 +62,7 @@ pub(super) async fn find(entry: &Client, flags: &Parsed, agents: &[Member]) -> A
     }
     let probes =
         apis.into_iter().map(async |(name, api)| answers(&api).await.then_some((name, api)));
-    join_all(probes).await.into_iter().flatten().collect()
+    join_all(probes).await.into_iter().flatten().collect_map()
 }
 
 /// Finds the names in `-agent-addr` that would be ignored.
@@ -79,7 +80,7 @@ pub(super) fn unknown_names(flags: &Parsed, agents: &[Member]) -> Vec<Finding> {
 /// Agents at even steps through the addresses, so that the sample covers many networks.
 fn sample(agents: &[Member]) -> Vec<&Member> {
     let mut sorted: Vec<&Member> = agents.iter().collect();
-    sorted.sort_by_cached_key(|agent| agent.gossip_address());
+    sorted.order_by_cached_key(|agent| agent.gossip_address());
     let step = agents.len().div_ceil(SAMPLE_MAX).max(1);
     sorted.into_iter().step_by(step).collect()
 }

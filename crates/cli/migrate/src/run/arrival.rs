@@ -5,7 +5,7 @@
 //! Invariant: a move succeeds only if a request has worked through every agent that was alive
 //! before it, and that has neither left nor been replaced by Tribune's.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::net::IpAddr;
 use std::time::{Duration, Instant};
 
@@ -43,11 +43,11 @@ struct ExpectedAgent {
 #[derive(Debug, Default)]
 struct Evidence {
     /// The result of the last request through each agent, by its name.
-    requests: BTreeMap<String, RequestResult>,
+    requests: HashMap<String, RequestResult>,
     /// The addresses whose calls a server has answered.
     served: BTreeSet<IpAddr>,
     /// The coordinates when they were first read. They may come from Consul's snapshot.
-    first_coordinates: Option<BTreeMap<String, Option<Coordinate>>>,
+    first_coordinates: Option<HashMap<String, Option<Coordinate>>>,
     /// The agents whose coordinates have changed since then.
     updated: BTreeSet<String>,
 }

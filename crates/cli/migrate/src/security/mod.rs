@@ -12,6 +12,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 
 use tribune_client::{Client, Error, Token};
+use tribune_ordering::CollectOrdered as _;
 
 use self::values::{AgentSelf, DefaultToken};
 pub(crate) use self::values::{SecuritySettings, default_settings};
@@ -42,7 +43,7 @@ pub(crate) async fn read(routes: &Routes, servers: &Servers) -> ServerSettings {
     let reads = servers
         .iter()
         .map(async |(name, address)| (name.clone(), read_one(routes, name, *address).await));
-    join_all(reads).await.into_iter().collect()
+    join_all(reads).await.into_iter().collect_map()
 }
 
 async fn read_one(

@@ -10,6 +10,7 @@ use tribune_archive::ConsulVersion;
 use tribune_client::Token;
 use tribune_config::display;
 use tribune_config::settings::Settings;
+use tribune_ordering::CollectOrdered as _;
 
 use super::DEFAULT_TOKEN_KEY;
 use super::table::{self, Form, GOSSIP_KEY, Setting};
@@ -84,7 +85,9 @@ impl SecuritySettings {
             DefaultToken::None
         };
         SecuritySettings {
-            values: table::all().map(|setting| (setting.key(), in_files(setting, files))).collect(),
+            values: table::all()
+                .map(|setting| (setting.key(), in_files(setting, files)))
+                .collect_map(),
             without_effect: BTreeSet::new(),
             default_token,
         }

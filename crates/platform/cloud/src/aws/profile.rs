@@ -3,7 +3,7 @@
 //! Source: AWS SDKs and Tools Reference Guide, "Using shared config and credentials files"; the
 //! shared files as botocore 1.45, AWS's library for Python, reads them.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashMap};
 
 use super::keys::{Keys, PartialKeys};
 use crate::environment::Environment;
@@ -14,7 +14,7 @@ use crate::settings::read_file;
 /// The sections of both files, by titles such as `default`, `join` or `services local`.
 #[derive(Default)]
 pub(super) struct SharedFiles {
-    sections: BTreeMap<String, Profile>,
+    sections: HashMap<String, Profile>,
 }
 
 impl SharedFiles {

@@ -5,6 +5,7 @@
 use hyper::Uri;
 use jiff::Timestamp;
 use ring::{digest, hmac};
+use tribune_ordering::Order as _;
 
 use super::api::Service;
 use super::keys::Keys;
@@ -30,7 +31,7 @@ impl Signer {
             .with_header("host", host)
             .with_header("x-amz-date", &time)
             .with_header("x-amz-security-token", session_token);
-        call.headers.sort();
+        call.headers.order();
 
         let date = now.strftime("%Y%m%d").to_string();
         let scope = format!("{date}/{}/{}/aws4_request", self.region, self.service.name());

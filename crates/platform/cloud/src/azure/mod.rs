@@ -8,7 +8,7 @@ mod account;
 mod certificate;
 mod clouds;
 
-use std::collections::BTreeMap;
+use std::collections::HashMap;
 
 use serde::Deserialize;
 use serde::de::IgnoredAny;
@@ -135,7 +135,7 @@ struct Page {
 #[derive(Default, Deserialize)]
 #[serde(default)]
 struct NetworkInterface {
-    tags: BTreeMap<String, TagValue>,
+    tags: HashMap<String, TagValue>,
     properties: InterfaceProperties,
 }
 

@@ -2,7 +2,7 @@
 //!
 //! Source: Google's AIP-4117, "External Account Credentials".
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashMap};
 
 use serde::Deserialize;
 use serde::de::IgnoredAny;
@@ -46,7 +46,7 @@ impl TokenSource {
         if name.is_empty() {
             return Ok(text.trim().to_owned());
         }
-        let mut fields: BTreeMap<String, Value> = decode_json(&text).unwrap_or_default();
+        let mut fields: HashMap<String, Value> = decode_json(&text).unwrap_or_default();
         match fields.remove(name) {
             Some(Value::String(token)) => Ok(token),
             _ => Err(SettingsError::NoTokenField(name.clone()).into()),

@@ -1,7 +1,7 @@
 //! Reads the YAML of a kubeconfig. Outside of an extension, every scalar is a string or null, so a
 //! token or a name that looks like a number keeps its spelling.
 
-use std::collections::BTreeMap;
+use std::collections::HashMap;
 
 use granit_parser::{Event, Options, ScanError};
 use serde::Deserialize;
@@ -88,7 +88,7 @@ impl Collection {
 /// The nodes that aliases can refer to.
 #[derive(Default)]
 struct Anchors {
-    nodes: BTreeMap<usize, Value>,
+    nodes: HashMap<usize, Value>,
     copied_bytes: usize,
 }
 

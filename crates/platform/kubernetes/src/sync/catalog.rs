@@ -3,8 +3,9 @@
 use std::collections::BTreeMap;
 
 use futures_util::future::join_all;
-use tribune_api::catalog::{CatalogDeregistration, CatalogRegistration, TextMap};
+use tribune_api::catalog::{CatalogDeregistration, CatalogRegistration};
 use tribune_client::{Client, Error};
+use tribune_ordering::CollectOrdered as _;
 
 use super::changes::{Change, Changes};
 use super::instance::Instance;
@@ -82,7 +83,7 @@ impl<'a> Catalog<'a> {
             return Err(Problem::NodeHasAgent { node: self.node.to_owned() });
         }
         let rows = self.client.catalog().node(self.node).await?.services.unwrap_or_default();
-        Ok(rows.into_iter().map(|row| (row.id.clone(), Instance::from(row))).collect())
+        Ok(rows.into_iter().map(|row| (row.id.clone(), Instance::from(row))).collect_map())
     }
 
     async fn write(&self, change: &Change) -> Result<(), Error> {
@@ -94,7 +95,7 @@ impl<'a> Catalog<'a> {
                     node,
                     // Each instance has its own address, so the node's is never used.
                     address: "127.0.0.1".to_owned(),
-                    node_meta: Some(TextMap::from([source])),
+                    node_meta: Some([source].into_iter().collect_map()),
                     skip_node_update: true,
                     service: Some(instance.clone().into()),
                     ..CatalogRegistration::default()

@@ -2,10 +2,11 @@
 //!
 //! Invariant: a mistake in an annotation takes no ready endpoint out of the catalog.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 
 use tribune_api::catalog::{TextMap, Weights};
 use tribune_api::metadata::META_PAIRS_MAX;
+use tribune_ordering::{CollectOrdered as _, Order as _};
 
 use super::Options;
 use super::annotations::ServiceAnnotations;
@@ -24,7 +25,7 @@ pub(super) struct Wanted<'a> {
     pub problems: Vec<Problem>,
     pub remarks: BTreeSet<(ObjectName, Remark)>,
     /// Services with node ports, while the nodes are not known. Their instances stay.
-    pub waiting_for_nodes: BTreeSet<ObjectName>,
+    pub waiting_for_nodes: HashSet<ObjectName>,
     /// The ids of the ready endpoints of services with a mistake.
     kept_endpoints: BTreeSet<String>,
     kept_namespaces: BTreeSet<String>,
@@ -38,7 +39,7 @@ impl<'a> Wanted<'a> {
             instances: BTreeMap::new(),
             problems: Vec::new(),
             remarks: BTreeSet::new(),
-            waiting_for_nodes: BTreeSet::new(),
+            waiting_for_nodes: HashSet::new(),
             kept_endpoints: BTreeSet::new(),
             kept_namespaces: BTreeSet::new(),
         }
@@ -50,13 +51,18 @@ impl<'a> Wanted<'a> {
         slices: &Objects<EndpointSlice>,
         nodes: Option<&Objects<Node>>,
     ) {
-        let mut by_service: BTreeMap<(&str, &str), Vec<&EndpointSlice>> = BTreeMap::new();
+        let mut by_service: HashMap<(&str, &str), Vec<&EndpointSlice>> = HashMap::new();
         for slice in slices.values() {
             let name = (&*slice.metadata.namespace, &*slice.metadata.labels.service_name);
             by_service.entry(name).or_default().push(slice);
         }
+        // The order of the names decides between instances with the same id.
+        let mut services: Vec<_> = services.iter().collect();
+        services.order_by_key(|&(name, _)| name);
         for (name, service) in services {
-            let slices = by_service.remove(&(&*name.namespace, &*name.name)).unwrap_or_default();
+            let mut slices =
+                by_service.remove(&(&*name.namespace, &*name.name)).unwrap_or_default();
+            slices.order_by(|one, other| one.metadata.name.cmp(&other.metadata.name));
             let mut remarks = Vec::new();
             self.add_service(name, service, &slices, nodes, &mut remarks);
             self.remarks.extend(remarks.into_iter().map(|remark| (name.clone(), remark)));
@@ -180,7 +186,7 @@ impl<'a> Wanted<'a> {
             (NAMESPACE_KEY, &name.namespace),
         ];
         let own = marks.iter().chain(&target.origin);
-        let mut meta: TextMap = own.map(|&(key, value)| (key.into(), value.into())).collect();
+        let mut meta: TextMap = own.map(|&(key, value)| (key.into(), value.into())).collect_map();
         let named = target.ports.iter().filter(|(name, _)| !name.is_empty());
         let ports = named.map(|(name, number)| (format!("port-{name}"), number.to_string()));
         for (key, value) in ports.chain(annotated.clone()) {
