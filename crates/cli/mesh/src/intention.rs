@@ -8,6 +8,7 @@ use tribune_cli_base::{Command, Console, Failure, Flag, Parsed, Run, WordRule};
 use tribune_mesh_model::codec::{self, Lenient};
 use tribune_mesh_model::entry::Action;
 use tribune_mesh_model::intention::ApiIntention;
+use tribune_ordering::CollectOrdered as _;
 
 use super::{Agent, failed, read_text};
 
@@ -141,7 +142,7 @@ fn described(console: &mut Console, flags: &Parsed) -> Result<Vec<ApiIntention>,
             meta: flags
                 .map("meta")
                 .map(|(key, value)| (key.to_owned(), value.to_owned()))
-                .collect(),
+                .collect_map(),
             ..ApiIntention::default()
         }]),
         _ => Err(Failure::text("Error: Must specify two arguments: source and destination")),

@@ -3,8 +3,7 @@
 //! Invariant: no token is written to their files. The first token of their empty cluster is used
 //! once, to add the operator's, and the restore removes it.
 
-use std::net::IpAddr;
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::time::{Duration, Instant};
 
 use serde::Deserialize;

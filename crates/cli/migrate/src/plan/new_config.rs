@@ -13,6 +13,7 @@ use tribune_cli_base::Failure;
 use tribune_cli_base::output::indented;
 use tribune_config::table::{Guard, Row};
 use tribune_config::{AgentArgs, Machine};
+use tribune_ordering::CollectOrdered as _;
 
 use super::findings::Finding;
 use super::old_config::OldConfig;
@@ -147,7 +148,7 @@ fn settings(
 /// What all new servers take over from the datacenter.
 fn shared_settings(old: &OldConfig, survey: &Survey) -> BTreeMap<&'static str, Json> {
     let kept = old.rows().filter(|(row, _)| !is_replaced(row) && !is_left_out(row));
-    let mut settings: BTreeMap<_, _> = kept.map(|(row, value)| (row.key, value.clone())).collect();
+    let mut settings = kept.map(|(row, value)| (row.key, value.clone())).collect_map();
     // The key in the files is only the first that the datacenter had.
     settings.remove("encrypt");
     settings.extend(survey.gossip_keys.first().map(|key| ("encrypt", json!(key))));
