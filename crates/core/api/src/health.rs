@@ -110,15 +110,6 @@ pub struct CheckServiceNode {
 }
 
 impl CheckServiceNode {
-    /// Decodes a response of `health/service`, in which `null` stands for no instances.
-    ///
-    /// # Errors
-    /// If the response is not such a list.
-    #[inline(never)]
-    pub fn list_from_json(json: &[u8]) -> serde_json::Result<Vec<CheckServiceNode>> {
-        serde_json::from_slice(json).map(Option::unwrap_or_default)
-    }
-
     /// The host and the port of the instance. Without an address of its own, it is at that of its
     /// node.
     pub fn address(&self) -> String {

@@ -75,7 +75,7 @@ impl Request {
         };
         match result {
             Err(RpcError::NoLeader { cause: None }) => {
-                Err(RpcError::NoLeader { cause: Box::pin(context.api.why_no_leader()).await })
+                Err(RpcError::NoLeader { cause: context.api.why_no_leader().await })
             }
             Err(RpcError::Stopping | RpcError::LeadershipLost)
                 if method.kind != MethodKind::Write =>
@@ -220,7 +220,7 @@ pub(crate) async fn context(
     let api = match other_datacenter(&options.datacenter, &home.config) {
         None => home.clone(),
         Some(name) => {
-            let remote = Box::pin(home.in_datacenter(&name)).await?;
+            let remote = home.in_datacenter(&name).await?;
             Arc::new(remote.ok_or(ClusterError::NoPathToDatacenter)?)
         }
     };
