@@ -1,6 +1,7 @@
 //! All routes and warnings of a table, as text that other programs and versions can show.
 
 use serde::{Deserialize, Serialize};
+use tribune_ordering::Order as _;
 
 use super::LeftOutInstances;
 use crate::model::{Action, Effect, Origin, Route, Split, Step, Warning};
@@ -61,7 +62,7 @@ pub struct WarningRow {
 
 pub fn listing(table: &Table, left_out: &LeftOutInstances) -> Listing {
     let mut entries = Vec::from_iter(table.entries());
-    entries.sort_by(|one, other| one.rank().cmp(&other.rank()));
+    entries.order_by(|one, other| one.rank().cmp(&other.rank()));
     Listing {
         routes: entries.iter().map(|entry| RouteRow::of(&entry.route)).collect(),
         warnings: table

@@ -10,6 +10,7 @@ mod tests;
 
 use serde::{Deserialize, Serialize};
 use tribune_balancer_core::matcher::host;
+use tribune_ordering::Order as _;
 
 pub use self::left_out::LeftOutInstances;
 pub use self::listing::{BackendRow, Listing, RouteRow, WarningRow, listing};
@@ -287,7 +288,7 @@ fn warnings(
     };
     let mut all = Vec::from_iter(table.warnings());
     all.retain(|warning| names_host(warning) || concerns(warning));
-    all.sort_by_key(|warning| !names_host(warning));
+    all.order_by_key(|warning| !names_host(warning));
     all.into_iter().take(ROWS_MAX).map(|warning| WarningRow::of(warning, left_out)).collect()
 }
 

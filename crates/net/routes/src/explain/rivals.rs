@@ -2,6 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 use tribune_balancer_core::matcher::path;
+use tribune_ordering::Order as _;
 
 use super::{ROWS_MAX, RouteRow};
 use crate::model::{Condition, Priority, Request, Route, Transport};
@@ -33,8 +34,8 @@ pub(super) fn of(
             && (listener.carries(route.transport) || !listener.is_tcp && !route.transport.is_tcp())
             && fits_host(&route.condition, &request)
     }));
-    rivals.sort_by(|one, other| one.rank().cmp(&other.rank()));
-    rivals.sort_by_cached_key(|entry| !matches(&entry.route));
+    rivals.order_by(|one, other| one.rank().cmp(&other.rank()));
+    rivals.order_by_cached_key(|entry| !matches(&entry.route));
     let rival = |entry @ Entry { route, standing, .. }: &Entry| Rival {
         route: RouteRow::of(route),
         matches: matches(route),

@@ -10,6 +10,7 @@ use serde_json::{Map, Value};
 use tribune_api::duration::GoDuration;
 use tribune_api::suggestions::nearest;
 use tribune_balancer_core::limits::parse_network;
+use tribune_ordering::CollectOrdered as _;
 
 use crate::model::{Pattern, joined};
 
@@ -39,7 +40,7 @@ pub(super) trait Setting: Sized {
 
 impl<'a> Block<'a> {
     pub fn top(object: &'a Map<String, Value>) -> Block<'a> {
-        let members = object.iter().map(|(key, value)| (key.as_str(), value)).collect();
+        let members = object.iter().map(|(key, value)| (key.as_str(), value)).collect_map();
         Block { place: String::new(), members, known: BTreeSet::new() }
     }
 
@@ -79,8 +80,12 @@ impl<'a> Block<'a> {
     }
 
     pub fn list<T: Setting>(&mut self, key: &'a str) -> Result<Vec<T>, SettingsError> {
-        let items = self.value(key).map(items_of).unwrap_or_default().iter().enumerate();
-        items.map(|(position, item)| self.typed(&format!("{key}[{position}]"), item)).collect()
+        let items = self.value(key).map(items_of).unwrap_or_default();
+        let mut list = Vec::new();
+        for (position, item) in items.iter().enumerate() {
+            list.push(self.typed(&format!("{key}[{position}]"), item)?);
+        }
+        Ok(list)
     }
 
     /// One of some words.
@@ -90,11 +95,16 @@ impl<'a> Block<'a> {
         words: &[(&str, T)],
     ) -> Result<Option<T>, SettingsError> {
         let Some(text) = self.text(key)? else { return Ok(None) };
-        let found = words.iter().find(|(word, _)| *word == text).map(|(_, value)| Some(*value));
-        found.ok_or_else(|| {
-            let words = joined(words.iter().map(|(word, _)| word), ", ");
-            self.error(key, format!("must be one of {words}, not {text:?}"))
-        })
+        for (word, value) in words {
+            if *word == text {
+                return Ok(Some(*value));
+            }
+        }
+        let mut choices = Vec::new();
+        for (word, _) in words {
+            choices.push(*word);
+        }
+        Err(self.error(key, format!("must be one of {}, not {text:?}", choices.join(", "))))
     }
 
     /// An inner block. Repeated ones are merged, unless they set the same key.

@@ -2,6 +2,7 @@
 
 use serde_json::Value;
 use tribune_balancer_core::matcher::host;
+use tribune_ordering::Order as _;
 
 use super::block::{Block, SettingsError};
 use super::certificates::NEEDS_CERTIFICATE;
@@ -122,7 +123,7 @@ impl RouteReader<'_> {
         if !self.settings.listeners.iter().any(|listener| listener.carries(transport)) {
             return Err(block.error("", format!("needs a listener for {transport}")));
         }
-        names.sort();
+        names.order();
         names.dedup();
         Ok(names)
     }

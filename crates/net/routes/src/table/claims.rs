@@ -1,6 +1,6 @@
 //! Holds a route from tags to what the operator allows: listeners, hosts, files and servers.
 
-use std::collections::BTreeSet;
+use tribune_ordering::{CollectOrdered as _, Order as _};
 
 use crate::model::{
     Action, AuthServer, Condition, HeaderEdit, Part, Problem, Route, Step, Transport, User,
@@ -19,8 +19,7 @@ pub(super) fn admit(route: &mut Route, settings: &Settings, problems: &mut Vec<P
     // Nor may a router expose another service at a host that this service could not claim.
     let owner = route.origin.service().unwrap_or_default();
     let others = route.action.backends().map(|key| key.service.as_str());
-    let written: BTreeSet<String> =
-        route.condition.named_hosts().into_iter().map(String::from).collect();
+    let written = route.condition.named_hosts().into_iter().map(String::from).collect_set();
     for service in [owner].into_iter().chain(others.filter(|other| *other != owner)) {
         match confined(&route.condition, service, allowed, problems) {
             Some(condition) => route.condition = condition,
@@ -130,7 +129,7 @@ fn place(route: &mut Route, settings: &Settings, problems: &mut Vec<Problem>) ->
             None => problems.push(Problem::UnknownListener(name.clone())),
         }
     }
-    route.listeners.sort();
+    route.listeners.order();
     route.listeners.dedup();
     if !route.listeners.is_empty() {
         return true;

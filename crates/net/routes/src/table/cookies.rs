@@ -3,6 +3,8 @@
 
 use std::collections::BTreeMap;
 
+use tribune_ordering::Order as _;
+
 use super::merge::warning;
 use crate::model::{Action, Effect, Forward, Origin, Problem, Route, Warning};
 
@@ -13,7 +15,7 @@ pub(super) fn warnings<'a>(routes: impl Iterator<Item = &'a Route>) -> Vec<Warni
         _ => None,
     }));
     // A route without a host meets all others, so it must be known before them.
-    sticky.sort_by_key(|(route, _)| route.condition.is_bound_to_hosts());
+    sticky.order_by_key(|(route, _)| route.condition.is_bound_to_hosts());
     let (mut owners, mut warnings) = (BTreeMap::<_, &Route>::new(), Vec::new());
     for (route, cookie) in sticky {
         let hosts = match &cookie.domain {

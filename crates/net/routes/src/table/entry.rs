@@ -3,11 +3,11 @@
 
 use std::any::Any;
 use std::cmp::Reverse;
-use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::sync::OnceLock;
 
 use tribune_balancer_core::matcher::host;
+use tribune_ordering::CollectOrdered as _;
 
 use super::yielding::Standing;
 use crate::model::{Origin, Route, Transport};
@@ -86,7 +86,7 @@ fn tls_hosts(route: &Route, settings: &Settings) -> Vec<TlsHost> {
     }
     let domains = route.tls.domains.iter().map(String::as_str);
     let names = route.condition.named_hosts().into_iter().chain(domains);
-    let names = BTreeSet::from_iter(names.map(|name| host::name(name).to_ascii_lowercase()));
+    let names = names.map(|name| host::name(name).to_ascii_lowercase()).collect_set();
     let wants_acme = route.tls.wants_acme && settings.tls.acme.is_some();
     let host = |name: String| TlsHost {
         wants_acme: wants_acme && is_dns_name(&name),

@@ -6,6 +6,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use tribune_ordering::{CollectOrdered as _, Order as _};
+
 use super::claims;
 use super::merge::{Candidate, subject};
 use super::yielding::whole_hosts;
@@ -50,29 +52,39 @@ enum Hosts {
     Any,
 }
 
-/// Returns the positions of the versions to leave out, each with the warnings that say why.
+/// A version that is left out, with the warnings that say why.
+pub(super) struct FaultyVersion {
+    pub position: usize,
+    pub warnings: Vec<Warning>,
+}
+
+/// Returns the versions to leave out, sorted by position.
 pub(super) fn leave_out(
     service: &str,
     oldest_first: &[(usize, &Assessment)],
-) -> BTreeMap<usize, Vec<Warning>> {
-    let mut left_out = harmful_to_earlier(service, oldest_first.iter().copied());
-    let newest_first = oldest_first.iter().rev().copied();
-    let remaining = newest_first.filter(|(position, _)| !left_out.contains_key(position));
-    let mut harmful_to_newer = harmful_to_earlier(service, remaining);
-    left_out.append(&mut harmful_to_newer);
+) -> Vec<FaultyVersion> {
+    let mut left_out = harmful_to_earlier(service, oldest_first);
+    left_out.order_by_key(|version| version.position);
+    let mut newest_first = oldest_first.to_vec();
+    newest_first.reverse();
+    newest_first.retain(|(position, _)| find(&left_out, *position).is_none());
+    left_out.append(&mut harmful_to_earlier(service, &newest_first));
+    left_out.order_by_key(|version| version.position);
     left_out
+}
+
+/// Looks for a version in the result of [`leave_out`].
+pub(super) fn find(left_out: &[FaultyVersion], position: usize) -> Option<&FaultyVersion> {
+    left_out.get(left_out.binary_search_by_key(&position, |version| version.position).ok()?)
 }
 
 /// Admits the versions in the given order, and returns the ones whose faults would take something
 /// from a version that was admitted before them.
-fn harmful_to_earlier<'a>(
-    service: &str,
-    versions: impl Iterator<Item = (usize, &'a Assessment)>,
-) -> BTreeMap<usize, Vec<Warning>> {
-    let mut harmful = BTreeMap::new();
+fn harmful_to_earlier(service: &str, versions: &[(usize, &Assessment)]) -> Vec<FaultyVersion> {
+    let mut harmful = Vec::new();
     let mut served = Coverage::default();
     let mut admitted_faults = BTreeSet::new();
-    for (position, version) in versions {
+    for &(position, version) in versions {
         // A version without a route would get requests only through the others' routes.
         let is_useless = !version.working.has_routes() && served.has_routes();
         let mut warnings = Vec::new();
@@ -91,7 +103,7 @@ fn harmful_to_earlier<'a>(
             served.add(version);
             admitted_faults.extend(version.faults.keys());
         } else {
-            harmful.insert(position, warnings);
+            harmful.push(FaultyVersion { position, warnings });
         }
     }
     harmful
@@ -159,8 +171,10 @@ impl Coverage {
     fn add(&mut self, version: &Assessment) {
         let Assessment { working, faults } = version;
         // Several routes can have one name, and that name works only if all of them do.
-        let faulty: BTreeSet<&Subject> = faults.keys().map(|fault| &fault.subject).collect();
-        let sound = working.subjects.iter().filter(|subject| !faulty.contains(subject));
+        // The faults are sorted by their subjects.
+        let faulty: Vec<&Subject> = faults.keys().map(|fault| &fault.subject).collect();
+        let sound =
+            working.subjects.iter().filter(|subject| faulty.binary_search(subject).is_err());
         self.subjects.extend(sound.cloned());
         self.hosts.add(&working.hosts);
         self.hosts_on_all_listeners.add(&working.hosts_on_all_listeners);
@@ -206,7 +220,7 @@ impl Hosts {
 
     fn of(route: &Route) -> Hosts {
         match whole_hosts(&route.condition) {
-            Some(names) => Hosts::Named(names.into_iter().map(str::to_owned).collect()),
+            Some(names) => Hosts::Named(names.into_iter().map(str::to_owned).collect_set()),
             None => Hosts::Any,
         }
     }

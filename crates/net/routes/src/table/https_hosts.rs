@@ -3,10 +3,12 @@
 //!
 //! Source: the behaviour of Traefik 3.7.1, recorded in `testdata/tags`.
 
+use std::sync::Arc;
+
 use tribune_balancer_core::matcher::host;
 
 use super::Entry;
-use super::maps::OrdMap;
+use super::maps::{ArcMap, OrdMap};
 use super::merge::warning;
 use super::usage::add;
 use crate::model::{Condition, Effect, Origin, Problem, Route, Step, Transport, Warning};
@@ -15,7 +17,7 @@ use crate::settings::Settings;
 /// Counts the routers by listener and host. An empty name stands for all listeners, or for a rule
 /// that names no host.
 #[derive(Clone, Default)]
-pub(super) struct HttpsHosts(OrdMap<(String, String), isize>);
+pub(super) struct HttpsHosts(ArcMap<String, OrdMap<String, isize>>);
 
 impl HttpsHosts {
     /// `step` is 1 for a route that is added, and -1 for one that is removed.
@@ -25,8 +27,12 @@ impl HttpsHosts {
         }
         let listeners = entry.route.listeners.iter().map(String::as_str).collect();
         for listener in or_unnamed(listeners) {
+            let mut hosts = self.0.take(listener);
             for name in or_unnamed(written_hosts(&entry.route)) {
-                add(&mut self.0, &(listener.to_owned(), name.to_owned()), step);
+                add(&mut hosts, &name.to_owned(), step);
+            }
+            if !hosts.is_empty() {
+                self.0.insert(listener.to_owned(), Arc::new(hosts));
             }
         }
     }
@@ -35,8 +41,10 @@ impl HttpsHosts {
     /// host comes only before a TCP route that takes every name.
     pub fn is_reserved_for_http(&self, tcp: &Route, listener: &str, name: &str) -> bool {
         let has = |pattern: &str| {
-            let key = |listener: &str| (listener.to_owned(), pattern.to_owned());
-            self.0.contains_key(&key(listener)) || self.0.contains_key(&key(UNNAMED))
+            let is_on = |listener: &str| {
+                self.0.get(listener).is_some_and(|hosts| hosts.contains_key(pattern))
+            };
+            is_on(listener) || is_on(UNNAMED)
         };
         let has_wildcard =
             name.split_once('.').is_some_and(|(_, parent)| has(&format!("*.{parent}")));

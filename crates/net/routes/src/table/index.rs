@@ -2,12 +2,12 @@
 //! hashes of hosts and path prefixes to routes, and the caller tests these in full.
 //! Invariant: it may offer a route that does not match, but never leaves out one that does.
 
-use std::collections::BTreeSet;
 use std::hash::Hasher;
 use std::sync::Arc;
 
 use smallvec::SmallVec;
 use tribune_balancer_core::matcher::host;
+use tribune_ordering::Order as _;
 
 use super::Entry;
 use super::maps::FixedHashMap;
@@ -116,8 +116,8 @@ impl Index {
             match routes.prefixes.iter_mut().find(|count| count.bytes == bytes) {
                 Some(count) => count.keys += 1,
                 None => {
-                    routes.prefixes.push(PrefixCount { bytes, keys: 1 });
-                    routes.prefixes.sort_by_key(|count| count.bytes);
+                    let position = routes.prefixes.partition_point(|count| count.bytes < bytes);
+                    routes.prefixes.insert(position, PrefixCount { bytes, keys: 1 });
                 }
             }
             self.buckets.entry(key.hash()).or_default().insert(entry);
@@ -266,27 +266,49 @@ pub(super) fn key_count(condition: &Condition) -> usize {
     keys(condition).len()
 }
 
-/// Every request that matches the condition has one of these keys.
-fn keys(condition: &Condition) -> BTreeSet<Key<'_>> {
+/// Every request that matches the condition has one of these keys. They are sorted and distinct.
+fn keys(condition: &Condition) -> Vec<Key<'_>> {
     match condition {
-        Condition::Host(pattern) => [Key { host: HostKey::of(pattern), prefix: "" }].into(),
+        Condition::Host(pattern) => vec![Key { host: HostKey::of(pattern), prefix: "" }],
         Condition::Path(
             PathMatch::Exact(prefix) | PathMatch::Prefix(prefix) | PathMatch::Below(prefix),
-        ) => [Key { host: HostKey::Any, prefix }].into(),
-        Condition::Any(parts) => parts.iter().flat_map(keys).collect(),
-        Condition::All(parts) => {
-            parts.iter().map(keys).fold(BTreeSet::from([Key::ANY]), |so_far, more| {
-                if so_far.len().min(more.len()) > 1 && so_far.len() * more.len() > COMBINED_KEYS_MAX
-                {
-                    return so_far;
-                }
-                let pairs =
-                    so_far.iter().flat_map(|one| more.iter().map(|other| one.narrowed(*other)));
-                pairs.collect()
-            })
+        ) => vec![Key { host: HostKey::Any, prefix }],
+        Condition::Any(parts) => {
+            let mut all = Vec::new();
+            for part in parts {
+                all.append(&mut keys(part));
+            }
+            distinct(all)
         }
-        _ => [Key::ANY].into(),
+        Condition::All(parts) => {
+            let mut all = vec![Key::ANY];
+            for part in parts {
+                all = combined(all, &keys(part));
+            }
+            all
+        }
+        _ => vec![Key::ANY],
     }
+}
+
+/// The keys of the requests that have a key in both lists, or `so_far` if these are too many.
+fn combined<'a>(so_far: Vec<Key<'a>>, more: &[Key<'a>]) -> Vec<Key<'a>> {
+    if so_far.len().min(more.len()) > 1 && so_far.len() * more.len() > COMBINED_KEYS_MAX {
+        return so_far;
+    }
+    let mut pairs = Vec::new();
+    for one in so_far {
+        for other in more {
+            pairs.push(one.narrowed(*other));
+        }
+    }
+    distinct(pairs)
+}
+
+fn distinct(mut keys: Vec<Key<'_>>) -> Vec<Key<'_>> {
+    keys.order();
+    keys.dedup();
+    keys
 }
 
 /// One step of FNV-1a.

@@ -5,6 +5,8 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use tribune_ordering::{CollectOrdered as _, Order as _};
+
 use super::yielding::Standing;
 use super::{Entry, guards};
 use crate::model::{
@@ -76,7 +78,7 @@ pub(super) fn merge(candidates: &[&Candidate]) -> Option<(Candidate, BTreeSet<Wa
     };
     standing.is_unplaced = candidates.iter().all(|candidate| candidate.standing.is_unplaced);
     let replaced = candidates.iter().filter(|one| one.standing.is_down && !standing.is_down);
-    let replaced = BTreeSet::from_iter(replaced.filter_map(|one| one.route.origin.service()));
+    let replaced = replaced.filter_map(|one| one.route.origin.service()).collect_set();
     standing.replaced = replaced.into_iter().map(str::to_owned).collect();
     Some((Candidate { route, standing }, warnings))
 }
@@ -84,9 +86,13 @@ pub(super) fn merge(candidates: &[&Candidate]) -> Option<(Candidate, BTreeSet<Wa
 /// A service whose route is closed or down leaves the pool to the others.
 fn pool_members<'a>(all: &[&'a Candidate], warnings: &mut BTreeSet<Warning>) -> Vec<&'a Candidate> {
     let closed = all.iter().filter(|member| member.route.is_closed());
-    let closed = BTreeSet::from_iter(closed.map(|member| member.route.origin.service()));
-    let (left_out, mut members): (Vec<&Candidate>, Vec<&Candidate>) =
-        all.iter().copied().partition(|member| closed.contains(&member.route.origin.service()));
+    let mut closed: Vec<Option<&str>> =
+        closed.map(|member| member.route.origin.service()).collect();
+    closed.order();
+    let (left_out, mut members): (Vec<&Candidate>, Vec<&Candidate>) = all
+        .iter()
+        .copied()
+        .partition(|member| closed.binary_search(&member.route.origin.service()).is_ok());
     let Some(first) = members.first() else { return left_out };
     let left_out = left_out.iter().filter(|member| !member.standing.is_down);
     warnings.extend(left_out.map(|member| conflict(&member.route, &first.route, Effect::Dropped)));
@@ -173,8 +179,10 @@ fn router(leader: &Candidate, all: &[&Candidate], warnings: &mut BTreeSet<Warnin
         let problem = conflict(first, route, Effect::Closed).problem;
         return Route { steps: Vec::new(), action: Action::Closed(problem), ..merged };
     }
-    let members = BTreeSet::from_iter(pooled(leader, all).map(|one| one.route.origin.service()));
-    for own in all.iter().filter(|one| members.contains(&one.route.origin.service())) {
+    let mut members: Vec<Option<&str>> =
+        pooled(leader, all).map(|one| one.route.origin.service()).collect();
+    members.order();
+    for own in all.iter().filter(|one| members.binary_search(&one.route.origin.service()).is_ok()) {
         guards::inherit(&mut merged, &own.route);
     }
     merged

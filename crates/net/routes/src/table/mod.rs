@@ -2,8 +2,6 @@
 //! changes, so one task changes its own table and hands clones to the threads that serve requests.
 //! Invariant: the routes depend on the settings and the registrations, not on the order of changes.
 
-#![expect(clippy::mutable_key_type, reason = "a pattern compares by its text, not by its cache")]
-
 mod bypasses;
 mod claims;
 mod cookies;
@@ -31,11 +29,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, OnceLock};
 
 use tribune_balancer_core::matcher::{host, path};
+use tribune_ordering::Order as _;
 
 pub use self::entry::{Entry, RouteId, TlsHost, is_dns_name};
 use self::index::Index;
 pub use self::maps::FixedHashMap;
-use self::maps::{OrdMap, OrdSet};
+use self::maps::{ArcMap, OrdMap};
 use self::memory::Demands;
 use self::merge::{Candidate, Choice, MatchKey};
 use self::names::Names;
@@ -50,12 +49,12 @@ use crate::settings::Settings;
 #[derive(Clone)]
 pub struct Table {
     settings: Arc<Settings>,
-    services: OrdMap<String, Arc<Service>>,
+    services: ArcMap<String, Service>,
     names: Names,
     /// Only for the services whose versions define names in different ways.
-    withdrawn: OrdMap<String, Arc<WithdrawnVersions>>,
+    withdrawn: ArcMap<String, WithdrawnVersions>,
     /// By service. The routes of the settings are under [`OPERATOR`].
-    resolved: OrdMap<String, Arc<Resolved>>,
+    resolved: ArcMap<String, Resolved>,
     groups: OrdMap<Arc<MatchKey>, Group>,
     http: Index,
     tcp: Index,
@@ -68,7 +67,7 @@ pub struct Table {
 /// The services that declare routes for exactly the same requests, and what has become of these.
 #[derive(Clone, Default)]
 struct Group {
-    services: OrdSet<String>,
+    services: Arc<BTreeSet<String>>,
     entry: Option<Arc<Entry>>,
     warnings: Arc<BTreeSet<Warning>>,
 }
@@ -107,10 +106,10 @@ impl Table {
     pub fn new(settings: Arc<Settings>) -> (Table, Changes) {
         let mut table = Table {
             settings: settings.clone(),
-            services: OrdMap::new(),
+            services: ArcMap::default(),
             names: Names::default(),
-            withdrawn: OrdMap::new(),
-            resolved: OrdMap::new(),
+            withdrawn: ArcMap::default(),
+            resolved: ArcMap::default(),
             groups: OrdMap::new(),
             http: Index::default(),
             tcp: Index::default(),
@@ -130,9 +129,10 @@ impl Table {
     /// Reads all tags again. A route that stays the same keeps its entry.
     pub fn set_settings(&mut self, settings: Arc<Settings>) -> Changes {
         self.settings = settings;
-        let mut stale = BTreeSet::from([OPERATOR.to_owned()]);
+        let mut stale = BTreeSet::new();
+        stale.insert(OPERATOR.to_owned());
         let mut changes = Changes::default();
-        for (name, old) in &self.services.clone() {
+        for (name, old) in self.services.clone().iter() {
             let new = self.read_service(name, &old.registrations(), None);
             self.replace_service(name, new, &mut changes.warnings);
             stale.insert(name.clone());
@@ -146,16 +146,16 @@ impl Table {
         if name == OPERATOR {
             return Changes::default();
         }
-        let old = self.services.get(name).map(Arc::as_ref);
+        let old = self.services.get(name);
         let new = self.read_service(name, instances, old);
         let mut changes = Changes::default();
         let stale = self.replace_service(name, new, &mut changes.warnings);
-        self.refresh(&stale, BTreeSet::new(), changes)
+        self.refresh(&stale, Vec::new(), changes)
     }
 
     /// Keeps the routes of a service, as if none of its instances were healthy.
     pub fn set_down(&mut self, name: &str) -> Changes {
-        let Some(service) = self.services.get(name).cloned() else { return Changes::default() };
+        let Some(service) = self.services.get_shared(name) else { return Changes::default() };
         let mut instances = service.registrations();
         instances.iter_mut().for_each(|instance| instance.is_healthy = false);
         self.set_service(name, &instances)
@@ -330,7 +330,7 @@ impl Table {
     fn refresh(
         &mut self,
         stale: &BTreeSet<String>,
-        mut keys: BTreeSet<Arc<MatchKey>>,
+        mut keys: Vec<Arc<MatchKey>>,
         mut changes: Changes,
     ) -> Changes {
         if !stale.is_empty() {
@@ -346,6 +346,8 @@ impl Table {
             let new_bytes = self.demands.allowance_bytes();
             self.reread_services_above(new_bytes, &mut keys, &mut changes);
         }
+        keys.order();
+        keys.dedup();
         for key in keys {
             self.merge(key, &mut changes);
         }
@@ -363,7 +365,7 @@ impl Table {
     fn reread_services_above(
         &mut self,
         bytes: usize,
-        keys: &mut BTreeSet<Arc<MatchKey>>,
+        keys: &mut Vec<Arc<MatchKey>>,
         changes: &mut Changes,
     ) {
         let larger: Vec<String> = (self.resolved.iter())
@@ -371,7 +373,7 @@ impl Table {
             .map(|(name, _)| name.clone())
             .collect();
         for name in larger {
-            let Some(old) = self.services.get(&name).cloned() else { continue };
+            let Some(old) = self.services.get_shared(name.as_str()) else { continue };
             let new = self.read_service(&name, &old.registrations(), Some(&old));
             let mut stale = self.replace_service(&name, new, &mut changes.warnings);
             stale.insert(name);
@@ -384,7 +386,7 @@ impl Table {
     fn resolve_all(
         &mut self,
         stale: &BTreeSet<String>,
-        keys: &mut BTreeSet<Arc<MatchKey>>,
+        keys: &mut Vec<Arc<MatchKey>>,
         changes: &mut Changes,
     ) {
         let mut affected = stale.clone();
@@ -404,7 +406,7 @@ impl Table {
             None => self.withdrawn.remove(name),
         };
         let withdrawn = withdrawn.unwrap_or_default();
-        let service = self.services.get(name).cloned().unwrap_or_default();
+        let service = self.services.get_shared(name).unwrap_or_default();
         self.names.leave_out(name, &service, &withdrawn.positions, &self.settings.tags)
     }
 
@@ -419,8 +421,8 @@ impl Table {
     }
 
     /// Adds the keys whose routes have changed, and the new warnings.
-    fn resolve(&mut self, name: &str, keys: &mut BTreeSet<Arc<MatchKey>>, changes: &mut Changes) {
-        let withdrawn = self.withdrawn.get(name).cloned().unwrap_or_default();
+    fn resolve(&mut self, name: &str, keys: &mut Vec<Arc<MatchKey>>, changes: &mut Changes) {
+        let withdrawn = self.withdrawn.get_shared(name).unwrap_or_default();
         let new = Arc::new(match self.inputs(name) {
             Some(inputs) => Resolved::of_service(inputs, &withdrawn),
             None if name == OPERATOR => Resolved::of_settings(&self.settings),
@@ -435,25 +437,31 @@ impl Table {
         self.demands.replace(old.demand_bytes, new.demand_bytes);
         changes.services_resolved.insert(name.to_owned());
         changes.warnings.extend(new.warnings.difference(&old.warnings).cloned());
-        let all = BTreeMap::from_iter(
-            old.routes
-                .keys()
-                .map(|key| (key, false))
-                .chain(new.routes.keys().map(|key| (key, true))),
-        );
-        for (key, stays) in all {
-            if old.routes.get(key) != new.routes.get(key) {
-                let services = &mut self.groups.entry(key.clone()).or_default().services;
-                drop(if stays { services.insert(name.to_owned()) } else { services.remove(name) });
-                keys.insert(key.clone());
+        let added = new.routes.keys().filter(|key| !old.routes.contains_key(*key));
+        for key in old.routes.keys().chain(added) {
+            let routes = new.routes.get(key);
+            if old.routes.get(key) == routes {
+                continue;
             }
+            let services = Arc::make_mut(&mut self.groups.entry(key.clone()).or_default().services);
+            if routes.is_some() {
+                services.insert(name.to_owned());
+            } else {
+                services.remove(name);
+            }
+            keys.push(key.clone());
         }
     }
 
     fn merge(&mut self, key: Arc<MatchKey>, changes: &mut Changes) {
         let Some(mut group) = self.groups.remove(&key) else { return };
-        let of_service = |name: &String| self.resolved.get(name)?.routes.get(&key);
-        let routes = Vec::from_iter(group.services.iter().filter_map(of_service).flatten());
+        let mut routes: Vec<&Candidate> = Vec::new();
+        for name in group.services.iter() {
+            let resolved = self.resolved.get(name.as_str());
+            if let Some(candidates) = resolved.and_then(|resolved| resolved.routes.get(&key)) {
+                routes.extend(candidates);
+            }
+        }
         let Some((Candidate { route, standing }, warnings)) = merge::merge(&routes) else {
             changes.routes_removed.extend(group.entry);
             return;

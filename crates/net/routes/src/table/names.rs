@@ -6,26 +6,28 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use tribune_ordering::Order as _;
+
 use super::claims;
-use super::maps::{OrdMap, OrdSet};
+use super::maps::ArcMap;
 use super::service::Service;
 use crate::model::{
-    Action, Condition, Effect, Middleware, Origin, Part, Problem, Reference, Warning,
+    Action, Condition, Declarations, Effect, Middleware, Origin, Part, Problem, Reference, Warning,
 };
 use crate::settings::TagSettings;
 
 #[derive(Clone, Default)]
 pub(super) struct Names {
     /// The definitions of each name, keyed by the defining service. Left-out instances count too.
-    definitions: OrdMap<Name, OrdMap<String, Arc<Definition>>>,
+    definitions: ArcMap<Name, ArcMap<String, Definition>>,
     /// Records how each service's definitions differ without its left-out instances.
-    corrections: OrdMap<String, Arc<Corrections>>,
+    corrections: ArcMap<String, Corrections>,
     /// The services that use a name without defining it.
-    users: OrdMap<Name, OrdSet<String>>,
+    users: ArcMap<Name, ArcMap<String, ()>>,
 }
 
-/// Holds None for a name that only left-out instances define.
-type Corrections = BTreeMap<Name, Option<Arc<Definition>>>;
+/// Sorted by name. Holds None for a name that only left-out instances define.
+type Corrections = Vec<(Name, Option<Definition>)>;
 
 /// Which instances may supply a definition.
 #[derive(Clone, Copy)]
@@ -42,7 +44,7 @@ pub(super) enum Name {
     Router { name: String, is_tcp: bool },
 }
 
-#[derive(PartialEq, Eq)]
+#[derive(Clone, PartialEq, Eq)]
 pub(super) enum Definition {
     Middleware(Middleware),
     Service(Action),
@@ -65,14 +67,15 @@ impl Names {
         name: &Name,
         suppliers: Suppliers,
         tags: &TagSettings,
-    ) -> Result<&Arc<Definition>, Undefined> {
+    ) -> Result<&Definition, Undefined> {
         let shares = |service: &str| match name {
             Name::Middleware(_) => tags.shares_middlewares(service),
             Name::Service(_) | Name::Router { .. } => tags.shares_services(service),
         };
+        let definers = self.definitions.get(name).ok_or(Undefined::Unknown)?;
         let mut reason = Undefined::Unknown;
         let mut shared = Vec::new();
-        for (service, declared) in self.definitions.get(name).into_iter().flatten() {
+        for (service, declared) in definers.iter() {
             let supplied = match suppliers {
                 Suppliers::All => Some(declared),
                 Suppliers::Staying => self.corrected(service, name, declared),
@@ -106,30 +109,37 @@ impl Names {
         warnings: &mut Vec<Warning>,
     ) -> BTreeSet<String> {
         let old = all_definitions(old, tags);
-        let mut new = all_definitions(new, tags);
+        let new = all_definitions(new, tags);
         let mut affected = BTreeSet::new();
-        for name in BTreeSet::from_iter(old.keys().chain(new.keys()).cloned()) {
-            let definition = new.remove(&name);
-            if definition.as_ref() == old.get(&name) {
+        let mut names: Vec<&Name> = old.keys().chain(new.keys()).collect();
+        names.order();
+        names.dedup();
+        for name in names {
+            let definition = new.get(name);
+            if definition == old.get(name) {
                 continue;
             }
-            let users = self.users.get(&name).cloned();
-            let before = users.as_ref().map(|_| self.meanings(&name, tags));
-            let mut definers = self.definitions.remove(&name).unwrap_or_default();
+            let users = self.users.get_shared(name);
+            let before = users.as_ref().map(|_| self.meanings(name, tags));
+            let mut definers = self.definitions.take(name);
             // One other is enough: if the others disagree, that has been reported.
             let other = definers.iter().find(|(other, _)| other.as_str() != service);
-            if other.zip(definition.as_ref()).is_some_and(|((_, other), own)| !other.is_like(own)) {
-                warnings.extend(ambiguity(&name, service));
+            if other.zip(definition).is_some_and(|((_, other), own)| !other.is_like(own)) {
+                warnings.extend(ambiguity(name, service));
             }
             match definition {
-                Some(definition) => definers.insert(service.to_owned(), Arc::new(definition)),
+                Some(definition) => {
+                    definers.insert(service.to_owned(), Arc::new(definition.clone()))
+                }
                 None => definers.remove(service),
             };
             if !definers.is_empty() {
-                self.definitions.insert(name.clone(), definers);
+                self.definitions.insert(name.clone(), Arc::new(definers));
             }
-            if before.is_some_and(|before| before != self.meanings(&name, tags)) {
-                affected.extend(users.iter().flatten().cloned());
+            if let Some((users, before)) = users.zip(before)
+                && before != self.meanings(name, tags)
+            {
+                affected.extend(users.keys().cloned());
             }
         }
         affected
@@ -152,9 +162,11 @@ impl Names {
         };
         let old = old.unwrap_or_default();
         let mut affected = BTreeSet::new();
-        for name in old.keys().chain(new.keys()) {
-            if old.get(name) != new.get(name) {
-                affected.extend(self.users.get(name).into_iter().flatten().cloned());
+        for (name, _) in old.iter().chain(new.iter()) {
+            if correction(&old, name) != correction(&new, name)
+                && let Some(users) = self.users.get(name)
+            {
+                affected.extend(users.keys().cloned());
             }
         }
         affected
@@ -162,13 +174,15 @@ impl Names {
 
     pub fn set_uses(&mut self, service: &str, old: &BTreeSet<Name>, new: &BTreeSet<Name>) {
         for name in new.difference(old) {
-            self.users.entry(name.clone()).or_default().insert(service.to_owned());
+            let mut users = self.users.take(name);
+            users.insert(service.to_owned(), Arc::new(()));
+            self.users.insert(name.clone(), Arc::new(users));
         }
         for name in old.difference(new) {
-            let mut users = self.users.remove(name).unwrap_or_default();
+            let mut users = self.users.take(name);
             users.remove(service);
             if !users.is_empty() {
-                self.users.insert(name.clone(), users);
+                self.users.insert(name.clone(), Arc::new(users));
             }
         }
     }
@@ -177,12 +191,9 @@ impl Names {
     /// service keeps its own.
     pub fn warnings(&self) -> Vec<Warning> {
         let mut warnings = Vec::new();
-        for (name, definers) in &self.definitions {
-            if definers
-                .values()
-                .zip(definers.values().skip(1))
-                .any(|(one, next)| !one.is_like(next))
-            {
+        for (name, definers) in self.definitions.iter() {
+            let mut neighbours = definers.iter().zip(definers.iter().skip(1));
+            if neighbours.any(|((_, one), (_, next))| !one.is_like(next)) {
                 warnings.extend(definers.keys().filter_map(|service| ambiguity(name, service)));
             }
         }
@@ -198,29 +209,27 @@ impl Names {
         left_out: &BTreeSet<usize>,
     ) -> Vec<Warning> {
         let versions = service.declarations(left_out);
-        let mut version_warnings = versions.iter().flat_map(|version| &version.warnings);
-        if version_warnings.any(|warning| warning.effect == Effect::Dropped) {
+        let has_dropped_route = |version: &&Declarations| {
+            version.warnings.iter().any(|warning| warning.effect == Effect::Dropped)
+        };
+        if versions.iter().any(has_dropped_route) {
             // A router that could not be read may use any of them, and it has its own warning.
             return Vec::new();
         }
-        let mut unused = BTreeMap::<&str, Vec<&Part>>::new();
-        for (name, middleware) in versions.iter().flat_map(|version| &version.middlewares) {
-            unused.entry(name.as_str()).or_default().extend(&middleware.parts);
-        }
-
-        let routes = versions.iter().flat_map(|version| &version.routes);
-        let mut used_parts: Vec<&Part> = routes.flat_map(|route| &route.parts).collect();
-        while let Some(part) = used_parts.pop() {
-            if let Part::Middleware(Reference::Catalog(name)) = part {
-                used_parts.extend(unused.remove(name.as_str()).unwrap_or_default());
+        let used = used_middlewares(&versions);
+        let mut unused = BTreeSet::new();
+        for version in &versions {
+            for (name, middleware) in &version.middlewares {
+                let protects = |part: &Part| matches!(part, Part::Step(step) if step.protects());
+                if !used.contains(name.as_str()) && middleware.parts.iter().any(protects) {
+                    unused.insert(name.as_str());
+                }
             }
         }
 
         let mut warnings = Vec::new();
-        for (name, parts) in unused {
-            let protects =
-                parts.iter().any(|part| matches!(part, Part::Step(step) if step.protects()));
-            if protects && !self.users.contains_key(&Name::Middleware(name.to_owned())) {
+        for name in unused {
+            if self.users.get(&Name::Middleware(name.to_owned())).is_none() {
                 warnings.push(Warning {
                     service: service_name.to_owned(),
                     subject: name.to_owned(),
@@ -237,16 +246,16 @@ impl Names {
         &'a self,
         service: &str,
         name: &Name,
-        declared: &'a Arc<Definition>,
-    ) -> Option<&'a Arc<Definition>> {
-        match self.corrections.get(service).and_then(|corrections| corrections.get(name)) {
-            Some(correction) => correction.as_ref(),
+        declared: &'a Definition,
+    ) -> Option<&'a Definition> {
+        match self.corrections.get(service).and_then(|corrections| correction(corrections, name)) {
+            Some((_, corrected)) => corrected.as_ref(),
             None => Some(declared),
         }
     }
 
     /// Everything that the users of a name depend on.
-    fn meanings(&self, name: &Name, tags: &TagSettings) -> [Result<Arc<Definition>, Undefined>; 2] {
+    fn meanings(&self, name: &Name, tags: &TagSettings) -> [Result<Definition, Undefined>; 2] {
         [Suppliers::All, Suppliers::Staying]
             .map(|suppliers| self.definition(name, suppliers, tags).cloned())
     }
@@ -278,6 +287,36 @@ impl Definition {
     }
 }
 
+/// The names of the middlewares that routes use, directly or through a chain of any version.
+fn used_middlewares<'a>(versions: &[&'a Declarations]) -> BTreeSet<&'a str> {
+    let mut defined: Vec<(&str, &Middleware)> = Vec::new();
+    let mut unvisited: Vec<&Part> = Vec::new();
+    for version in versions.iter().copied() {
+        for (name, middleware) in &version.middlewares {
+            defined.push((name.as_str(), middleware));
+        }
+        for route in &version.routes {
+            unvisited.extend(&route.parts);
+        }
+    }
+    defined.order_by_key(|(name, _)| *name);
+    let mut used = BTreeSet::new();
+    while let Some(part) = unvisited.pop() {
+        if let Part::Middleware(Reference::Catalog(name)) = part
+            && used.insert(name.as_str())
+        {
+            let first = defined.partition_point(|(other, _)| *other < name.as_str());
+            for &(other, middleware) in defined.get(first..).unwrap_or_default() {
+                if other != name.as_str() {
+                    break;
+                }
+                unvisited.extend(&middleware.parts);
+            }
+        }
+    }
+    used
+}
+
 fn ambiguity(name: &Name, service: &str) -> Option<Warning> {
     let (Name::Middleware(text) | Name::Router { name: text, .. }) = name else { return None };
     Some(Warning {
@@ -288,16 +327,23 @@ fn ambiguity(name: &Name, service: &str) -> Option<Warning> {
     })
 }
 
+fn correction<'a>(
+    corrections: &'a Corrections,
+    name: &Name,
+) -> Option<&'a (Name, Option<Definition>)> {
+    corrections.get(corrections.binary_search_by(|(other, _)| other.cmp(name)).ok()?)
+}
+
 fn corrections(service: &Service, left_out: &BTreeSet<usize>, tags: &TagSettings) -> Corrections {
     let mut corrections = Corrections::new();
     if left_out.is_empty() {
         return corrections;
     }
-    let mut staying = shared_definitions(service, left_out, tags);
-    for (name, declared) in shared_definitions(service, &BTreeSet::new(), tags) {
-        let corrected = staying.remove(&name);
-        if corrected.as_ref() != Some(&declared) {
-            corrections.insert(name, corrected.map(Arc::new));
+    let staying = shared_definitions(service, left_out, tags);
+    for (name, declared) in &shared_definitions(service, &BTreeSet::new(), tags) {
+        let corrected = staying.get(name);
+        if corrected != Some(declared) {
+            corrections.push((name.clone(), corrected.cloned()));
         }
     }
     corrections

@@ -4,11 +4,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use super::faults::{self, Assessment};
+use tribune_ordering::Order as _;
+
+use super::faults::{self, Assessment, FaultyVersion};
 use super::memory::Budget;
 use super::merge::{Candidate, MatchKey, warning};
 use super::names::{Definition, Name, Names, Suppliers, Undefined};
-use super::service::Service;
+use super::service::{Service, definition_of};
 use super::versions::settle;
 use super::yielding::{Standing, TlsRouters};
 use super::{claims, footprint};
@@ -28,8 +30,8 @@ pub(super) struct Resolved {
     pub foreign_names: BTreeSet<Name>,
     /// The positions of the service's versions whose instances belong to no backend.
     pub left_out: BTreeSet<usize>,
-    /// The warnings about each version that is left out for its faults, by its position.
-    fault_warnings: BTreeMap<usize, Vec<Warning>>,
+    /// The versions that are left out for their faults, sorted by position.
+    faulty: Vec<FaultyVersion>,
     /// The warning about the versions that are left out because they do not fit into the memory.
     memory_warning: Option<Warning>,
     /// The allowance that all its routes need.
@@ -55,25 +57,26 @@ pub(super) struct WithdrawnVersions {
     demand_bytes: usize,
 }
 
-/// The versions of a service that are not left out, by their positions.
+/// The versions of a service that are not left out, sorted by position.
 struct StayingVersions<'a> {
-    deciding: BTreeMap<usize, ResolvedVersion<'a>>,
-    unhealthy: BTreeMap<usize, ResolvedVersion<'a>>,
+    deciding: Vec<ResolvedVersion<'a>>,
+    unhealthy: Vec<ResolvedVersion<'a>>,
     /// True if no healthy version has a route. The unhealthy versions then decide too.
     is_down: bool,
 }
 
 /// The routes of one version of a service, before its versions are merged.
 struct ResolvedVersion<'a> {
+    position: usize,
     declarations: &'a Declarations,
     routes: Vec<Route>,
     assessment: Assessment,
 }
 
 struct Resolver<'a> {
-    /// The latest usable definition of each of the service's own names.
-    middlewares: BTreeMap<&'a str, &'a Middleware>,
-    services: BTreeMap<&'a str, &'a Action>,
+    /// The latest usable definition of each of the service's own names, sorted by name.
+    middlewares: Vec<(&'a str, &'a Middleware)>,
+    services: Vec<(&'a str, &'a Action)>,
     settings: &'a Settings,
     names: &'a Names,
     suppliers: Suppliers,
@@ -121,7 +124,7 @@ impl Resolved {
         let resolver = Resolver::new(inputs, Suppliers::Staying, &withdrawn.positions);
         let mut resolved = Resolved::default();
         let staying = resolved.choose_versions(inputs, resolver);
-        for version in staying.unhealthy.into_values() {
+        for version in staying.unhealthy {
             resolved.add_warnings_of(version, settings);
         }
         resolved.add_versions(staying.deciding, staying.is_down, settings);
@@ -147,13 +150,15 @@ impl Resolved {
         service: &'a Service,
     ) -> BTreeMap<&'a [String], &'a [Warning]> {
         let mut left_out = BTreeMap::new();
-        if self.fault_warnings.is_empty() && self.memory_warning.is_none() {
+        if self.faulty.is_empty() && self.memory_warning.is_none() {
             return left_out;
         }
         for (tags, position) in service.tag_sets() {
             if position.is_none_or(|position| self.left_out.contains(&position)) {
-                let faults = position.and_then(|position| self.fault_warnings.get(&position));
-                left_out.insert(tags, faults.map_or(self.memory_warning.as_slice(), Vec::as_slice));
+                let faulty = position.and_then(|position| faults::find(&self.faulty, position));
+                let warnings = faulty
+                    .map_or(self.memory_warning.as_slice(), |faulty| faulty.warnings.as_slice());
+                left_out.insert(tags, warnings);
             }
         }
         left_out
@@ -169,43 +174,46 @@ impl Resolved {
         let versions = self.resolve_within_budget(inputs, resolver);
         let has_healthy_route = versions
             .iter()
-            .any(|(position, version)| service.is_healthy(*position) && !version.routes.is_empty());
+            .any(|version| service.is_healthy(version.position) && !version.routes.is_empty());
         let is_down = !has_healthy_route;
-        let (mut deciding, unhealthy): (BTreeMap<_, _>, BTreeMap<_, _>) = versions
+        let (mut deciding, unhealthy): (Vec<_>, Vec<_>) = versions
             .into_iter()
-            .partition(|(position, _)| is_down || service.is_healthy(*position));
+            .partition(|version| is_down || service.is_healthy(version.position));
 
-        let mut oldest_first: Vec<(usize, &Assessment)> = service
-            .oldest_first()
-            .iter()
-            .filter_map(|position| Some((*position, &deciding.get(position)?.assessment)))
-            .collect();
-        // Unhealthy versions decide only if the healthy ones have no routes, so they come first.
-        oldest_first.sort_by_key(|(position, _)| service.is_healthy(*position));
-        for (position, warnings) in faults::leave_out(inputs.name, &oldest_first) {
-            deciding.remove(&position);
-            self.left_out.insert(position);
-            self.warnings.extend(warnings.iter().cloned());
-            self.fault_warnings.insert(position, warnings);
+        let mut oldest_first: Vec<(usize, &Assessment)> = Vec::new();
+        for position in service.oldest_first() {
+            let found = deciding.binary_search_by_key(position, |version| version.position);
+            if let Some(version) = found.ok().and_then(|index| deciding.get(index)) {
+                oldest_first.push((*position, &version.assessment));
+            }
         }
+        // Unhealthy versions decide only if the healthy ones have no routes, so they come first.
+        oldest_first.order_by_key(|(position, _)| service.is_healthy(*position));
+        self.faulty = faults::leave_out(inputs.name, &oldest_first);
+        for faulty in &self.faulty {
+            self.left_out.insert(faulty.position);
+            self.warnings.extend(faulty.warnings.iter().cloned());
+        }
+        deciding.retain(|version| !self.left_out.contains(&version.position));
         StayingVersions { deciding, unhealthy, is_down }
     }
 
-    /// Returns the versions that fit into the memory, by their positions.
+    /// Returns the versions that fit into the memory, sorted by position.
     fn resolve_within_budget<'a>(
         &mut self,
         inputs: Inputs<'a>,
         mut resolver: Resolver<'a>,
-    ) -> BTreeMap<usize, ResolvedVersion<'a>> {
-        let mut versions = BTreeMap::new();
+    ) -> Vec<ResolvedVersion<'a>> {
+        let mut versions = Vec::new();
         for (position, declarations) in inputs.service.in_memory_order() {
-            let outcome = resolver.version(declarations);
+            let outcome = resolver.version(position, declarations);
             if let Some(version) = resolver.budget.finish_version(outcome) {
-                versions.insert(position, version);
+                versions.push(version);
             } else {
                 self.left_out.insert(position);
             }
         }
+        versions.order_by_key(|version| version.position);
         self.foreign_names = resolver.foreign_names;
         self.demand_bytes = inputs.service.demand_bytes.max(resolver.budget.demand_bytes());
         if self.demand_bytes > inputs.allowance_bytes {
@@ -229,15 +237,15 @@ impl Resolved {
         }
     }
 
-    /// The versions are keyed by their positions in the service.
+    /// The versions are sorted by their positions in the service.
     fn add_versions(
         &mut self,
-        versions: BTreeMap<usize, ResolvedVersion<'_>>,
+        versions: Vec<ResolvedVersion<'_>>,
         is_down: bool,
         settings: &Settings,
     ) {
         let mut declared = Vec::new();
-        for (position, ResolvedVersion { declarations, routes, .. }) in versions {
+        for ResolvedVersion { position, declarations, routes, .. } in versions {
             self.warnings.extend(declarations.warnings.iter().cloned());
             declared.extend(routes.into_iter().map(|route| (position, route)));
         }
@@ -252,11 +260,17 @@ impl Resolved {
 
     fn mark_plain_routers(&mut self, settings: &Settings) {
         let mut secure = TlsRouters::default();
-        self.routes.values().flatten().for_each(|own| secure.add(&own.route));
-        for Candidate { route, standing } in self.routes.values_mut().flatten() {
-            if secure.are_hidden_by(route, settings) {
-                standing.hides_tls_router = true;
-                self.warnings.insert(warning(route, Problem::HidesTlsRouter, Effect::Served));
+        for candidates in self.routes.values() {
+            for own in candidates {
+                secure.add(&own.route);
+            }
+        }
+        for candidates in self.routes.values_mut() {
+            for Candidate { route, standing } in candidates {
+                if secure.are_hidden_by(route, settings) {
+                    standing.hides_tls_router = true;
+                    self.warnings.insert(warning(route, Problem::HidesTlsRouter, Effect::Served));
+                }
             }
         }
     }
@@ -290,7 +304,11 @@ impl<'a> Resolver<'a> {
 
     /// Fails if the routes do not fit into the budget. A version is never admitted in part, since
     /// the routes that are missing might protect the others.
-    fn version(&mut self, declarations: &'a Declarations) -> Result<ResolvedVersion<'a>, Problem> {
+    fn version(
+        &mut self,
+        position: usize,
+        declarations: &'a Declarations,
+    ) -> Result<ResolvedVersion<'a>, Problem> {
         let mut assessment = Assessment::of_definitions(declarations, &self.settings.tags);
         let mut routes = Vec::new();
         for declared in &declarations.routes {
@@ -305,12 +323,12 @@ impl<'a> Resolver<'a> {
             self.charge_inherited_guards(&route)?;
             if let Some(candidate) = &admitted {
                 assessment.add_route(candidate);
-            } else if let Some(refusal) = warnings.pop_first() {
+            } else if let Some(refusal) = warnings.into_iter().next() {
                 assessment.add_refused_route(&route, refusal.problem);
             }
             routes.push(route);
         }
-        Ok(ResolvedVersion { declarations, routes, assessment })
+        Ok(ResolvedVersion { position, declarations, routes, assessment })
     }
 
     /// Charges for the case that every version of a router gets the largest guards of any.
@@ -394,7 +412,7 @@ impl<'a> Resolver<'a> {
         name: &str,
         own: Option<&'a Declarations>,
     ) -> Result<(&'a [Part], Option<&'a Declarations>), Problem> {
-        let latest = self.middlewares.get(name).copied();
+        let latest = definition_of(&self.middlewares, name);
         if let Some(middleware) = own.and_then(|own| own.middlewares.get(name).or(latest)) {
             return Ok((&middleware.parts, own));
         }
@@ -407,7 +425,7 @@ impl<'a> Resolver<'a> {
     }
 
     fn action(&mut self, name: &str, own: &'a Declarations) -> Result<Action, Problem> {
-        if let Some(action) = own.services.get(name).or(self.services.get(name).copied()) {
+        if let Some(action) = own.services.get(name).or(definition_of(&self.services, name)) {
             return Ok(action.clone());
         }
         match self.foreign(Name::Service(name.to_owned())) {
@@ -419,8 +437,7 @@ impl<'a> Resolver<'a> {
     }
 
     fn foreign(&mut self, name: Name) -> Result<&'a Definition, Undefined> {
-        let definition =
-            self.names.definition(&name, self.suppliers, &self.settings.tags).map(Arc::as_ref);
+        let definition = self.names.definition(&name, self.suppliers, &self.settings.tags);
         self.foreign_names.insert(name);
         definition
     }

@@ -5,6 +5,8 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use tribune_ordering::Order as _;
+
 use super::memory::Budget;
 use super::{claims, footprint};
 use crate::model::{
@@ -47,6 +49,16 @@ struct TagSet {
     is_healthy: bool,
     /// The position of its version. None if that does not fit into the memory.
     position: Option<usize>,
+}
+
+/// A set of tags while its service is read.
+struct ReadSet<'a> {
+    /// Its latest healthy instance, or its latest one if none is healthy.
+    latest: Registration<'a>,
+    /// The lowest index among all its instances.
+    first_index: u64,
+    /// None until it is read, and if it does not fit into the memory.
+    version: Option<NumberedVersion>,
 }
 
 #[derive(PartialEq, Eq)]
@@ -93,39 +105,29 @@ impl Service {
         allowance_bytes: usize,
         old: Option<&Service>,
     ) -> Service {
-        let mut first_indexes = BTreeMap::new();
-        for instance in instances {
-            let first_index = first_indexes.entry(instance.tags).or_insert(instance.index);
-            *first_index = instance.index.min(*first_index);
-        }
-        let first_index_of = |tags: &[String]| first_indexes.get(tags).copied().unwrap_or_default();
-
-        let mut latest_first = instances.to_vec();
-        latest_first
-            .sort_by_key(|instance| (!instance.is_healthy, Reverse(instance.index), instance.tags));
-        let mut seen = BTreeSet::new();
-        latest_first.retain(|instance| seen.insert(instance.tags));
+        let mut sets = sets_of_tags(instances);
 
         // The healthy versions get their memory first. Among them the oldest come first, so that a
         // new instance cannot displace them.
-        let mut sets: Vec<_> = latest_first.into_iter().map(|instance| (instance, None)).collect();
         let mut reader = VersionReader::new(name, settings, allowance_bytes, old);
-        let mut in_memory_order: Vec<_> = sets.iter_mut().rev().collect();
-        in_memory_order
-            .sort_by_key(|(instance, _)| (!instance.is_healthy, first_index_of(instance.tags)));
-        for (instance, version) in in_memory_order {
-            *version = reader.read(instance.tags);
+        let mut in_memory_order: Vec<&mut ReadSet<'_>> = sets.iter_mut().rev().collect();
+        in_memory_order.order_by_key(|set| (!set.latest.is_healthy, set.first_index));
+        for set in in_memory_order {
+            set.version = reader.read(set.latest.tags);
         }
 
         let demand_bytes = reader.budget.demand_bytes();
+        let mut positions_by_number: Vec<Option<usize>> = vec![None; reader.version_count];
         let mut service = Service { patterns: reader.patterns, demand_bytes, ..Service::default() };
-        let mut positions = BTreeMap::new();
-        for (Registration { tags, index, is_healthy }, version) in sets {
-            let position = version.map(|NumberedVersion { number, version }| {
-                *positions.entry(number).or_insert_with(|| service.add_version(version, is_healthy))
+        for ReadSet { latest, first_index, version } in sets {
+            let Registration { tags, index, is_healthy } = latest;
+            let position = version.and_then(|NumberedVersion { number, version }| {
+                let position = positions_by_number.get_mut(number)?;
+                Some(*position.get_or_insert_with(|| service.add_version(version, is_healthy)))
             });
-            let set = TagSet { index, first_index: first_index_of(tags), is_healthy, position };
-            service.by_tags.insert(tags.to_vec(), set);
+            service
+                .by_tags
+                .insert(tags.to_vec(), TagSet { index, first_index, is_healthy, position });
         }
         service.oldest_first = positions_by_age(&service.by_tags);
         service
@@ -205,7 +207,7 @@ impl Service {
                 self.versions.get(position).map(|version| (position, &version.declarations)),
             );
         }
-        all.sort_by_key(|(position, _)| !self.is_healthy(*position));
+        all.order_by_key(|(position, _)| !self.is_healthy(*position));
         all
     }
 
@@ -214,17 +216,25 @@ impl Service {
         &self,
         left_out: &BTreeSet<usize>,
         settings: &TagSettings,
-    ) -> BTreeMap<&str, &Middleware> {
-        let versions = self.declarations(left_out).into_iter();
-        let all = versions.flat_map(|version| &version.middlewares);
+    ) -> Vec<(&str, &Middleware)> {
+        let mut all = Vec::new();
+        for version in self.declarations(left_out) {
+            for (name, middleware) in &version.middlewares {
+                all.push((name.as_str(), middleware));
+            }
+        }
         latest_usable(all, |middleware| claims::check_parts(&middleware.parts, settings).is_ok())
     }
 
     /// The latest usable definition of each Traefik service, among the versions that are not left
     /// out.
-    pub fn traefik_services(&self, left_out: &BTreeSet<usize>) -> BTreeMap<&str, &Action> {
-        let versions = self.declarations(left_out).into_iter();
-        let all = versions.flat_map(|version| &version.services);
+    pub fn traefik_services(&self, left_out: &BTreeSet<usize>) -> Vec<(&str, &Action)> {
+        let mut all = Vec::new();
+        for version in self.declarations(left_out) {
+            for (name, action) in &version.services {
+                all.push((name.as_str(), action));
+            }
+        }
         latest_usable(all, |action| claims::check_action(action).is_ok())
     }
 
@@ -305,20 +315,8 @@ impl<'a> VersionReader<'a> {
 impl Version {
     fn new(mut declarations: Declarations) -> Version {
         declarations.routes.shrink_to_fit();
-        let Declarations { routes, middlewares, services, .. } = &declarations;
-        let actions = routes.iter().filter_map(|route| match &route.target {
-            Target::Action(action) => Some(action),
-            Target::Service(_) => None,
-        });
-        let middleware_parts = middlewares.values().flat_map(|middleware| &middleware.parts);
-        let parts = routes.iter().flat_map(|route| &route.parts).chain(middleware_parts);
-        let of_steps = parts.filter_map(|part| match part {
-            Part::Step(step) => step.backend(),
-            _ => None,
-        });
-        let of_actions = actions.chain(services.values()).flat_map(|action| action.backends());
-        let backends = BTreeSet::from_iter(of_actions.chain(of_steps));
-        let mut backends = Vec::from_iter(backends.into_iter().cloned());
+        let mut backends: Vec<BackendKey> =
+            backends_of(&declarations).into_iter().cloned().collect();
         backends.shrink_to_fit();
         let bytes = footprint::of_declarations(&declarations, &backends);
         Version { declarations, backends, bytes }
@@ -331,25 +329,78 @@ impl Version {
     }
 }
 
+/// Sorted, and without duplicates.
+fn backends_of(declarations: &Declarations) -> Vec<&BackendKey> {
+    let mut backends = Vec::new();
+    let mut parts: Vec<&Part> = Vec::new();
+    for route in &declarations.routes {
+        if let Target::Action(action) = &route.target {
+            backends.extend(action.backends());
+        }
+        parts.extend(&route.parts);
+    }
+    for action in declarations.services.values() {
+        backends.extend(action.backends());
+    }
+    for middleware in declarations.middlewares.values() {
+        parts.extend(&middleware.parts);
+    }
+    for part in parts {
+        if let Part::Step(step) = part {
+            backends.extend(step.backend());
+        }
+    }
+    backends.order();
+    backends.dedup();
+    backends
+}
+
+/// Groups instances by their tags. The healthy sets come first, and then the latest.
+fn sets_of_tags<'a>(instances: &[Registration<'a>]) -> Vec<ReadSet<'a>> {
+    let rank = |instance: &Registration<'_>| (!instance.is_healthy, Reverse(instance.index));
+    let mut instances = instances.to_vec();
+    instances.order_by_key(|instance| instance.tags);
+    let mut sets: Vec<ReadSet<'a>> = Vec::new();
+    for instance in instances {
+        match sets.last_mut() {
+            Some(set) if set.latest.tags == instance.tags => {
+                set.first_index = set.first_index.min(instance.index);
+                if rank(&instance) < rank(&set.latest) {
+                    set.latest = instance;
+                }
+            }
+            _ => {
+                sets.push(ReadSet { latest: instance, first_index: instance.index, version: None })
+            }
+        }
+    }
+    sets.order_by_key(|set| rank(&set.latest));
+    sets
+}
+
 /// Orders the versions by their earliest registrations, so scaling one up does not make it newer.
 fn positions_by_age(by_tags: &BTreeMap<Vec<String>, TagSet>) -> Vec<usize> {
     let mut sets: Vec<&TagSet> = by_tags.values().collect();
-    sets.sort_by_key(|set| (set.first_index, Reverse(set.position)));
+    sets.order_by_key(|set| (set.first_index, Reverse(set.position)));
     let mut seen = BTreeSet::new();
     sets.iter().filter_map(|set| set.position).filter(|position| seen.insert(*position)).collect()
 }
 
 /// Chooses the latest usable definition of each name, or the latest if none is usable. So a bad tag
 /// of one instance does not close the routes that borrow a name from its service.
+///
+/// The result is sorted by name.
 fn latest_usable<'a, T>(
-    latest_first: impl Iterator<Item = (&'a String, &'a T)>,
+    mut latest_first: Vec<(&'a str, &'a T)>,
     is_usable: impl Fn(&T) -> bool,
-) -> BTreeMap<&'a str, &'a T> {
-    let (usable, unusable): (Vec<_>, Vec<_>) =
-        latest_first.partition(|(_, definition)| is_usable(definition));
-    let mut chosen = BTreeMap::new();
-    for (name, definition) in usable.into_iter().chain(unusable) {
-        chosen.entry(name.as_str()).or_insert(definition);
-    }
-    chosen
+) -> Vec<(&'a str, &'a T)> {
+    latest_first.order_by_cached_key(|&(name, definition)| (name, !is_usable(definition)));
+    latest_first.dedup_by_key(|(name, _)| *name);
+    latest_first
+}
+
+/// Looks for a name in the result of [`Service::middlewares`] or [`Service::traefik_services`].
+pub(super) fn definition_of<'a, T>(sorted: &[(&str, &'a T)], name: &str) -> Option<&'a T> {
+    let index = sorted.binary_search_by(|&(other, _)| other.cmp(name)).ok()?;
+    sorted.get(index).map(|&(_, definition)| definition)
 }

@@ -33,15 +33,15 @@ impl Summary {
 
 fn warnings(table: &Table) -> Vec<Warning> {
     let mut warnings = BTreeSet::new();
-    for service in table.resolved.values() {
+    for (_, service) in table.resolved.iter() {
         warnings.extend(service.warnings.iter().cloned());
     }
     for group in table.groups.values() {
         warnings.extend(group.warnings.iter().cloned());
     }
     warnings.extend(table.names.warnings());
-    for (name, resolved) in &table.resolved {
-        if let Some(service) = table.services.get(name) {
+    for (name, resolved) in table.resolved.iter() {
+        if let Some(service) = table.services.get(name.as_str()) {
             warnings.extend(table.names.unused_protections(name, service, &resolved.left_out));
         }
     }

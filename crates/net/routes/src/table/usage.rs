@@ -1,7 +1,7 @@
 //! Counts the routes that use each backend, TLS host and listener, to report when one appears or
 //! is no longer needed.
 
-use std::collections::BTreeMap;
+use std::collections::BTreeSet;
 
 use super::https_hosts::HttpsHosts;
 use super::maps::OrdMap;
@@ -12,8 +12,6 @@ use crate::model::{BackendKey, Condition, Route, Step, Transport};
 pub(super) struct Usage {
     backends: OrdMap<BackendKey, isize>,
     hosts: OrdMap<String, HostUsage>,
-    /// The routes for requests that name their listeners, by listener and host.
-    placed_https: OrdMap<String, OrdMap<String, HttpsRoutes>>,
     /// The TCP routes for TLS, by listener. The operator's for all listeners have an empty name.
     tls_routes: OrdMap<String, isize>,
     /// Those that are [`is_unplaced_tls`].
@@ -24,13 +22,15 @@ pub(super) struct Usage {
 }
 
 /// Numbers of routes.
-#[derive(Clone, Copy, Default)]
+#[derive(Clone, Default)]
 struct HostUsage {
     all: isize,
     with_acme: isize,
     with_client_certificate: isize,
     /// Only the routes for all listeners.
     https: HttpsRoutes,
+    /// The routes that name their listeners, by listener.
+    placed_https: Vec<(String, HttpsRoutes)>,
 }
 
 /// The numbers of routes for requests that name a host.
@@ -45,7 +45,14 @@ impl Usage {
     pub fn count(&mut self, changes: &mut Changes) {
         let added = changes.routes_added.iter().map(|entry| (entry, 1));
         let removed = changes.routes_removed.iter().map(|entry| (entry, -1));
-        let mut hosts_before = BTreeMap::new();
+        let mut names = BTreeSet::new();
+        for entry in changes.routes_added.iter().chain(&changes.routes_removed) {
+            for host in &entry.tls_hosts {
+                names.insert(host.name.as_str());
+            }
+        }
+        let hosts_before: Vec<(&str, Option<TlsHost>)> =
+            names.into_iter().map(|name| (name, self.tls_host(name))).collect();
         // Additions come first, so that what stays in use never drops to zero.
         for (entry, step) in added.chain(removed) {
             let route = &entry.route;
@@ -55,7 +62,6 @@ impl Usage {
                 }
             }
             for host in &entry.tls_hosts {
-                hosts_before.entry(&host.name).or_insert_with(|| self.tls_host(&host.name));
                 self.count_host(entry, host, step);
             }
             self.https_hosts.count(entry, step);
@@ -75,7 +81,7 @@ impl Usage {
             match self.tls_host(name) {
                 now if now == before => {}
                 Some(host) => changes.tls_hosts_set.push(host),
-                None => changes.tls_hosts_removed.push(name.clone()),
+                None => changes.tls_hosts_removed.push(name.to_owned()),
             }
         }
     }
@@ -107,8 +113,9 @@ impl Usage {
     }
 
     pub fn https_routes(&self, listener: &str, name: &str) -> HttpsRoutes {
-        let mut routes = self.hosts.get(name).map(|usage| usage.https).unwrap_or_default();
-        if let Some(placed) = self.placed_https.get(listener).and_then(|hosts| hosts.get(name)) {
+        let Some(usage) = self.hosts.get(name) else { return HttpsRoutes::default() };
+        let mut routes = usage.https;
+        if let Some((_, placed)) = usage.placed_https.iter().find(|(own, _)| own == listener) {
             routes.all += placed.all;
             routes.of_operator += placed.of_operator;
         }
@@ -129,18 +136,18 @@ impl Usage {
             routes.all += step;
             routes.of_operator += step * isize::from(route.origin.service().is_none());
         };
+        let usage = self.hosts.entry(host.name.clone()).or_default();
         for listener in route.listeners.iter().filter(|_| !route.transport.is_tcp()) {
-            let hosts = self.placed_https.entry(listener.clone()).or_default();
-            let routes = hosts.entry(host.name.clone()).or_default();
-            count(routes);
-            if routes.all == 0 {
-                hosts.remove(&host.name);
-            }
-            if hosts.is_empty() {
-                self.placed_https.remove(listener);
+            match usage.placed_https.iter_mut().find(|(own, _)| own == listener) {
+                Some((_, routes)) => count(routes),
+                None => {
+                    let mut routes = HttpsRoutes::default();
+                    count(&mut routes);
+                    usage.placed_https.push((listener.clone(), routes));
+                }
             }
         }
-        let usage = self.hosts.entry(host.name.clone()).or_default();
+        usage.placed_https.retain(|(_, routes)| routes.all != 0);
         usage.all += step;
         usage.with_acme += step * isize::from(host.wants_acme);
         usage.with_client_certificate += step * isize::from(host.asks_client_certificate);

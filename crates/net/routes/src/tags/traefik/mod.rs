@@ -121,9 +121,15 @@ impl<'a> Section<'a> {
         let routers = options.take_below("routers").into_named();
         let middlewares = options.take_below("middlewares").into_named();
         let services = options.take_below("services").into_named();
-        let others = options.into_named().into_values().flat_map(Options::into_named);
-        let strays = others.filter_map(|(name, stray)| Some((name, stray.problems().next()?)));
-        Section { protocol, routers, middlewares, services, strays: strays.collect() }
+        let mut strays = Vec::new();
+        for (_, other) in options.into_named() {
+            for (name, stray) in other.into_named() {
+                if let Some(problem) = stray.problems().next() {
+                    strays.push((name, problem));
+                }
+            }
+        }
+        Section { protocol, routers, middlewares, services, strays }
     }
 
     fn is_empty(&self) -> bool {

@@ -7,6 +7,7 @@ use std::str::FromStr;
 use std::time::Duration;
 
 use tribune_api::duration::GoDuration;
+use tribune_ordering::Order as _;
 
 use super::typos::resembles;
 use crate::model::{Effect, Problem, is_token};
@@ -79,16 +80,21 @@ impl<'a> Options<'a> {
     /// Groups the entries by the first word of their keys. Of several spellings of that word, the
     /// first in the order of bytes counts.
     pub fn into_named(mut self) -> BTreeMap<String, Options<'a>> {
-        self.entries.sort_by_key(|entry| entry.key);
+        self.entries.order_by_key(|entry| entry.key);
+        self.entries.order_by_cached_key(|entry| split_name(entry.key).0.to_ascii_lowercase());
+        let has_same_name = |one: &Entry<'a>, next: &Entry<'a>| {
+            split_name(one.key).0.eq_ignore_ascii_case(split_name(next.key).0)
+        };
         let mut groups = BTreeMap::new();
-        for Entry { key, value } in std::mem::take(&mut self.entries) {
-            let (name, key) = key.split_once('.').unwrap_or((key, ""));
-            let (_, group) = groups.entry(name.to_ascii_lowercase()).or_insert_with(|| {
-                (name.to_owned(), Options { parent: self.name(name), entries: Vec::new() })
-            });
-            group.entries.push(Entry { key, value });
+        for group in self.entries.chunk_by(has_same_name) {
+            let Some(first) = group.first() else { continue };
+            let (name, _) = split_name(first.key);
+            let below_name =
+                |entry: &Entry<'a>| Entry { key: split_name(entry.key).1, value: entry.value };
+            let entries = group.iter().map(below_name).collect();
+            groups.insert(name.to_owned(), Options { parent: self.name(name), entries });
         }
-        groups.into_values().collect()
+        groups
     }
 
     /// Removes the keys that end in `NAME.last`, and returns each name with its problem.
@@ -226,6 +232,11 @@ impl<'a> Options<'a> {
 pub fn without_prefix<'a>(tag: &'a str, settings: &TagSettings) -> Option<&'a str> {
     let (prefix, rest) = tag.split_at_checked(settings.traefik_prefix.len())?;
     rest.strip_prefix('.').filter(|_| prefix.eq_ignore_ascii_case(&settings.traefik_prefix))
+}
+
+/// The first word of a key, and the rest.
+fn split_name(key: &str) -> (&str, &str) {
+    key.split_once('.').unwrap_or((key, ""))
 }
 
 /// The rest of a key that is `parent` or below it.

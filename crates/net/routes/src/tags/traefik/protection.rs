@@ -2,10 +2,10 @@
 //!
 //! Source: Traefik 3.7, the pages of these middlewares.
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 use tribune_balancer_core::limits::parse_network;
+use tribune_ordering::Order as _;
 
 use super::options::Options;
 use crate::model::{
@@ -129,10 +129,11 @@ pub(super) fn body_limit(
 }
 
 /// Traefik accepts only the last password of a user who is listed twice.
-fn last_of_each_name(users: Vec<User>) -> Vec<User> {
-    let by_name: BTreeMap<String, User> =
-        users.into_iter().map(|user| (user.name.clone(), user)).collect();
-    by_name.into_values().collect()
+fn last_of_each_name(mut users: Vec<User>) -> Vec<User> {
+    users.reverse();
+    users.order_by(|one, other| one.name.cmp(&other.name));
+    users.dedup_by(|one, other| one.name == other.name);
+    users
 }
 
 fn amount(options: &mut Options<'_>) -> Result<u64, Problem> {

@@ -1,6 +1,6 @@
 //! Traefik's routers for HTTP and TCP. Each is one route.
 
-use std::collections::BTreeMap;
+use tribune_ordering::Order as _;
 
 use super::matchers::{Syntax, Translator};
 use super::middlewares;
@@ -41,15 +41,15 @@ pub(super) fn read(
 /// priority does that for all of a transport, since each copy of the conditions takes memory.
 pub(super) fn routes(reader: &Reader<'_>, mut routers: Vec<Router>) -> Vec<DeclaredRoute> {
     let mut untested = Vec::from_iter(routers.extract_if(.., |router| router.untested.is_some()));
-    untested.sort_by_key(|router| router.route.priority);
+    untested.order_by_key(|router| router.route.priority);
     let mut routes = Vec::from_iter(routers.into_iter().map(|router| router.route));
-    let mut closing = BTreeMap::<Transport, DeclaredRoute>::new();
+    let mut closing = Vec::<DeclaredRoute>::new();
     for Router { mut route, untested } in untested {
-        match closing.get_mut(&route.transport) {
+        match closing.iter_mut().find(|first| first.transport == route.transport) {
             Some(first) if first.listeners != route.listeners => first.listeners.clear(),
             None if !routes.is_empty() => {
                 route.condition = Condition::any(routes.iter().map(|own| own.condition.clone()));
-                closing.insert(route.transport, route);
+                closing.push(route);
                 continue;
             }
             _ => {}
@@ -58,7 +58,8 @@ pub(super) fn routes(reader: &Reader<'_>, mut routers: Vec<Router>) -> Vec<Decla
             reader.warn(router, problem, Effect::Dropped);
         }
     }
-    routes.extend(closing.into_values());
+    closing.order_by_key(|route| route.transport);
+    routes.append(&mut closing);
     routes
 }
 
