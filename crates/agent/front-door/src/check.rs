@@ -14,16 +14,24 @@ use tribune_routes::settings::Settings;
 pub fn files(config: &FrontDoorConfig) -> Vec<&Path> {
     let Settings { tls, routes, middlewares, tracing, .. } = &*config.settings;
     let mut files = vec![&config.balancer.instance_ca_file];
-    files.extend(tls.certificates.iter().flat_map(|pair| [&pair.cert_file, &pair.key_file]));
-    files.extend(tls.certificate_dir.iter().chain(&tls.client_ca_file));
-    files.extend(tracing.iter().flat_map(|tracing| &tracing.ca_file));
+    for pair in &tls.certificates {
+        files.push(&pair.cert_file);
+        files.push(&pair.key_file);
+    }
+    files.extend(&tls.certificate_dir);
+    files.extend(&tls.client_ca_file);
+    if let Some(tracing) = tracing {
+        files.extend(&tracing.ca_file);
+    }
     if let Some(acme) = &tls.acme {
         files.extend(&acme.ca_file);
         files.extend(acme.external_account.iter().map(|account| &account.key_file));
     }
-    for step in routes.iter().map(|route| &route.steps).chain(middlewares.values()).flatten() {
-        if let Step::BasicAuth(auth) = step {
-            files.extend(&auth.users_file);
+    for steps in routes.iter().map(|route| &route.steps).chain(middlewares.values()) {
+        for step in steps {
+            if let Step::BasicAuth(auth) = step {
+                files.extend(&auth.users_file);
+            }
         }
     }
     files.into_iter().filter(|file| !file.is_empty()).map(Path::new).collect()

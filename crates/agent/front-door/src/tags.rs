@@ -1,7 +1,7 @@
 //! Gives the edge each service whose routing tags or instances have changed.
 //! Invariant: the table counts as complete only after the first whole snapshot.
 
-use std::collections::BTreeMap;
+use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -44,7 +44,7 @@ struct Follower {
     progress: Arc<Progress>,
     mirror: Mirror,
     /// When the services whose agents are away must be looked at again.
-    away_until: BTreeMap<String, Instant>,
+    away_until: HashMap<String, Instant>,
     /// True while the edge has no instances, because the agent refuses to show them.
     is_hidden: bool,
 }

@@ -3,7 +3,7 @@
 //! Invariants: only the agent's user can read the files. A disk that fails or hangs holds up
 //! nothing else, and the files can be deleted at any time.
 
-use std::collections::BTreeMap;
+use std::collections::HashMap;
 use std::fs::{self, DirBuilder};
 use std::io;
 use std::os::unix::fs::DirBuilderExt as _;
@@ -28,7 +28,7 @@ const RETRY_PAUSE: Duration = Duration::from_secs(60);
 /// One file for each name.
 struct Cache {
     path: PathBuf,
-    saved: BTreeMap<String, SavedCopy>,
+    saved: HashMap<String, SavedCopy>,
 }
 
 /// The certificate in one file.

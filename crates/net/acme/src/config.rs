@@ -10,6 +10,7 @@ use instant_acme::ExternalAccountKey;
 use tribune_base::file_stamp::FileStamp;
 use tribune_client::outside::read_text;
 use tribune_client::tls::{Credentials, TlsFiles};
+use tribune_ordering::CollectOrdered as _;
 use tribune_routes::settings::{Challenge, ExternalAccount, Listener, Settings};
 
 use crate::error::AcmeError;
@@ -46,7 +47,7 @@ impl Config {
             trusted: Arc::new(trusted),
             external_account: acme.external_account.as_ref().map(read_account).transpose()?,
             challenges: challenges(acme.challenge, &settings.listeners)?,
-            ports: listeners.map(|listener| listener.address.port()).collect(),
+            ports: listeners.map(|listener| listener.address.port()).collect_set(),
             keys: Keys::new(&acme.key_prefix, &acme.directory),
             new_names_max: acme.max_new_certificates as usize,
             files,

@@ -9,6 +9,7 @@ use tokio::time::{sleep, timeout};
 use tribune_base::clock::{Clock, wall_ms, whole_ms};
 use tribune_base::task::boxed;
 use tribune_client::txn;
+use tribune_ordering::CollectOrdered as _;
 
 use crate::attempt;
 use crate::ca::{Transport, renewal_window};
@@ -78,7 +79,7 @@ pub(crate) async fn run(shared: Arc<Shared>) {
 fn awaiting_visits(snapshot: &Snapshot) -> BTreeSet<&str> {
     let waiting =
         snapshot.names.iter().filter(|(_, record)| record.value.validations.awaits_visit());
-    waiting.map(|(name, _)| name.as_str()).collect()
+    waiting.map(|(name, _)| name.as_str()).collect_set()
 }
 
 /// A step, and what it was planned on. Its first write fails if that has changed.

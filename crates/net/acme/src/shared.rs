@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use tokio::sync::{Mutex, watch};
 use tribune_client::txn;
+use tribune_ordering::CollectOrdered as _;
 
 use crate::cluster::{self, Cluster, Consistency, HeldKey, RETRY_PAUSE, to_json};
 use crate::config::Config;
@@ -57,7 +58,7 @@ impl Shared {
     /// The names that no file covers.
     pub fn wanted(&self) -> Option<BTreeSet<String>> {
         let names = self.names.borrow().clone()?;
-        Some(names.iter().filter(|name| !self.store.has_file_for(name)).cloned().collect())
+        Some(names.iter().filter(|name| !self.store.has_file_for(name)).cloned().collect_set())
     }
 
     pub async fn require_no_history(&self, key: &str) -> Result<(), AcmeError> {

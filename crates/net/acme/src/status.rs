@@ -8,6 +8,7 @@ use tokio::time::sleep;
 use tribune_api::time::GoTime;
 use tribune_base::clock::wall_ms;
 use tribune_diagnosis::balancers::{CertificateTrouble, REPORT_PREFIX, TROUBLES_MAX};
+use tribune_ordering::Order as _;
 
 use crate::cluster::{Cluster, HeldKey, to_json};
 use crate::error::AcmeError;
@@ -96,7 +97,7 @@ pub(crate) fn held_report(cluster: Cluster, purpose: &'static str) -> HeldKey {
 
 /// Without trouble, the balancer has no report and no session for one.
 pub(crate) fn report(key: &HeldKey, mut troubles: Vec<CertificateTrouble>) {
-    troubles.sort_by_key(|trouble| (trouble.expires.is_none(), trouble.expires));
+    troubles.order_by_key(|trouble| (trouble.expires.is_none(), trouble.expires));
     troubles.truncate(TROUBLES_MAX);
     key.set((!troubles.is_empty()).then(|| to_json(&troubles)));
 }

@@ -2,15 +2,16 @@
 //! client's connection shows that the name may lead to this balancer now.
 //! Invariant: only the names that the schedule waits for take memory, whatever clients ask for.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeSet, HashMap};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use tokio::sync::Notify;
+use tribune_ordering::CollectOrdered as _;
 
 #[derive(Default)]
 pub(crate) struct Visits {
     /// Each name with true once a client has asked for it.
-    watched: Mutex<BTreeMap<String, bool>>,
+    watched: Mutex<HashMap<String, bool>>,
     first_visit: Notify,
 }
 
@@ -35,7 +36,7 @@ impl Visits {
     pub fn visited(&self) -> BTreeSet<String> {
         let watched = self.watched();
         let visited = watched.iter().filter(|(_, is_visited)| **is_visited);
-        visited.map(|(name, _)| name.clone()).collect()
+        visited.map(|(name, _)| name.clone()).collect_set()
     }
 
     /// An attempt answers all visits before it.
@@ -48,7 +49,7 @@ impl Visits {
         self.first_visit.notified().await;
     }
 
-    fn watched(&self) -> MutexGuard<'_, BTreeMap<String, bool>> {
+    fn watched(&self) -> MutexGuard<'_, HashMap<String, bool>> {
         self.watched.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -162,7 +162,7 @@ impl Collector {
 }
 
 fn decode<T: DeserializeOwned>(event: &RawEvent) -> Result<T, CatalogError> {
-    Ok(serde_json::from_str(&event.data)?)
+    Ok(serde_json::from_slice(event.data.as_bytes())?)
 }
 
 #[cfg(test)]

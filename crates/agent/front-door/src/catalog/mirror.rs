@@ -1,7 +1,7 @@
 //! The instances with routing tags, by service. It is pure: updates go in, and the services that
 //! have changed come out.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 
 use tribune_api::health::CheckServiceNode;
 use tribune_edge::SharedRow;
@@ -10,7 +10,7 @@ use tribune_routes::tags::has_routing_tags;
 
 #[derive(Debug, Default)]
 pub(crate) struct Mirror {
-    rows: BTreeMap<RowId, Row>,
+    rows: HashMap<RowId, Row>,
     /// One set for all services, since a map for each would be larger than its few rows.
     by_service: BTreeSet<(String, RowId)>,
     /// All nodes of the catalog, in lower case.
@@ -18,7 +18,7 @@ pub(crate) struct Mirror {
 }
 
 /// Identifies an instance, as the feed does.
-#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) struct RowId {
     /// In lower case.
     pub node: String,
@@ -72,7 +72,7 @@ impl Mirror {
     pub fn apply(&mut self, update: Update, changed: &mut Changed) {
         let Update { reset, mut rows, nodes } = update;
         if reset.is_some() {
-            let present = BTreeSet::from_iter(rows.iter().map(|(id, _)| id));
+            let present: HashSet<&RowId> = rows.iter().map(|(id, _)| id).collect();
             let gone = self.rows.keys().filter(|id| !present.contains(id));
             let gone = Vec::from_iter(gone.map(|id| (id.clone(), None)));
             rows.extend(gone);

@@ -1,13 +1,13 @@
 //! How long this balancer has seen each record unchanged, on a clock that nobody can set. The times
 //! inside a record come from the wall clock of some balancer, which may have been wrong.
 
-use std::collections::BTreeMap;
+use std::collections::HashMap;
 
 use crate::snapshot::Snapshot;
 
 #[derive(Default)]
 pub(crate) struct Ages {
-    first_seen: BTreeMap<String, FirstSeen>,
+    first_seen: HashMap<String, FirstSeen>,
     elapsed_ms: u64,
 }
 

@@ -1,6 +1,7 @@
 //! How the record of a name changes with each attempt.
 
 use serde::{Deserialize, Serialize};
+use tribune_ordering::Order as _;
 
 use super::early::{AttemptContext, FailedValidations};
 use super::ledger::OrderKind;
@@ -113,7 +114,7 @@ impl NameRecord {
     /// The challenges of a balancer in the order in which to use them.
     pub fn order_challenges(&self, allowed: &[ChallengeKind]) -> Vec<ChallengeKind> {
         let mut challenges = allowed.to_vec();
-        challenges.sort_by_key(|kind| Some(*kind) != self.challenge);
+        challenges.order_by_key(|kind| Some(*kind) != self.challenge);
         challenges
     }
 }

@@ -14,6 +14,7 @@ mod units;
 
 use std::collections::BTreeSet;
 
+use tribune_ordering::Order as _;
 use tribune_routes::table::is_dns_name;
 
 pub(crate) use self::ages::Ages;
@@ -114,7 +115,7 @@ pub(crate) fn plan<'a>(situation: &Situation<'a>, now_ms: u64) -> Plan<'a> {
             add(Step::Forget, name, end_ms.max(*last_attempt_ms).saturating_add(days * DAY_MS));
         }
     }
-    plan.steps.sort_unstable();
+    plan.steps.order();
     plan
 }
 

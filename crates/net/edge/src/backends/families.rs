@@ -1,7 +1,7 @@
 //! Builds backends. Backends that reach their instances in the same way share one family, with its
 //! settings and its connections.
 
-use std::collections::BTreeMap;
+use std::collections::HashMap;
 use std::io;
 use std::sync::{Arc, Weak};
 
@@ -24,14 +24,14 @@ use crate::tls::{lifetime_until_expiry, proxy_protocol};
 
 pub(super) struct Families {
     config: Arc<Config>,
-    known: BTreeMap<Way, (Weak<Family>, Option<ServerNameSource>)>,
+    known: HashMap<Way, (Weak<Family>, Option<ServerNameSource>)>,
     /// The TLS configurations for instances outside the mesh: one that verifies them (true), and
     /// one that does not. Families share these, because each has a copy of all trusted roots.
-    instance_tls: BTreeMap<bool, Arc<ClientConfig>>,
+    instance_tls: HashMap<bool, Arc<ClientConfig>>,
 }
 
 /// How a backend reaches its instances.
-#[derive(Clone, Default, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Default, PartialEq, Eq, Hash)]
 struct Way {
     is_tcp: bool,
     is_http2: bool,
@@ -45,7 +45,7 @@ struct Way {
     selected: Option<Selected>,
 }
 
-#[derive(Clone, Default, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Default, PartialEq, Eq, Hash)]
 enum Security {
     #[default]
     Plain,
@@ -57,7 +57,7 @@ enum Security {
     },
 }
 
-#[derive(Clone, Default, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Default, PartialEq, Eq, Hash)]
 struct Selected {
     service: String,
     tags: Vec<String>,
@@ -83,7 +83,7 @@ enum BackendError {
 
 impl Families {
     pub fn new(config: Arc<Config>) -> Families {
-        Families { config, known: BTreeMap::new(), instance_tls: BTreeMap::new() }
+        Families { config, known: HashMap::new(), instance_tls: HashMap::new() }
     }
 
     pub fn config(&self) -> &Config {

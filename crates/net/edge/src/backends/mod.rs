@@ -8,7 +8,7 @@ mod rows;
 mod source;
 pub(crate) mod status;
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
 use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
@@ -21,6 +21,7 @@ use tribune_balancer::proxy::router::{Backend, now};
 use tribune_balancer::proxy::{Instances, Refusal};
 use tribune_balancer::route::BY_HOST;
 use tribune_balancer::{Selection, Target};
+use tribune_ordering::{CollectOrdered as _, Order as _};
 use tribune_routes::explain::LeftOutInstances;
 use tribune_routes::model::{BackendKey, Subset};
 use tribune_routes::table::Table;
@@ -184,7 +185,7 @@ impl Backends {
         let slots = self.slots_of(&source.service);
         let slots = slots.filter(|slot| self.source_of(slot).as_ref() == Some(source));
         let selections = slots.filter_map(|slot| slot.selection());
-        selections.flat_map(|selection| selection.missing_nodes(rows)).collect()
+        selections.flat_map(|selection| selection.missing_nodes(rows)).collect_set()
     }
 
     /// Gives the backends that have changed their instances, and starts or ends their feeds.
@@ -230,14 +231,16 @@ impl Backends {
 
     fn follow_sources(&mut self, service: &str) {
         let needed = self.slots_of(service).filter_map(|slot| self.source_of(slot));
-        let needed = BTreeSet::from_iter(needed);
+        let mut needed: Vec<Source> = needed.collect();
+        needed.order();
+        needed.dedup();
         let first = Source { service: service.to_owned(), ..Source::default() };
         let known = self.followed.range(first..).map(|(source, _)| source);
-        let known = BTreeSet::from_iter(known.take_while(|of| of.service == service).cloned());
-        for source in known.difference(&needed) {
+        let known: Vec<Source> = known.take_while(|of| of.service == service).cloned().collect();
+        for source in known.iter().filter(|source| needed.binary_search(source).is_err()) {
             self.followed.remove(source);
         }
-        for source in needed.difference(&known) {
+        for source in needed.iter().filter(|source| known.binary_search(source).is_err()) {
             self.followed.insert(source.clone(), Followed::default());
             self.new_sources.push_back(source.clone());
             self.owner.take().into_iter().for_each(Waker::wake);
@@ -245,7 +248,7 @@ impl Backends {
     }
 
     fn fill_service(&self, service: &str, lost: &[Arc<Slot>], table: &Table) {
-        let mut known = BTreeMap::<_, BTreeMap<String, Target>>::new();
+        let mut known = HashMap::<_, BTreeMap<String, Target>>::new();
         let way = |slot: &Slot, backend: &Backend| (Arc::as_ptr(backend.family()), slot.key.port);
         for slot in lost.iter().chain(self.slots_of(service)) {
             let Some(backend) = slot.backend.load_full() else { continue };

@@ -1,12 +1,13 @@
 //! The last answer of the catalog for a service, and the part of it that one backend gets.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeSet, HashMap, HashSet};
 use std::sync::Arc;
 
 use tribune_api::health::{CheckServiceNode, STATUS_CRITICAL};
 use tribune_api::service::panic_threshold::PANIC_THRESHOLD;
 use tribune_balancer::Selection;
 use tribune_balancer::proxy::router::now;
+use tribune_ordering::{CollectOrdered as _, Order as _};
 use tribune_routes::model::{BackendKey, Warning};
 use tribune_routes::table::{Registration, Table};
 
@@ -49,7 +50,7 @@ impl SharedRow {
         let CheckServiceNode { node, service, checks } = &mut row;
         let tags = service.tags.take().unwrap_or_default().into_boxed_slice();
         let threshold = service.meta.take().and_then(|mut meta| meta.remove_entry(PANIC_THRESHOLD));
-        service.meta = threshold.map(|entry| [entry].into());
+        service.meta = threshold.map(|entry| [entry].into_iter().collect_map());
         let destination = std::mem::take(&mut service.proxy).destination_service_id;
         service.proxy.destination_service_id = destination;
         service.tagged_addresses = None;
@@ -120,14 +121,18 @@ impl Rows {
         &'a self,
         (service, table): (&str, &Table),
         declarations: &[&'a [BackendKey]],
-    ) -> BTreeMap<&'a BackendKey, Vec<&'a CheckServiceNode>> {
+    ) -> HashMap<&'a BackendKey, Vec<&'a CheckServiceNode>> {
         let rows = self.rows.iter().map(|shared| &*shared.0).zip(declarations);
-        let healthy = rows.clone().filter(|(one, _)| !table.is_down(service, &one.tags));
-        let of_healthy = BTreeSet::from_iter(healthy.flat_map(|(_, keys)| keys.iter()));
+        let mut of_healthy: HashSet<&BackendKey> = HashSet::new();
+        for (one, keys) in rows.clone() {
+            if !table.is_down(service, &one.tags) {
+                of_healthy.extend(keys.iter());
+            }
+        }
         let has_threshold = self.rows.iter().any(|shared| shared.row().service.meta.is_some());
         // In the mesh, the threshold may be in the rows of the proxies.
         let may_panic = |key: &BackendKey| has_threshold || key.is_mesh;
-        let mut all = BTreeMap::<_, Vec<_>>::new();
+        let mut all = HashMap::<_, Vec<_>>::new();
         for (TaggedRow { row, tags }, keys) in rows {
             let is_down = table.is_down(service, tags);
             for key in keys.iter() {
@@ -153,13 +158,14 @@ impl Rows {
             None => all.collect(),
             Some(instances) if key.is_mesh => {
                 let ids = instances.iter().map(|row| (&*row.node.node, &*row.service.id));
-                let ids = BTreeSet::from_iter(ids);
+                let mut ids: Vec<(&str, &str)> = ids.collect();
+                ids.order();
                 all.filter(|row| serves(row, &ids)).collect()
             }
             Some(instances) => instances.to_vec(),
         };
         let left = self.left.iter().chain(declared.iter().flat_map(|declared| &declared.left));
-        let left = left.cloned().collect();
+        let left = left.cloned().collect_set();
         let mut selection = match key.port.filter(|_| !key.is_mesh) {
             None => earlier.follow_borrowed(&rows, &left, now()),
             Some(port) => {
@@ -174,13 +180,14 @@ impl Rows {
 }
 
 /// True if a member of the mesh is one of these instances, by node and id, or its proxy. A proxy
-/// need not name an instance.
-fn serves(member: &CheckServiceNode, instances: &BTreeSet<(&str, &str)>) -> bool {
+/// need not name an instance. The instances are sorted.
+fn serves(member: &CheckServiceNode, instances: &[(&str, &str)]) -> bool {
     let id = match member.service.kind.is_empty() {
         true => &member.service.id,
         false => &member.service.proxy.destination_service_id,
     };
-    let first = instances.range((&*member.node.node, &**id)..).next();
+    let wanted = (&*member.node.node, &**id);
+    let first = instances.get(instances.partition_point(|instance| *instance < wanted));
     first.is_some_and(|(node, own)| *node == member.node.node && (id.is_empty() || own == id))
 }
 

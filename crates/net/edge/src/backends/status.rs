@@ -1,6 +1,6 @@
 //! Reports each instance once, however many backends have it.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::net::SocketAddr;
 use std::sync::Arc;
 
@@ -16,9 +16,9 @@ struct Report {
     filters: BTreeSet<String>,
     instances: Vec<BalancedInstance>,
     /// Of each instance, by node and id.
-    positions: BTreeMap<(String, String), usize>,
+    positions: HashMap<(String, String), usize>,
     /// Backends of one family count together: the position of an instance, the family, the port.
-    counted: BTreeSet<(usize, usize, Option<u16>)>,
+    counted: HashSet<(usize, usize, Option<u16>)>,
 }
 
 /// Describes an instance that is left out, and returns it with the name of its service.
@@ -72,13 +72,12 @@ pub(crate) fn of(
             report.instances.push(instance);
         }
     }
-    let describe =
-        |(name, Report { mut filters, instances, .. }): (String, Report)| BalancedService {
-            listen: listen.to_string(),
-            service: if datacenter.is_empty() { name } else { format!("{name}.{datacenter}") },
-            filter: filters.pop_first().filter(|_| filters.is_empty()).unwrap_or_default(),
-            instances,
-        };
+    let describe = |(name, Report { filters, instances, .. }): (String, Report)| BalancedService {
+        listen: listen.to_string(),
+        service: if datacenter.is_empty() { name } else { format!("{name}.{datacenter}") },
+        filter: filters.first().filter(|_| filters.len() == 1).cloned().unwrap_or_default(),
+        instances,
+    };
     reports.into_iter().map(describe).collect()
 }
 

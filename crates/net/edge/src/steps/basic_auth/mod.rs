@@ -8,7 +8,7 @@
 mod hash;
 mod users;
 
-use std::collections::BTreeMap;
+use std::collections::HashMap;
 use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
 
@@ -48,7 +48,7 @@ pub(crate) struct BasicAuth {
 pub(crate) struct Hashers {
     threads: Arc<Semaphore>,
     /// By service, while one of its routes waits or hashes.
-    turns: Mutex<BTreeMap<String, Weak<Semaphore>>>,
+    turns: Mutex<HashMap<String, Weak<Semaphore>>>,
 }
 
 struct Credentials {

@@ -18,9 +18,9 @@ use crate::lock;
 #[derive(Default)]
 pub(super) struct Users(BTreeMap<String, Arc<PasswordHash>>);
 
-/// The files that routes use, by path.
+/// The files that routes use, sorted by path.
 #[derive(Default)]
-pub(crate) struct UserFiles(BTreeMap<String, Weak<UsersFile>>);
+pub(crate) struct UserFiles(Vec<(String, Weak<UsersFile>)>);
 
 /// It is read again when a request needs it, so it costs nothing in between.
 #[derive(Default)]
@@ -66,19 +66,24 @@ impl Users {
 
 impl UserFiles {
     pub(super) fn open(&mut self, path: &str) -> Arc<UsersFile> {
-        if let Some(file) = self.0.get(path).and_then(Weak::upgrade) {
+        let position = self.0.partition_point(|(other, _)| other.as_str() < path);
+        if let Some((other, file)) = self.0.get(position)
+            && other == path
+            && let Some(file) = file.upgrade()
+        {
             return file;
         }
         let (due_at, text) = (Some(Duration::ZERO).into(), Some(String::new()).into());
         let file =
             Arc::new(UsersFile { path: path.to_owned(), due_at, text, ..Default::default() });
-        self.0.insert(path.to_owned(), Arc::downgrade(&file));
+        // An unused entry for the same path may follow, until the next call of `read_again`.
+        self.0.insert(position, (path.to_owned(), Arc::downgrade(&file)));
         file.read_again();
         file
     }
 
     pub fn read_again(&mut self) {
-        self.0.retain(|_, file| file.upgrade().inspect(|file| file.read_again()).is_some());
+        self.0.retain(|(_, file)| file.upgrade().inspect(|file| file.read_again()).is_some());
     }
 }
 
