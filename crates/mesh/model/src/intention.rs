@@ -55,7 +55,7 @@ impl ApiIntention {
     /// # Errors
     /// As for [`ApiIntention::decode`], or if the text is not JSON.
     pub fn parse(json: &str) -> Result<ApiIntention, DecodeError> {
-        ApiIntention::decode(&serde_json::from_str(json)?)
+        ApiIntention::decode(&serde_json::from_slice(json.as_bytes())?)
     }
 
     /// The intention as a part of its destination's entry.

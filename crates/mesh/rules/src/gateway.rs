@@ -9,6 +9,7 @@ use tribune_mesh_model::entry::{
     IngressGateway, IngressService, LinkedService, TerminatingGateway, read_row,
 };
 use tribune_mesh_model::{EntryRow, EntryTables, ProxyKind, WILDCARD, kind};
+use tribune_ordering::{CollectOrdered as _, Order as _};
 use tribune_state::catalog::{Instance, SERVER_SERVICE};
 
 use crate::chain::protocol_of;
@@ -45,7 +46,7 @@ pub(crate) fn expand<'a, T: Listed>(
 
 /// The services that have no item of their own.
 fn unlisted<'a, T: Listed>(services: &'a [String], items: &[T]) -> Vec<&'a str> {
-    let listed: BTreeSet<&str> = items.iter().map(Listed::name).collect();
+    let listed = items.iter().map(Listed::name).collect_set();
     services.iter().map(String::as_str).filter(|name| !listed.contains(name)).collect()
 }
 
@@ -55,10 +56,10 @@ pub fn wildcard_services(gateway: ProxyKind, catalog: &[Instance]) -> Vec<String
     let rows = || catalog.iter().map(|instance| &instance.service);
     let mut in_mesh =
         Vec::from_iter(rows().filter_map(|row| Some(row.connect_destination()?.to_string())));
-    in_mesh.sort();
+    in_mesh.order();
     let plain = rows().filter(|row| row.kind.is_empty() && row.service.as_str() != SERVER_SERVICE);
     let mut names = Vec::from_iter(plain.map(|row| row.service.to_string()));
-    names.sort();
+    names.order();
     names.dedup();
     let wants_mesh = gateway == ProxyKind::IngressGateway;
     names.retain(|name| in_mesh.binary_search(&name.to_lowercase()).is_ok() == wants_mesh);
@@ -67,17 +68,17 @@ pub fn wildcard_services(gateway: ProxyKind, catalog: &[Instance]) -> Vec<String
 
 /// The names from an entry that the certificate of its gateway has.
 pub fn host_names(entry: &IngressGateway) -> Vec<String> {
-    let services = entry.services().filter(|service| service.name != WILDCARD);
-    let mut names = Vec::from_iter(
-        services
-            .flat_map(|service| service.hosts.iter())
-            .filter_map(|host| host.split(':').next())
-            .filter(|host| *host != WILDCARD)
-            .map(str::to_lowercase)
-            // Callers of the HTTPS API know an agent by this name.
-            .filter(|host| host != "localhost"),
-    );
-    names.sort();
+    let mut names = Vec::new();
+    for service in entry.services().filter(|service| service.name != WILDCARD) {
+        for host in service.hosts.iter() {
+            let name = host.split(':').next().unwrap_or_default().to_lowercase();
+            // Callers of the HTTPS API know an agent as `localhost`.
+            if name != WILDCARD && name != "localhost" {
+                names.push(name);
+            }
+        }
+    }
+    names.order();
     names.dedup();
     names
 }
@@ -175,8 +176,7 @@ pub fn services<E>(
     };
     let mut all = Vec::new();
     if row.kind == kind::INGRESS {
-        let linked: BTreeSet<String> =
-            row.links.iter().map(|link| link.to_ascii_lowercase()).collect();
+        let linked = row.links.iter().map(|link| link.to_ascii_lowercase()).collect_set();
         for listener in read_row::<IngressGateway>(row).listeners.iter() {
             for (service, item) in expand(&listener.services, wildcard) {
                 let is_linked = linked.contains(&service.to_ascii_lowercase());
@@ -204,7 +204,7 @@ pub fn services<E>(
             });
         }
     }
-    all.sort_by(|one, other| one.service.name.cmp(&other.service.name));
+    all.order_by(|one, other| one.service.name.cmp(&other.service.name));
     Ok(all)
 }
 

@@ -16,6 +16,7 @@ use tribune_mesh_model::settings::{
     Findings, ProxyConfig, ProxySettings, RawConfig, UpstreamConfig, is_limit,
 };
 use tribune_mesh_model::{ProxyKind, WILDCARD, kind};
+use tribune_ordering::Order as _;
 
 use crate::request::template::{self, Part};
 
@@ -317,7 +318,7 @@ pub(crate) fn of_registration(proxy: &ConnectProxy, mut findings: Findings) -> V
     findings.only_for_envoy.retain(|path| path != "Config.envoy_stats_tags");
     let Findings { without_effect, only_for_envoy, invalid, adjusted } = &mut findings;
     for paths in [without_effect, only_for_envoy, invalid, adjusted] {
-        paths.sort();
+        paths.order();
         paths.dedup();
     }
     sentences(&findings)

@@ -10,6 +10,7 @@ use tribune_mesh_model::entry::{
 };
 use tribune_mesh_model::intention::ApiIntention;
 use tribune_mesh_model::{EntryTables, Protocol, WILDCARD, kind};
+use tribune_ordering::CollectOrdered as _;
 use tribune_state::acl::{Access, Denial};
 use tribune_state::config_entry::{EntryCommand, EntryKey};
 use tribune_state::copies::IntentionId;
@@ -270,7 +271,7 @@ fn listener_protocols<'a>(
     entries: &EntryTables,
     services: &'a [String],
 ) -> BTreeMap<&'a String, Vec<Keyword<Protocol>>> {
-    let mut found = BTreeMap::from_iter(services.iter().map(|service| (service, Vec::new())));
+    let mut found = services.iter().map(|service| (service, Vec::new())).collect_map();
     for row in entries.list(kind::INGRESS) {
         if !row.links.iter().any(|link| found.contains_key(link)) {
             continue;
@@ -292,11 +293,16 @@ fn affected(entries: &EntryTables, changed: &str, name: &str) -> Vec<String> {
     let mut services = match changed {
         kind::PROXY_DEFAULTS => {
             let kinds = [kind::ROUTER, kind::SPLITTER, kind::RESOLVER, kind::INTENTIONS];
-            let named = kinds.into_iter().flat_map(|kind| entries.list(kind)).map(|row| &row.name);
+            let mut named = Vec::new();
+            for named_kind in kinds {
+                for row in entries.list(named_kind) {
+                    named.push(row.name.clone());
+                }
+            }
+            for row in entries.list(kind::INGRESS) {
+                named.extend_from_slice(&row.links);
+            }
             named
-                .chain(entries.list(kind::INGRESS).into_iter().flat_map(|row| &row.links))
-                .cloned()
-                .collect()
         }
         kind::INGRESS => {
             entries.get(changed, name).map(|row| row.links.clone()).unwrap_or_default()

@@ -1,7 +1,6 @@
 //! The newest plan of a client, with its certificates and instances. The load balancer decides
 //! which instances get traffic, as it does for Tribune's own proxy.
 
-use std::collections::BTreeSet;
 use std::time::Duration;
 
 use tribune_api::health::CheckServiceNode;
@@ -9,6 +8,7 @@ use tribune_balancer_core::{Instance, Selection};
 use tribune_mesh_model::plan::{Plan, Source};
 use tribune_mesh_model::stream::{Certificate, Instances, REVOKED_WARNING, Update};
 use tribune_mesh_rules::warnings::ONLY_ENVOY;
+use tribune_ordering::CollectOrdered as _;
 
 use crate::resources::unsupported;
 
@@ -158,8 +158,9 @@ impl Pool {
     }
 
     fn follow(&mut self, Instances { service, rows, left, .. }: Instances, now: Duration) {
-        let rows: Vec<CheckServiceNode> = serde_json::from_str(&rows).unwrap_or_default();
-        let selection = self.selection.follow(&rows, &BTreeSet::from_iter(left), now);
+        let rows: Vec<CheckServiceNode> =
+            serde_json::from_slice(rows.as_bytes()).unwrap_or_default();
+        let selection = self.selection.follow(&rows, &left.into_iter().collect_set(), now);
         let may_return = rows.is_empty() || rows.iter().any(Instance::is_unchecked);
         let is_doubtful = self.is_doubtful() && may_return && selection.targets().next().is_none();
         self.doubtful_until =

@@ -10,9 +10,16 @@ use crate::messages::{Any, Assignment, Cluster, Listener, RouteTable, Secret};
 /// The name of a sidecar's inbound listener begins with this, and that of inbound routes ends so.
 pub(crate) const INBOUND: &str = "public_listener";
 
+/// The resources of one type, by name.
+type Resources = BTreeMap<String, Arc<Resource>>;
+
 #[derive(Default)]
 pub struct Snapshot {
-    resources: BTreeMap<ResourceType, BTreeMap<String, Arc<Resource>>>,
+    secrets: Resources,
+    clusters: Resources,
+    endpoints: Resources,
+    listeners: Resources,
+    routes: Resources,
     /// True while a missing resource may still come. Nothing is removed from a client then.
     pub is_loading: bool,
     /// True if the client must keep the resources that this lacks.
@@ -28,7 +35,7 @@ impl Snapshot {
 
     pub(crate) fn add(&mut self, name: &str, resource: Resource) {
         if let Some(kind) = ResourceType::of_url(&resource.body.type_url) {
-            self.resources.entry(kind).or_default().insert(name.to_owned(), resource.into());
+            self.of_mut(kind).insert(name.to_owned(), resource.into());
         }
     }
 
@@ -36,8 +43,10 @@ impl Snapshot {
         self.is_loading |= other.is_loading;
         self.is_partial |= other.is_partial;
         self.listener_prefixes.extend_from_slice(&other.listener_prefixes);
-        for (kind, resources) in &other.resources {
-            self.resources.entry(*kind).or_default().extend(resources.clone());
+        for kind in ResourceType::ALL {
+            for (name, resource) in other.of(kind) {
+                self.of_mut(kind).insert(name.clone(), resource.clone());
+            }
         }
     }
 
@@ -47,13 +56,31 @@ impl Snapshot {
     }
 
     pub fn keep_clusters(&mut self, names: &BTreeSet<String>) {
-        let clusters = self.resources.entry(ResourceType::Clusters).or_default();
-        clusters.retain(|name, _| names.contains(name));
+        for (name, cluster) in std::mem::take(&mut self.clusters) {
+            if names.contains(&name) {
+                self.clusters.insert(name, cluster);
+            }
+        }
     }
 
-    pub(crate) fn of(&self, kind: ResourceType) -> &BTreeMap<String, Arc<Resource>> {
-        static NONE: BTreeMap<String, Arc<Resource>> = BTreeMap::new();
-        self.resources.get(&kind).unwrap_or(&NONE)
+    pub(crate) fn of(&self, kind: ResourceType) -> &Resources {
+        match kind {
+            ResourceType::Secrets => &self.secrets,
+            ResourceType::Clusters => &self.clusters,
+            ResourceType::Endpoints => &self.endpoints,
+            ResourceType::Listeners => &self.listeners,
+            ResourceType::Routes => &self.routes,
+        }
+    }
+
+    fn of_mut(&mut self, kind: ResourceType) -> &mut Resources {
+        match kind {
+            ResourceType::Secrets => &mut self.secrets,
+            ResourceType::Clusters => &mut self.clusters,
+            ResourceType::Endpoints => &mut self.endpoints,
+            ResourceType::Listeners => &mut self.listeners,
+            ResourceType::Routes => &mut self.routes,
+        }
     }
 
     /// The clusters to which its routes lead.

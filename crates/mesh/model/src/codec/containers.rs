@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::ops::{Deref, DerefMut};
 
-use serde_json::Value;
+use serde_json::{Map, Value};
 
 use super::decoder::blocks;
 use super::{Decoder, DurationForm, Field, Shape, Visitor, decode};
@@ -67,11 +67,15 @@ impl<T: Field + Default> Field for Vec<T> {
     }
 
     fn shape(&self) -> Shape {
-        Shape::List(T::default().shape().into())
+        Shape::List(Box::new(T::default().shape()))
     }
 
     fn heap_bytes(&self) -> usize {
-        self.iter().map(|item| size_of::<T>() + item.heap_bytes()).sum()
+        let mut bytes = size_of_val(self.as_slice());
+        for item in self {
+            bytes += item.heap_bytes();
+        }
+        bytes
     }
 }
 
@@ -93,7 +97,11 @@ impl<T: Field + Default> Field for BTreeMap<String, T> {
     }
 
     fn encode(&self, durations: DurationForm) -> Value {
-        self.iter().map(|(key, item)| (key.as_str(), item.encode(durations))).collect()
+        let mut members = Map::new();
+        for (key, item) in self {
+            members.insert(key.clone(), item.encode(durations));
+        }
+        Value::Object(members)
     }
 
     fn is_set(&self) -> bool {
@@ -116,9 +124,11 @@ impl<T: Field + Default> Field for BTreeMap<String, T> {
 
     fn heap_bytes(&self) -> usize {
         // A node of the tree has room for eleven pairs, and may be half empty.
-        let nodes_bytes = self.len().div_ceil(6) * 11 * size_of::<(String, T)>();
-        nodes_bytes
-            + self.iter().map(|(key, item)| key.heap_bytes() + item.heap_bytes()).sum::<usize>()
+        let mut bytes = self.len().div_ceil(6) * 11 * size_of::<(String, T)>();
+        for (key, item) in self {
+            bytes += key.heap_bytes() + item.heap_bytes();
+        }
+        bytes
     }
 }
 

@@ -1,5 +1,7 @@
 //! `service-intentions`: all intentions of one destination.
 
+use tribune_ordering::Order as _;
+
 use super::{KindOf, StringMap};
 use crate::WILDCARD;
 use crate::codec::{Field as _, Keyword, NullableList, keywords, objects};
@@ -111,7 +113,7 @@ impl ServiceIntentions {
                 *method = method.to_uppercase();
             }
         }
-        self.sources.sort_by_key(|source| source.name == WILDCARD);
+        self.sources.order_by_key(|source| source.name == WILDCARD);
     }
 }
 

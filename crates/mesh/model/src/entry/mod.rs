@@ -103,7 +103,7 @@ impl Entry {
     /// # Errors
     /// As for [`Entry::decode`], or if the text is not JSON.
     pub fn parse(json: &str) -> Result<Entry, DecodeError> {
-        Entry::decode(&serde_json::from_str(json)?)
+        Entry::decode(&serde_json::from_slice(json.as_bytes())?)
     }
 
     /// The same for a known kind. Unknown keys are left out, and returned.

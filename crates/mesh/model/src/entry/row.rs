@@ -3,6 +3,7 @@
 use serde::Serialize;
 use serde_json::Value;
 use sha2::{Digest, Sha256};
+use tribune_ordering::Order as _;
 use tribune_state::{Index, Secret};
 
 use super::{DecodeError, Entry, EntryKind, ManualAddresses, Mesh, ProxyDefaults};
@@ -39,14 +40,14 @@ pub fn read_row<T: EntryKind>(row: &EntryRow) -> T {
 }
 
 fn stored_json(row: &EntryRow) -> Value {
-    serde_json::from_str(row.json.expose()).unwrap_or_default()
+    serde_json::from_slice(row.json.expose().as_bytes()).unwrap_or_default()
 }
 
 impl Entry {
     /// Its indexes are zero until it is stored.
     pub fn to_row(&self) -> EntryRow {
         let mut links = Vec::from_iter(self.linked_services().into_iter().cloned());
-        links.sort();
+        links.order();
         links.dedup();
         EntryRow { links, ..new_row(self.kind(), self.name(), self.as_field()) }
     }

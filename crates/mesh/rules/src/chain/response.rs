@@ -11,6 +11,7 @@ use tribune_mesh_model::codec::{Field as _, Nanos, Percent};
 use tribune_mesh_model::entry::{
     Balancing, MeshGateway, ServiceDefaults, ServiceResolver, StoredEntries as _, TransparentProxy,
 };
+use tribune_ordering::CollectOrdered as _;
 
 use super::{
     Chain, ChainError, ChainRequest, ChainRoute, ChainSplit, ChainTarget, compile, hundredths,
@@ -48,7 +49,7 @@ pub fn shown(
         service_meta: entries.find_or_empty::<ServiceDefaults>(service).meta,
         start_node,
         nodes: graph.nodes,
-        targets: targets.collect(),
+        targets: targets.collect_map(),
         ..ApiChain::default()
     })
 }

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 
 use tribune_mesh_model::EntryRow;
 use tribune_mesh_model::entry::{Action, Entry, IntentionSource, ServiceIntentions, read_row};
+use tribune_ordering::CollectOrdered as _;
 
 /// The versions of one entry; none where there is no such entry.
 #[derive(Clone, Copy, Debug)]
@@ -31,7 +32,7 @@ pub fn with_changes(versions: Versions<'_>, earlier: Option<&EntryRow>) -> Optio
     let mut merged = callers(versions.copy);
     let before = callers(earlier);
     let now = callers(versions.source);
-    merged.retain(|name, _| now.contains_key(name) || !before.contains_key(name));
+    retain(&mut merged, &|name, _| now.contains_key(name) || !before.contains_key(name));
     merged.extend(now.into_iter().filter(|(name, theirs)| before.get(name) != Some(theirs)));
     entry_of(versions, merged)
 }
@@ -46,7 +47,7 @@ pub fn without_deleted(
     let mut kept = callers(Some(entry));
     let theirs = callers(side);
     let count = kept.len();
-    kept.retain(|caller, own| {
+    retain(&mut kept, &|caller, own| {
         theirs.contains_key(caller)
             || Reach::of(own) == Reach::Nothing
             || !was_deleted(&caller.name, &caller.peer)
@@ -57,7 +58,7 @@ pub fn without_deleted(
 /// The copy without the intentions that allow something: the source has deleted the entry.
 pub fn only_denies(copy: &EntryRow) -> Option<EntryRow> {
     let mut kept = callers(Some(copy));
-    kept.retain(|_, own| Reach::of(own) == Reach::Nothing);
+    retain(&mut kept, &|_, own| Reach::of(own) == Reach::Nothing);
     entry_of(Versions { copy: Some(copy), source: None }, kept)
 }
 
@@ -103,7 +104,16 @@ type Callers = BTreeMap<CallerKey, IntentionSource>;
 fn callers(row: Option<&EntryRow>) -> Callers {
     let entry: ServiceIntentions = row.map(read_row).unwrap_or_default();
     let key = |own: &IntentionSource| CallerKey { name: own.name.clone(), peer: own.peer.clone() };
-    entry.sources.iter().map(|source| (key(source), source.clone())).collect()
+    entry.sources.iter().map(|source| (key(source), source.clone())).collect_map()
+}
+
+/// Builds the map again, since removal from a tree takes long to compile.
+fn retain(callers: &mut Callers, stays: &dyn Fn(&CallerKey, &IntentionSource) -> bool) {
+    for (caller, intention) in std::mem::take(callers) {
+        if stays(&caller, &intention) {
+            callers.insert(caller, intention);
+        }
+    }
 }
 
 /// An entry that one side already has stays as it is, byte for byte.

@@ -19,6 +19,7 @@ use tribune_mesh_model::entry::{Action, IntentionSource, ServiceIntentions, read
 use tribune_mesh_model::intention::{ApiIntention, Verdict};
 use tribune_mesh_model::plan::Rule;
 use tribune_mesh_model::{EntryRow, EntryTables, WILDCARD, kind};
+use tribune_ordering::Order as _;
 
 pub use self::index::IntentionIndex;
 pub use self::policy::{Decision, Policy, normal_forms};
@@ -38,7 +39,7 @@ impl Intention {
         let tables = EntryTables::of(rows);
         let mut all =
             Vec::from_iter(tables.list(kind::INTENTIONS).into_iter().flat_map(Intention::of_row));
-        all.sort_by_cached_key(Intention::rank);
+        all.order_by_cached_key(Intention::rank);
         all
     }
 
@@ -180,7 +181,7 @@ impl<'a> CallerRules<'a> {
             intentions.extend(Intention::of_row(row));
         }
         intentions.retain(|intention| intention.source.peer.is_empty());
-        intentions.sort_by_cached_key(Intention::rank);
+        intentions.order_by_cached_key(Intention::rank);
         let allows = self.allows_by_default;
         let default = Rule::for_all("none matches, so the default policy decides", allows);
         intentions

@@ -2,7 +2,6 @@
 //!
 //! Invariant: a rule that cannot be applied denies.
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use tribune_balancer_core::matcher::path;
@@ -10,6 +9,7 @@ use tribune_mesh_model::WILDCARD;
 use tribune_mesh_model::condition::{RequestCondition, TextTest};
 use tribune_mesh_model::entry::Permission;
 use tribune_mesh_model::plan::Rule;
+use tribune_ordering::CollectOrdered as _;
 use tribune_state::filter::FilterError;
 
 use crate::request::{Request, RequestMatch};
@@ -58,7 +58,8 @@ pub fn normal_forms(permission: &Permission) -> Vec<RequestCondition> {
         form.path.test = test(path);
         form
     };
-    BTreeSet::from([path::merged(&normal), normal]).into_iter().map(with_path).collect()
+    let paths = [path::merged(&normal), normal].into_iter().collect_set();
+    paths.into_iter().map(with_path).collect()
 }
 
 impl Decision {

@@ -153,8 +153,10 @@ impl<'a> Builder<'a> {
         let keeps_default = bindings.is_empty() || !self.config.gateway_no_default_bind;
         for listener in std::mem::take(&mut self.plan.listeners) {
             let own_port = listener.address.rsplit(':').next().and_then(|port| port.parse().ok());
-            let mut addresses =
-                BTreeSet::from_iter(keeps_default.then(|| listener.address.clone()));
+            let mut addresses = BTreeSet::new();
+            if keeps_default {
+                addresses.insert(listener.address.clone());
+            }
             for binding in bindings.values() {
                 // An ingress gateway has its ports from its entry.
                 let has_port = binding.port > 0 && listener.role == Role::Inbound;

@@ -11,6 +11,7 @@ use tribune_mesh_model::entry::{
 use tribune_mesh_model::plan::{HeaderRules, Listener, Role, Route, Site, SourceKind};
 use tribune_mesh_model::settings::UpstreamConfig;
 use tribune_mesh_model::{Protocol, kind, size};
+use tribune_ordering::Order as _;
 
 use super::builder::{Builder, millis, needs_tls13};
 use crate::chain::{ChainError, ChainRequest};
@@ -79,7 +80,7 @@ fn add_listener(builder: &mut Builder<'_>, entry: &IngressGateway, listener: &In
         }
     }
     // The most specific host wins.
-    routes.sort_by_key(|route: &Route| {
+    routes.order_by_key(|route: &Route| {
         (route.host.ends_with('*'), route.host.starts_with('*'), Reverse(route.host.len()))
     });
     let has_tls = layers.iter().any(|tls| tls.enabled);

@@ -1,6 +1,5 @@
 //! The listener of a terminating gateway, which takes the calls for services outside the mesh.
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use tribune_mesh_model::codec::Field as _;
@@ -9,6 +8,7 @@ use tribune_mesh_model::entry::{
 };
 use tribune_mesh_model::kind;
 use tribune_mesh_model::plan::{Site, Target, TlsFiles};
+use tribune_ordering::CollectOrdered as _;
 
 use super::builder::{Builder, millis};
 use super::routes::{in_catalog, target};
@@ -23,7 +23,7 @@ pub(super) fn add_listener(builder: &mut Builder<'_>) {
         TerminatingGateway::default()
     });
     builder.plan.warnings.extend(warnings::of_missing_sni(&entry.services));
-    let forbidden: BTreeSet<&str> = inputs.forbidden.iter().map(String::as_str).collect();
+    let forbidden = inputs.forbidden.iter().map(String::as_str).collect_set();
     let mut sites = Vec::new();
     for (service, item) in gateway::expand(&entry.services, inputs.wildcard) {
         if builder.routing.is_full() {

@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use tribune_mesh_model::Protocol;
 use tribune_mesh_model::condition::{RequestCondition, TextTest};
 use tribune_mesh_model::plan::{Listener, Plan, Role, Route, Site, SourceKind, Target};
+use tribune_ordering::Order as _;
 
 /// The way through one listener to a service.
 #[derive(Debug, PartialEq)]
@@ -47,7 +48,7 @@ impl Way {
         let names = |failover: &Vec<Target>| {
             Vec::from_iter(failover.iter().map(|target| target.server_name.clone()))
         };
-        choices.sort_by_cached_key(names);
+        choices.order_by_cached_key(names);
         choices.dedup_by_key(|failover| names(failover));
         Some(Way {
             port: first.listener.address.rsplit(':').next()?.parse().ok()?,

@@ -71,7 +71,7 @@ pub(super) fn terminating(entry: &TerminatingGateway) -> Result<(), InvalidEntry
     for LinkedService { name, ca_file, cert_file, key_file, .. } in entry.services.iter() {
         require!(!name.is_empty(), "Service name cannot be blank");
         require!(
-            seen.insert(name),
+            seen.insert(name.as_str()),
             "Service {name:?} was specified more than once within a namespace"
         );
         let has_identity = cert_file.is_set() || key_file.is_set();

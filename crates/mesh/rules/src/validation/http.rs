@@ -99,7 +99,7 @@ impl Place {
                 "{field_prefix}Methods contains an invalid method {method:?}"
             );
             require!(
-                seen.insert(method),
+                seen.insert(method.as_str()),
                 "{field_prefix}Methods contains {method:?} more than once"
             );
         }

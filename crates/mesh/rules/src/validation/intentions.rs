@@ -17,7 +17,7 @@ pub(super) fn validate(entry: &ServiceIntentions) -> Result<(), InvalidEntry> {
         validate_source(source, &entry.name)
             .map_err(|why| why.after(&format!("Sources[{at}].")))?;
         require!(
-            seen.insert((&source.peer, &source.name)),
+            seen.insert((source.peer.as_str(), source.name.as_str())),
             "Sources[{at}] defines {:?} more than once",
             source.name
         );

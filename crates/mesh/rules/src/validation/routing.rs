@@ -100,7 +100,7 @@ pub(super) fn splitter(entry: &ServiceSplitter) -> Result<(), InvalidEntry> {
     for split in entry.splits.iter() {
         let service = or(&split.service, &entry.name);
         require!(
-            seen.insert((service, &split.subset)),
+            seen.insert((service, split.subset.as_str())),
             "split destination occurs more than once: service={service:?}, subset={:?}, \
              namespace=\"\", partition=\"\"",
             split.subset

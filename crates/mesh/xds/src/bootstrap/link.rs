@@ -3,6 +3,7 @@
 use std::net::IpAddr;
 
 use tribune_api::address::host_and_port;
+use tribune_ordering::CollectOrdered as _;
 
 use super::envoy_file::*;
 use crate::messages::{self, split_address};
@@ -48,7 +49,7 @@ impl BootstrappedProxy {
     /// # Errors
     /// If the text is something else.
     pub fn parse(text: &str) -> Result<BootstrappedProxy, ForeignBootstrap> {
-        let file: LinkParts = serde_json::from_str(text).map_err(|why| {
+        let file: LinkParts = serde_json::from_slice(text.as_bytes()).map_err(|why| {
             if why.is_data() {
                 ForeignBootstrap::OtherContent
             } else {
@@ -107,7 +108,9 @@ impl AgentLink {
         let socket =
             |tls: &LinkTls| Extension::new("tls", messages::UpstreamTls::TYPE_URL, tls.into());
         Cluster {
-            typed_extension_protocol_options: [(messages::HTTP_OPTIONS, options)].into(),
+            typed_extension_protocol_options: [(messages::HTTP_OPTIONS, options)]
+                .into_iter()
+                .collect_map(),
             transport_socket: self.tls.as_ref().map(socket),
             ..cluster(AGENT_CLUSTER, &self.address)
         }

@@ -142,7 +142,8 @@ fn for_envoy(link: &AgentLink, node: Node, admin: SocketAddr) -> EnvoyBootstrap 
 
 /// Reads a setting with JSON objects, separated by commas.
 fn embedded(key: &'static str, text: &str) -> Result<Vec<Opaque>, BootstrapError> {
-    serde_json::from_str(&format!("[{text}]")).map_err(|why| BootstrapError::Json(key, why))
+    serde_json::from_slice(format!("[{text}]").as_bytes())
+        .map_err(|why| BootstrapError::Json(key, why))
 }
 
 /// The admin port has no authentication, so it is local unless a host is given.

@@ -25,7 +25,7 @@ const VARIABLE_FIELDS: &str = "start_time duration protocol route_name bytes_rec
 pub(super) fn of(plan: &Plan) -> Vec<AccessLog> {
     let log_format = match plan.envoy.log_text_format.trim_end() {
         "" => {
-            let of_user = serde_json::from_str(&plan.envoy.log_json_format);
+            let of_user = serde_json::from_slice(plan.envoy.log_json_format.as_bytes());
             let json_format = of_user.map_or_else(|_| default_format(), |fields| object(&fields));
             message!(LogFormat { json_format })
         }

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
 use tribune_balancer_core::Instance;
+use tribune_ordering::Order as _;
 
 use crate::inputs::Pool;
 use crate::messages::{Assignment, HealthStatus, address, count, message, split_address};
@@ -59,7 +60,7 @@ impl Endpoints {
                 all.push((rank, instance.clone()));
             }
         }
-        all.sort_by_key(|(rank, _)| *rank);
+        all.order_by_key(|(rank, _)| *rank);
         // Clients reject the whole list if an address is incomplete, or is in it twice.
         all.retain(|(_, endpoint)| {
             let (host, port) = split_address(&endpoint.address);

@@ -1,13 +1,13 @@
 //! The listeners of a proxy. Routes and HTTP intentions are resources of their own, because Envoy
 //! drains the connections of a listener that changes.
 
-use std::collections::BTreeSet;
 use std::time::Duration;
 
 use tribune_balancer_core::limits::IpNet;
 use tribune_mesh_model::Protocol;
 use tribune_mesh_model::entry::{EscapedSlashesAction, UnderscoresAction};
 use tribune_mesh_model::plan::{Listener, Plan, Role, Site, Split};
+use tribune_ordering::Order as _;
 
 use super::lifetime::Lifetimes;
 use super::{rbac, route, tls};
@@ -144,7 +144,9 @@ impl Listeners<'_> {
         site: &Site,
         manager: &HttpManager,
     ) -> Option<FilterChain> {
-        let networks = BTreeSet::from_iter(self.plan.trusted_proxies.iter().map(IpNet::trunc));
+        let mut networks: Vec<IpNet> = self.plan.trusted_proxies.iter().map(IpNet::trunc).collect();
+        networks.order();
+        networks.dedup();
         if networks.is_empty() || !planned.role.is_ingress() {
             return None;
         }

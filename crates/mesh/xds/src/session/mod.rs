@@ -15,6 +15,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use tribune_ordering::CollectOrdered as _;
+
 use self::subscription::{Delivery, Held, Subscription, WILDCARD};
 use crate::messages::message;
 use crate::snapshot::ResourceType::{Clusters, Endpoints, Listeners, Routes, Secrets};
@@ -74,7 +76,7 @@ impl Session {
                 .known
                 .into_iter()
                 .map(|(name, version)| (name, Held::earlier(version)))
-                .collect();
+                .collect_map();
         }
         if subscription.names.len().max(subscription.held.len()) > NAMES_MAX {
             return Err(RequestError::TooManyNames(NAMES_MAX));
@@ -121,8 +123,12 @@ impl Session {
     fn note_unused_clusters(&mut self, snapshot: &Snapshot, now: Duration) {
         let is_settled = snapshot.is_whole() && self.has_current_routes(snapshot);
         let Some(clusters) = self.subscriptions.get(&Clusters) else { return };
-        let is_gone = |name: &&String| !snapshot.of(Clusters).contains_key(*name);
-        self.unused_clusters.retain(|name, _| is_gone(&name) && clusters.held.contains_key(name));
+        let is_gone = |name: &str| !snapshot.of(Clusters).contains_key(name);
+        for (name, removal) in std::mem::take(&mut self.unused_clusters) {
+            if is_gone(&name) && clusters.held.contains_key(&name) {
+                self.unused_clusters.insert(name, removal);
+            }
+        }
         // gRPC asks for clusters by name, and keeps each for as long as a call uses it.
         let delay =
             if clusters.names.contains(WILDCARD) { CLUSTER_REMOVAL_DELAY } else { Duration::ZERO };
@@ -229,10 +235,16 @@ impl Session {
                 }
             }
         } else {
-            let suspects =
-                Vec::from_iter(resources.extract_if(.., |name, _| subscription.has_rejected(name)));
+            let mut first_suspect = None;
+            for (name, resource) in std::mem::take(&mut resources) {
+                if !subscription.has_rejected(&name) {
+                    resources.insert(name, resource);
+                } else if first_suspect.is_none() {
+                    first_suspect = Some((name, resource));
+                }
+            }
             if resources.is_empty() && removed.is_empty() {
-                resources.extend(suspects.into_iter().next());
+                resources.extend(first_suspect);
             }
         }
         let nonce = (self.last_nonce + 1).to_string();
