@@ -45,15 +45,15 @@ impl KeyHistory<'_> {
     pub fn to_list(&self) -> ChangeList {
         ChangeList { key: self.key.into(), changes: self.changes.iter().cloned().collect() }
     }
-
-    fn bytes(&self) -> u64 {
-        KEY_BYTES + self.key.len() as u64 + self.changes.iter().map(Change::bytes).sum::<u64>()
-    }
 }
 
 impl ChangeList {
     pub fn history(&self) -> KeyHistory<'_> {
         KeyHistory { key: &self.key, changes: Cow::Borrowed(&self.changes) }
+    }
+
+    fn bytes(&self) -> u64 {
+        history_bytes(&self.key, &self.changes)
     }
 }
 
@@ -94,9 +94,9 @@ impl Group {
     }
 
     pub fn put(&mut self, new: Arc<ChangeList>, old: Option<Arc<ChangeList>>) {
-        self.bytes += new.history().bytes();
+        self.bytes += new.bytes();
         match old {
-            Some(old) if old.age() == new.age() => self.bytes -= old.history().bytes(),
+            Some(old) if old.age() == new.age() => self.bytes -= old.bytes(),
             Some(old) => self.remove(old),
             None => {}
         }
@@ -104,7 +104,7 @@ impl Group {
     }
 
     pub fn remove(&mut self, list: Arc<ChangeList>) {
-        self.bytes -= list.history().bytes();
+        self.bytes -= list.bytes();
         self.changed.remove(&list);
     }
 
@@ -122,15 +122,20 @@ impl Group {
     }
 
     pub fn put_created(&mut self, row: &Arc<KvRow>) {
-        self.bytes += creation_of(row).bytes();
+        self.bytes += history_bytes(row.key(), first_change(row).as_slice());
         self.created.insert(row);
     }
 
     pub fn remove_created(&mut self, row: &Arc<KvRow>) {
         if self.created.remove(row) {
-            self.bytes -= creation_of(row).bytes();
+            self.bytes -= history_bytes(row.key(), first_change(row).as_slice());
         }
     }
+}
+
+/// What the history of a key counts against the limits.
+fn history_bytes(key: &[u8], changes: &[Change]) -> u64 {
+    KEY_BYTES + key.len() as u64 + changes.iter().map(Change::bytes).sum::<u64>()
 }
 
 /// The history that the note in a row stands for.

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use smallvec::SmallVec;
+use uuid::Uuid;
 
 use crate::authorship::CreationSlot;
 use crate::backup::BackupBytes;
@@ -13,9 +14,10 @@ use crate::table::{HotSet, HotTable, Tree, compare_by_key, read_ahead};
 
 /// One key with its value.
 ///
-/// The offset of the key's end, the tenancy, the key, the flags, the lock and the value are one
-/// allocation, in this order. Tenancy and key are the row's key in the table, so that a lookup
-/// compares plain bytes.
+/// The offset of the key's end, the tenancy, the key, the length of the attributes, the attributes
+/// and the value are one allocation, in this order. Tenancy and key are the row's key in the table,
+/// so that a lookup compares plain bytes. The attributes are the flags, the lock index and the
+/// session. Those at the end are left out if they are not set, so most rows have none.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct KvRow {
     bytes: Box<[u8]>,
@@ -35,8 +37,10 @@ pub struct Lock {
     pub lock_index: u64,
 }
 
-/// The encoded flags and lock of most keys, which have neither.
-const NO_FLAGS_OR_LOCK: [u8; 3] = [0; 3];
+/// Where each attribute of a row ends.
+const FLAGS_END: u8 = 8;
+const LOCK_INDEX_END: u8 = 16;
+const SESSION_END: u8 = 32;
 
 const OFFSET_BYTES: usize = size_of::<u32>();
 
@@ -54,7 +58,7 @@ impl KvRow {
         index: Index,
     ) -> KvRow {
         KvRow {
-            bytes: pack(&tenancy.0.to_be_bytes(), key, (flags, lock), value),
+            bytes: pack(&tenancy.0.to_be_bytes(), key, flags, lock, value),
             create_index: index,
             modify_index: index,
             creation: CreationSlot::default(),
@@ -79,14 +83,13 @@ impl KvRow {
     }
 
     pub fn lock(&self) -> Lock {
-        let ((_, lock), _) = self.after_key();
-        lock
+        let lock_index = self.attribute(LOCK_INDEX_END).map_or(0, u64::from_ne_bytes);
+        Lock { session: self.session(), lock_index }
     }
 
     /// The user's number.
     pub fn flags(&self) -> u64 {
-        let ((flags, _), _) = self.after_key();
-        flags
+        self.attribute(FLAGS_END).map_or(0, u64::from_ne_bytes)
     }
 
     /// The row after its session has released the lock.
@@ -95,7 +98,7 @@ impl KvRow {
         let tenancy = self.full_key().get(..TENANCY_BYTES).unwrap_or_default();
         let lock = Lock { session: None, ..self.lock() };
         KvRow {
-            bytes: pack(tenancy, self.key(), (self.flags(), lock), self.value()),
+            bytes: pack(tenancy, self.key(), self.flags(), lock, self.value()),
             create_index: self.create_index,
             modify_index: self.modify_index,
             creation: self.creation.clone(),
@@ -104,7 +107,7 @@ impl KvRow {
 
     /// The session that holds its lock.
     pub fn session(&self) -> Option<SessionId> {
-        self.lock().session
+        self.attribute(SESSION_END).map(Uuid::from_bytes).map(SessionId)
     }
 
     /// The row with an empty value.
@@ -129,25 +132,48 @@ impl KvRow {
         self.bytes.first_chunk().map_or(0, |offset| u32::from_ne_bytes(*offset) as usize)
     }
 
-    /// The flags and the lock, and the value.
+    /// The attribute that ends at `end`; none if it is left out.
+    fn attribute<const BYTES: usize>(&self, end: u8) -> Option<[u8; BYTES]> {
+        let (attributes, _) = self.after_key();
+        attributes.get(..usize::from(end))?.last_chunk().copied()
+    }
+
+    /// The attributes and the value.
     #[inline]
-    #[expect(clippy::expect_used, reason = "only `pack` writes these bytes")]
-    fn after_key(&self) -> ((u64, Lock), &[u8]) {
-        let rest = self.bytes.get(self.key_end()..).unwrap_or_default();
-        match rest.strip_prefix(&NO_FLAGS_OR_LOCK) {
-            Some(value) => ((0, Lock::default()), value),
-            None => postcard::take_from_bytes(rest).expect("flags and a lock follow the key"),
-        }
+    fn after_key(&self) -> (&[u8], &[u8]) {
+        let Some([length, rest @ ..]) = self.bytes.get(self.key_end()..) else {
+            return Default::default();
+        };
+        rest.split_at_checked(usize::from(*length)).unwrap_or_default()
     }
 }
 
 /// The bytes of a [`KvRow`].
-#[expect(clippy::expect_used, reason = "the size of an entry limits a key; the buffer is ample")]
-fn pack(tenancy: &[u8], key: &[u8], flags_and_lock: (u64, Lock), value: &[u8]) -> Box<[u8]> {
-    let key_end = u32::try_from(OFFSET_BYTES + TENANCY_BYTES + key.len()).expect("a short key");
-    let mut buffer = [0; 64];
-    let encoded = postcard::to_slice(&flags_and_lock, &mut buffer).expect("two numbers and an id");
-    [&key_end.to_ne_bytes(), tenancy, key, encoded, value].concat().into()
+#[expect(clippy::expect_used, reason = "the size of an entry limits a key")]
+fn pack(tenancy: &[u8], key: &[u8], flags: u64, lock: Lock, value: &[u8]) -> Box<[u8]> {
+    let key_end = OFFSET_BYTES + TENANCY_BYTES + key.len();
+    let attribute_bytes = match lock {
+        Lock { session: Some(_), .. } => SESSION_END,
+        Lock { lock_index: 1.., .. } => LOCK_INDEX_END,
+        _ if flags != 0 => FLAGS_END,
+        _ => 0,
+    };
+    let mut bytes = Vec::with_capacity(key_end + 1 + usize::from(attribute_bytes) + value.len());
+    bytes.extend_from_slice(&u32::try_from(key_end).expect("a short key").to_ne_bytes());
+    bytes.extend_from_slice(tenancy);
+    bytes.extend_from_slice(key);
+    bytes.push(attribute_bytes);
+    if attribute_bytes >= FLAGS_END {
+        bytes.extend_from_slice(&flags.to_ne_bytes());
+    }
+    if attribute_bytes >= LOCK_INDEX_END {
+        bytes.extend_from_slice(&lock.lock_index.to_ne_bytes());
+    }
+    if let Some(SessionId(session)) = lock.session {
+        bytes.extend_from_slice(session.as_bytes());
+    }
+    bytes.extend_from_slice(value);
+    bytes.into()
 }
 
 /// A row in a snapshot: key and value are copied once, into the snapshot.
@@ -419,7 +445,7 @@ mod tests {
             (flags, lock_index) in (number(), number()),
             session in prop::option::of(number()),
         ) {
-            let session = session.map(|it| SessionId(uuid::Uuid::from_u64_pair(it, it)));
+            let session = session.map(|it| SessionId(Uuid::from_u64_pair(it, it)));
             let lock = Lock { session, lock_index };
             let with = |lock| KvRow::new(Tenancy::default(), &key, &value, flags, lock, Index(7));
             let row = with(lock);
