@@ -183,9 +183,32 @@ impl Reader {
     /// True for characters that are invalid in a URI, but that other servers accept. For Go, `#` is
     /// an ordinary one, because clients send no fragments.
     fn encodes(self, byte: u8) -> bool {
-        matches!(byte, b'"' | b'<' | b'>' | b'`' | 0x80..)
-            || self == Reader::Api && matches!(byte, b'#' | b'\\' | b'^' | b'{' | b'|' | b'}')
+        let table = match self {
+            Reader::Proxy => &ENCODED_FOR_PROXY,
+            Reader::Api => &ENCODED_FOR_API,
+        };
+        table.get(usize::from(byte)) == Some(&true)
     }
+}
+
+/// Each byte of each request line is looked up in one of these.
+static ENCODED_FOR_PROXY: [bool; 256] = non_ascii_and(br#""<>`"#);
+static ENCODED_FOR_API: [bool; 256] = non_ascii_and(br#""<>`#\^{|}"#);
+
+/// A table that is true for all bytes beyond ASCII, and for these symbols.
+#[expect(clippy::indexing_slicing, reason = "it runs at compile time")]
+const fn non_ascii_and(mut symbols: &[u8]) -> [bool; 256] {
+    let mut table = [false; 256];
+    let mut byte = 0x80;
+    while byte < table.len() {
+        table[byte] = true;
+        byte += 1;
+    }
+    while let [symbol, rest @ ..] = symbols {
+        table[*symbol as usize] = true;
+        symbols = rest;
+    }
+    table
 }
 
 /// True if `Upgrade` offers HTTP/2 or TLS. A proxy declines, since it would not see later requests.
