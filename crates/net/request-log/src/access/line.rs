@@ -58,16 +58,16 @@ impl Output<'_> {
         match summary.request {
             Some(request) => {
                 self.text(request.method.as_str().as_bytes());
-                self.raw(" ");
+                self.symbol(b' ');
                 self.url(request.target().as_bytes());
-                self.raw(" ");
+                self.symbol(b' ');
                 self.raw(request.protocol());
             }
-            None => self.raw("-"),
+            None => self.symbol(b'-'),
         }
         self.raw("\" ");
         self.number(status_of(summary));
-        self.raw(" ");
+        self.symbol(b' ');
         self.number(summary.sent_bytes);
         let (referer, user_agent) = summary
             .request
@@ -76,7 +76,7 @@ impl Output<'_> {
         self.url(referer.as_ref().map_or(b"-", |value| value.as_bytes()));
         self.raw("\" \"");
         self.text(user_agent.as_ref().map_or(b"-", |value| value.as_bytes()));
-        self.raw("\"");
+        self.symbol(b'"');
     }
 
     /// The same facts as [`Output::combined`].
@@ -85,7 +85,7 @@ impl Output<'_> {
         self.fraction(summary.end.subsec_millis().into());
         self.raw("Z\",\"client\":\"");
         self.address(summary.client.address);
-        self.raw("\"");
+        self.symbol(b'"');
         if let Some(request) = summary.request {
             self.field("method", request.method.as_str().as_bytes());
             self.url_field("path", request.target().as_bytes());
@@ -129,6 +129,12 @@ impl Output<'_> {
         self.bytes.extend_from_slice(text.as_bytes());
     }
 
+    /// This costs much less than [`Output::raw`] with one character.
+    #[inline]
+    fn symbol(&mut self, symbol: u8) {
+        self.bytes.push(symbol);
+    }
+
     #[inline]
     fn name(&mut self, name: &str) {
         if self.format == Format::Json {
@@ -136,9 +142,9 @@ impl Output<'_> {
             self.raw(name);
             self.raw("\":");
         } else {
-            self.raw(" ");
+            self.symbol(b' ');
             self.raw(name);
-            self.raw("=");
+            self.symbol(b'=');
         }
     }
 
@@ -147,18 +153,18 @@ impl Output<'_> {
     fn field(&mut self, name: &str, value: &[u8]) {
         if !value.is_empty() {
             self.name(name);
-            self.raw("\"");
+            self.symbol(b'"');
             self.text(value);
-            self.raw("\"");
+            self.symbol(b'"');
         }
     }
 
     fn url_field(&mut self, name: &str, url: &[u8]) {
         if !url.is_empty() {
             self.name(name);
-            self.raw("\"");
+            self.symbol(b'"');
             self.url(url);
-            self.raw("\"");
+            self.symbol(b'"');
         }
     }
 
@@ -195,7 +201,7 @@ impl Output<'_> {
             IpAddr::V4(address) => {
                 for octet in address.octets() {
                     self.number(octet.into());
-                    self.raw(".");
+                    self.symbol(b'.');
                 }
                 self.bytes.pop();
             }
@@ -210,9 +216,9 @@ impl Output<'_> {
     }
 
     fn fraction(&mut self, thousandths: u64) {
-        let digits = [thousandths / 100, thousandths / 10, thousandths].map(last_digit);
-        self.raw(".");
-        self.bytes.extend_from_slice(&digits);
+        let [first, second, third] =
+            [thousandths / 100, thousandths / 10, thousandths].map(last_digit);
+        self.bytes.extend_from_slice(&[b'.', first, second, third]);
     }
 
     /// `write!` costs several times as much.
