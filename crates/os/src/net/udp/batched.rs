@@ -11,7 +11,7 @@ use nix::sys::socket::{
     sendmmsg,
 };
 
-use super::{Path, Source, standard};
+use super::{Path, Source, send_one, standard};
 
 /// Returns the length and the path of the packet in each buffer that was filled.
 pub fn receive<const BYTES: usize>(
@@ -34,13 +34,15 @@ pub fn receive<const BYTES: usize>(
     Ok(packets.collect())
 }
 
-/// Returns how many were sent.
+/// Sends answers that have the same source. Returns how many were sent.
 #[inline]
-pub fn send(
-    socket: RawFd,
-    source: &Option<Source>,
-    answers: &[(Vec<u8>, Path)],
-) -> io::Result<usize> {
+pub fn send(socket: RawFd, answers: &[(Vec<u8>, Path)]) -> io::Result<usize> {
+    let source = match answers {
+        [] => return Ok(0),
+        // A batch needs several allocations.
+        [(bytes, path)] => return send_one(socket, bytes, path).map(|()| 1),
+        [(_, path), ..] => &path.source,
+    };
     let control = source.as_ref().map(|source| match source {
         Source::V4(info) => (ControlMessage::Ipv4PacketInfo(info), cmsg_space!(in_pktinfo)),
         Source::V6(info) => (ControlMessage::Ipv6PacketInfo(info), cmsg_space!(in6_pktinfo)),

@@ -10,13 +10,13 @@ mod batched;
 #[cfg(any(test, not(linux_forms)))]
 mod single;
 
-use std::io;
+use std::io::{self, ErrorKind, IoSlice};
 use std::net::{Ipv6Addr, SocketAddr};
-use std::os::fd::AsRawFd as _;
+use std::os::fd::{AsRawFd as _, RawFd};
 
 use libc::{in_addr, in_pktinfo, in6_pktinfo};
 use nix::sys::socket::sockopt::{Ipv4PacketInfo, Ipv6RecvPacketInfo};
-use nix::sys::socket::{SockaddrStorage, setsockopt};
+use nix::sys::socket::{ControlMessage, MsgFlags, SockaddrStorage, sendmsg, setsockopt};
 use tokio::io::Interest;
 use tokio::net::UdpSocket;
 
@@ -73,8 +73,22 @@ impl AnsweringSocket {
         &self,
         buffers: &'a mut [[u8; BYTES]],
     ) -> io::Result<impl Iterator<Item = (&'a [u8], Path)>> {
-        let receive = || form::receive(self.socket.as_raw_fd(), self.is_for_all, buffers);
-        let packets = self.socket.async_io(Interest::READABLE, receive).await?;
+        let mut packets = Vec::new();
+        while packets.is_empty() {
+            self.socket.readable().await?;
+            let received = self.socket.try_io(Interest::READABLE, || {
+                packets = form::receive(self.socket.as_raw_fd(), self.is_for_all, buffers)?;
+                // If a buffer is left, the socket is empty. tokio would need another system call to
+                // find that out.
+                let is_drained = packets.len() < buffers.len();
+                if is_drained { Err(io::Error::from(ErrorKind::WouldBlock)) } else { Ok(()) }
+            });
+            if let Err(error) = received
+                && error.kind() != ErrorKind::WouldBlock
+            {
+                return Err(error);
+            }
+        }
         Ok(buffers.iter().zip(packets).filter_map(|(buffer, packet)| {
             packet.and_then(|(length, path)| Some((buffer.get(..length)?, path)))
         }))
@@ -84,8 +98,8 @@ impl AnsweringSocket {
     /// any packet may be.
     pub async fn send(&self, answers: &[(Vec<u8>, Path)]) {
         for mut rest in answers.chunk_by(|(_, one), (_, next)| one.source == next.source) {
-            while let Some((_, Path { source, .. })) = rest.first() {
-                let send = || form::send(self.socket.as_raw_fd(), source, rest);
+            while !rest.is_empty() {
+                let send = || form::send(self.socket.as_raw_fd(), rest);
                 let sent = self.socket.async_io(Interest::WRITABLE, send);
                 rest = rest.get(sent.await.unwrap_or(1)..).unwrap_or_default();
             }
@@ -115,6 +129,16 @@ impl Source {
     }
 }
 
+fn send_one(socket: RawFd, bytes: &[u8], path: &Path) -> io::Result<()> {
+    let control = path.source.as_ref().map(|source| match source {
+        Source::V4(info) => ControlMessage::Ipv4PacketInfo(info),
+        Source::V6(info) => ControlMessage::Ipv6PacketInfo(info),
+    });
+    let (parts, client) = ([IoSlice::new(bytes)], SockaddrStorage::from(path.client));
+    sendmsg(socket, &parts, control.as_slice(), MsgFlags::MSG_DONTWAIT, Some(&client))?;
+    Ok(())
+}
+
 #[inline]
 fn standard(address: &SockaddrStorage) -> Option<SocketAddr> {
     let v4 = address.as_sockaddr_in().map(|address| SocketAddr::from(*address));
@@ -137,6 +161,8 @@ mod tests {
     use std::net::{IpAddr, Ipv4Addr};
     use std::time::Duration;
 
+    use tokio::time::timeout;
+
     use super::*;
 
     /// The address from which an answer comes to a client that asks another one.
@@ -149,7 +175,7 @@ mod tests {
         assert_eq!(question, b"question");
         // The system refuses the first one, which must not stop the second.
         socket.send(&[(vec![0; 70_000], path), (b"answer".to_vec(), path)]).await;
-        let answer = tokio::time::timeout(Duration::from_secs(10), client.recv_from(&mut buffer));
+        let answer = timeout(Duration::from_secs(10), client.recv_from(&mut buffer));
         let (length, from) = answer.await.unwrap().unwrap();
         assert_eq!((length, from.port()), (6, port));
         from
@@ -168,6 +194,26 @@ mod tests {
             for last in [1, 2, 3] {
                 assert_eq!(answered_from(&socket, ip(9), ip(last)).await.ip(), ip(last), "{bound}");
             }
+        }
+    }
+
+    #[tokio::test]
+    async fn no_packet_is_left_behind_after_a_full_or_a_short_batch() {
+        let socket = std::net::UdpSocket::bind("127.0.0.1:0").unwrap();
+        let client = UdpSocket::bind("127.0.0.1:0").await.unwrap();
+        client.connect(socket.local_addr().unwrap()).await.unwrap();
+        let socket = AnsweringSocket::new(socket).unwrap();
+        let mut buffers = [[0; 16]; 2];
+        for count in [1, 2, 3, 5, 1] {
+            for _ in 0..count {
+                client.send(b"question").await.unwrap();
+            }
+            let mut received = 0;
+            while received < count {
+                let batch = timeout(Duration::from_secs(10), socket.receive(&mut buffers));
+                received += batch.await.unwrap().unwrap().count();
+            }
+            assert_eq!(received, count);
         }
     }
 

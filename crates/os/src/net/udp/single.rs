@@ -4,18 +4,16 @@
 //! both families, it reports `IPV6_PKTINFO`, but the answer needs `IP_PKTINFO`. Linux accepts both.
 //! Source: XNU's `ip_input.c`, `ip6_input.c`, `udp_usrreq.c` and `udp6_usrreq.c`.
 
-use std::io::{self, IoSlice, IoSliceMut};
+use std::io::{self, IoSliceMut};
 use std::net::{Ipv4Addr, Ipv6Addr};
 use std::os::fd::{AsFd, RawFd};
 
 use libc::{in_addr, in_pktinfo, in6_pktinfo};
 use nix::cmsg_space;
-use nix::sys::socket::{
-    ControlMessage, ControlMessageOwned, MsgFlags, SockaddrStorage, recvmsg, sendmsg,
-};
+use nix::sys::socket::{ControlMessageOwned, MsgFlags, SockaddrStorage, recvmsg};
 use socket2::SockRef;
 
-use super::{Path, Source, standard};
+use super::{Path, Source, send_one, standard};
 
 /// macOS refuses a packet that is larger than the send buffer, which starts at 9,216 bytes.
 pub fn allow_large_packets(socket: &impl AsFd) -> io::Result<()> {
@@ -73,18 +71,9 @@ fn ipv4_source(asked: Ipv4Addr) -> Option<Source> {
 }
 
 /// Sends the first answer. Returns how many were sent.
-pub fn send(
-    socket: RawFd,
-    source: &Option<Source>,
-    answers: &[(Vec<u8>, Path)],
-) -> io::Result<usize> {
+pub fn send(socket: RawFd, answers: &[(Vec<u8>, Path)]) -> io::Result<usize> {
     let Some((bytes, path)) = answers.first() else { return Ok(0) };
-    let control = source.as_ref().map(|source| match source {
-        Source::V4(info) => ControlMessage::Ipv4PacketInfo(info),
-        Source::V6(info) => ControlMessage::Ipv6PacketInfo(info),
-    });
-    let (parts, client) = ([IoSlice::new(bytes)], SockaddrStorage::from(path.client));
-    sendmsg(socket, &parts, control.as_slice(), MsgFlags::MSG_DONTWAIT, Some(&client))?;
+    send_one(socket, bytes, path)?;
     Ok(1)
 }
 
@@ -122,7 +111,7 @@ mod tests {
                 let packets = receive(socket.as_raw_fd(), true, &mut [[0; 16]; 2]).unwrap();
                 let [Some((8, path))] = packets[..] else { panic!("{packets:?}") };
                 assert!(matches!(path.source, Some(Source::V4(_))), "{path:?}");
-                send(socket.as_raw_fd(), &path.source, &[(vec![0; 20_000], path)]).unwrap();
+                send(socket.as_raw_fd(), &[(vec![0; 20_000], path)]).unwrap();
                 assert_eq!(client.recv(&mut vec![0; 30_000]).unwrap(), 20_000, "{bound}");
             }
         }
