@@ -69,10 +69,12 @@ impl Route {
     /// request. It then runs on the threads for long work.
     pub fn takes_long(&self, call: &Call) -> bool {
         let given = |name: &&str| !call.params.get(name).is_empty();
+        let is_listing =
+            |name: &str| matches!(name, "recurse" | "keys") || OWN_READS.contains(&name);
         self.cost == Cost::Long
             || given(&"filter")
             || call.params.all("tag").nth(1).is_some()
-            || ["recurse", "keys"].iter().chain(&OWN_READS).any(|name| call.params.has(name))
+            || call.params.names().any(is_listing)
             || self.pattern == EVENT_PATTERN && ["node", "service", "tag"].iter().any(given)
     }
 

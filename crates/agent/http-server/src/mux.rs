@@ -8,13 +8,15 @@ use foldhash::HashMap;
 
 use super::params::decode_percent;
 
-/// Only this many segments of a path are compared: no pattern is longer.
-const PATTERN_SEGMENTS_MAX: usize = 8;
+/// The length of an escape such as `%2F`.
+const ESCAPE_BYTES: usize = 3;
 
 /// The patterns with their numbers. One that ends with a slash also matches all paths below it.
 #[derive(Debug)]
 pub struct Mux {
     patterns: HashMap<String, usize>,
+    /// The length of the longest pattern if all of it is escaped. No more of a path is compared.
+    prefix_bytes_max: usize,
 }
 
 /// The result for a path.
@@ -32,7 +34,9 @@ pub enum Matched {
 
 impl Mux {
     pub fn new<'a>(patterns: impl IntoIterator<Item = &'a str>) -> Mux {
-        Mux { patterns: patterns.into_iter().map(str::to_owned).zip(0..).collect() }
+        let patterns: HashMap<_, _> = patterns.into_iter().map(str::to_owned).zip(0..).collect();
+        let pattern_bytes_max = patterns.keys().map(String::len).max().unwrap_or_default();
+        Mux { patterns, prefix_bytes_max: pattern_bytes_max * ESCAPE_BYTES }
     }
 
     /// Matches an encoded path. The caller has refused malformed escapes.
@@ -47,17 +51,15 @@ impl Mux {
         if let Some(route) = route(path.len()) {
             return Matched::Found { route, rest: Vec::new() };
         }
-        let ends = path
-            .bytes()
-            .zip(1..)
-            .filter(|(byte, _)| *byte == b'/')
-            .map(|(_, end)| end)
-            .take(PATTERN_SEGMENTS_MAX)
-            .skip(1);
-        if let Some((route, end)) = ends.filter_map(|end| Some((route(end)?, end))).last() {
-            let rest = path.as_bytes().get(end..).and_then(decode_percent).unwrap_or_default();
-            let rest = rest.into_owned();
-            return Matched::Found { route, rest };
+        // The longest pattern wins. The first slash is skipped, because `/` has no paths below it.
+        let bytes = path.as_bytes();
+        for slash in (1..bytes.len().min(self.prefix_bytes_max)).rev() {
+            if bytes.get(slash) == Some(&b'/')
+                && let Some(route) = route(slash + 1)
+            {
+                let rest = bytes.get(slash + 1..).and_then(decode_percent).unwrap_or_default();
+                return Matched::Found { route, rest: rest.into_owned() };
+            }
         }
         match decoded_prefix(path, path.len()) {
             Some(whole) if self.patterns.contains_key(&format!("{whole}/")) => {
@@ -137,6 +139,7 @@ mod tests {
             ("/v1/kv/%FF", found(0, b"\xff")),
             ("/v1/%6bv/a", found(0, b"a")),
             ("/v1/kv/a/b/c/d/e/f/g/h/i/j", found(0, b"a/b/c/d/e/f/g/h/i/j")),
+            ("/%76%31/%63%6f%6e%66%69%67/a", found(3, b"a")),
             ("/v1/kv%2Fa", Matched::Unknown),
             ("/v1/status/leader", found(1, b"")),
             ("/v1/status/leader/", Matched::Unknown),

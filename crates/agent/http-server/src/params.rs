@@ -140,6 +140,9 @@ pub fn shown_target(path: &str, query: &str) -> String {
 const HIDDEN: &str = "<hidden>";
 
 fn decode_plus(text: &str) -> Option<String> {
+    if !text.bytes().any(|byte| matches!(byte, b'+' | b'%')) {
+        return Some(text.to_owned());
+    }
     let text = text.replace('+', " ");
     let bytes = decode_percent(text.as_bytes())?;
     Some(String::from_utf8_lossy(&bytes).into_owned())
