@@ -2,6 +2,7 @@
 //! Invariant: a body has one Content-Type; compressing changes neither it nor the status.
 
 use std::io::{self, Write};
+use std::mem;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -178,18 +179,14 @@ impl Reply {
         self
     }
 
-    /// The answer with the memory that it needs until its client has read it; None if there is no
-    /// memory. A shared body does not count for its readers, unless it is very long.
-    pub async fn reserved(
-        mut self,
-        budget: &Arc<MemoryBudget>,
-        transfer: &Arc<Transfer>,
-    ) -> Option<Reply> {
+    /// Reserves the memory that the answer needs until its client has read it; false if there is
+    /// none. A shared body does not count for its readers, unless it is very long.
+    pub async fn reserve(&mut self, budget: &Arc<MemoryBudget>, transfer: &Arc<Transfer>) -> bool {
         // The body is already compressed: drop its source.
         self.packed = None;
         if let Some(reading) = self.reading.take() {
-            self.body = held(self.body, reading);
-            return Some(self);
+            self.body = held(mem::take(&mut self.body), reading);
+            return true;
         }
         let bytes = self.body.len();
         let reservation = match self.reservation.take() {
@@ -197,18 +194,18 @@ impl Reply {
                 reservation.server_is_done(bytes);
                 reservation
             }
-            None if bytes <= ANSWER_BYTES_FREE => return Some(self),
-            None if bytes <= SHARED_BYTES_FREE && !self.body.is_unique() => return Some(self),
+            None if bytes <= ANSWER_BYTES_FREE => return true,
+            None if bytes <= SHARED_BYTES_FREE && !self.body.is_unique() => return true,
             None => {
                 let mut reservation = budget.reservation(transfer);
                 if !reservation.grow_to_within(bytes, ANSWER_ROOM_TIME_MAX).await {
-                    return None;
+                    return false;
                 }
                 reservation
             }
         };
-        self.body = held(self.body, reservation);
-        Some(self)
+        self.body = held(mem::take(&mut self.body), reservation);
+        true
     }
 
     pub fn into_response(self) -> Response<ReplyBody> {
@@ -291,11 +288,12 @@ mod tests {
         let mut first = budget.reservation(&reading);
         assert!(first.grow_to(ANSWER_BYTES_FREE * 2));
         first.client_is_done();
-        assert!(reply(2).reserved(&budget, &client(3)).await.is_none());
-        assert!(reply(1).reserved(&budget, &client(3)).await.is_some(), "a short one is free");
+        assert!(!reply(2).reserve(&budget, &client(3)).await);
+        assert!(reply(1).reserve(&budget, &client(3)).await, "a short one is free");
         drop(first);
-        let _unread = reply(3).reserved(&budget, &stalled).await.unwrap();
-        assert!(reply(2).reserved(&budget, &client(2)).await.is_some());
+        let mut unread = reply(3);
+        assert!(unread.reserve(&budget, &stalled).await);
+        assert!(reply(2).reserve(&budget, &client(2)).await);
         stalled.gives_way().await;
     }
 
@@ -305,8 +303,8 @@ mod tests {
         let client = Arc::new(Transfer::new(IpAddr::from([127, 0, 0, 1])));
         for (bytes, is_free) in [(SHARED_BYTES_FREE, true), (SHARED_BYTES_FREE + 1, false)] {
             let shared = Bytes::from(vec![b'a'; bytes]);
-            let reply = Reply::encoded(shared.clone()).reserved(&budget, &client).await;
-            assert_eq!(reply.is_some(), is_free, "{bytes}");
+            let mut reply = Reply::encoded(shared.clone());
+            assert_eq!(reply.reserve(&budget, &client).await, is_free, "{bytes}");
         }
     }
 

@@ -31,31 +31,38 @@ use crate::route::{Action, Route, UI_PATTERN};
 use crate::{Api, Call, HttpError, access, error};
 
 /// Answers a request.
-pub async fn answer(api: &Arc<Api>, path: &str, mut call: Call) -> Reply {
+pub fn answer<'a>(
+    api: &'a Arc<Api>,
+    path: &'a str,
+    mut call: Call,
+) -> impl Future<Output = Reply> + Send + use<'a> {
     let (gzip, caller) = (accepts_gzip(&call.headers), call.caller.clone());
     let misplaced = call.params.misplaced_token().map(str::to_owned);
-    let mut reply = match find_route(api, path, &mut call) {
-        Ok((number, route)) if api.security.audit.is_on() => {
-            Box::pin(answer_audited(api, number, route, path, call)).await
+    // An `async fn` would have room for the call twice.
+    async move {
+        let mut reply = match find_route(api, path, &mut call) {
+            Ok((number, route)) if api.security.audit.is_on() => {
+                Box::pin(answer_audited(api, number, route, path, call)).await
+            }
+            Ok((number, route)) => answer_route(api, number, route, path, call).await,
+            Err(reply) => *reply,
+        };
+        if !reply.status.is_success() {
+            error::make_safe(&mut reply, caller.expose());
+            if let Some(token) = &misplaced {
+                error::make_safe(&mut reply, token);
+            }
         }
-        Ok((number, route)) => answer_route(api, number, route, path, call).await,
-        Err(reply) => *reply,
-    };
-    if !reply.status.is_success() {
-        error::make_safe(&mut reply, caller.expose());
-        if let Some(token) = &misplaced {
-            error::make_safe(&mut reply, token);
+        for (name, value) in &api.response_headers {
+            reply.headers.insert(name.clone(), value.clone());
         }
-    }
-    for (name, value) in &api.response_headers {
-        reply.headers.insert(name.clone(), value.clone());
-    }
-    match reply.body.len() {
-        _ if !gzip => reply,
-        0..=GZIP_HERE_BYTES_MAX => reply.gzipped(),
-        _ => {
-            let work = async move { reply.gzipped() };
-            api.long_work.run(work).await.unwrap_or_else(Reply::from)
+        match reply.body.len() {
+            _ if !gzip => reply,
+            0..=GZIP_HERE_BYTES_MAX => reply.gzipped(),
+            _ => {
+                let work = async move { reply.gzipped() };
+                api.long_work.run(work).await.unwrap_or_else(Reply::from)
+            }
         }
     }
 }
@@ -111,45 +118,63 @@ async fn answer_audited(
     reply
 }
 
-/// Answers a request to a route, and counts it.
-async fn answer_route(
-    api: &Arc<Api>,
+/// Answers a request to a route, and counts it. The future does not hold the call, which is large.
+fn answer_route<'a>(
+    api: &'a Arc<Api>,
     number: usize,
     route: &'static Route,
     path: &str,
     mut call: Call,
-) -> Reply {
+) -> impl Future<Output = Reply> + use<'a> {
     apply_discovery_max_stale(api, route, &mut call);
     let measure = &api.router.requests;
     let began = Instant::now();
     let (method, from) = (call.method.clone(), call.transfer.address());
     let url = tracing::enabled!(tracing::Level::DEBUG).then(|| shown_target(path, &call.query));
     let service = measure.names_service(number).then(|| call.rest_text());
-    let mut reply = match guards::action(api, route, path, &mut call) {
-        Ok(action) => match other_datacenter::datacenter(api, route, &call) {
-            Some(name) if name == ALL_DATACENTERS => {
-                explained(api, Box::pin(all_datacenters::read(api, route, action, call)).await)
-                    .await
-            }
-            Some(name) => Box::pin(run_remote(api, &name, route, action, call)).await,
-            None => explained(api, run(api, route, action, call).await).await,
-        },
-        Err(reply) => *reply,
+    let answering = start(api, route, path, call);
+    async move {
+        let mut reply = match answering.await {
+            Ok(reply) => reply,
+            Err(error) => Box::pin(explained(api, Err(error))).await,
+        };
+        if route.pattern.starts_with("/v1/") {
+            let settings = &api.security.access.resolver.settings;
+            let policy =
+                if settings.is_enabled && settings.denies_by_default { "deny" } else { "allow" };
+            reply.headers.insert(DEFAULT_POLICY, HeaderValue::from_static(policy));
+        }
+        let took = began.elapsed();
+        let status = reply.status.as_u16();
+        tracing::debug!(%method, url, %from, status, latency = ?took, "Request finished");
+        measure.answered(number, &method, &reply, took);
+        if let Some(service) = service {
+            measure.count_service_read(number, &service, &reply);
+        }
+        reply
+    }
+}
+
+/// Checks a request, and passes it to its handler for the datacenter that it names.
+fn start<'a>(
+    api: &'a Arc<Api>,
+    route: &'static Route,
+    path: &str,
+    mut call: Call,
+) -> PendingReply<'a> {
+    let action = match guards::action(api, route, path, &mut call) {
+        Ok(action) => action,
+        Err(reply) => return Box::pin(async move { Ok(*reply) }),
     };
-    if route.pattern.starts_with("/v1/") {
-        let settings = &api.security.access.resolver.settings;
-        let policy =
-            if settings.is_enabled && settings.denies_by_default { "deny" } else { "allow" };
-        reply.headers.insert(DEFAULT_POLICY, HeaderValue::from_static(policy));
+    match other_datacenter::datacenter(api, route, &call) {
+        Some(name) if name == ALL_DATACENTERS => {
+            Box::pin(all_datacenters::read(api, route, action, call))
+        }
+        Some(name) => {
+            Box::pin(async move { Ok(run_remote(api, &name, route, action, call).await) })
+        }
+        None => run(api, route, action, call),
     }
-    let took = began.elapsed();
-    let status = reply.status.as_u16();
-    tracing::debug!(%method, url, %from, status, latency = ?took, "Request finished");
-    measure.answered(number, &method, &reply, took);
-    if let Some(service) = service {
-        measure.count_service_read(number, &service, &reply);
-    }
-    reply
 }
 
 fn run<'a>(

@@ -14,7 +14,7 @@ use tribune_http_server::body::{IncomingBody, RequestBody};
 use tribune_http_server::memory::{MemoryBudget, Reservation, Transfer};
 use tribune_http_server::params::Params;
 use tribune_http_server::reply::ReplyBody;
-use tribune_http_server::{HangUp, Service};
+use tribune_http_server::{HangUp, Reply, Service};
 use tribune_os::net::rounds;
 
 use crate::error::{ANSWERS_BUSY, TARGETS_BUSY};
@@ -33,33 +33,33 @@ impl Service for Api {
         let params = Params::parse(request.uri().query().unwrap_or_default());
         // Clients give up a blocking query by closing their connection, and it must then end at
         // once. hyper looks for that before it first polls the future.
-        if crate::options::may_block(&params) {
+        let may_block = crate::options::may_block(&params);
+        if may_block {
             transfer.set_awaits_answer(false);
         }
-        respond(self, transfer, request, params)
+        respond(self, transfer, request, params, may_block)
     }
 }
 
-async fn respond(
+/// hyper moves the future several times, so it holds only what is left of the request's head.
+fn respond(
     api: Arc<Api>,
     transfer: Arc<Transfer>,
     request: Request<Incoming>,
     params: Params,
-) -> Result<Response<ReplyBody>, HangUp> {
-    let client = transfer.client;
+    may_block: bool,
+) -> impl Future<Output = Result<Response<ReplyBody>, HangUp>> {
     let (head, body) = request.into_parts();
     // Writes and blocking queries are answered in batches anyway.
-    let is_plain_read =
-        head.method == Method::GET && body.is_end_stream() && !crate::options::may_block(&params);
-    let awaits_continue = head.headers.contains_key(EXPECT);
+    let is_plain_read = head.method == Method::GET && body.is_end_stream() && !may_block;
     let incoming = (!body.is_end_stream()).then(|| {
+        let awaits_continue = head.headers.contains_key(EXPECT);
         IncomingBody::new(body, awaits_continue, api.budgets.bodies.clone(), transfer.clone())
     });
-    let body = incoming.clone();
-    let body = body.map_or(RequestBody::Whole(Bytes::new()), RequestBody::Incoming);
     let path = head.uri.path().to_owned();
     let query = head.uri.query().unwrap_or_default();
-    let query_bytes = query.len();
+    let target_bytes = path.len() + query.len();
+    // It shares nothing with the buffer of the head, because a query may wait for minutes.
     let call = Call {
         notes: Default::default(),
         method: head.method,
@@ -68,42 +68,42 @@ async fn respond(
         caller: crate::access::caller(&params, &head.headers),
         params,
         headers: headers_read(&head.headers),
-        body,
+        body: incoming.clone().map_or(RequestBody::Whole(Bytes::new()), RequestBody::Incoming),
         transfer: transfer.clone(),
     };
-    // Free the buffer of the request head: a query may wait for minutes.
-    drop((head.uri, head.headers));
-    let reply = match reserve_target(&api.budgets.targets, path.len() + query_bytes, &transfer) {
-        Err(busy) => busy.into(),
-        Ok(reservation) => {
-            let mut answering = pin!(super::answer(&api, &path, call));
-            if reservation.is_none() {
-                answering.await
-            } else {
-                tokio::select! {
-                    reply = &mut answering => reply,
-                    () = transfer.gives_way() => HttpError::busy(TARGETS_BUSY).into(),
+    async move {
+        let mut reply: Reply = match reserve_target(&api.budgets.targets, target_bytes, &transfer) {
+            Err(busy) => busy.into(),
+            Ok(reservation) => {
+                let mut answering = pin!(super::answer(&api, &path, call));
+                if reservation.is_none() {
+                    answering.await
+                } else {
+                    tokio::select! {
+                        reply = &mut answering => reply,
+                        () = transfer.gives_way() => HttpError::busy(TARGETS_BUSY).into(),
+                    }
                 }
             }
+        };
+        if reply.hangs_up {
+            let (client, reason) = (transfer.client, String::from_utf8_lossy(&reply.body));
+            tracing::warn!(%client, %reason, "refused a request by closing its connection");
+            return Err(HangUp);
         }
-    };
-    if reply.hangs_up {
-        let reason = String::from_utf8_lossy(&reply.body);
-        tracing::warn!(%client, %reason, "refused a request by closing its connection");
-        return Err(HangUp);
+        if !reply.reserve(&api.budgets.answers, &transfer).await {
+            reply = HttpError::busy(ANSWERS_BUSY).into();
+        }
+        if let Some(incoming) = incoming
+            && !incoming.is_at_end(&api.router.lingering).await
+        {
+            reply.headers.insert(CONNECTION, HeaderValue::from_static("close"));
+        }
+        if is_plain_read {
+            rounds::before_write().await;
+        }
+        Ok(reply.into_response())
     }
-    let reply = reply.reserved(&api.budgets.answers, &transfer).await;
-    let mut reply = reply.unwrap_or_else(|| HttpError::busy(ANSWERS_BUSY).into());
-    if let Some(incoming) = incoming
-        && !incoming.is_at_end(&api.router.lingering).await
-    {
-        reply.headers.insert(CONNECTION, HeaderValue::from_static("close"));
-    }
-    let response = reply.into_response();
-    if is_plain_read {
-        rounds::before_write().await;
-    }
-    Ok(response)
 }
 
 /// Reserves the memory of a long target. A short one needs none.

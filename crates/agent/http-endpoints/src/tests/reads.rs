@@ -440,8 +440,8 @@ async fn a_long_answer_counts_until_its_client_has_read_it() {
     assert_eq!(ask(&api, "PUT /v1/catalog/register", &output).await.0, 200);
     for target in ["/v1/kv/?recurse", "/v1/health/node/n", "/v1/internal/ui/nodes"] {
         let client = |last| Arc::new(Transfer::new([10, 0, 0, last].into()));
-        let reply = send(&api, Method::GET, target, b"").await;
-        let reply = reply.reserved(&api.budgets.answers, &client(1)).await.unwrap();
+        let mut reply = send(&api, Method::GET, target, b"").await;
+        assert!(reply.reserve(&api.budgets.answers, &client(1)).await);
         let mut all = api.budgets.answers.reservation(&client(2));
         assert!(!all.grow_to(ANSWERS_BYTES_MAX), "{target}");
         drop(reply);
