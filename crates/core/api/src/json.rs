@@ -22,6 +22,17 @@ pub enum Layout {
     Pretty,
 }
 
+impl Layout {
+    /// Gives compact JSON this layout.
+    #[doc(hidden)]
+    pub fn apply(self, compact: Vec<u8>) -> Vec<u8> {
+        match self {
+            Layout::Compact => compact,
+            Layout::Pretty => indent(&compact),
+        }
+    }
+}
+
 /// Go prints floats outside these bounds with an exponent, and whole ones without a point.
 const EXPONENT_BELOW: f64 = 1e-6;
 const EXPONENT_FROM: f64 = 1e21;
@@ -32,12 +43,19 @@ const INDENT: &[u8] = b"    ";
 /// instead of half a document; every type of this crate can be.
 pub fn to_json<T: Serialize + ?Sized>(value: &T, layout: Layout) -> Vec<u8> {
     let mut out = Vec::with_capacity(512);
-    let mut serializer = serde_json::Serializer::with_formatter(&mut out, GoFormatter);
-    match (value.serialize(&mut serializer), layout) {
-        (Ok(()), Layout::Compact) => out,
-        (Ok(()), Layout::Pretty) => indent(&out),
-        (Err(error), _) => error.to_string().into_bytes(),
+    match append_json(&mut out, value) {
+        Ok(()) => layout.apply(out),
+        Err(error) => error.to_string().into_bytes(),
     }
+}
+
+/// Appends `value` to a document, as compact JSON.
+///
+/// # Errors
+/// If the value cannot be serialised. Then a part of it may have been appended.
+#[doc(hidden)]
+pub fn append_json<T: Serialize + ?Sized>(out: &mut Vec<u8>, value: &T) -> serde_json::Result<()> {
+    value.serialize(&mut serde_json::Serializer::with_formatter(out, GoFormatter))
 }
 
 /// Lays out compact JSON. A second formatter would compile the encoder of each type twice.

@@ -17,7 +17,7 @@ use bytes::Bytes;
 use hyper::StatusCode;
 use hyper::header::{CONTENT_SECURITY_POLICY, HeaderName, HeaderValue, X_CONTENT_TYPE_OPTIONS};
 use serde::ser::{Serialize, SerializeStruct, Serializer};
-use tribune_api::json::{Layout, to_json};
+use tribune_api::json::{Layout, append_json};
 use tribune_api::messages;
 use tribune_cluster::Write;
 use tribune_http_api::api::reports::ListenerKey;
@@ -68,7 +68,8 @@ pub async fn read(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     };
     let layout = api.layout(&call.params);
     let reply = encode_with(rows.shared(), 0, layout, || {
-        Ok::<_, HttpError>((to_json(&RowsJson(&rows), layout), reservation))
+        let json = rows_json(&rows).map_err(|error| HttpError::internal(error.to_string()))?;
+        Ok::<_, HttpError>((layout.apply(json), reservation))
     })?;
     Ok(meta.put(reply))
 }
@@ -242,13 +243,39 @@ fn refuse_conflicts(call: &Call, names: &[&str]) -> Result<(), HttpError> {
 /// Source: transcripts/kv/names.txt.
 const WARNING: HeaderName = HeaderName::from_static("x-consul-kv-warning");
 
-/// Rows as JSON, without copying them.
-struct RowsJson<'a>(&'a [Arc<KvRow>]);
+/// Enough for the JSON of most rows.
+const JSON_BYTES_USUAL: usize = 512;
 
-impl Serialize for RowsJson<'_> {
-    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        serializer.collect_seq(self.0.iter().map(|row| RowJson(row)))
+/// The compact JSON of a list of [`RowJson`]. This writes the names of the fields itself: serde
+/// would search each for characters to escape, which takes longer than encoding a short value.
+fn rows_json(rows: &[Arc<KvRow>]) -> serde_json::Result<Vec<u8>> {
+    let mut json = Vec::with_capacity(JSON_BYTES_USUAL);
+    json.push(b'[');
+    for (position, row) in rows.iter().enumerate() {
+        if position > 0 {
+            json.push(b',');
+        }
+        let lock = row.lock();
+        json.extend_from_slice(br#"{"LockIndex":"#);
+        append_json(&mut json, &lock.lock_index)?;
+        json.extend_from_slice(br#","Key":"#);
+        append_json(&mut json, &*String::from_utf8_lossy(row.key()))?;
+        json.extend_from_slice(br#","Flags":"#);
+        append_json(&mut json, &row.flags())?;
+        json.extend_from_slice(br#","Value":"#);
+        append_json(&mut json, &BytesJson(row.value()))?;
+        if let Some(session) = lock.session {
+            json.extend_from_slice(br#","Session":"#);
+            append_json(&mut json, session.to_string().as_str())?;
+        }
+        json.extend_from_slice(br#","CreateIndex":"#);
+        append_json(&mut json, &row.create_index.0)?;
+        json.extend_from_slice(br#","ModifyIndex":"#);
+        append_json(&mut json, &row.modify_index.0)?;
+        json.push(b'}');
     }
+    json.push(b']');
+    Ok(json)
 }
 
 /// A row as JSON, without copying its value.
@@ -333,9 +360,11 @@ mod tests {
     fn a_row_has_the_json_of_the_api_type() {
         let lock = Lock { session: Some(SessionId(uuid::Uuid::nil())), lock_index: 4 };
         let locked = KvRow::new(Tenancy::default(), "café".as_bytes(), b"1", 7, lock, Index(3));
-        for row in [row(b"a<\xff", b""), locked] {
-            let pair = common::pair(&row);
-            let printed = to_json(&RowJson(&row), Layout::Pretty);
+        let rows = [row(b"a<\xff", b""), locked].map(Arc::new);
+        let pairs = rows.each_ref().map(|row| common::pair(row));
+        assert_eq!(rows_json(&rows).unwrap(), to_json(&pairs, Layout::Compact));
+        for (row, pair) in rows.iter().zip(pairs) {
+            let printed = to_json(&RowJson(row), Layout::Pretty);
             assert_eq!(printed, to_json(&pair, Layout::Pretty));
         }
     }
