@@ -1,22 +1,32 @@
 // Chromium, and what every page must satisfy.
 import assert from 'node:assert/strict';
-import { existsSync } from 'node:fs';
+import { existsSync, readFileSync } from 'node:fs';
+import { createRequire } from 'node:module';
 import { delimiter, join } from 'node:path';
 
-import axe from 'axe-core';
 import { chromium } from 'playwright-core';
 
 import { until } from './agents.js';
 import { layoutFaults } from './layout.js';
 
-export function launch() {
+/** Each page load compiles axe again, so the smaller file saves time. */
+const AXE_SOURCE = readFileSync(
+  createRequire(import.meta.url).resolve('axe-core/axe.min.js'),
+  'utf8',
+);
+
+/** A tab of a test closes before V8's optimising compilers have paid for themselves. The larger
+ * young generation has room for the short-lived objects of axe. */
+const SHORT_LIVED_TABS = '--js-flags=--max-opt=1 --no-flush-bytecode --min-semi-space-size=16';
+
+/** With `isBenchmark`, scripts run as they do in a user's browser. */
+export function launch({ isBenchmark = false } = {}) {
   const places = process.env.PATH.split(delimiter).map((folder) => join(folder, 'chromium'));
   const executablePath = process.env.CHROMIUM ?? places.find(existsSync);
   assert(executablePath, 'install chromium, or set CHROMIUM to its path');
-  return chromium.launch({
-    executablePath,
-    args: ['--disable-gpu', '--disable-quic', '--no-proxy-server'],
-  });
+  const args = ['--disable-gpu', '--disable-quic', '--no-proxy-server'];
+  if (!isBenchmark) args.push(SHORT_LIVED_TABS);
+  return chromium.launch({ executablePath, args });
 }
 
 /** A tab at a path below /ui/. `page.faults` has its errors, and its requests to other hosts. */
@@ -99,7 +109,7 @@ function watchRequests(page) {
 
 /** Where the page breaks the rules of WCAG 2.2 AA, as far as axe can tell. */
 export async function accessibilityFaults(page, within = 'html') {
-  if (!(await page.evaluate(() => 'axe' in window))) await page.evaluate(axe.source);
+  if (!(await page.evaluate(() => 'axe' in window))) await page.evaluate(AXE_SOURCE);
   return page.evaluate(async (selector) => {
     const { violations } = await window.axe.run(selector, {
       runOnly: ['wcag2a', 'wcag2aa', 'wcag21a', 'wcag21aa', 'wcag22aa'],
