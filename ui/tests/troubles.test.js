@@ -8,7 +8,7 @@ import { setTimeout as sleep } from 'node:timers/promises';
 
 import { ROOT_TOKEN, folder, until } from './agents.js';
 import { assertSound, launch, open } from './browser.js';
-import { startSite } from './troubled-site.js';
+import { startSite } from './site/troubled-site.js';
 
 const APPEARANCE_MS_MAX = 10_000;
 const POLL_PAUSE_MS = 300;

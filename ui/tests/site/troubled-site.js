@@ -7,7 +7,7 @@ import { mkdirSync, readFileSync, writeFileSync } from 'node:fs';
 import { createServer } from 'node:http';
 import { join } from 'node:path';
 
-import { ACL, Agent, PROGRAM, ROOT_TOKEN, folder, newAddress, range, until } from './agents.js';
+import { ACL, Agent, PROGRAM, ROOT_TOKEN, folder, newAddress, range, until } from '../agents.js';
 
 const CALL_INTERVAL_MS = 200;
 const UPSTREAM_PORT = 9191;
