@@ -54,8 +54,9 @@ test('texts of users stay text, and break no layout', async (t) => {
     ['nodes', 'Sessions'],
     ['kv', 'Download the value'],
   ]) {
+    await page.visit(`dc1/${list}`);
     for (const name of names) {
-      await page.visit(`dc1/${list}`);
+      await page.navigate(`dc1/${list}`);
       await page
         .locator('tbody a')
         .filter({ hasText: name === '..' ? /^\.\./ : name.slice(0, 7) })
