@@ -17,8 +17,10 @@ export const ACL = `acl { enabled = true default_policy = "deny"
 
 const running = new Set();
 export const folder = mkdtempSync(join(tmpdir(), 'tribune-ui-'));
+/** Test files run side by side, so each takes its loopback addresses from its process id. */
+const NETWORK = `127.${1 + (Math.floor(process.pid / 256) % 254)}.${process.pid % 256}`;
 let addresses = 0;
-export const newAddress = () => `127.77.${process.pid % 250}.${++addresses}`;
+export const newAddress = () => `${NETWORK}.${++addresses}`;
 
 process.on('exit', () => {
   running.forEach((child) => child.kill('SIGKILL'));

@@ -1,7 +1,7 @@
 // Every page, with few and many rows, with and without access control.
 import { after, test } from 'node:test';
 
-import { ACL, Agent } from './agents.js';
+import { ACL, Agent, newAddress } from './agents.js';
 import { assertSound, launch, open } from './browser.js';
 
 const browser = await launch();
@@ -45,7 +45,7 @@ function pages(count, hasAcl) {
 
 for (const hasAcl of [false, true]) {
   test(`every page with 0, 1 and 10,000 services, ${hasAcl ? 'with' : 'without'} access control`, async (t) => {
-    const address = `127.78.${process.pid % 250}.${1 + hasAcl}`;
+    const address = newAddress();
     const hcl = `load_balancer { service = "service-0" listen = "${address}:8080" allow_on_server = true }
       ${hasAcl ? ACL.replace('agent =', 'dns = "6f1c3b52-0d7e-4a49-9c55-2b8e7d10a3f4" agent =') : ''}`;
     const agent = await (await Agent.start('dev', { hcl, address })).ready();
