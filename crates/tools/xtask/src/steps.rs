@@ -75,18 +75,21 @@ fn formatter() -> Command {
 
 /// Checks the web UI's types and style, and tests it in a browser.
 pub fn ui(program: Option<&Path>) -> Result<()> {
-    let program = workspace::program_or(program)?;
-    let steps = [
-        (Command::new("npm"), &["ci", "--no-audit", "--no-fund"][..]),
-        (Command::new("npm"), &["run", "check"]),
-        // Its agents use the default ports, as other tests on this machine may.
-        (isolate::command("npm", Duration::from_secs(30 * 60)), &["test"]),
-    ];
-    for (mut npm, args) in steps {
-        npm.current_dir(workspace::root().join("ui")).env("TRIBUNE", &program);
-        workspace::step(&format!("npm {}", args.join(" ")), npm.args(args))?;
+    for args in [&["ci", "--no-audit", "--no-fund"][..], &["run", "check"]] {
+        let mut npm = Command::new("npm");
+        npm.args(args).current_dir(workspace::root().join("ui"));
+        workspace::step(&format!("npm {}", args.join(" ")), &mut npm)?;
     }
-    Ok(())
+    ui_tests(program)
+}
+
+/// Tests the web UI in a browser. Its npm packages must be installed.
+pub fn ui_tests(program: Option<&Path>) -> Result<()> {
+    let program = workspace::program_or(program)?;
+    // Its agents use the default ports, as other tests on this machine may.
+    let mut npm = isolate::command("npm", Duration::from_secs(30 * 60));
+    npm.arg("test").current_dir(workspace::root().join("ui")).env("TRIBUNE", &program);
+    workspace::step("npm test", &mut npm)
 }
 
 /// Builds the program and runs the benchmarks: a smoke run with the profile of the tests, which is
