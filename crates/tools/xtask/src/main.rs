@@ -87,6 +87,9 @@ enum Task {
         /// Test this program instead of building one
         #[arg(long)]
         program: Option<PathBuf>,
+        /// Skip `npm ci` and the lints
+        #[arg(long)]
+        tests_only: bool,
     },
     /// Build the packages and container images, into dist/
     Dist(dist::Options),
@@ -120,7 +123,8 @@ fn main() -> ExitCode {
         Task::Conformance(options) => conformance::run(&options),
         Task::Quickstart(options) => quickstart::run(&options),
         Task::Programs(options) => programs::run(&options),
-        Task::Ui { program } => steps::ui(program.as_deref()),
+        Task::Ui { program, tests_only: true } => steps::ui_tests(program.as_deref()),
+        Task::Ui { program, tests_only: false } => steps::ui(program.as_deref()),
         Task::Dist(options) => dist::run(&options),
         Task::Sim(options) => sim::run(&options),
         Task::Bench { args } => steps::bench(&args),
