@@ -1,5 +1,6 @@
 //! The ordered map: a sorted list of entries, cut into chunks so that an insertion moves few.
-//! Invariant: no chunk is empty, and the keys ascend within each chunk and from chunk to chunk.
+//! Invariants: no chunk is empty, the keys ascend within each chunk and from chunk to chunk, and
+//! two neighbouring chunks together have more entries than half of a full one.
 
 use std::borrow::Borrow;
 use std::cmp::Ordering;
@@ -35,6 +36,7 @@ impl<K, V> SortedMap<K, V> {
         self.len == 0
     }
 
+    /// Removes all entries, and frees all memory.
     pub fn clear(&mut self) {
         *self = SortedMap::new();
     }
@@ -109,12 +111,12 @@ impl<K, V> SortedMap<K, V> {
     where
         K: Borrow<Q>,
     {
-        let Ok(at) = self.search(key) else { return None };
-        Some(self.remove_at(at).1)
+        let Ok(mut at) = self.search(key) else { return None };
+        Some(self.remove_at(&mut at).1)
     }
 
     pub fn pop_first(&mut self) -> Option<(K, V)> {
-        if self.is_empty() { None } else { Some(self.remove_at(Position::default())) }
+        if self.is_empty() { None } else { Some(self.remove_at(&mut Position::default())) }
     }
 
     pub fn retain(&mut self, mut is_kept: impl FnMut(&K, &mut V) -> bool) {
@@ -217,11 +219,13 @@ impl<K, V> SortedMap<K, V> {
         if self.is_empty() {
             self.chunks.insert(0, Vec::new());
         } else if self.chunk_mut(at).len() == CHUNK_ENTRIES_MAX {
-            let half = CHUNK_ENTRIES_MAX / 2;
-            let upper_half = self.chunk_mut(at).split_off(half);
-            self.chunks.insert(at.chunk + 1, upper_half);
-            if at.offset > half {
-                at = Position { chunk: at.chunk + 1, offset: at.offset - half };
+            // Keys often arrive in ascending order, which would leave every chunk half empty.
+            let is_highest = at.chunk + 1 == self.chunks.len() && at.offset == CHUNK_ENTRIES_MAX;
+            let cut = if is_highest { CHUNK_ENTRIES_MAX } else { CHUNK_ENTRIES_MAX / 2 };
+            let upper_part = self.chunk_mut(at).split_off(cut);
+            self.chunks.insert(at.chunk + 1, upper_part);
+            if at.offset >= cut {
+                at = Position { chunk: at.chunk + 1, offset: at.offset - cut };
             }
         }
         self.chunk_mut(at).insert(at.offset, (key, value));
@@ -229,17 +233,33 @@ impl<K, V> SortedMap<K, V> {
         at
     }
 
-    fn remove_at(&mut self, at: Position) -> (K, V) {
+    /// Leaves `at` just after the entries that preceded the removed one, even if they have moved.
+    fn remove_at(&mut self, at: &mut Position) -> (K, V) {
         self.len -= 1;
-        let chunk = self.chunk_mut(at);
+        let chunk = self.chunk_mut(*at);
         let entry = chunk.remove(at.offset);
         if chunk.is_empty() {
             self.chunks.remove(at.chunk);
-        } else if chunk.len() < chunk.capacity() / 8 {
-            // Chunks are never merged, so a few lasting entries must not hold on to a full one.
-            chunk.shrink_to_fit();
+        } else if at.chunk > 0 && self.should_merge_with_next(at.chunk - 1) {
+            at.chunk -= 1;
+            at.offset += self.chunk_mut(*at).len();
+            self.merge_with_next(at.chunk);
+        } else if self.should_merge_with_next(at.chunk) {
+            self.merge_with_next(at.chunk);
         }
         entry
+    }
+
+    /// Without merging, a few lasting entries could each keep the memory of a full chunk.
+    fn should_merge_with_next(&self, chunk: usize) -> bool {
+        let chunks = self.chunks.as_slice();
+        chunk + 1 < chunks.len()
+            && chunks[chunk].len() + chunks[chunk + 1].len() <= CHUNK_ENTRIES_MAX / 2
+    }
+
+    fn merge_with_next(&mut self, chunk: usize) {
+        let mut next = self.chunks.remove(chunk + 1);
+        self.chunks.as_mut_slice()[chunk].append(&mut next);
     }
 
     fn remove_each(
@@ -256,7 +276,7 @@ impl<K, V> SortedMap<K, V> {
             }
             let (key, value) = &mut entries[at.offset];
             if matches(key, value) {
-                on_removed(self.remove_at(at));
+                on_removed(self.remove_at(&mut at));
             } else {
                 at.offset += 1;
             }
@@ -293,6 +313,8 @@ impl<K: Ord, V> Extend<(K, V)> for SortedMap<K, V> {
     }
 }
 
+/// If several entries have equal keys, the map keeps the first key and the last value. A `BTreeMap`
+/// keeps the last key, which matters only if equal keys can be told apart.
 impl<K: Ord, V> FromIterator<(K, V)> for SortedMap<K, V> {
     fn from_iter<I: IntoIterator<Item = (K, V)>>(entries: I) -> Self {
         let mut map = SortedMap::new();
@@ -388,6 +410,6 @@ fn bisect(len: usize, compare: &dyn Fn(usize) -> Ordering) -> Result<usize, usiz
     Err(low)
 }
 
-/// An insertion moves up to this many entries. A split, at most once in 32 insertions into a chunk,
-/// also moves the list of chunks, which takes about 100 kB for 200,000 entries.
-const CHUNK_ENTRIES_MAX: usize = 64;
+/// An insertion or a removal moves up to this many entries. If it adds or removes a chunk, it also
+/// moves the list of chunks, which takes 75 to 300 kB for 200,000 entries.
+pub(crate) const CHUNK_ENTRIES_MAX: usize = 64;

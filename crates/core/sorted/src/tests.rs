@@ -5,6 +5,7 @@ use std::ops::Bound::{Excluded, Included, Unbounded};
 
 use proptest::prelude::*;
 
+use crate::map::CHUNK_ENTRIES_MAX;
 use crate::{SortedMap, SortedSet};
 
 /// Enough keys for several chunks, and few enough that steps often meet the same key.
@@ -18,6 +19,7 @@ enum Step {
     PopFirst,
     RemoveFollowing,
     RetainLower,
+    RetainMultiples,
 }
 
 fn steps() -> impl Strategy<Value = Vec<(Step, u32)>> {
@@ -28,6 +30,7 @@ fn steps() -> impl Strategy<Value = Vec<(Step, u32)>> {
         5 => Just(Step::PopFirst),
         2 => Just(Step::RemoveFollowing),
         1 => Just(Step::RetainLower),
+        2 => Just(Step::RetainMultiples),
     ];
     prop::collection::vec((step, 0..KEYS), 0..40)
 }
@@ -49,6 +52,28 @@ fn apply(step: Step, key: u32, map: &mut SortedMap<u32, u32>, model: &mut BTreeM
             map.retain(|other, _| *other < key);
             model.retain(|other, _| *other < key);
         }
+        Step::RetainMultiples => {
+            // Changing the value shows whether each entry is visited exactly once.
+            let is_kept = |other: &u32, value: &mut u32| {
+                *value += 1;
+                other.is_multiple_of(key % 8 + 2)
+            };
+            map.retain(is_kept);
+            model.retain(is_kept);
+        }
+    }
+    check_chunk_lengths(map);
+}
+
+fn chunk_lengths(map: &SortedMap<u32, u32>) -> Vec<usize> {
+    map.iter().chunks.iter().map(Vec::len).collect()
+}
+
+fn check_chunk_lengths(map: &SortedMap<u32, u32>) {
+    let lengths = chunk_lengths(map);
+    assert!(lengths.iter().all(|length| (1..=CHUNK_ENTRIES_MAX).contains(length)), "{lengths:?}");
+    for neighbours in lengths.windows(2) {
+        assert!(neighbours[0] + neighbours[1] > CHUNK_ENTRIES_MAX / 2, "{lengths:?}");
     }
 }
 
@@ -99,6 +124,28 @@ proptest! {
         }
         prop_assert_eq!(set.first(), model.first());
         prop_assert!(set.into_iter().eq(model));
+    }
+}
+
+#[test]
+fn ascending_keys_fill_their_chunks() {
+    let map: SortedMap<u32, u32> = (0..200).map(|key| (key, 0)).collect();
+    assert_eq!(chunk_lengths(&map), [64, 64, 64, 8]);
+}
+
+#[test]
+fn a_few_lasting_entries_share_their_chunks() {
+    let ascending: Vec<u32> = (0..6400).collect();
+    let descending: Vec<u32> = (0..6400).rev().collect();
+    for order_of_removal in [ascending, descending] {
+        let mut map: SortedMap<u32, u32> = (0..6400).map(|key| (key, 0)).collect();
+        for key in order_of_removal {
+            if !key.is_multiple_of(64) {
+                map.remove(&key);
+            }
+        }
+        assert!(map.keys().copied().eq((0..6400).step_by(64)));
+        check_chunk_lengths(&map);
     }
 }
 
