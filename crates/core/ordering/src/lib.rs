@@ -1,7 +1,7 @@
 //! Sorts slices, and collects into ordered maps and sets, with little machine code.
 //!
 //! The standard library compiles its whole sort again for each closure, and `collect` into a
-//! `BTreeMap` contains such a sort. The methods here give the same results, and all their callers
+//! `BTreeMap` contains such a sort. The methods here give the same order, and all their callers
 //! share one sort. They are somewhat slower, so the hot paths keep the standard methods (ADR 24).
 
 #![forbid(unsafe_code)]
@@ -54,6 +54,7 @@ impl<T> Order<T> for [T] {
 /// Builds ordered collections by inserting one item after the other.
 pub trait CollectOrdered: Iterator + Sized {
     /// If several items have equal keys, the map keeps the first key and the last value.
+    /// `collect` keeps the last key, which matters only if equal keys can be told apart.
     fn collect_map<K: Ord, V>(self) -> BTreeMap<K, V>
     where
         Self: Iterator<Item = (K, V)>,
@@ -65,7 +66,7 @@ pub trait CollectOrdered: Iterator + Sized {
         map
     }
 
-    /// If several items are equal, the set keeps the first.
+    /// If several items are equal, the set keeps the first, whereas `collect` keeps the last.
     fn collect_set(self) -> BTreeSet<Self::Item>
     where
         Self::Item: Ord,

@@ -1,4 +1,5 @@
 //! The iterators of the map and the set. All of them yield their items in the order of the keys.
+//! They only go forward and do not know their length, so `last` and `max` visit every item.
 
 use std::{slice, vec};
 

@@ -97,6 +97,7 @@ impl<T: Ord> Extend<T> for SortedSet<T> {
     }
 }
 
+/// If several items are equal, the set keeps the first, whereas a `BTreeSet` keeps the last.
 impl<T: Ord> FromIterator<T> for SortedSet<T> {
     fn from_iter<I: IntoIterator<Item = T>>(items: I) -> Self {
         let mut set = SortedSet::new();
