@@ -10,6 +10,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use tribune_ordering::CollectOrdered;
 use tribune_state::Outcome;
 use tribune_state::codec::encoded_bytes;
 use tribune_state::stamp::Origin;
@@ -209,7 +210,7 @@ impl Forwarding {
             return;
         }
         (self.leader, self.leader_since) = (leader, now);
-        self.unsent = self.waiting.keys().copied().collect();
+        self.unsent = self.waiting.keys().copied().collect_set();
         for waiting in self.waiting.values_mut() {
             if leader.0 != 0 {
                 waiting.deadline = waiting.deadline.max(now + leader_wait);

@@ -4,6 +4,7 @@ use std::cell::RefCell;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use tribune_ordering::CollectOrdered;
 use tribune_sorted::{SortedMap, SortedSet};
 use tribune_state::acl::RowFilter;
 use tribune_state::catalog::{CatalogTables, CheckRow, SERF_HEALTH, ServiceRow};
@@ -41,7 +42,7 @@ impl<'a> Standing<'a> {
         let shown = facts.checks.iter().map(|check| &**check);
         let mut checks = Vec::from_iter(shown.filter(|check| filter.shows_check(check)));
         let lost = checks.iter().filter(|check| is_loss(check));
-        let lost = BTreeSet::from_iter(lost.map(|check| check.node.folded()));
+        let lost = lost.map(|check| check.node.folded()).collect_set();
         checks.retain(|check| is_loss(check) || !lost.contains(&check.node.folded()));
         let critical = checks.iter().filter(|check| is_critical(check));
         let of_nodes = checks.iter().filter(|row| row.service_id.is_empty() && is_failing(row));
@@ -50,7 +51,7 @@ impl<'a> Standing<'a> {
             now_ms: facts.now_ms,
             filter,
             critical: critical.map(|row| (row.node.folded(), row.service_id.as_str())).collect(),
-            failing_nodes: of_nodes.map(|check| check.node.folded()).collect(),
+            failing_nodes: of_nodes.map(|check| check.node.folded()).collect_set(),
             checks,
             counted: RefCell::default(),
         }

@@ -3,8 +3,7 @@
 //!
 //! Invariant: the last report of an agent counts until the next one, however old it is.
 
-use std::collections::BTreeSet;
-
+use tribune_ordering::CollectOrdered;
 use tribune_sorted::SortedMap;
 use tribune_state::NodeName;
 use tribune_state::cache::Cache;
@@ -52,7 +51,7 @@ impl ReportedTokens {
     pub fn fingerprints(&self) -> Vec<u64> {
         let all = self.reports.values().flat_map(|report| &report.fingerprints).copied();
         let count_max = (ANSWER_BYTES_MAX - NAMES_BYTES_MAX) / encoded_bytes(&u64::MAX);
-        BTreeSet::from_iter(all).into_iter().take(count_max).collect()
+        all.collect_set().into_iter().take(count_max).collect()
     }
 
     /// An agent that has left uses no new tokens, so any report of it will do.

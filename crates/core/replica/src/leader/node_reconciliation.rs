@@ -12,6 +12,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use tribune_ordering::CollectOrdered;
 use tribune_sorted::SortedMap;
 use tribune_state::catalog::{
     CatalogCommand, CheckStatus, Deregister, NodeRow, Register, SERF_HEALTH, serf_health,
@@ -137,7 +138,7 @@ impl PoolNodes {
 
     /// This server leads from now on, or a backup has replaced the catalog.
     pub fn begin(&mut self, now: Duration) {
-        self.queue = self.members.keys().cloned().collect();
+        self.queue = self.members.keys().cloned().collect_set();
         // Other agents may still have to find this server. After a long downtime they get only a
         // moment, because their machines may have lost power too.
         self.early_compare_at = self.doubts_catalog.then_some(now + RETURN_TIME);
@@ -285,8 +286,7 @@ impl PoolNodes {
 /// The nodes that lose nothing by a comparison which comes too early, in lower case. A failure ends
 /// the sessions of a node, and a node that has failed already would be removed.
 fn nodes_to_fail_early(view: &View) -> Vec<NodeName> {
-    let with_sessions: BTreeSet<NodeName> =
-        view.sessions().iter().map(|session| session.node.folded()).collect();
+    let with_sessions = view.sessions().iter().map(|session| session.node.folded()).collect_set();
     let names = view.catalog().all_nodes().map(|node| &node.node);
     let alive = names.filter(|name| health(view, name) == Some(&CheckStatus::Passing));
     alive.map(NodeName::folded).filter(|name| !with_sessions.contains(name)).collect()

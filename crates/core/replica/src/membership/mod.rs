@@ -11,6 +11,7 @@ mod refused;
 
 use std::time::Duration;
 
+use tribune_ordering::CollectOrdered;
 use tribune_sorted::SortedMap;
 use tribune_state::View;
 use uuid::Uuid;
@@ -193,7 +194,7 @@ impl Membership {
             recoveries: view.system().recoveries.clone(),
             has_leader,
             is_member: *members != Members::default(),
-            candidates: without_cluster.map(|(id, _)| *id).collect(),
+            candidates: without_cluster.map(|(id, _)| *id).collect_set(),
             ..own_hello.clone()
         };
         next.candidates.insert(own_hello.server.raft_id);

@@ -2,9 +2,9 @@
 //! the leader brings the members in line with the introductions, one change at a time. So a lost
 //! message or a new leader only delays a change.
 
-use std::collections::BTreeSet;
 use std::time::Duration;
 
+use tribune_ordering::CollectOrdered;
 use tribune_state::system::{LeaveReason, LeftServer, ServerRow, SystemCommand};
 use tribune_state::{Caller, Command, View};
 
@@ -205,7 +205,7 @@ pub(super) fn tick(replica: &mut ReplicaState, effects: &mut Vec<Effect>) -> Res
         replica.membership.introduced_at = now;
         if let Some(hello) = replica.membership.hello().cloned() {
             let voters = members.voters.iter().copied().filter(|_| !is_member);
-            let known: BTreeSet<u64> = replica.membership.known().chain(voters).collect();
+            let known = replica.membership.known().chain(voters).collect_set();
             for to in known {
                 replica.outbox.send(to, MessageBody::Hello(Box::new(hello.clone())));
             }
@@ -344,7 +344,7 @@ fn change_members(
     commands.extend(former(replica, members).flat_map(|row| registration::removal(&view, row)));
     if replica.role.is_leader {
         let ids = members.voters.iter().chain(&members.learners).copied();
-        let running = ids.filter(|id| autopilot::answers(replica, *id, now)).collect();
+        let running = ids.filter(|id| autopilot::answers(replica, *id, now)).collect_set();
         replica.leadership.tasks.state.running = running;
         commands.extend(autopilot::commands(replica));
     }

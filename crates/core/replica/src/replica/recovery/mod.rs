@@ -5,10 +5,9 @@
 //! Invariant: the new state is one snapshot file that the log does not lead to. The directory has
 //! either the old state or, once that file has its name, the new one.
 
-use std::collections::BTreeSet;
 use std::time::Duration;
 
-use tribune_ordering::Order;
+use tribune_ordering::{CollectOrdered, Order};
 use tribune_state::View;
 use tribune_state::system::ServerRow;
 use tribune_storage::{Disk, HardState, RecoveredLog, SnapshotError};
@@ -100,8 +99,7 @@ impl Survivor {
     /// The other members of the cluster by its log, sorted by name.
     pub fn others(&self) -> Vec<FormerMember> {
         let Members { voters, learners, old_voters, .. } = self.replica.members();
-        let ids: BTreeSet<u64> =
-            [voters, learners, old_voters].into_iter().flatten().copied().collect();
+        let ids = [voters, learners, old_voters].into_iter().flatten().copied().collect_set();
         let former = |id: u64| FormerMember {
             raft_id: id,
             server: self.view().server(id).cloned(),
