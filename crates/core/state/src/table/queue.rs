@@ -43,3 +43,23 @@ impl<T: Stored + fmt::Debug> fmt::Debug for Queue<T> {
         formatter.debug_list().entries(self.iter()).finish()
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn items_leave_in_the_order_of_their_arrival_and_a_clone_keeps_them() {
+        let mut queue = Queue::<u32>::default();
+        for item in 0..100 {
+            queue.push_back(item);
+        }
+        let published = queue.clone();
+        for item in 0..100 {
+            assert_eq!(queue.pop_front(), Some(item));
+        }
+        assert_eq!(queue.pop_front(), None);
+        assert!(published.iter().copied().eq(0..100));
+        assert!(published.newest_first().copied().eq((0..100).rev()));
+    }
+}

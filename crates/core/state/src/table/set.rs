@@ -51,3 +51,18 @@ impl<T: Stored + Ord + fmt::Debug> fmt::Debug for Set<T> {
         formatter.debug_set().entries(self.iter()).finish()
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn seconds_are_those_of_one_first_part_in_order() {
+        let mut set = Set::<(u8, u8)>::default();
+        for pair in [(2, 7), (1, 9), (4, 0), (2, 0), (2, 7)] {
+            set.insert(pair);
+        }
+        assert!(set.seconds_of(2).copied().eq([0, 7]));
+        assert_eq!(set.seconds_of(3).next(), None);
+    }
+}
