@@ -4,8 +4,9 @@
 //! counted as rows are found, so that the transaction ends before it holds too many. All servers
 //! apply the same entry to the same rows, so all refuse it at the same operation.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
+
+use tribune_sorted::SortedMap;
 
 use super::error::OpError;
 use super::{KvOp, MissingKv, TxnOp, TxnOutcome, TxnResult};
@@ -36,12 +37,12 @@ pub(super) struct Results {
     count: usize,
     bytes: usize,
     /// Number and bytes of the trees counted since the last write.
-    trees: BTreeMap<Key, (usize, usize)>,
+    trees: SortedMap<Key, (usize, usize)>,
 }
 
 impl Results {
     pub fn new(answers: Answers) -> Results {
-        Results { answers, rows: Vec::new(), count: 0, bytes: 0, trees: BTreeMap::new() }
+        Results { answers, rows: Vec::new(), count: 0, bytes: 0, trees: SortedMap::new() }
     }
 
     /// Adds a result.
@@ -101,7 +102,7 @@ impl Results {
 /// The approximate bytes of the current answer to these operations as JSON, for a reservation
 /// before they run. It is at most [`ANSWER_BYTES_MAX`].
 pub(crate) fn answer_bytes(kv: &KvTables, ops: &[TxnOp]) -> usize {
-    let mut trees: BTreeMap<Key, (usize, usize)> = BTreeMap::new();
+    let mut trees: SortedMap<&Key, usize> = SortedMap::new();
     let mut bytes = 0_usize;
     for op in ops {
         bytes += match op {
@@ -109,7 +110,7 @@ pub(crate) fn answer_bytes(kv: &KvTables, ops: &[TxnOp]) -> usize {
                 kv.get(key).map_or(RESULT_BYTES, |row| row_bytes(row))
             }
             TxnOp::Kv(KvOp::GetTree(prefix)) => {
-                trees.entry(prefix.clone()).or_insert_with(|| tree_size(kv.under(prefix))).1
+                *trees.entry(prefix).or_insert_with(|| tree_size(kv.under(prefix)).1)
             }
             _ => RESULT_BYTES,
         };
