@@ -1,19 +1,22 @@
 //! Keys with a deadline each, in order of time. The core has no timers that run: it keeps times
 //! here, and asks at each step which of them have passed.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::iter;
+use std::ops::Bound;
 use std::time::Duration;
+
+use tribune_sorted::SortedMap;
 
 /// The deadlines of keys. A key has at most one.
 #[derive(Debug)]
 pub struct Deadlines<K> {
-    by_key: BTreeMap<K, Duration>,
-    by_time: BTreeSet<(Duration, K)>,
+    by_key: SortedMap<K, Duration>,
+    by_time: SortedMap<(Duration, K), ()>,
 }
 
 impl<K> Default for Deadlines<K> {
     fn default() -> Deadlines<K> {
-        Deadlines { by_key: BTreeMap::new(), by_time: BTreeSet::new() }
+        Deadlines { by_key: SortedMap::new(), by_time: SortedMap::new() }
     }
 }
 
@@ -27,7 +30,7 @@ impl<K: Clone + Ord> Deadlines<K> {
         if let Some(old) = self.by_key.insert(key.clone(), deadline) {
             self.by_time.remove(&(old, key.clone()));
         }
-        self.by_time.insert((deadline, key));
+        self.by_time.insert((deadline, key), ());
     }
 
     pub fn remove(&mut self, key: &K) {
@@ -38,21 +41,55 @@ impl<K: Clone + Ord> Deadlines<K> {
 
     /// The keys with their deadlines, the latest first.
     pub fn latest(&self) -> impl Iterator<Item = &(Duration, K)> {
-        self.by_time.iter().rev()
+        let last = self.last_before(None);
+        iter::successors(last, move |later| self.last_before(Some(*later)))
     }
 
     pub fn earliest(&self) -> Option<Duration> {
-        self.by_time.first().map(|(deadline, _)| *deadline)
+        let ((deadline, _), _) = self.by_time.first_key_value()?;
+        Some(*deadline)
     }
 
     /// The keys from this one on.
     pub fn keys_from(&self, first: K) -> impl Iterator<Item = (&K, &Duration)> {
-        self.by_key.range(first..)
+        self.by_key.iter_from::<K>(Bound::Included(&first))
     }
 
     /// Removes and returns the earliest deadline with its key, if it has passed.
     pub fn pop_expired(&mut self, now: Duration) -> Option<(Duration, K)> {
         self.earliest().filter(|deadline| *deadline <= now)?;
-        self.by_time.pop_first().inspect(|(_, key)| _ = self.by_key.remove(key))
+        let ((deadline, key), ()) = self.by_time.pop_first()?;
+        self.by_key.remove(&key);
+        Some((deadline, key))
+    }
+
+    /// The entry that precedes another one. Without `next`, that is the last of all.
+    fn last_before(&self, next: Option<&(Duration, K)>) -> Option<&(Duration, K)> {
+        let (entry, _) = self.by_time.last_where(|entry| next.is_none_or(|next| entry < next))?;
+        Some(entry)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_latest_come_first_and_the_earliest_expire_first() {
+        let mut deadlines = Deadlines::<u64>::default();
+        let mut expected = Vec::new();
+        for key in 0..300 {
+            let deadline = Duration::from_secs(key % 7);
+            deadlines.set(key, Duration::MAX);
+            deadlines.set(key, deadline);
+            expected.push((deadline, key));
+        }
+        expected.sort();
+        assert!(deadlines.latest().eq(expected.iter().rev()));
+        assert!(deadlines.keys_from(298).map(|(key, _)| *key).eq([298, 299]));
+        for entry in expected {
+            assert_eq!(deadlines.pop_expired(Duration::MAX), Some(entry));
+        }
+        assert_eq!(deadlines.latest().next(), None);
     }
 }
