@@ -4,9 +4,9 @@
 //! A change of `primary_datacenter` counts once most servers have it, so a rolling restart moves
 //! the primary once, whichever server leads.
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
+use tribune_sorted::SortedMap;
 use tribune_state::Command;
 use tribune_state::copies::{
     Claim, ConflictKind, CopyCommand, CopyScope, Ownership, StreamSettings,
@@ -203,7 +203,7 @@ fn report_setting(site: Site<'_>) -> Option<Command> {
 
 /// The `primary_datacenter` of most servers, if it has not been obeyed yet.
 fn new_setting(site: Site<'_>) -> Option<&str> {
-    let (mut counts, obeyed) = (BTreeMap::<&str, usize>::new(), site.ownership().configured);
+    let (mut counts, obeyed) = (SortedMap::<&str, usize>::new(), site.ownership().configured);
     for server in site.view.current_servers() {
         if let Some(primary) = site.view.copies().configured(server.raft_id) {
             *counts.entry(primary).or_default() += 1;

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use tribune_ordering::{CollectOrdered, Order};
+use tribune_sorted::SortedSet;
 use tribune_state::acl::{ANONYMOUS_ID, AclKind, AclRow, Details};
 use tribune_state::backup::tokens::kept_name;
 use tribune_state::copies::{
@@ -152,7 +153,7 @@ fn deleted_intentions<'a>(
     site: Site<'_>,
     seen: &Lineage,
     answer: &'a SourceChanges,
-) -> BTreeSet<&'a IntentionId> {
+) -> SortedSet<&'a IntentionId> {
     let copies = site.view.copies();
     let rows = answer.rows.iter().filter(|_| !answer.deleted_intentions.is_empty());
     let theirs = rows.map(|theirs| (theirs.row.id(), theirs)).collect_map();
@@ -164,7 +165,7 @@ fn deleted_intentions<'a>(
         let is_other = named.is_some_and(|named| named != version);
         is_other || !seen.knows(&entry, *write) || !copies.has_deleted(id)
     });
-    due.map(|(id, _)| id).collect_set()
+    due.map(|(id, _)| id).collect()
 }
 
 /// Revocations come first, and a row after those that it links to.

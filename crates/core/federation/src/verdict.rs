@@ -4,11 +4,11 @@
 //! would undo a write, so the copy keeps its row and names it. Only what takes a permission away
 //! arrives all the same.
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use tribune_mesh_model::{EntryRow, kind};
 use tribune_mesh_rules::intention::merge::{self, Versions};
+use tribune_sorted::SortedSet;
 use tribune_state::acl::{AclKind, AclRow};
 use tribune_state::copies::{
     Conflict, ConflictKind, CopiedRow, CopyTables, EpochIndex, Era, IntentionId, Lineage, RowId,
@@ -62,7 +62,7 @@ pub(crate) struct Comparison<'a> {
     pub seen_by_copy: Lineage,
     pub seen_by_source: &'a Lineage,
     /// The intentions that the source has deleted, unless the copy has seen and done that too.
-    pub deleted_intentions: BTreeSet<&'a IntentionId>,
+    pub deleted_intentions: SortedSet<&'a IntentionId>,
     /// True if the answer continues the last one, so that rows without a conflict were equal.
     pub is_continued: bool,
 }

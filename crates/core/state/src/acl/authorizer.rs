@@ -2,10 +2,10 @@
 //! prefix, then the default policy. Prefixes are sorted, and each knows the next shorter one that
 //! it begins with, so a decision is a binary search and a few steps up.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
+use tribune_sorted::SortedMap;
 
 use super::rules::{Access, Need, Resource, Rule};
 
@@ -40,7 +40,7 @@ impl CompiledRule {
 
 impl Authorizer {
     pub fn new(policies: &[NamedRules], allows_by_default: bool) -> Authorizer {
-        let mut merged = BTreeMap::new();
+        let mut merged = SortedMap::new();
         for NamedRules { name, rules } in policies {
             for rule in rules.iter() {
                 let (key, value) =
@@ -95,7 +95,7 @@ impl Authorizer {
         let inner =
             used.iter().filter(|rule| rule.is_prefix).flat_map(|rule| self.below(rule.need()));
         // Each place has a rule that names it, and the uses of exactly that place.
-        let mut places: BTreeMap<_, (&Rule, Vec<&Rule>)> = BTreeMap::new();
+        let mut places: SortedMap<_, (&Rule, Vec<&Rule>)> = SortedMap::new();
         for rule in used {
             let key = (rule.resource, &rule.name, !rule.is_prefix);
             places.entry(key).or_insert((rule, Vec::new())).1.push(rule);

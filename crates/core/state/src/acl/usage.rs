@@ -9,6 +9,7 @@ use std::net::IpAddr;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use serde::{Deserialize, Serialize};
+use tribune_sorted::SortedMap;
 
 use super::{Need, Rule};
 use crate::NodeName;
@@ -28,7 +29,7 @@ pub struct UsageCounts(Mutex<Counts>);
 #[derive(Debug, Default)]
 struct Counts {
     uses: BTreeMap<u64, UsedRight>,
-    names: BTreeMap<u64, usize>,
+    names: SortedMap<u64, usize>,
     bytes: usize,
     restarts: u64,
 }

@@ -2,9 +2,8 @@
 //!
 //! Source: recordings acl/basic, acl/login; Consul 2.1 documentation, "ACL HTTP API".
 
-use std::collections::BTreeSet;
-
 use tribune_api::duration::GoDuration;
+use tribune_sorted::SortedSet;
 
 use super::error::{AclWriteError, IdError};
 use super::templates::{MANAGEMENT_ID, READ_ONLY_ID, Template};
@@ -89,7 +88,7 @@ pub(super) fn completed(
     check(has_method || may_be_elsewhere, AclWriteError::UnknownMethod(method.to_owned()))?;
     if let Some(grants) = row.grants_mut() {
         grants.iter_mut().try_for_each(|grant| complete_grant(tables, grant))?;
-        let mut seen = BTreeSet::new();
+        let mut seen = SortedSet::new();
         grants.retain(|grant| seen.insert(grant.clone()));
     }
     Ok(row)

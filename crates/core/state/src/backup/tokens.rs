@@ -9,6 +9,7 @@ use std::sync::Arc;
 
 use tribune_api::operator::backup::TokenChanges;
 use tribune_ordering::CollectOrdered;
+use tribune_sorted::SortedSet;
 
 use crate::Index;
 use crate::acl::templates::{MANAGEMENT_ID, NODE, READ_ONLY_ID};
@@ -233,7 +234,8 @@ fn keep(
         other => Some(other.clone()),
     });
     let grants = grants.chain(old.into_iter().flat_map(AclRow::grants).cloned());
-    let (grants, mut kept) = (grants.collect_set(), written_after(row, saved_at));
+    let grants: SortedSet<Grant> = grants.collect();
+    let mut kept = written_after(row, saved_at);
     if let Details::Token(token) = &mut kept.details {
         token.grants = grants.into_iter().collect();
     }

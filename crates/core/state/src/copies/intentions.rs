@@ -1,11 +1,11 @@
 //! The single intentions that were deleted lately. One entry holds all intentions of a destination,
 //! so when both sides have changed it, its versions cannot tell a deleted one from a new one.
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use serde_json::Value;
 use tribune_ordering::Order;
+use tribune_sorted::SortedSet;
 
 use super::rows::{Deletion, IntentionId};
 use super::{CopyScope, RowFamily};
@@ -27,7 +27,12 @@ pub(crate) fn write_entries(
     let keys = Vec::from_iter(keys.filter(|key| has_begun && key.kind == kind::INTENTIONS));
     let before = intentions(writer, &keys);
     let outcome = config_entry::apply(writer, command);
-    before.difference(&intentions(writer, &keys)).for_each(|id| note_deletion(writer, id, is_own));
+    let after = intentions(writer, &keys);
+    for id in &before {
+        if !after.contains(id) {
+            note_deletion(writer, id, is_own);
+        }
+    }
     outcome
 }
 
@@ -62,7 +67,7 @@ pub(super) fn restore(writer: &mut Writer<'_>, repeats_deletions: bool) {
 }
 
 /// The deleted intentions that the entries have now.
-fn written_again(writer: &Writer<'_>) -> BTreeSet<IntentionId> {
+fn written_again(writer: &Writer<'_>) -> SortedSet<IntentionId> {
     let deleted = &writer.tables.copies.deleted_intentions;
     let mut keys: Vec<_> = deleted.keys().map(|id| id.entry.clone()).collect();
     keys.order();
@@ -86,8 +91,8 @@ fn is_present(writer: &Writer<'_>, id: &IntentionId) -> bool {
     intentions(writer, std::slice::from_ref(&id.entry)).contains(id)
 }
 
-fn intentions(writer: &Writer<'_>, keys: &[EntryKey]) -> BTreeSet<IntentionId> {
-    let (entries, mut ids) = (&writer.tables.connect.mesh.entries, BTreeSet::new());
+fn intentions(writer: &Writer<'_>, keys: &[EntryKey]) -> SortedSet<IntentionId> {
+    let (entries, mut ids) = (&writer.tables.connect.mesh.entries, SortedSet::new());
     for row in keys.iter().filter_map(|key| entries.get(&key.kind, &key.name)) {
         let fields: Value =
             serde_json::from_slice(row.json.expose().as_bytes()).unwrap_or_default();

@@ -1,9 +1,8 @@
 //! What a source tells a copy: the rows that have changed since its last answer, or else all rows.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use tribune_ordering::CollectOrdered;
+use tribune_sorted::SortedMap;
 
 use super::{
     CopiedRow, CopyDetail, CopyQuery, CopyScope, EpochIndex, RowFamily, RowId, SourceChanges,
@@ -116,18 +115,18 @@ fn has_moved(view: &View, query: &CopyQuery, head: &SourceHead, since: EpochInde
 }
 
 /// The rows that have changed after an index, with their last change; none if that is unknown.
-fn changed(view: &View, scope: &CopyScope, since: Index) -> Option<BTreeMap<RowId, Index>> {
+fn changed(view: &View, scope: &CopyScope, since: Index) -> Option<SortedMap<RowId, Index>> {
     let CopyScope::Keys(prefix) = scope else {
         let log = &view.copies().lines.of(scope.family()).log;
         let ids = log.rows.after(since).map(|(index, id)| (id.clone(), *index));
-        return (since >= log.floor).then(|| ids.filter(|(id, _)| scope.has(id)).collect_map());
+        return (since >= log.floor).then(|| ids.filter(|(id, _)| scope.has(id)).collect());
     };
     let journal = view.journal();
     let position = Position::at(since);
     if !journal.reaches(position, view.index()) {
         return None;
     }
-    let mut ids = BTreeMap::new();
+    let mut ids = SortedMap::new();
     for change in journal.after(position, &[FeedTopic::Prefix(prefix.clone())]) {
         if let Some(Row::Key(row)) = change.after.as_ref().or(change.before.as_ref())
             && row.key().starts_with(&prefix.0)
@@ -138,7 +137,7 @@ fn changed(view: &View, scope: &CopyScope, since: Index) -> Option<BTreeMap<RowI
     Some(ids)
 }
 
-fn add_rows(view: &View, ids: BTreeMap<RowId, Index>, changes: &mut SourceChanges) {
+fn add_rows(view: &View, ids: SortedMap<RowId, Index>, changes: &mut SourceChanges) {
     for (id, index) in ids {
         let deletion = view.copies().lines.of(id.family()).epochs.write_at(index);
         match view.copied_row(&id) {

@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
+use tribune_sorted::SortedMap;
 
 use super::change_log::{ChangeLog, RecentRows};
 use super::epochs::Epochs;
@@ -27,7 +28,7 @@ pub struct CopyTables {
     pub(super) conflicts: Table<RowId, Conflict>,
     pub(super) streams: BTreeMap<CopyScope, Stream>,
     /// Changes that arrive together, and are too large for one entry.
-    pub(super) staged: BTreeMap<CopyScope, Queue<RowChange>>,
+    pub(super) staged: SortedMap<CopyScope, Queue<RowChange>>,
     /// The last purges of the history, which the copies repeat.
     pub(super) purges: Table<KeyOrPrefix, Index>,
     pub(super) revoked: RecentRows,

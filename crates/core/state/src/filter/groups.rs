@@ -3,12 +3,12 @@
 //! The memory of a match is the product of the compiled size and the groups that capture. So an
 //! expression with many groups is run once for each batch of them that is asked for.
 
-use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::ops::Range;
 
 use regex::{Regex, RegexBuilder};
 use regex_syntax::ast::{self, Ast, GroupKind};
+use tribune_sorted::SortedMap;
 
 use super::pattern::{depth_max, refused, source_of};
 use super::{FILTER_REGEX_BYTES_MAX, FilterError};
@@ -23,7 +23,7 @@ pub struct Groups<'a> {
     /// The bytes of `source` that open each group, such as `(` or `(?P<name>`.
     openings: Vec<Range<usize>>,
     /// By the number of a batch: the whole match, and then its groups. Empty without a match.
-    batches: BTreeMap<usize, Vec<&'a str>>,
+    batches: SortedMap<usize, Vec<&'a str>>,
 }
 
 impl<'a> Groups<'a> {
@@ -33,7 +33,7 @@ impl<'a> Groups<'a> {
         let source = source_of(expression)?;
         let regex =
             compile(&source, FILTER_REGEX_BYTES_MAX).map_err(|why| refused(expression, &why))?;
-        let (mut openings, mut batches) = (Vec::new(), BTreeMap::new());
+        let (mut openings, mut batches) = (Vec::new(), SortedMap::new());
         // The whole match counts as a group.
         if regex.captures_len() <= BATCH_GROUPS + 1 {
             batches.insert(0, captures(&regex, text));

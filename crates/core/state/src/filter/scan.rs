@@ -1,8 +1,6 @@
 //! Reads the terminals of the grammar. For errors it records the farthest place where a terminal
 //! was missing, and the terminals that were expected there.
 
-use std::collections::BTreeSet;
-
 use tribune_ordering::Order;
 
 use super::FilterError;
@@ -13,12 +11,13 @@ pub(super) struct Scanner<'a> {
     text: &'a str,
     at: usize,
     farthest: usize,
-    wanted: BTreeSet<ExpectedPart>,
+    /// Without duplicates, so the grammar limits its length.
+    wanted: Vec<ExpectedPart>,
     complaints: Vec<String>,
 }
 
 /// A terminal that errors name; a class of characters by the way in which it is shown.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum ExpectedPart {
     Word(&'static str),
     Class(&'static str),
@@ -37,8 +36,7 @@ const BLANK: Class =
 
 impl<'a> Scanner<'a> {
     pub fn new(text: &'a str) -> Scanner<'a> {
-        let wanted = BTreeSet::new();
-        Scanner { text, at: 0, farthest: 0, wanted, complaints: Vec::new() }
+        Scanner { text, at: 0, farthest: 0, wanted: Vec::new(), complaints: Vec::new() }
     }
 
     /// The current position.
@@ -170,8 +168,8 @@ impl<'a> Scanner<'a> {
             self.farthest = self.at;
             self.wanted.clear();
         }
-        if self.at == self.farthest {
-            self.wanted.insert(wanted);
+        if self.at == self.farthest && !self.wanted.contains(&wanted) {
+            self.wanted.push(wanted);
         }
     }
 

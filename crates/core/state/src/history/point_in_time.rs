@@ -1,10 +1,10 @@
 //! Finds the keys as they were at an index. A key was what its next change has replaced, unless a
 //! change between has left the history.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use tribune_ordering::Order;
+use tribune_sorted::SortedMap;
 
 use super::error::HistoryError;
 use super::rows::{Before, Change, KeyDiff, KeyOrPrefix};
@@ -76,7 +76,7 @@ fn changed_after<'a>(
     target: &'a KeyOrPrefix,
     index: Index,
     is_visible: Visible<'_>,
-) -> Result<BTreeMap<&'a [u8], Option<Arc<KvRow>>>, HistoryError> {
+) -> Result<SortedMap<&'a [u8], Option<Arc<KvRow>>>, HistoryError> {
     if history.rule_of(&target.key.0).limits.changes == 0 {
         return Err(HistoryError::Off { target: target.key.clone() });
     }
@@ -85,7 +85,7 @@ fn changed_after<'a>(
     }
     let floor = floor_of(history, target);
     let too_old = || HistoryError::TooOld { target: target.key.clone(), floor };
-    let mut changed = BTreeMap::new();
+    let mut changed = SortedMap::new();
     let mut is_proven = false;
     for found in history.of(kv, target).filter(|found| is_visible(found.key)) {
         let next = found.changes.iter().find(|change| change.index > index);

@@ -1,10 +1,10 @@
 //! Lists the versions of keys, the newest first.
 
 use std::cmp::Reverse;
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use tribune_ordering::Order;
+use tribune_sorted::SortedMap;
 
 use super::group::KeyHistory;
 use super::point_in_time::Visible;
@@ -64,7 +64,7 @@ impl<'a> Search<'a> {
             return None;
         }
         let position = Position::at(self.after);
-        let (mut found, mut oldest) = (BTreeMap::new(), now);
+        let (mut found, mut oldest) = (SortedMap::new(), now);
         for change in journal.after(position, &[FeedTopic::Prefix(self.target.key.clone())]) {
             if found.len() >= self.limit && change.index < oldest {
                 return Some(found.into_values().collect());

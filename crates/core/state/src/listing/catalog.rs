@@ -11,6 +11,7 @@ use tribune_api::listing::{
     Page,
 };
 use tribune_ordering::{CollectOrdered, Order};
+use tribune_sorted::SortedMap;
 
 use super::search::Search;
 use super::sidecars::{Sidecars, is_alias, is_sidecar};
@@ -40,13 +41,13 @@ pub(super) struct Listing<'a> {
     search: Search,
     budget: Budget,
     /// The worst check of each node and instance that has a failing one.
-    failing: BTreeMap<&'a NodeName, Failing<'a>>,
+    failing: SortedMap<&'a NodeName, Failing<'a>>,
     /// True if the token may read every node and service.
     shows_all: bool,
 }
 
 /// By the id of the instance. The node's own checks have the empty one.
-type Failing<'a> = BTreeMap<&'a str, &'a CheckRow>;
+type Failing<'a> = SortedMap<&'a str, &'a CheckRow>;
 
 /// A row that is listed, before the rows are sorted.
 struct Found<T> {
@@ -58,7 +59,7 @@ struct Found<T> {
 
 impl<'a> Listing<'a> {
     pub fn new(tables: &'a CatalogTables, query: &'a ListQuery, rights: &'a RowFilter<'a>) -> Self {
-        let mut failing: BTreeMap<_, Failing<'a>> = BTreeMap::new();
+        let mut failing: SortedMap<_, Failing<'a>> = SortedMap::new();
         for (node, row) in tables.failing_checks() {
             let worst =
                 failing.entry(node).or_default().entry(row.service_id.as_str()).or_insert(row);
@@ -322,7 +323,7 @@ impl<'a> Listing<'a> {
         convert: impl Fn(T, Health) -> R,
     ) -> Option<Page<R>> {
         let (mut total, mut counts) = (0, HealthCounts::default());
-        let mut kept_by_rank: BTreeMap<(bool, Health), usize> = BTreeMap::new();
+        let mut kept_by_rank: SortedMap<(bool, Health), usize> = SortedMap::new();
         let mut rows = Vec::new();
         for Found { is_exact, health, row } in found {
             counts.add(health);

@@ -1,21 +1,20 @@
 //! Which instance a sidecar belongs to, so that people see the two as one.
 
-use std::collections::BTreeMap;
-
 use serde::Deserialize;
 use tribune_api::catalog::rules::KIND_CONNECT_PROXY;
+use tribune_sorted::SortedMap;
 
 use crate::catalog::{CheckRow, ServiceRow};
 use crate::ids::{NodeName, ServiceId, ServiceName};
 
 /// Some sidecars, each with a value, by the instances that they serve. One that names no id serves
 /// all instances of its service on its node.
-pub struct Sidecars<T>(BTreeMap<(NodeName, ServiceName, ServiceId), Vec<T>>);
+pub struct Sidecars<T>(SortedMap<(NodeName, ServiceName, ServiceId), Vec<T>>);
 
 impl<T> Sidecars<T> {
     /// Leaves out the rows that are not sidecars.
     pub fn new<'a>(rows: impl IntoIterator<Item = (&'a ServiceRow, T)>) -> Self {
-        let mut all = BTreeMap::<_, Vec<T>>::new();
+        let mut all = SortedMap::<_, Vec<T>>::new();
         for (row, value) in rows.into_iter().filter(|(row, _)| is_sidecar(row)) {
             let id = row.other.read::<SidecarFields>().proxy.destination_service_id;
             let served = (row.node.folded(), row.proxy_destination.folded(), id.into());

@@ -1,11 +1,11 @@
 //! Queries of rollouts, and of the nodes that follow keys.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 use tribune_api::push::{KeysOrigin, KeysVersion};
 use tribune_ordering::CollectOrdered;
+use tribune_sorted::{SortedMap, SortedSet};
 
 use super::progress::Follower;
 use super::rows::{Edit, Rollout, critical_checks};
@@ -96,7 +96,7 @@ impl NodeSteps {
         if index < self.keys_index_min {
             return None;
         }
-        let mut keys = rows.iter().map(|row| (row.key(), row)).collect_map();
+        let mut keys: SortedMap<&[u8], _> = rows.iter().map(|row| (row.key(), row)).collect();
         let mut pushes = Vec::new();
         for (id, edits) in &self.pending {
             // Otherwise the rollout has ended or will fail, or the rows are older than it.
@@ -179,7 +179,7 @@ pub(crate) fn answer(
 fn intact(tables: &Tables, prefix: &Key, written: Index, filter: &RowFilter<'_>) -> u64 {
     let target = KeyOrPrefix::prefix(prefix.clone());
     let keys = last_changes(&target, tables).filter(|(_, index)| *index == written);
-    let mut keys = keys.map(|(key, _)| key).collect_set();
+    let mut keys: SortedSet<&[u8]> = keys.map(|(key, _)| key).collect();
     for rollout in tables.pushes.running().filter(|rollout| rollout.id > written) {
         rollout.edits_under(&prefix.0).for_each(|edit| _ = keys.remove(edit.row.key()));
     }
@@ -187,8 +187,8 @@ fn intact(tables: &Tables, prefix: &Key, written: Index, filter: &RowFilter<'_>)
 }
 
 fn followers(tables: &Tables, prefix: &Key) -> Vec<Follower> {
-    let mut newest: BTreeMap<&Key, Index> = BTreeMap::new();
-    let critical = critical_checks(&tables.catalog).map(|(node, _)| node).collect_set();
+    let mut newest: SortedMap<&Key, Index> = SortedMap::new();
+    let critical: SortedSet<_> = critical_checks(&tables.catalog).map(|(node, _)| node).collect();
     let mut found = Vec::new();
     for (node, all) in tables.pushes.follows.iter() {
         let Some(row) = tables.catalog.node(node) else { continue };

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 use tribune_api::service::panic_threshold::is_maintenance;
 use tribune_ordering::CollectOrdered;
+use tribune_sorted::SortedSet;
 
 use super::progress::Follower;
 use crate::catalog::{CatalogTables, CheckStatus, SERF_HEALTH};
@@ -148,7 +149,7 @@ impl Rollout {
 
     /// Names a check of these nodes that has turned critical since it began.
     pub fn new_critical(&self, catalog: &CatalogTables, followers: &[Follower]) -> Option<String> {
-        let nodes = followers.iter().map(|follower| &follower.node).collect_set();
+        let nodes: SortedSet<_> = followers.iter().map(|follower| &follower.node).collect();
         let (node, check) = critical_checks(catalog).find(|(node, check)| {
             nodes.contains(node) && !self.critical.contains(&((*node).clone(), (*check).clone()))
         })?;

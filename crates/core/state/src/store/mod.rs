@@ -10,7 +10,7 @@ mod tables;
 use std::hash::{Hash, Hasher};
 use std::sync::Arc;
 
-use tribune_ordering::CollectOrdered;
+use tribune_sorted::SortedSet;
 
 pub use self::tables::Tables;
 pub(crate) use self::tables::{Members, Writer};
@@ -332,7 +332,8 @@ fn record_history(writer: &mut Writer<'_>, command: &Command, by: Authorship) {
         let mut deletions = session::deleted_with_sessions(events).peekable();
         if may_end_session && tables.has_lock_rule() && deletions.peek().is_some() {
             // A transaction may also write other keys.
-            let names = deletions.flat_map(|(_, keys)| keys).map(Key::as_bytes).collect_set();
+            let names: SortedSet<&[u8]> =
+                deletions.flat_map(|(_, keys)| keys).map(Key::as_bytes).collect();
             let (ended, others): (KeyChanges, KeyChanges) =
                 keys.iter().cloned().partition(|(before, after)| {
                     before.iter().chain(after).any(|row| names.contains(row.key()))
