@@ -3,7 +3,6 @@
 //! It looks at the files once a second. Events of the system would come sooner, but not for network
 //! file systems, nor for what a link leads to.
 
-use std::collections::HashMap;
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -13,6 +12,7 @@ use tokio::time::sleep;
 use tribune_base::file_stamp::FileStamp;
 use tribune_base::task::spawn_blocking;
 use tribune_config::{AgentArgs, RuntimeConfig};
+use tribune_sorted::SortedMap;
 
 /// A change is complete when nothing else has changed for this time: editors and tools write a file
 /// in several steps, and several files one after the other.
@@ -84,7 +84,7 @@ struct ConfigFiles {
 /// What the system tells about the files. A difference means that one was edited, replaced, added
 /// or removed. Links are followed, so that a change of what they lead to counts.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-struct FileStamps(HashMap<PathBuf, Option<FileStamp>>);
+struct FileStamps(SortedMap<PathBuf, Option<FileStamp>>);
 
 impl ConfigFiles {
     fn new(args: &AgentArgs, config: &RuntimeConfig) -> ConfigFiles {
@@ -146,13 +146,11 @@ impl FileStamps {
 
     /// The first file that differs between the two.
     fn difference<'a>(&'a self, other: &'a FileStamps) -> Option<&'a Path> {
+        let mut paths = self.0.keys().chain(other.0.keys());
+        let stamp = |stamps: &FileStamps, path| stamps.0.get(path).copied().flatten();
         // A folder without this file is as one with a file that is gone.
-        let stamp = |stamps: &FileStamps, path: &Path| stamps.0.get(path).copied().flatten();
-        let first_of = |stamps: &'a FileStamps| {
-            let paths = stamps.0.keys().map(PathBuf::as_path);
-            paths.filter(|path| stamp(self, path) != stamp(other, path)).min()
-        };
-        first_of(self).or_else(|| first_of(other))
+        let path = paths.find(|path| stamp(self, *path) != stamp(other, *path));
+        path.map(PathBuf::as_path)
     }
 }
 

@@ -18,10 +18,10 @@ use tribune_http_endpoints::operator::usage;
 use tribune_membership::LanPool;
 use tribune_membership::self_registration::CONSUL_VERSION;
 use tribune_metrics::{ComputedGauge, INTERVAL, Labels, Registry, count_as_f64};
-use tribune_ordering::Order as _;
 use tribune_os::clock::unix_time;
 use tribune_os::machine::CpuShares;
 use tribune_replica::agents::is_server;
+use tribune_sorted::SortedMap;
 use tribune_state::{Index, View};
 
 /// Adds the gauges of the whole state to a registry. Only a server has that: `state` returns its
@@ -112,15 +112,14 @@ fn of_certificates(put: &mut Put<'_>, tls: &AgentTls) {
     if let Some(ends) = own.map(|used| used.info.not_after_s).min() {
         put.plain("agent.tls.cert.expiry", seconds_until(ends));
     }
-    let mut ends = Vec::new();
+    // A file may have several certificates with one name.
+    let mut ends = SortedMap::new();
     for used in all {
         let warns = used.warning_days(tribune_base::clock::now_s()).is_some();
         let UsedCertificate { usage, file, info, .. } = used;
-        ends.push(((usage, file, info.subject), (info.not_after_s, warns)));
+        let end = ends.entry((usage, file, info.subject)).or_insert((info.not_after_s, warns));
+        *end = (info.not_after_s, warns).min(*end);
     }
-    // A file may have several certificates with one name. The one that ends first counts.
-    ends.order();
-    ends.dedup_by(|(later, _), (first, _)| later == first);
     for ((usage, file, subject), (end, warns)) in ends {
         let labels = vec![("usage", usage.to_owned()), ("file", file), ("subject", subject)];
         put.labelled("certificate.expires_soon", labels.clone(), warns.into());

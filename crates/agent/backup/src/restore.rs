@@ -3,7 +3,6 @@
 //!
 //! Invariant: the files have no name, so that nothing is left of them after a crash.
 
-use std::collections::HashMap;
 use std::io::{self, BufWriter, Read, Seek as _, Write as _};
 use std::path::Path;
 use std::sync::Arc;
@@ -18,7 +17,7 @@ use tribune_base::entropy::random_u64;
 use tribune_base::task::{BoxFuture, spawn_blocking};
 use tribune_cluster::server_call::{CallOutcome, ServerCall};
 use tribune_cluster::{Cluster, ClusterError, Read as ReadOptions, Write};
-use tribune_ordering::Order as _;
+use tribune_sorted::SortedMap;
 use tribune_state::acl::{AclCommand, AclKind, AclRow, AclTables};
 use tribune_state::backup::{BackupCommand, RestoreScope, Row, is_interruption};
 use tribune_state::level::{LEVEL_COPIES, LEVEL_HISTORY, LEVEL_MESH, LEVEL_QUERIES, Level};
@@ -83,7 +82,7 @@ impl CheckedArchive {
             io::Error::other(format!("cannot unpack the snapshot in {folder}: {error}"))
         };
         let new = || BufWriter::new(tempfile::spooled_tempfile_in(MEMORY_BYTES_MAX, folder));
-        let (mut ranks, mut bytes, mut count) = (HashMap::new(), Vec::new(), 0);
+        let (mut ranks, mut bytes, mut count) = (SortedMap::new(), Vec::new(), 0);
         let (mut has_acl, mut level, mut unusable) = (false, None, 0);
         let (mut acl, mut origin) = (AclTables::default(), tribune_archive::Origin::default());
         let mut has_lineage = false;
@@ -115,9 +114,7 @@ impl CheckedArchive {
             file.write_all(bytes.drain(..).as_slice()).map_err(unwritable)
         })?;
         let mut rows: Box<dyn Read + Send> = Box::new(io::empty());
-        let mut files: Vec<_> = ranks.into_iter().collect();
-        files.order_by_key(|(rank, _)| *rank);
-        for (_, file) in files {
+        for file in ranks.into_values() {
             let mut file = file.into_inner().map_err(|error| unwritable(error.into()))?;
             file.rewind()?;
             rows = Box::new(rows.chain(file));

@@ -14,7 +14,7 @@ use tribune_api::{internal as wire, messages};
 use tribune_http_api::api::fragments::Piece;
 use tribune_http_api::{Api, Call, HttpError, convert, lookup, options};
 use tribune_http_server::Reply;
-use tribune_ordering::Order as _;
+use tribune_sorted::SortedMap;
 use tribune_state::catalog::{CheckRow, CheckStatus, Instance, NodeInfo};
 use tribune_state::filter::{INSTANCE, NODE_INFO};
 use tribune_state::{NodeName, query};
@@ -83,7 +83,7 @@ const MODE_TRANSPARENT: &str = "transparent";
 ///
 /// Source: transcripts/internal/ui.txt.
 pub fn summaries(found: &[Instance], datacenter: &str) -> Vec<wire::ServiceSummary> {
-    let mut services: HashMap<&str, Vec<&Instance>> = HashMap::new();
+    let mut services: SortedMap<&str, Vec<&Instance>> = SortedMap::new();
     let mut proxies = services.clone();
     for instance in found {
         services.entry(instance.service.service.as_str()).or_default().push(instance);
@@ -96,9 +96,7 @@ pub fn summaries(found: &[Instance], datacenter: &str) -> Vec<wire::ServiceSumma
         datacenter: datacenter.to_owned(),
         ..summary(&instances, &proxies.remove(name).unwrap_or_default())
     };
-    let mut summaries: Vec<_> = services.into_iter().map(named).collect();
-    summaries.order_by(|one, other| one.name.cmp(&other.name));
-    summaries
+    services.into_iter().map(named).collect()
 }
 
 fn summary(instances: &[&Instance], proxies: &[&Instance]) -> wire::ServiceSummary {
@@ -145,7 +143,7 @@ pub async fn catalog_overview(api: Arc<Api>, call: Call) -> Result<Reply, HttpEr
 
 fn overview(infos: &[NodeInfo]) -> wire::CatalogOverview {
     let checks = infos.iter().flat_map(|info| &info.checks);
-    let mut services: HashMap<&str, Vec<&CheckStatus>> = HashMap::new();
+    let mut services: SortedMap<&str, Vec<&CheckStatus>> = SortedMap::new();
     for info in infos {
         // The node's own checks have the empty id.
         let mut by_id: HashMap<&str, &CheckStatus> = HashMap::new();
@@ -160,11 +158,9 @@ fn overview(infos: &[NodeInfo]) -> wire::CatalogOverview {
         }
     }
     let service = |(name, states)| wire::HealthSummary { name: str::to_owned(name), ..sum(states) };
-    let mut services: Vec<_> = services.into_iter().map(service).collect();
-    services.order_by(|one, other| one.name.cmp(&other.name));
     wire::CatalogOverview {
         nodes: Some(vec![sum(infos.iter().map(|info| worst(&info.checks)))]),
-        services: Some(services),
+        services: Some(services.into_iter().map(service).collect()),
         checks: Some(vec![sum(checks.map(|row| &row.status))]),
     }
 }

@@ -10,9 +10,9 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 use tribune_gossip::{MemberStatus, Members};
-use tribune_ordering::Order as _;
 use tribune_replica::agents::{CERTIFIED_AGENT, UNCERTIFIED_AGENT};
 use tribune_replica::consul_members::is_consul;
+use tribune_sorted::SortedMap;
 
 /// An agent that is refused soon tries again. It is named at most this long after its last try.
 pub(crate) const AGENT_SHOWN_FOR: Duration = Duration::from_secs(120);
@@ -42,7 +42,7 @@ impl Proof {
 #[derive(Debug, Default)]
 pub(crate) struct CertificateRefusals {
     /// By name: the last refusal, and the proof that ends it.
-    refused: HashMap<String, (Instant, Proof)>,
+    refused: SortedMap<String, (Instant, Proof)>,
     /// By address, since a search of the pool for each connection would take too long.
     proofs: HashMap<IpAddr, (Instant, Proof)>,
     /// The agents whose proofs are in the tag.
@@ -107,9 +107,7 @@ impl CertificateRefusals {
             self.proofs.remove(address);
         }
         self.announced = announced;
-        let mut uncertified: Vec<String> = self.refused.keys().cloned().collect();
-        uncertified.order();
-        CertificateTags { uncertified, certified }
+        CertificateTags { uncertified: self.refused.keys().cloned().collect(), certified }
     }
 }
 

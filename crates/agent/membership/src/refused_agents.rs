@@ -1,6 +1,5 @@
 //! Consul's agents that this server recently refused. Its tags name them, for the diagnosis.
 
-use std::collections::HashMap;
 use std::net::IpAddr;
 use std::time::Duration;
 
@@ -8,9 +7,9 @@ use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 use tribune_gossip::Members;
 use tribune_gossip_driver::Stopped;
-use tribune_ordering::Order as _;
 use tribune_replica::agents::{CERTIFIED_AGENT, STREAMING_AGENT, UNCERTIFIED_AGENT};
 use tribune_replica::consul_members::is_consul;
+use tribune_sorted::SortedMap;
 
 use crate::LanPool;
 use crate::certificate_refusals::{
@@ -25,7 +24,7 @@ const PUBLISH_INTERVAL: Duration = Duration::from_secs(2);
 pub struct RefusedAgents {
     members: watch::Receiver<Members>,
     /// The time of each agent's last try, by its name.
-    streaming: watch::Sender<HashMap<String, Instant>>,
+    streaming: watch::Sender<SortedMap<String, Instant>>,
     uncertified: watch::Sender<CertificateRefusals>,
 }
 
@@ -91,8 +90,7 @@ async fn publish_streaming(pool: &LanPool) -> Result<(), Stopped> {
     let refusals = &pool.refused.streaming;
     while refusals.subscribe().wait_for(|known| !known.is_empty()).await.is_ok() {
         refusals.send_modify(|known| known.retain(|_, tried| tried.elapsed() < AGENT_SHOWN_FOR));
-        let mut names: Vec<String> = refusals.borrow().keys().cloned().collect();
-        names.order();
+        let names = Vec::from_iter(refusals.borrow().keys().cloned());
         pool.set_tags([(STREAMING_AGENT, tag_value(&names).as_deref())]).await?;
         sleep(PUBLISH_INTERVAL).await;
     }

@@ -1,6 +1,5 @@
 //! Collects what this node has applied and who follows keys here, for its report to the leader.
 
-use std::collections::HashMap;
 use std::net::IpAddr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -8,7 +7,7 @@ use std::time::Duration;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 use tribune_api::push::{Listener, SyncStatus};
-use tribune_ordering::Order as _;
+use tribune_sorted::SortedMap;
 use tribune_state::Key;
 use tribune_state::push::NodeReport;
 
@@ -29,15 +28,15 @@ pub struct Reports {
 #[derive(Debug, Default)]
 struct State {
     /// By name.
-    blocks: HashMap<String, SyncStatus>,
+    blocks: SortedMap<String, SyncStatus>,
     /// By name and prefix, with the time at which each ends unless it is repeated.
-    programs: HashMap<(String, String), (SyncStatus, Instant)>,
+    programs: SortedMap<(String, String), (SyncStatus, Instant)>,
     /// With the time at which each was last seen.
-    listeners: HashMap<ListenerKey, (Listening, Instant)>,
+    listeners: SortedMap<ListenerKey, (Listening, Instant)>,
     listeners_bytes: usize,
 }
 
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct ListenerKey {
     pub key: Key,
     pub address: IpAddr,
@@ -110,18 +109,13 @@ impl Reports {
         });
         let keys = state.listeners.keys().map(|listener| listener.key.as_bytes().len());
         state.listeners_bytes = keys.map(|bytes| LISTENER_BYTES + bytes).sum();
-        let mut blocks: Vec<&SyncStatus> = state.blocks.values().collect();
-        blocks.order_by(|one, other| one.name.cmp(&other.name));
-        let mut programs: Vec<&SyncStatus> =
-            state.programs.values().map(|(status, _)| status).collect();
-        programs.order_by(|one, other| (&one.name, &one.prefix).cmp(&(&other.name, &other.prefix)));
-        let mut listeners: Vec<&ListenerKey> = state.listeners.keys().collect();
-        listeners.order();
-        let listeners = listeners.into_iter().map(|ListenerKey { key, address, recurse, feed }| {
-            let (node, address, key) = (node.to_owned(), address.to_string(), key.to_string());
-            Listener { node, address, key, recurse: *recurse, feed: *feed }
-        });
-        let syncs = blocks.into_iter().chain(programs).cloned().collect();
+        let programs = state.programs.values().map(|(status, _)| status);
+        let listeners =
+            state.listeners.keys().map(|ListenerKey { key, address, recurse, feed }| {
+                let (node, address, key) = (node.to_owned(), address.to_string(), key.to_string());
+                Listener { node, address, key, recurse: *recurse, feed: *feed }
+            });
+        let syncs = state.blocks.values().chain(programs).cloned().collect();
         NodeReport { node: node.into(), syncs, listeners: listeners.collect() }
     }
 }

@@ -1,6 +1,6 @@
 //! The pairs of services that the plans of proxies lead to, whether or not anybody has called.
 
-use std::collections::{BTreeSet, HashMap, HashSet};
+use std::collections::BTreeSet;
 
 use tribune_api::service::NodeService;
 use tribune_http_api::HttpError;
@@ -9,13 +9,14 @@ use tribune_mesh_model::{EntryTables, ProxyKind, Registration, WILDCARD, kind};
 use tribune_mesh_rules::chain::with_dependants;
 use tribune_mesh_rules::gateway::wildcard_services;
 use tribune_mesh_rules::plan::{self, PlanInputs};
+use tribune_sorted::{SortedMap, SortedSet};
 use tribune_state::catalog::{Instance, Neighbourhood, ServiceRow};
 use tribune_state::listing::is_sidecar;
 
 /// The memory of a pair in all its forms, without its names.
 pub(super) const PAIR_BYTES: usize = 512;
 
-#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Pair {
     pub destination: String,
     pub source: String,
@@ -36,9 +37,9 @@ impl Pair {
 
 #[derive(Default)]
 pub(super) struct Declared {
-    pub pairs: HashSet<Pair>,
-    /// The pairs with other destinations that calls for the selected service make.
-    pub via: HashSet<Pair>,
+    pub pairs: SortedSet<Pair>,
+    /// By source: the pairs with other destinations that its calls for the selected service make.
+    pub via: SortedMap<String, SortedSet<Pair>>,
 }
 
 /// What the plans of a datacenter are made of.
@@ -65,13 +66,14 @@ impl Declarations<'_> {
             agent_memory_bytes: 0,
         };
         let mut declared = Declared::default();
-        let mut last_upstreams = HashMap::new();
+        let mut last_upstreams = SortedMap::new();
         let selection = service.map(|service| Selection::new(self.entries, service));
         for proxy in self.sidecars(selection.as_ref()).chain(self.gateways(selection.as_ref())) {
             // Most sidecars of a service have the same upstreams, and each plan takes time.
             let upstreams = proxy.proxy.upstreams.clone();
-            let key = (std::mem::discriminant(&proxy.kind), proxy.service.clone());
-            if last_upstreams.insert(key, upstreams).as_ref() == Some(&proxy.proxy.upstreams) {
+            if last_upstreams.insert((proxy.kind, proxy.service.clone()), upstreams).as_ref()
+                == Some(&proxy.proxy.upstreams)
+            {
                 continue;
             }
             let proxy = Registration { port: 0, ..proxy };
@@ -94,7 +96,8 @@ impl Declarations<'_> {
                 let bytes = PAIR_BYTES + 2 * (callee.service.len() + proxy.service.len());
                 if service.is_some_and(is_routed) {
                     memory.add(bytes)?;
-                    declared.via.insert(pair.clone());
+                    let targets = declared.via.entry(pair.source.clone()).or_default();
+                    targets.insert(pair.clone());
                 }
                 let is_wanted = service.is_none_or(|own| pair.is_from(own) || pair.leads_to(own));
                 if is_wanted && declared.pairs.insert(pair) {

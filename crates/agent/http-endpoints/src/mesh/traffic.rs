@@ -19,7 +19,8 @@ use tribune_mesh_model::traffic::{
 use tribune_mesh_model::{EntryTables, WILDCARD};
 use tribune_mesh_rules::chain::speaks_tcp;
 use tribune_mesh_rules::intention::{self, Intention, IntentionIndex};
-use tribune_ordering::{CollectOrdered as _, Order as _};
+use tribune_ordering::CollectOrdered as _;
+use tribune_sorted::{SortedMap, SortedSet};
 use tribune_state::acl::{Resource, RowFilter};
 use tribune_state::catalog::{Instance, ServiceRow};
 use tribune_state::config_entry::EntryQuery;
@@ -56,7 +57,7 @@ pub async fn list(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     let needed = service.and_then(|service| needed_for(entries, service));
     let callers = CatalogPart::read(&api, needed, &stale).await?;
     let declarations = Declarations { entries, catalog: &callers.instances, datacenter };
-    let mut pairs = HashMap::<Pair, Evidence>::new();
+    let mut pairs = SortedMap::<Pair, Evidence>::new();
     let declared = declarations.pairs(service, &mut all.memory)?;
     for pair in declared.pairs {
         pairs.entry(pair).or_default().is_declared = true;
@@ -72,23 +73,21 @@ pub async fn list(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
         };
         pairs.entry(pair).or_default().calls = calls;
     }
-    let mut pairs: Vec<(Pair, Evidence)> = pairs.into_iter().collect();
-    pairs.order_by(|(one, _), (other, _)| one.cmp(other));
     let filter = RowFilter::new(&rights);
-    pairs.retain(|(Pair { destination, .. }, _)| {
+    pairs.retain(|Pair { destination, .. }, _| {
         destination == WILDCARD || filter.shows(Resource::Intention, destination)
     });
     let via = routed_callers(declared.via, &filter);
-    let ends = pairs.iter().flat_map(|(pair, _)| [&*pair.source, &*pair.destination]).collect();
+    let ends = pairs.keys().flat_map(|pair| [&*pair.source, &*pair.destination]).collect();
     let neighbours = callers.with_services(&api, ends, &stale).await?;
     let hides_instances = callers.is_filtered() || neighbours.is_filtered();
     let catalog = neighbours.instances;
     let is_filtered = filter.is_filtered() || list.is_filtered || hides_instances;
     // Proxies and the leader count under a wildcard what they have no room for.
     let uncounted =
-        pairs.extract_if(.., |(pair, _)| pair.source == WILDCARD || pair.destination == WILDCARD);
+        pairs.remove_if(|pair, _| pair.source == WILDCARD || pair.destination == WILDCARD);
     let incomplete = Vec::from_iter(uncounted.map(|(pair, _)| pair.destination));
-    let mut destinations = Vec::from_iter(pairs.iter().map(|(pair, _)| pair.destination.clone()));
+    let mut destinations = Vec::from_iter(pairs.keys().map(|pair| pair.destination.clone()));
     destinations.dedup();
     let intentions = EntryQuery::Intentions { services: destinations, by_source: false };
     let found = Entries::read(&api, &call, intentions).await?;
@@ -96,7 +95,7 @@ pub async fn list(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     let services = services(&pairs, &catalog, &Announcements::read(&api), hides_instances);
     if service.is_some() && span.is_some() {
         // A pair that is only declared has an hour without calls.
-        for (_, evidence) in &mut pairs {
+        for evidence in pairs.values_mut() {
             evidence.calls.hour.get_or_insert_default();
         }
     }
@@ -107,26 +106,24 @@ pub async fn list(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     Ok(mark_filtered(reply, is_filtered))
 }
 
-/// In the order of their names.
-fn routed_callers(via: HashSet<Pair>, filter: &RowFilter<'_>) -> Vec<RoutedCaller> {
+fn routed_callers(
+    via: SortedMap<String, SortedSet<Pair>>,
+    filter: &RowFilter<'_>,
+) -> Vec<RoutedCaller> {
     let shows = |name: &String| filter.shows(Resource::Service, name);
-    let mut via: Vec<Pair> = via.into_iter().collect();
-    via.order_by(|one, other| one.source.cmp(&other.source).then_with(|| one.cmp(other)));
-    let mut callers = Vec::new();
-    for pairs in via.chunk_by(|one, other| one.source == other.source) {
-        let Some(first) = pairs.first().filter(|pair| shows(&pair.source)) else { continue };
+    let callers = via.into_iter().filter(|(source, _)| shows(source)).map(|(source, pairs)| {
         let (mut targets, mut remote_targets) = (Vec::new(), Vec::new());
-        for pair in pairs.iter().filter(|pair| shows(&pair.destination)) {
-            let Pair { destination: service, datacenter, .. } = pair.clone();
+        for pair in pairs.into_iter().filter(|pair| shows(&pair.destination)) {
+            let Pair { destination: service, datacenter, .. } = pair;
             if datacenter.is_empty() {
                 targets.push(service);
             } else {
                 remote_targets.push(RemoteTarget { service, datacenter });
             }
         }
-        callers.push(RoutedCaller { source: first.source.clone(), targets, remote_targets });
-    }
-    callers
+        RoutedCaller { source, targets, remote_targets }
+    });
+    callers.collect()
 }
 
 /// What the leader knows.
@@ -185,13 +182,13 @@ struct Registered<'a> {
 
 /// The registered services of the pairs, under the names that the pairs have for them.
 fn services(
-    pairs: &[(Pair, Evidence)],
+    pairs: &SortedMap<Pair, Evidence>,
     catalog: &[Instance],
     announcements: &Announcements,
     hides_instances: bool,
 ) -> BTreeMap<String, TrafficService> {
     let mut names = HashSet::<&str>::new();
-    for (pair, _) in pairs {
+    for pair in pairs.keys() {
         names.insert(&pair.source);
         if pair.datacenter.is_empty() {
             names.insert(&pair.destination);
@@ -233,7 +230,7 @@ fn services(
     names.into_iter().filter_map(describe).collect_map()
 }
 
-fn mark_tcp(pairs: &mut [(Pair, Evidence)], entries: &EntryTables, catalog: &[Instance]) {
+fn mark_tcp(pairs: &mut SortedMap<Pair, Evidence>, entries: &EntryTables, catalog: &[Instance]) {
     let mut by_destination = HashMap::<ServiceName, Vec<&mut Evidence>>::new();
     for (pair, evidence) in pairs {
         if evidence.calls.failing.is_some() && evidence.calls.may_be_tcp() {
@@ -258,7 +255,7 @@ fn mark_tcp(pairs: &mut [(Pair, Evidence)], entries: &EntryTables, catalog: &[In
 }
 
 fn judged(
-    pairs: Vec<(Pair, Evidence)>,
+    pairs: SortedMap<Pair, Evidence>,
     entries: &EntryTables,
     default: Verdict,
 ) -> Vec<TrafficPair> {
@@ -317,7 +314,8 @@ mod tests {
             };
             let (source, destination) = ("web".to_owned(), "db".to_owned());
             let pair = Pair { source, destination, datacenter: String::new() };
-            let mut pairs = vec![(pair, Evidence { calls, ..Evidence::default() })];
+            let mut pairs = SortedMap::new();
+            pairs.insert(pair, Evidence { calls, ..Evidence::default() });
             let entries = EntryTables::default();
             mark_tcp(&mut pairs, &entries, &[]);
             let failure = judged(pairs, &entries, verdict).remove(0).failure;
