@@ -3,10 +3,13 @@
 //!
 //! Invariant: only references change, and only those that no row matches exactly.
 
-use std::collections::{BTreeSet, HashMap};
+use std::collections::HashMap;
+use std::ops::Bound;
 use std::sync::Arc;
 
+use tribune_sorted::SortedSet;
 use tribune_state::NodeName;
+use tribune_state::ids::{CheckId, ServiceId};
 
 use crate::Row;
 
@@ -17,14 +20,12 @@ pub(super) struct Spellings {
     by_node: HashMap<NodeName, NodeIds>,
 }
 
+/// Each pair has an id in lower case, and then the id as it is spelled.
 #[derive(Default)]
 struct NodeIds {
-    services: Ids,
-    checks: Ids,
+    services: SortedSet<(ServiceId, ServiceId)>,
+    checks: SortedSet<(CheckId, CheckId)>,
 }
-
-/// Each pair has an id in lower case, and then the id as it is spelled.
-type Ids = BTreeSet<(String, String)>;
 
 impl Spellings {
     /// Remembers the id of a row, and spells its references as the rows that they refer to.
@@ -32,17 +33,13 @@ impl Spellings {
         match row {
             Row::Service(service) => {
                 let ids = self.by_node.entry(service.node.folded()).or_default();
-                ids.services.insert((service.id.folded().to_string(), service.id.to_string()));
+                ids.services.insert((service.id.folded(), service.id.clone()));
             }
             Row::Check(check) => {
                 let check = Arc::make_mut(check);
                 let ids = self.by_node.entry(check.node.folded()).or_default();
-                ids.checks.insert((check.id.folded().to_string(), check.id.to_string()));
-                let id = &mut check.service_id;
-                let folded = id.folded();
-                if let Some(spelling) = respelled(id.as_str(), folded.as_str(), &ids.services) {
-                    *id = spelling.into();
-                }
+                ids.checks.insert((check.id.folded(), check.id.clone()));
+                respell(&mut check.service_id, &ids.services, ServiceId::folded);
             }
             Row::Session(session) => {
                 let Some(ids) = self.by_node.get(&session.node.folded()) else { return };
@@ -50,10 +47,7 @@ impl Spellings {
                 let of_node = session.node_checks.iter_mut().flatten();
                 let of_services = session.service_checks.iter_mut().flatten().map(|(id, _)| id);
                 for id in session.checks.iter_mut().chain(of_node).chain(of_services) {
-                    let folded = id.folded();
-                    if let Some(spelling) = respelled(id.as_str(), folded.as_str(), &ids.checks) {
-                        *id = spelling.into();
-                    }
+                    respell(id, &ids.checks, CheckId::folded);
                 }
             }
             _ => {}
@@ -61,12 +55,21 @@ impl Spellings {
     }
 }
 
-/// The known id that differs only in case from `id`, which is `folded` in lower case.
-fn respelled<'k>(id: &str, folded: &str, known: &'k Ids) -> Option<&'k str> {
+/// Replaces an id with a known one that differs only in case.
+fn respell<Id: Clone + Default + Ord>(
+    id: &mut Id,
+    known: &SortedSet<(Id, Id)>,
+    fold: fn(&Id) -> Id,
+) {
+    let folded = fold(id);
     // An archive that Tribune has written for Consul may have several spellings of one id.
-    if known.contains(&(folded.to_owned(), id.to_owned())) {
-        return None;
+    if known.contains(&(folded.clone(), id.clone())) {
+        return;
     }
-    let (next_folded, spelling) = known.range((folded.to_owned(), String::new())..).next()?;
-    (next_folded == folded).then_some(spelling.as_str())
+    let lowest = (folded.clone(), Id::default());
+    if let Some((next_folded, spelling)) = known.iter_from(Bound::Included(&lowest)).next()
+        && *next_folded == folded
+    {
+        id.clone_from(spelling);
+    }
 }
