@@ -3,14 +3,15 @@
 //!
 //! Invariant: rows are kept with their datacenter, so they never answer for another datacenter.
 
-use std::collections::{BTreeSet, HashMap};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use tribune_sorted::SortedMap;
 use tribune_state::prepared_query::execute::Execution;
 use tribune_state::{Body, Query};
 
 /// The datacenter whose rows a name stands for.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Scope {
     /// The agent's own.
     Home,
@@ -40,11 +41,11 @@ impl Need {
 #[derive(Clone, Default)]
 pub struct Fetched {
     /// None if there is no such datacenter.
-    pub datacenters: HashMap<String, Option<Scope>>,
+    pub datacenters: SortedMap<String, Option<Scope>>,
     /// None after a failure.
     pub rows: Vec<(Scope, Query, Option<Body>)>,
     /// None after a failure. An unknown query has no instances.
-    pub executions: HashMap<(Scope, String), Option<Arc<Execution>>>,
+    pub executions: SortedMap<(Scope, String), Option<Arc<Execution>>>,
     /// The datacenters that are missing from the rows of [`Scope::All`].
     pub unanswered: BTreeSet<String>,
 }
