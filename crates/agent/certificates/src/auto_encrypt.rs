@@ -66,42 +66,44 @@ pub fn refused_names(config: &RuntimeConfig) -> Option<String> {
 impl AutoEncrypt {
     /// Never returns.
     pub fn run(self) -> Task {
-        Box::pin(async move {
-            if let Some(why) = refused_names(&self.config) {
-                tracing::error!("{why}");
-            }
-            let saved = self.file().and_then(|file| private_file::read(&file).ok()?);
-            let saved = saved.and_then(|pem| parse(&pem)).filter(|(_, info)| {
-                info.not_after_s > now_s() && built_in::is_of_node(info, &self.config.node.name)
-            });
-            // The configuration may have other names now, so the saved one only bridges the start.
-            self.own.0.send_replace(saved.map(|(own, _)| own));
-            let mut early = EarlyCertificate::default();
-            let mut has_warned = false;
-            loop {
-                self.renew(&mut early).await;
-                let is_valid = self.has_valid_certificate();
-                if is_valid {
-                    tracing::info!("got a certificate from the servers");
-                } else if !has_warned {
-                    tracing::warn!(
-                        "got a certificate from the servers, but it is not valid by this machine's \
+        Box::pin(self.keep_renewing())
+    }
+
+    async fn keep_renewing(self) {
+        if let Some(why) = refused_names(&self.config) {
+            tracing::error!("{why}");
+        }
+        let saved = self.file().and_then(|file| private_file::read(&file).ok()?);
+        let saved = saved.and_then(|pem| parse(&pem)).filter(|(_, info)| {
+            info.not_after_s > now_s() && built_in::is_of_node(info, &self.config.node.name)
+        });
+        // The configuration may have other names now, so the saved one only bridges the start.
+        self.own.0.send_replace(saved.map(|(own, _)| own));
+        let mut early = EarlyCertificate::default();
+        let mut has_warned = false;
+        loop {
+            self.renew(&mut early).await;
+            let is_valid = self.has_valid_certificate();
+            if is_valid {
+                tracing::info!("got a certificate from the servers");
+            } else if !has_warned {
+                tracing::warn!(
+                    "got a certificate from the servers, but it is not valid by this machine's \
                      clock: check the time here and on the servers"
-                    );
-                }
-                has_warned = !is_valid;
-                let Some(used) = expiry::of_auto_encrypt(&self.own) else { continue };
-                tokio::select! {
-                    () = await_due(&used.info) => {}
-                    () = self.other_root(&used.info.issuer) => {}
-                    () = self.port.certificate_refused.notified() => {}
-                    () = self.token_lost() => {}
-                }
-                // All agents learn of a new root at once, and a refusal may have another cause.
-                let [random] = random_bytes();
-                sleep(SILENT_DELAY_MAX.mul_f64(1.0 + f64::from(random) / 256.0)).await;
+                );
             }
-        })
+            has_warned = !is_valid;
+            let Some(used) = expiry::of_auto_encrypt(&self.own) else { continue };
+            tokio::select! {
+                () = await_due(&used.info) => {}
+                () = self.other_root(&used.info.issuer) => {}
+                () = self.port.certificate_refused.notified() => {}
+                () = self.token_lost() => {}
+            }
+            // All agents learn of a new root at once, and a refusal may have another cause.
+            let [random] = random_bytes();
+            sleep(SILENT_DELAY_MAX.mul_f64(1.0 + f64::from(random) / 256.0)).await;
+        }
     }
 
     /// Returns with a new certificate.

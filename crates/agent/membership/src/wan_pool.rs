@@ -125,56 +125,54 @@ impl WanPool {
         datacenter: &'a str,
         lan: &'a LanPool,
     ) -> LocalBoxFuture<'a, ()> {
-        Box::pin(async move {
-            let Some(gossip) = &self.gossip else { return pending().await };
-            let has_other = |members: &Members| {
-                let mut living =
-                    members.values().filter(|member| member.status == MemberStatus::Alive);
-                living.any(|member| member.tags.get("dc").is_some_and(|tag| tag != datacenter))
-            };
-            let interval = config.retry_interval_wan;
-            let loss = "no server of another datacenter answers";
-            let join = |agent| {
-                keep_joining_agent(gossip, agent, interval, &has_other, Box::new(|_| ()), loss)
-            };
-            let joins = async {
-                if config.label.is_empty() && !config.wan_agents.is_empty() {
-                    crate::consul_agents::await_no_consul_server(lan, datacenter).await;
+        Box::pin(self.join_and_follow(config, datacenter, lan))
+    }
+
+    async fn join_and_follow(&self, config: &JoinConfig, datacenter: &str, lan: &LanPool) {
+        let Some(gossip) = &self.gossip else { return pending().await };
+        let has_other = |members: &Members| {
+            let mut living = members.values().filter(|member| member.status == MemberStatus::Alive);
+            living.any(|member| member.tags.get("dc").is_some_and(|tag| tag != datacenter))
+        };
+        let interval = config.retry_interval_wan;
+        let loss = "no server of another datacenter answers";
+        let join =
+            |agent| keep_joining_agent(gossip, agent, interval, &has_other, Box::new(|_| ()), loss);
+        let joins = async {
+            if config.label.is_empty() && !config.wan_agents.is_empty() {
+                crate::consul_agents::await_no_consul_server(lan, datacenter).await;
+            }
+            join_all(config.wan_agents.iter().map(|agent| join(agent))).await
+        };
+        let follow = async {
+            let mut pause = FIRST_PAUSE;
+            loop {
+                for address in missing(&lan.members(), &self.members()) {
+                    // The next comparison tries again.
+                    let _ = join_one(gossip, address).await;
                 }
-                join_all(config.wan_agents.iter().map(|agent| join(agent))).await
-            };
-            let follow = async {
-                let mut pause = FIRST_PAUSE;
-                loop {
-                    for address in missing(&lan.members(), &self.members()) {
-                        // The next comparison tries again.
-                        let _ = join_one(gossip, address).await;
-                    }
-                    sleep(pause).await;
-                    pause = COMPARE_INTERVAL.min(pause * 2);
+                sleep(pause).await;
+                pause = COMPARE_INTERVAL.min(pause * 2);
+            }
+        };
+        let rejoin = async {
+            // The file of an earlier version has only addresses.
+            let earlier = use_disk(self.data_dir.clone(), |dir| known_agents::read(dir, WAN)).await;
+            let (earlier, mut pause) = (earlier.unwrap_or_default(), FIRST_PAUSE);
+            while !has_other(&gossip.watch().borrow()) {
+                let known = KnownServer::outside(&gossip.watch().borrow(), datacenter);
+                let addresses = known.iter().map(|server| &server.address).chain(&earlier);
+                let addresses = Vec::from_iter(addresses.map(SocketAddr::to_string));
+                if addresses.is_empty() || gossip.join(&addresses).await.is_err() {
+                    break;
                 }
-            };
-            let rejoin = async {
-                // The file of an earlier version has only addresses.
-                let earlier =
-                    use_disk(self.data_dir.clone(), |dir| known_agents::read(dir, WAN)).await;
-                let (earlier, mut pause) = (earlier.unwrap_or_default(), FIRST_PAUSE);
-                while !has_other(&gossip.watch().borrow()) {
-                    let known = KnownServer::outside(&gossip.watch().borrow(), datacenter);
-                    let addresses = known.iter().map(|server| &server.address).chain(&earlier);
-                    let addresses = Vec::from_iter(addresses.map(SocketAddr::to_string));
-                    if addresses.is_empty() || gossip.join(&addresses).await.is_err() {
-                        break;
-                    }
-                    sleep(pause).await;
-                    pause = interval.max(FIRST_PAUSE).min(pause * 2);
-                }
-            };
-            let record = self.record_servers(gossip, datacenter);
-            let removals =
-                removed_datacenters::follow(gossip, self.data_dir.clone(), &self.removed);
-            tokio::join!(joins, follow, rejoin, record, removals, warn_of_primaries(gossip));
-        })
+                sleep(pause).await;
+                pause = interval.max(FIRST_PAUSE).min(pause * 2);
+            }
+        };
+        let record = self.record_servers(gossip, datacenter);
+        let removals = removed_datacenters::follow(gossip, self.data_dir.clone(), &self.removed);
+        tokio::join!(joins, follow, rejoin, record, removals, warn_of_primaries(gossip));
     }
 
     /// Keeps the servers of other datacenters on disk, for the next start.

@@ -120,20 +120,25 @@ impl Telemetry {
     /// Ends an interval every ten seconds, when the clock's seconds are a multiple of ten.
     /// The collectors get its metrics.
     pub fn run(self: Arc<Self>, collectors: Vec<Collector>, shutdown: CancellationToken) -> Task {
-        Box::pin(async move {
-            let sending = collectors
-                .into_iter()
-                .map(|collector| boxed(collector.run(self.clone(), shutdown.clone())));
-            let mut sending: JoinSet<()> = sending.collect();
-            let next_end = || tokio::time::sleep(INTERVAL.saturating_sub(into_interval()));
-            while shutdown.run_until_cancelled(next_end()).await.is_some() {
-                self.registry.rotate();
-            }
-            // Collectors wait for the rest, and the end of the agent for them.
+        Box::pin(self.rotate_and_send(collectors, shutdown))
+    }
+
+    async fn rotate_and_send(
+        self: Arc<Self>,
+        collectors: Vec<Collector>,
+        shutdown: CancellationToken,
+    ) {
+        let mut sending = JoinSet::new();
+        for collector in collectors {
+            sending.spawn(boxed(collector.run(self.clone(), shutdown.clone())));
+        }
+        let next_end = || tokio::time::sleep(INTERVAL.saturating_sub(into_interval()));
+        while shutdown.run_until_cancelled(next_end()).await.is_some() {
             self.registry.rotate();
-            let _ =
-                timeout(END_TIME_MAX, async { while sending.join_next().await.is_some() {} }).await;
-        })
+        }
+        // Collectors wait for the rest, and the end of the agent for them.
+        self.registry.rotate();
+        let _ = timeout(END_TIME_MAX, async { while sending.join_next().await.is_some() {} }).await;
     }
 
     fn snapshot(&self) -> Snapshot {

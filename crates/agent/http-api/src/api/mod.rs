@@ -137,28 +137,30 @@ impl Api {
         &'a self,
         name: &'a str,
     ) -> BoxFuture<'a, Result<Option<Api>, HttpError>> {
-        Box::pin(async move {
-            let Some(federation) = &self.membership.federation else { return Ok(None) };
-            let cluster = match federation.cluster(name).await {
-                Err(ClusterError::NoPathToDatacenter) => return Ok(None),
-                Err(error) => {
-                    let conflicts = federation.name_conflicts().await;
-                    let conflict = conflicts.iter().find(|conflict| conflict.is_about(name));
-                    return Err(
-                        conflict.map_or(error.into(), |why| HttpError::internal(why.to_string()))
-                    );
-                }
-                Ok(cluster) => cluster,
-            };
-            let mut config = RuntimeConfig::clone(&self.config);
-            config.node.datacenter = name.to_lowercase();
-            // Its servers say what a caller may do, whatever this agent's own setting is.
-            config.security.acl_enabled = true;
-            let membership = Membership { is_remote: true, ..self.membership.clone() };
-            let (config, local, caches, reports) =
-                (config.into(), None, Arc::default(), Arc::default());
-            Ok(Some(Api { config, cluster, local, membership, caches, reports, ..self.clone() }))
-        })
+        Box::pin(self.find_datacenter(name))
+    }
+
+    async fn find_datacenter(&self, name: &str) -> Result<Option<Api>, HttpError> {
+        let Some(federation) = &self.membership.federation else { return Ok(None) };
+        let cluster = match federation.cluster(name).await {
+            Err(ClusterError::NoPathToDatacenter) => return Ok(None),
+            Err(error) => {
+                let conflicts = federation.name_conflicts().await;
+                let conflict = conflicts.iter().find(|conflict| conflict.is_about(name));
+                return Err(
+                    conflict.map_or(error.into(), |why| HttpError::internal(why.to_string()))
+                );
+            }
+            Ok(cluster) => cluster,
+        };
+        let mut config = RuntimeConfig::clone(&self.config);
+        config.node.datacenter = name.to_lowercase();
+        // Its servers say what a caller may do, whatever this agent's own setting is.
+        config.security.acl_enabled = true;
+        let membership = Membership { is_remote: true, ..self.membership.clone() };
+        let (config, local, caches, reports) =
+            (config.into(), None, Arc::default(), Arc::default());
+        Ok(Some(Api { config, cluster, local, membership, caches, reports, ..self.clone() }))
     }
 
     /// The handle for the certificates and the proxies of this agent's services.
@@ -299,23 +301,25 @@ impl Api {
 
     /// Why this agent has no leader; none if it has one.
     pub fn why_no_leader(&self) -> BoxFuture<'_, Option<String>> {
-        Box::pin(async move {
-            let cause = self.cluster.why_no_leader().await;
-            if self.membership.is_remote {
-                let datacenter = &self.config.node.datacenter;
-                return cause.map(|cause| format!("in datacenter {datacenter:?}, {cause}"));
+        Box::pin(self.explain_no_leader())
+    }
+
+    async fn explain_no_leader(&self) -> Option<String> {
+        let cause = self.cluster.why_no_leader().await;
+        if self.membership.is_remote {
+            let datacenter = &self.config.node.datacenter;
+            return cause.map(|cause| format!("in datacenter {datacenter:?}, {cause}"));
+        }
+        let pool = &self.membership.lan;
+        let why_alone = pool.why_alone().or_else(|| pool.why_only_consul());
+        let why_alone = why_alone.filter(|_| !self.cluster.contact().known_leader);
+        match (cause, why_alone) {
+            (Some(cause), Some(why_alone)) if self.config.role.server => {
+                Some(format!("{cause}. Also, {why_alone}"))
             }
-            let pool = &self.membership.lan;
-            let why_alone = pool.why_alone().or_else(|| pool.why_only_consul());
-            let why_alone = why_alone.filter(|_| !self.cluster.contact().known_leader);
-            match (cause, why_alone) {
-                (Some(cause), Some(why_alone)) if self.config.role.server => {
-                    Some(format!("{cause}. Also, {why_alone}"))
-                }
-                // A client agent that is alone has no other cause.
-                (cause, why_alone) => why_alone.or(cause),
-            }
-        })
+            // A client agent that is alone has no other cause.
+            (cause, why_alone) => why_alone.or(cause),
+        }
     }
 }
 

@@ -167,51 +167,48 @@ impl LanPool {
         config: &'a JoinConfig,
         datacenter: &'a str,
     ) -> LocalBoxFuture<'a, Failure> {
-        Box::pin(async move {
-            let (agents, interval, retry_max) =
-                (&config.agents, config.retry_interval, config.retry_max);
-            let Some(gossip) = &self.gossip else { return pending().await };
-            let has_server =
-                |members: &Members| agents::has_server(members, datacenter, &self.name);
-            let loss = format!("no other server of datacenter {datacenter:?} answers");
-            // Those that have not led to this agent itself.
-            let others = &Mutex::new(agents.iter().map(String::as_str).collect::<BTreeSet<&str>>());
-            let join = |agent| {
-                let answered = move |names: Vec<NodeName>| {
-                    let mut others = others.lock().unwrap_or_else(PoisonError::into_inner);
-                    if names.is_empty()
-                        && others.remove(agent)
-                        && others.is_empty()
-                        && !self.knew_any()
-                    {
-                        gossip.is_alone();
-                    }
-                    self.has_found(names);
-                };
-                keep_joining_agent(gossip, agent, interval, &has_server, Box::new(answered), &loss)
-            };
-            let joins = consul_agents::join_until_settled(self, || {
-                join_all(agents.iter().map(|agent| join(agent)))
-            });
-            let give_up = async {
-                sleep(interval.saturating_mul(retry_max)).await;
-                let never_ends = retry_max == 0 || agents.is_empty();
-                if never_ends || *self.has_answer.borrow() || self.members.borrow().len() > 1 {
-                    pending::<()>().await;
+        Box::pin(self.join_until_given_up(config, datacenter))
+    }
+
+    async fn join_until_given_up(&self, config: &JoinConfig, datacenter: &str) -> Failure {
+        let (agents, interval, retry_max) =
+            (&config.agents, config.retry_interval, config.retry_max);
+        let Some(gossip) = &self.gossip else { return pending().await };
+        let has_server = |members: &Members| agents::has_server(members, datacenter, &self.name);
+        let loss = format!("no other server of datacenter {datacenter:?} answers");
+        // Those that have not led to this agent itself.
+        let others = &Mutex::new(agents.iter().map(String::as_str).collect::<BTreeSet<&str>>());
+        let join = |agent| {
+            let answered = move |names: Vec<NodeName>| {
+                let mut others = others.lock().unwrap_or_else(PoisonError::into_inner);
+                if names.is_empty() && others.remove(agent) && others.is_empty() && !self.knew_any()
+                {
+                    gossip.is_alone();
                 }
+                self.has_found(names);
             };
-            let rejoins = async {
-                remembered_agents::rejoin(gossip, self.data_dir.clone(), interval).await;
-                remembered_agents::record(self.watch(), &self.name, self.data_dir.clone()).await;
+            keep_joining_agent(gossip, agent, interval, &has_server, Box::new(answered), &loss)
+        };
+        let joins = consul_agents::join_until_settled(self, || {
+            join_all(agents.iter().map(|agent| join(agent)))
+        });
+        let give_up = async {
+            sleep(interval.saturating_mul(retry_max)).await;
+            let never_ends = retry_max == 0 || agents.is_empty();
+            if never_ends || *self.has_answer.borrow() || self.members.borrow().len() > 1 {
                 pending::<()>().await;
-            };
-            tokio::select! {
-                _ = async { tokio::join!(joins, rejoins) } => {}
-                () = give_up => {}
             }
-            format!("no address in retry_join answered within retry_max = {retry_max} intervals")
-                .into()
-        })
+        };
+        let rejoins = async {
+            remembered_agents::rejoin(gossip, self.data_dir.clone(), interval).await;
+            remembered_agents::record(self.watch(), &self.name, self.data_dir.clone()).await;
+            pending::<()>().await;
+        };
+        tokio::select! {
+            _ = async { tokio::join!(joins, rejoins) } => {}
+            () = give_up => {}
+        }
+        format!("no address in retry_join answered within retry_max = {retry_max} intervals").into()
     }
 
     /// The living agent that has the name of this one, if there is one.

@@ -5,6 +5,7 @@
 //! type is wanted, so it must not be used around bytes or times.
 
 use rmp::Marker;
+use serde::de::value::StrDeserializer;
 use serde::de::{self, DeserializeOwned, DeserializeSeed, Deserializer, IntoDeserializer, Visitor};
 use tribune_api::json::{Base64, encode_base64};
 use tribune_api::time::GoTime;
@@ -265,8 +266,8 @@ impl<'de> Deserializer<'de> for &mut Decoder<'de> {
         names: &'static [&'static str],
         visitor: V,
     ) -> Result<V::Value, CodecError> {
-        // The visitor is large, and would be compiled again for a second type of access here.
         let fields = self.enter_struct(name, names, &visitor)?;
+        // The visitor of a struct reads all fields, so none can be left over.
         let read = visitor.visit_map(fields);
         self.depth -= 1;
         read
@@ -386,10 +387,8 @@ impl<'de> de::MapAccess<'de> for Fields<'_, 'de> {
         seed: K,
     ) -> Result<Option<K::Value>, CodecError> {
         let Some(name) = self.advance()? else { return Ok(None) };
-        match seed.deserialize(name.into_deserializer()) {
-            Ok(key) => Ok(Some(key)),
-            Err(error) => Err(error),
-        }
+        let key = seed.deserialize(StrDeserializer::<CodecError>::new(name))?;
+        Ok(Some(key))
     }
 
     fn next_value_seed<T: DeserializeSeed<'de>>(

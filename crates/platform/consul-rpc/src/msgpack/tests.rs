@@ -168,5 +168,7 @@ fn the_variable_of_a_templated_policy_has_the_name_of_its_go_field() {
     let encoded = encode(&variables).unwrap();
     assert!(encoded.ends_with(b"\xa4Name\xa3web"));
     assert_eq!(decode::<Variables>(&encoded), Ok(variables));
+    assert_eq!(decode::<Variables>(b"\x81\xa4Name\xc0"), Ok(Variables::default()));
+    assert_eq!(decode::<Variables>(b"\xc0"), Ok(Variables::default()));
     assert_eq!(decode::<Variables>(b"\x81\xa4name\xa3web"), Ok(Variables::default()));
 }
