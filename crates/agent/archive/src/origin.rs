@@ -1,7 +1,8 @@
 //! The datacenter that an archive comes from. Only its nodes say that.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
+use tribune_sorted::SortedMap;
 use tribune_state::NodeName;
 use tribune_state::backup::Row;
 use tribune_state::catalog::SERVER_SERVICE;
@@ -10,7 +11,7 @@ use tribune_state::catalog::SERVER_SERVICE;
 #[derive(Debug, Default)]
 pub struct Origin {
     /// The nodes by the datacenter that they name, in lower case.
-    nodes: BTreeMap<String, Vec<NodeName>>,
+    nodes: SortedMap<String, Vec<NodeName>>,
     servers: BTreeSet<NodeName>,
 }
 

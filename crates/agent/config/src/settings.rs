@@ -2,9 +2,8 @@
 //! other value replaces the earlier one. It reads no files and checks only the types of values.
 //! Invariant: each value has the type of its row, or is null if a file had a value of another type.
 
-use std::collections::{BTreeMap, BTreeSet, HashMap};
-
 use serde_json::Value as Json;
+use tribune_sorted::{SortedMap, SortedSet};
 
 use super::table::values::FromSetting;
 use super::table::{self, Row, parse};
@@ -12,13 +11,13 @@ use super::table::{self, Row, parse};
 /// The settings of one source or of all.
 #[derive(Clone, Default, PartialEq, derive_more::Debug)]
 // Values may be tokens and keys, so only their names are shown.
-#[debug("{:?}", BTreeSet::from_iter(values.keys()))]
+#[debug("{:?}", SortedSet::from_iter(values.keys()))]
 pub struct Settings {
-    values: BTreeMap<&'static str, Json>,
+    values: SortedMap<&'static str, Json>,
     /// How and where the user wrote each value, for messages about it.
-    origins: HashMap<&'static str, String>,
+    origins: SortedMap<&'static str, String>,
     /// The names in maps whose value a different one has replaced, with the key of the map.
-    overridden: BTreeSet<(&'static str, String)>,
+    overridden: SortedSet<(&'static str, String)>,
     dev: bool,
 }
 

@@ -4,13 +4,14 @@
 //! Invariant: an address counts only while a connection is open on which a call has succeeded. So
 //! the limit for connections also bounds this list.
 
-use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
+use tribune_sorted::SortedMap;
+
 /// The number of such connections from each address.
 #[derive(Clone, Debug, Default)]
-pub struct ServedAgents(Arc<Mutex<BTreeMap<IpAddr, usize>>>);
+pub struct ServedAgents(Arc<Mutex<SortedMap<IpAddr, usize>>>);
 
 impl ServedAgents {
     /// Lists an address until the result is dropped.
@@ -23,7 +24,7 @@ impl ServedAgents {
         self.counts().keys().copied().collect()
     }
 
-    fn counts(&self) -> MutexGuard<'_, BTreeMap<IpAddr, usize>> {
+    fn counts(&self) -> MutexGuard<'_, SortedMap<IpAddr, usize>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -1,6 +1,6 @@
 //! What a stream follows: the plan of a proxy, or the services that its client asks for.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::future::{pending, poll_fn};
 use std::sync::Arc;
 use std::task::{Context, Poll};
@@ -16,6 +16,7 @@ use tribune_mesh_control::direct::{self, Readable};
 use tribune_mesh_control::feed::{self, ProxyRequest, Updates};
 use tribune_mesh_model::stream::{Report, Update};
 use tribune_pki::{CertificateInfo, built_in};
+use tribune_sorted::SortedMap;
 use tribune_state::Caller;
 use tribune_xds::wire::Node;
 use tribune_xds::{DirectClient, Inputs, ResourceType, Session, Snapshot};
@@ -38,7 +39,7 @@ pub(super) struct Subject {
     /// None for a proxy.
     direct: Option<Direct>,
     /// By the names of services, or by the id of the proxy.
-    feeds: BTreeMap<String, Feed>,
+    feeds: SortedMap<String, Feed>,
     /// Of all feeds; none after a change.
     snapshot: Option<Snapshot>,
     started: Instant,
@@ -77,7 +78,7 @@ impl Subject {
         let is_registered = registered.is_some_and(|row| !row.kind.is_empty());
         let is_grpc = node.is_grpc();
         let caller = request.caller.clone();
-        let mut feeds = BTreeMap::new();
+        let mut feeds = SortedMap::new();
         let mut direct = None;
         if !is_grpc && (node.is_proxy || is_registered) {
             access::refuse_blocked(&api, "/v1/agent/connect/ca/leaf/")?;

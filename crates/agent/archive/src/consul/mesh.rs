@@ -2,7 +2,6 @@
 //!
 //! Invariant: an intention is read whole, or the archive is refused.
 
-use std::collections::BTreeMap;
 use std::io;
 use std::sync::Arc;
 use std::time::{SystemTime, UNIX_EPOCH};
@@ -19,6 +18,7 @@ use tribune_mesh_model::entry::{Entry, ServiceIntentions};
 use tribune_mesh_model::intention::ApiIntention;
 use tribune_mesh_model::settings::RawConfig;
 use tribune_ordering::Order as _;
+use tribune_sorted::SortedMap;
 use tribune_state::backup::Row;
 use tribune_state::connect::{CaRoot, MeshCa};
 use tribune_state::{Index, Secret};
@@ -42,7 +42,7 @@ const OTHER_CA: &str = "the cluster keeps its own CA: only a primary's built-in 
 #[derive(Default)]
 pub(super) struct MeshRecords {
     /// Intentions in the format of Consul 1.8, by destination.
-    intentions: BTreeMap<String, Vec<ApiIntention>>,
+    intentions: SortedMap<String, Vec<ApiIntention>>,
     roots: Vec<RootRecord>,
     keys: Vec<KeyRecord>,
     config: ConfigRecord,

@@ -16,10 +16,10 @@ mod security;
 mod serving;
 pub(crate) mod values;
 
-use std::collections::BTreeMap;
+use std::ops::Bound;
 use std::sync::LazyLock;
 
-use tribune_ordering::CollectOrdered as _;
+use tribune_sorted::SortedMap;
 
 pub use self::network::{JoinConfig, NodeConfig};
 pub use self::operation::{AutopilotConfig, BackupConfig, LogConfig, RoleConfig, TelemetryConfig};
@@ -47,8 +47,8 @@ const GROUPS: &[&[Row]] = &[
     aliases::ALIASES,
 ];
 
-static BY_KEY: LazyLock<BTreeMap<&'static str, &'static Row>> =
-    LazyLock::new(|| rows().map(|row| (row.key, row)).collect_map());
+static BY_KEY: LazyLock<SortedMap<&'static str, &'static Row>> =
+    LazyLock::new(|| rows().map(|row| (row.key, row)).collect());
 
 /// Every row, grouped by subject.
 pub fn rows() -> impl Iterator<Item = &'static Row> {
@@ -63,7 +63,8 @@ pub fn find(key: &str) -> Option<&'static Row> {
 /// Whether there are keys below this one: `ports` is a block.
 pub fn is_block(key: &str) -> bool {
     let prefix = format!("{key}.");
-    BY_KEY.range(prefix.as_str()..).next().is_some_and(|(next, _)| next.starts_with(&prefix))
+    let first = BY_KEY.iter_from(Bound::Included(prefix.as_str())).next();
+    first.is_some_and(|(next, _)| next.starts_with(&prefix))
 }
 
 #[cfg(test)]

@@ -7,8 +7,9 @@ use tribune_cluster::shared_answer::Rows;
 use tribune_cluster::{ClusterError, Read};
 use tribune_http_api::options::Options;
 use tribune_http_api::{Api, HttpError};
+use tribune_ordering::CollectOrdered as _;
 use tribune_state::catalog::{Instance, Neighbourhood};
-use tribune_state::query;
+use tribune_state::{ServiceName, query};
 
 pub(super) struct CatalogPart {
     pub instances: Rows<Vec<Instance>>,
@@ -43,7 +44,7 @@ impl CatalogPart {
         if self.is_whole {
             return Ok(CatalogPart { instances: self.instances.share(), is_whole: true });
         }
-        let services = names.into_iter().map(Into::into).collect();
+        let services = names.into_iter().map(ServiceName::from).collect_set();
         CatalogPart::read(api, Some(Neighbourhood { services, has_callers: false }), options).await
     }
 

@@ -14,6 +14,7 @@ use tribune_http_api::Api;
 use tribune_local_services::Local;
 use tribune_mesh_model::traffic::Reporting;
 use tribune_replica::agents::SILENT_PROXIES;
+use tribune_sorted::SortedSet;
 use tribune_state::catalog::{CheckRow, CheckStatus, Instance, SERF_HEALTH};
 
 /// The changes within this time cause one message of gossip.
@@ -26,7 +27,7 @@ const LISTED_PROXIES_MAX: usize = 12;
 enum SilentProxies {
     All,
     /// By the digests of their ids.
-    Listed(BTreeSet<u16>),
+    Listed(SortedSet<u16>),
 }
 
 impl SilentProxies {
@@ -51,7 +52,7 @@ impl SilentProxies {
     }
 
     fn new<'a>(node_id: &NodeId, ids: impl Iterator<Item = &'a str>) -> SilentProxies {
-        let digests = BTreeSet::from_iter(ids.map(|id| node_id.digest_of(id)));
+        let digests: SortedSet<u16> = ids.map(|id| node_id.digest_of(id)).collect();
         if digests.len() > LISTED_PROXIES_MAX {
             SilentProxies::All
         } else {

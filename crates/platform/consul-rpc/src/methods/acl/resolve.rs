@@ -7,7 +7,7 @@
 //! agent still has from Consul's servers.
 //! Invariant: without `acl:read`, a token shows only its own roles and policies.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -17,6 +17,7 @@ use tribune_cluster::{Consistency, Read};
 use tribune_http_api::{Api, HttpError};
 use tribune_http_server::reply::ErrorCause;
 use tribune_ordering::CollectOrdered as _;
+use tribune_sorted::SortedMap;
 use tribune_state::acl::{
     AclKind, AclQuery, AclRow, Denial, Details, Grant, PolicyDetails, Resource, to_hcl,
 };
@@ -244,7 +245,7 @@ fn merged_id(rights: &Rights) -> String {
 
 fn merged_policy(id: String, rights: &Rights) -> AclRow {
     let policies = rights.rules().into_iter().flat_map(|token| &token.policies);
-    let mut merged = BTreeMap::new();
+    let mut merged = SortedMap::new();
     for rule in policies.flat_map(|policy| policy.rules.iter()) {
         // In this order, a rule for intentions follows that of its service.
         let is_intention = rule.resource == Resource::Intention;
