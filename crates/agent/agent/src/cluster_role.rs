@@ -12,7 +12,7 @@ use tribune_auth::login::Logins;
 use tribune_base::Failure;
 use tribune_base::entropy::random_uuid;
 use tribune_base::listeners::{ENDING_TIME_MAX, cannot_listen, open_at_start};
-use tribune_base::task::{Task, boxed};
+use tribune_base::task::{Task, boxed, spawn_thread};
 use tribune_certificates::auto_encrypt::AutoEncrypt;
 use tribune_certificates::expiry;
 use tribune_client_agent::federation::{Federation, FederationConfig};
@@ -333,7 +333,7 @@ fn run_detached<T: Send + 'static>(
     work: impl FnOnce() -> T + Send + 'static,
 ) -> std::io::Result<oneshot::Receiver<T>> {
     let (sender, receiver) = oneshot::channel();
-    std::thread::Builder::new().name(name.to_owned()).spawn(move || {
+    spawn_thread(name, move || {
         // The receiver is gone if a signal ended the agent.
         let _ = sender.send(work());
     })?;

@@ -14,6 +14,7 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::timeout;
 use tribune_base::Failure;
+use tribune_base::task::spawn_thread;
 use tribune_config::runtime::{AuditConfig, AuditSink};
 
 use super::file::{LogFile, Moment, Rotation};
@@ -69,7 +70,7 @@ impl AuditLog {
             let mut file = Some(sink.open().map_err(failed)?);
             sink.write(&mut file);
             sinks.push(sink.clone());
-            std::thread::Builder::new().name("audit".to_owned()).spawn(move || sink.run(file))?;
+            spawn_thread("audit", move || sink.run(file))?;
         }
         Ok(AuditLog { sinks, has_reads: config.has_reads })
     }

@@ -11,6 +11,7 @@ use bytes::Bytes;
 use tokio::sync::mpsc;
 use tracing::Level;
 use tribune_base::Failure;
+use tribune_base::task::spawn_thread;
 use tribune_config::runtime::LogConfig;
 
 use super::file::{LogFile, Moment, Rotation, of_agent};
@@ -92,7 +93,7 @@ impl Writer {
                 }
             }
         };
-        if let Err(error) = std::thread::Builder::new().name("log".to_owned()).spawn(run) {
+        if let Err(error) = spawn_thread("log", run) {
             eprintln!("==> cannot start the logging thread: {error}");
         }
         Writer { queue, dropped: Dropped::default(), wants_syslog }

@@ -4,10 +4,10 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use futures_util::future::join_all;
 use tokio::net::TcpStream;
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
+use tribune_base::task::join_all;
 use tribune_client_agent::federation::NameConflict;
 use tribune_gossip::Tags;
 use tribune_gossip_driver::{Gossip, PoolHandle};
@@ -121,13 +121,14 @@ async fn warn_of_conflicts(gossip: &Gossip) {
 
 /// The servers that a rebuilt datacenter has replaced count as alive until their probes fail.
 async fn is_confirmed(pool: &PoolHandle, conflict: &NameConflict) -> bool {
-    let answers = async |address: SocketAddr| {
-        timeout(CONNECT_TIME_MAX, TcpStream::connect(address)).await.is_ok_and(|open| open.is_ok())
-    };
     let mut running = 0;
     for servers in &conflict.clusters {
         let answered = join_all(servers.iter().map(|(_, address)| answers(*address))).await;
         running += usize::from(answered.contains(&true));
     }
     running > 1 && pool.name_conflicts().contains(conflict)
+}
+
+async fn answers(address: SocketAddr) -> bool {
+    timeout(CONNECT_TIME_MAX, TcpStream::connect(address)).await.is_ok_and(|open| open.is_ok())
 }

@@ -14,6 +14,7 @@ use tokio::net::{TcpStream, UdpSocket, UnixDatagram};
 use tokio::sync::oneshot;
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
+use tribune_base::task::spawn_thread;
 use tribune_config::rules::telemetry::{COLLECTOR_PORT, CollectorAddress};
 use tribune_config::runtime::TelemetryConfig;
 use tribune_os::net::sockets::is_out_of_buffers;
@@ -235,7 +236,7 @@ impl Name {
 /// Looks up a name on a thread of its own, which does not keep the agent from ending.
 fn look_up(host: String, port: u16) -> io::Result<Lookup> {
     let (answer, found) = oneshot::channel();
-    std::thread::Builder::new().name("collector-name".to_owned()).spawn(move || {
+    spawn_thread("collector-name", move || {
         let addresses = (host.as_str(), port).to_socket_addrs().map(Vec::from_iter);
         // The receiver is gone if the agent ends.
         let _ = answer.send(addresses);

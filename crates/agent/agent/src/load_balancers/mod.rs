@@ -17,7 +17,7 @@ use std::time::Duration;
 use tribune_balancer::Instance;
 use tribune_base::Failure;
 pub use tribune_base::listeners::{ENDING_TIME_MAX, ENDING_TIME_OPTIONAL};
-use tribune_base::task::spawn_blocking;
+use tribune_base::task::{spawn_blocking, spawn_thread};
 use tribune_certificates::expiry::{FRONT_DOOR, warn_of_store};
 use tribune_config::RuntimeConfig;
 use tribune_config::runtime::BalancerConfig;
@@ -299,8 +299,7 @@ impl LoadBalancers {
     /// Completes the requests of a balancer on a thread of its own, since that may take long.
     fn end(&mut self, balancer: impl Send + 'static) {
         // Without a thread, the end of the requests keeps the caller waiting.
-        let thread = std::thread::Builder::new().name("balancer end".to_owned());
-        self.ending.extend(thread.spawn(move || drop(balancer)).ok());
+        self.ending.extend(spawn_thread("balancer end", move || drop(balancer)).ok());
     }
 }
 

@@ -7,13 +7,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures_util::future::{join_all, select_all};
+use futures_util::future::select_all;
 use hyper::header::HeaderName;
 use hyper::{Method, StatusCode};
 use serde_json::value::RawValue;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 use tribune_api::json::Layout;
 use tribune_api::operator::datacenter::UNANSWERED_HEADER;
+use tribune_base::task::join_all;
 use tribune_client_agent::federation::ALL_WAIT_MAX;
 use tribune_cluster::ClusterError;
 use tribune_http_server::Reply;

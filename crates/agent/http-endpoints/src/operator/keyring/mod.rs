@@ -10,12 +10,12 @@ mod outcome;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use futures_util::future::join_all;
 use hyper::Method;
 use tribune_api::flags::parse_bool;
 use tribune_api::json::decode_base64;
 use tribune_api::operator::datacenter::{Link, LinkState, LinkTest};
 use tribune_api::operator::keys::{KeyringChange, PoolKeyring};
+use tribune_base::task::join_all;
 use tribune_client_agent::federation::Datacenter;
 use tribune_cluster::server_call::{CallOutcome, ServerCall};
 use tribune_cluster::{ClusterError, Consistency};
