@@ -13,7 +13,8 @@ use nix::sys::socket::{
 
 use super::{Path, Source, send_one, standard};
 
-/// Returns the length and the path of the packet in each buffer that was filled.
+/// Returns the length and the path of the packet in each buffer that was filled. It leaves a
+/// buffer unused only if the socket is empty.
 pub fn receive<const BYTES: usize>(
     socket: RawFd,
     is_for_all: bool,

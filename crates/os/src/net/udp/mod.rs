@@ -19,6 +19,7 @@ use nix::sys::socket::sockopt::{Ipv4PacketInfo, Ipv6RecvPacketInfo};
 use nix::sys::socket::{ControlMessage, MsgFlags, SockaddrStorage, sendmsg, setsockopt};
 use tokio::io::Interest;
 use tokio::net::UdpSocket;
+use tokio::task::coop::consume_budget;
 
 #[cfg(linux_forms)]
 use self::batched as form;
@@ -73,25 +74,38 @@ impl AnsweringSocket {
         &self,
         buffers: &'a mut [[u8; BYTES]],
     ) -> io::Result<impl Iterator<Item = (&'a [u8], Path)>> {
-        let mut packets = Vec::new();
-        while packets.is_empty() {
+        // Neither `readable` nor `try_io` gives way to other tasks while packets keep arriving.
+        consume_budget().await;
+        let packets = loop {
             self.socket.readable().await?;
-            let received = self.socket.try_io(Interest::READABLE, || {
-                packets = form::receive(self.socket.as_raw_fd(), self.is_for_all, buffers)?;
-                // If a buffer is left, the socket is empty. tokio would need another system call to
-                // find that out.
-                let is_drained = packets.len() < buffers.len();
-                if is_drained { Err(io::Error::from(ErrorKind::WouldBlock)) } else { Ok(()) }
-            });
-            if let Err(error) = received
-                && error.kind() != ErrorKind::WouldBlock
-            {
-                return Err(error);
+            match self.try_receive(buffers) {
+                Err(error) if error.kind() == ErrorKind::WouldBlock => {}
+                received => break received?,
             }
-        }
+        };
         Ok(buffers.iter().zip(packets).filter_map(|(buffer, packet)| {
             packet.and_then(|(length, path)| Some((buffer.get(..length)?, path)))
         }))
+    }
+
+    /// Takes the packets that are waiting. A batch that leaves a buffer unused has emptied the
+    /// socket, so it clears tokio's readiness without the system call that would confirm this.
+    /// tokio keeps the readiness if it has seen another packet arrive in the meantime.
+    fn try_receive<const BYTES: usize>(
+        &self,
+        buffers: &mut [[u8; BYTES]],
+    ) -> io::Result<Vec<Option<(usize, Path)>>> {
+        let mut received = Err(io::Error::from(ErrorKind::WouldBlock));
+        // The result of the closure only tells tokio whether the socket is still readable.
+        let _ = self.socket.try_io(Interest::READABLE, || {
+            received = form::receive(self.socket.as_raw_fd(), self.is_for_all, buffers);
+            let is_drained = match &received {
+                Ok(packets) => packets.len() < buffers.len(),
+                Err(error) => error.kind() == ErrorKind::WouldBlock,
+            };
+            if is_drained { Err(io::Error::from(ErrorKind::WouldBlock)) } else { Ok(()) }
+        });
+        received
     }
 
     /// Sends answers along the paths of their questions. One that the system refuses is lost, as
@@ -197,16 +211,20 @@ mod tests {
         }
     }
 
+    fn socket_with_client() -> (AnsweringSocket, std::net::UdpSocket) {
+        let socket = std::net::UdpSocket::bind("127.0.0.1:0").unwrap();
+        let client = std::net::UdpSocket::bind("127.0.0.1:0").unwrap();
+        client.connect(socket.local_addr().unwrap()).unwrap();
+        (AnsweringSocket::new(socket).unwrap(), client)
+    }
+
     #[tokio::test]
     async fn no_packet_is_left_behind_after_a_full_or_a_short_batch() {
-        let socket = std::net::UdpSocket::bind("127.0.0.1:0").unwrap();
-        let client = UdpSocket::bind("127.0.0.1:0").await.unwrap();
-        client.connect(socket.local_addr().unwrap()).await.unwrap();
-        let socket = AnsweringSocket::new(socket).unwrap();
+        let (socket, client) = socket_with_client();
         let mut buffers = [[0; 16]; 2];
         for count in [1, 2, 3, 5, 1] {
             for _ in 0..count {
-                client.send(b"question").await.unwrap();
+                client.send(b"question").unwrap();
             }
             let mut received = 0;
             while received < count {
@@ -215,6 +233,27 @@ mod tests {
             }
             assert_eq!(received, count);
         }
+    }
+
+    #[tokio::test]
+    async fn a_call_without_buffers_takes_no_packet() {
+        let (socket, client) = socket_with_client();
+        client.send(b"question").unwrap();
+        assert_eq!(socket.receive::<16>(&mut []).await.unwrap().count(), 0);
+        assert_eq!(socket.receive(&mut [[0; 16]]).await.unwrap().count(), 1);
+    }
+
+    #[tokio::test]
+    async fn other_tasks_run_while_packets_keep_arriving() {
+        let (socket, client) = socket_with_client();
+        client.send(b"question").unwrap();
+        socket.socket.readable().await.unwrap();
+        let other_task = tokio::spawn(async {});
+        for _ in 0..1000 {
+            client.send(b"question").unwrap();
+            assert_eq!(socket.receive(&mut [[0; 16]]).await.unwrap().count(), 1);
+        }
+        assert!(other_task.is_finished());
     }
 
     #[tokio::test]

@@ -4,7 +4,7 @@
 //! both families, it reports `IPV6_PKTINFO`, but the answer needs `IP_PKTINFO`. Linux accepts both.
 //! Source: XNU's `ip_input.c`, `ip6_input.c`, `udp_usrreq.c` and `udp6_usrreq.c`.
 
-use std::io::{self, IoSliceMut};
+use std::io::{self, ErrorKind, IoSliceMut};
 use std::net::{Ipv4Addr, Ipv6Addr};
 use std::os::fd::{AsFd, RawFd};
 
@@ -24,18 +24,28 @@ pub fn allow_large_packets(socket: &impl AsFd) -> io::Result<()> {
     Ok(())
 }
 
-/// Returns the length and the path of the packet in each buffer that was filled.
+/// Returns the length and the path of the packet in each buffer that was filled. It leaves a
+/// buffer unused only if the socket is empty.
 pub fn receive<const BYTES: usize>(
     socket: RawFd,
     is_for_all: bool,
     buffers: &mut [[u8; BYTES]],
 ) -> io::Result<Vec<Option<(usize, Path)>>> {
+    fill(buffers, |buffer| receive_one(socket, is_for_all, buffer))
+}
+
+fn fill<const BYTES: usize>(
+    buffers: &mut [[u8; BYTES]],
+    mut receive_into: impl FnMut(&mut [u8]) -> io::Result<Option<(usize, Path)>>,
+) -> io::Result<Vec<Option<(usize, Path)>>> {
     let mut packets = Vec::new();
     for buffer in buffers {
-        match receive_one(socket, is_for_all, buffer) {
+        match receive_into(buffer.as_mut_slice()) {
             Ok(packet) => packets.push(packet),
             Err(error) if packets.is_empty() => return Err(error),
-            Err(_) => break,
+            Err(error) if error.kind() == ErrorKind::WouldBlock => break,
+            // More packets may be waiting. If the error lasts, the next call reports it.
+            Err(_) => packets.push(None),
         }
     }
     Ok(packets)
@@ -87,6 +97,16 @@ mod tests {
 
     use super::super::AnsweringSocket;
     use super::*;
+
+    #[test]
+    fn only_an_empty_socket_ends_a_batch_early() {
+        let path = Path { client: (Ipv4Addr::LOCALHOST, 1).into(), source: None };
+        let outcomes = [Ok(1), Err(ErrorKind::OutOfMemory), Ok(2), Err(ErrorKind::WouldBlock)];
+        let mut outcomes = outcomes.into_iter();
+        let packets = fill(&mut [[0; 16]; 5], |_| Ok(Some((outcomes.next().unwrap()?, path))));
+        let packets = packets.unwrap();
+        assert!(matches!(packets[..], [Some((1, _)), None, Some((2, _))]), "{packets:?}");
+    }
 
     #[tokio::test]
     async fn a_large_answer_comes_from_the_address_that_was_asked() {
