@@ -124,27 +124,24 @@ fn spawn_blocking_into(tasks: &mut JoinSet<AnyResult>, work: BlockingWork) {
 }
 
 /// Runs futures concurrently in the caller's task, and returns their outputs in the same order.
-/// Unlike the function of `futures_util`, it compiles no queue for each type of future.
+/// Each future is dropped as soon as it ends. Unlike the function of `futures_util`, this one
+/// compiles no queue for each type of future.
 pub fn join_all<'a, T: Send + 'a>(
     futures: impl IntoIterator<Item = impl Future<Output = T> + Send + 'a>,
 ) -> BoxFuture<'a, Vec<T>> {
-    let mut parts: Vec<(BoxFuture<'a, T>, Option<T>)> = Vec::new();
+    let mut boxed_futures: Vec<BoxFuture<'a, T>> = Vec::new();
+    let mut outputs: Vec<Option<T>> = Vec::new();
     for future in futures {
-        parts.push((Box::pin(future), None));
+        boxed_futures.push(Box::pin(future));
+        outputs.push(None);
     }
     Box::pin(async move {
         let mut runs: Vec<BoxFuture<'_, ()>> = Vec::new();
-        for (future, output) in &mut parts {
+        for (future, output) in boxed_futures.into_iter().zip(&mut outputs) {
             runs.push(Box::pin(async move { *output = Some(future.await) }));
         }
         run_all(runs).await;
-        let mut outputs = Vec::with_capacity(parts.len());
-        for (_, output) in parts {
-            if let Some(output) = output {
-                outputs.push(output);
-            }
-        }
-        outputs
+        outputs.into_iter().flatten().collect()
     })
 }
 
@@ -170,6 +167,9 @@ pub async fn ask<M, T>(
 
 #[cfg(test)]
 mod tests {
+    use std::future::poll_fn;
+    use std::task::Poll;
+
     use futures_util::FutureExt as _;
 
     use super::*;
@@ -183,6 +183,15 @@ mod tests {
             "second"
         });
         assert_eq!(join_all([first, second]).await, ["first", "second"]);
+    }
+
+    #[test]
+    fn a_joined_future_is_dropped_as_soon_as_it_ends() {
+        let (sender, received) = oneshot::channel::<()>();
+        // Like a timeout that has elapsed, it owns the sender even after it has ended.
+        let first = boxed(poll_fn(move |_| Poll::Ready(!sender.is_closed())));
+        let second = boxed(async { received.await.is_err() });
+        assert_eq!(join_all([first, second]).now_or_never(), Some(vec![true, true]));
     }
 
     #[tokio::test]
