@@ -10,8 +10,6 @@ use std::time::Duration;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-use crate::number_map::NumberMap;
-
 /// The slots that all clients share.
 #[derive(Debug)]
 pub struct ClientSlots {
@@ -24,7 +22,7 @@ pub struct ClientSlots {
 #[derive(Debug, Default)]
 struct Occupants {
     /// The oldest has the lowest number.
-    by_number: NumberMap<u64, Occupant>,
+    by_number: foldhash::HashMap<u64, Occupant>,
     next: u64,
 }
 

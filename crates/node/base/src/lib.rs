@@ -1,5 +1,5 @@
 //! What all of the shell needs: tasks, background threads, clocks, entropy, stamps of files, the
-//! limit of open files, limits for the clients of a listener, and a fast map for integer keys.
+//! limit of open files, and limits for the clients of a listener.
 
 #![deny(clippy::indexing_slicing, clippy::string_slice)]
 
@@ -9,7 +9,6 @@ pub mod clock;
 pub mod entropy;
 pub mod file_stamp;
 pub mod listeners;
-pub mod number_map;
 pub mod rlimit;
 pub mod task;
 

@@ -15,6 +15,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
+use foldhash::HashMap;
 use tokio::io::{BufReader, ReadHalf, WriteHalf};
 use tokio::runtime::Handle;
 use tokio::sync::{Notify, mpsc, oneshot, watch};
@@ -27,7 +28,6 @@ use tribune_agent_core::copies::Moment;
 use tribune_agent_core::views::Confirmation;
 use tribune_base::clock::{Clock, wall_ms, whole_ms};
 use tribune_base::entropy::random_bytes;
-use tribune_base::number_map::NumberMap;
 use tribune_base::task::boxed;
 use tribune_cluster::shared_answer::Rows;
 use tribune_cluster::{ClusterError, Consistency, Contact};
@@ -134,7 +134,7 @@ impl ServerLink {
                     let connection = self.clone().connect(id, address, frames);
                     let task = AbortOnDropHandle::new(self.runtime.spawn(boxed(connection)));
                     let connection =
-                        Connection { outgoing, parts: NumberMap::default(), _task: task };
+                        Connection { outgoing, parts: HashMap::default(), _task: task };
                     state.connections.insert(id.0, connection);
                 }
                 ServerEffect::Close(id) => drop(state.connections.remove(&id.0)),

@@ -5,11 +5,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use foldhash::HashMap;
 use tokio::sync::{mpsc, oneshot};
 use tokio_util::task::AbortOnDropHandle;
 use tribune_agent_core::client_agent::{ConnectionId, RequestKind, SentRequest, ServerRequests};
 use tribune_base::clock::whole_ms;
-use tribune_base::number_map::NumberMap;
 use tribune_cluster::shared_answer::ANSWER_BYTES_MAX;
 use tribune_cluster::{ClusterError, Contact, Status};
 use tribune_replica::requests::RateLimit;
@@ -25,7 +25,7 @@ const PARTS_BYTES_MAX: usize = 4 * ANSWER_BYTES_MAX;
 pub struct Traffic {
     pub requests: ServerRequests<Recipient>,
     /// By the number in their [`ConnectionId`].
-    pub connections: NumberMap<u64, Connection>,
+    pub connections: HashMap<u64, Connection>,
     /// When the timer's task wakes.
     pub wakes_at: Option<Duration>,
     pub contact: LastContact,
@@ -43,7 +43,7 @@ impl Traffic {
     pub fn new(requests: ServerRequests<Recipient>) -> Traffic {
         Traffic {
             requests,
-            connections: NumberMap::default(),
+            connections: HashMap::default(),
             wakes_at: None,
             contact: LastContact::default(),
             is_loss_reported: false,
@@ -241,7 +241,7 @@ pub struct Connection {
     /// Frames to send. The limit on all requests also limits them.
     pub outgoing: mpsc::UnboundedSender<Vec<u8>>,
     /// The first parts of long answers.
-    pub parts: NumberMap<u64, Parts>,
+    pub parts: HashMap<u64, Parts>,
     pub _task: AbortOnDropHandle<()>,
 }
 

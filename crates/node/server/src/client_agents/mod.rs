@@ -17,13 +17,13 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
+use foldhash::HashMap;
 use tokio::io::{BufReader, ReadHalf, WriteHalf};
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore};
 use tokio::task::{AbortHandle, JoinSet};
 use tokio::time::error::Elapsed;
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
-use tribune_base::number_map::NumberMap;
 use tribune_base::task::spawn_blocking;
 use tribune_cluster::shared_answer::SharedAnswer;
 use tribune_cluster::{Cluster, ClusterError, ClusterStatus as _, Consistency, Read, Wait, Write};
@@ -116,7 +116,7 @@ struct AgentConnection {
     agent: Arc<Agent>,
     /// The tasks of the requests, which return their numbers.
     tasks: JoinSet<u64>,
-    running: NumberMap<u64, AbortHandle>,
+    running: HashMap<u64, AbortHandle>,
 }
 
 /// Serves an agent that was welcomed until its connection ends. `process` is from its greeting.
@@ -145,7 +145,7 @@ pub(super) async fn serve_agent(
         frames,
         stopping: stopping.clone(),
     };
-    let (tasks, running) = (JoinSet::new(), NumberMap::default());
+    let (tasks, running) = (JoinSet::new(), HashMap::default());
     let agent = Arc::new(agent);
     let mut connection = AgentConnection { agent: agent.clone(), tasks, running };
     tokio::select! {

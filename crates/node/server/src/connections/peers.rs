@@ -5,12 +5,12 @@ use std::io::{self, ErrorKind};
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
+use foldhash::HashMap;
 use tokio::net::TcpStream;
 use tokio::runtime::Handle;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
 use tokio_util::task::AbortOnDropHandle;
-use tribune_base::number_map::NumberMap;
 use tribune_base::task::boxed;
 use tribune_metrics::{Counter, Registry};
 use tribune_replica::{MessageBody, ServerMessage};
@@ -29,7 +29,7 @@ pub(super) struct Peers {
     /// The introduction of this server; none until the core gives the first one.
     introduction: watch::Sender<Option<Vec<u8>>>,
     /// The servers to which messages can be sent, by their Raft ids.
-    by_id: Mutex<NumberMap<u64, Peer>>,
+    by_id: Mutex<HashMap<u64, Peer>>,
     dropped_messages: Counter,
 }
 
@@ -143,7 +143,7 @@ impl Peers {
         }
     }
 
-    fn by_id(&self) -> MutexGuard<'_, NumberMap<u64, Peer>> {
+    fn by_id(&self) -> MutexGuard<'_, HashMap<u64, Peer>> {
         // The map is consistent even after a panic.
         self.by_id.lock().unwrap_or_else(PoisonError::into_inner)
     }

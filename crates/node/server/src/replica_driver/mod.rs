@@ -7,10 +7,10 @@ use std::sync::Arc;
 use std::sync::mpsc::Sender;
 use std::time::Duration;
 
+use foldhash::HashMap;
 use tokio::runtime::Handle;
 use tribune_base::background;
 use tribune_base::clock::{Clock, wall_ms};
-use tribune_base::number_map::NumberMap;
 use tribune_base::task::{boxed, spawn_thread};
 use tribune_cluster::ClusterError;
 use tribune_replica::disk_health::DiskHealth;
@@ -59,11 +59,11 @@ pub(crate) struct Driver<D> {
 #[derive(Default)]
 pub(crate) struct Requests {
     next: u64,
-    writes: NumberMap<RequestId, Responder<Outcome>>,
+    writes: HashMap<RequestId, Responder<Outcome>>,
     /// The writes that this step has answered.
     answers: Vec<(Responder<Outcome>, Result<Outcome, ClusterError>)>,
-    reads: NumberMap<RequestId, Responder<ConfirmedRead>>,
-    signals: NumberMap<RequestId, Responder<SignalOutcome>>,
+    reads: HashMap<RequestId, Responder<ConfirmedRead>>,
+    signals: HashMap<RequestId, Responder<SignalOutcome>>,
 }
 
 impl Requests {
@@ -82,7 +82,7 @@ impl Requests {
 }
 
 fn respond<T>(
-    requests: &mut NumberMap<RequestId, Responder<T>>,
+    requests: &mut HashMap<RequestId, Responder<T>>,
     request: RequestId,
     result: Result<T, ClusterError>,
 ) {
