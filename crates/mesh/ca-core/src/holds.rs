@@ -7,7 +7,8 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use tribune_ordering::{CollectOrdered as _, Order as _};
+use tribune_ordering::CollectOrdered as _;
+use tribune_sorted::{SortedMap, SortedSet};
 use tribune_state::Command;
 use tribune_state::connect::{LeafKind, LedgerChange, RootUse};
 
@@ -48,14 +49,12 @@ pub fn before_signing(site: CaSite<'_>, kind: LeafKind) -> Option<Command> {
 /// What a leader remembers between its steps. A new leader starts with the default.
 #[derive(Debug, Default)]
 pub struct Countdown {
-    /// At most one for each use of a root.
-    readings: Vec<Reading>,
+    readings: SortedMap<RootUse, Reading>,
 }
 
 /// A hold, and the time when the leader first saw it with this value.
-#[derive(Debug)]
+#[derive(Clone, Copy, Debug)]
 struct Reading {
-    root_use: RootUse,
     hold_ms: u64,
     since: Duration,
 }
@@ -77,7 +76,7 @@ impl Countdown {
             }
         }
         // If a hold has changed, its step starts again.
-        self.readings.retain(|reading| holds_ms.get(&reading.root_use) == Some(&reading.hold_ms));
+        self.readings.retain(|root_use, reading| holds_ms.get(root_use) == Some(&reading.hold_ms));
         // The holds of the roots that sign are kept full, and the others are counted down.
         for (root_use, &hold_ms) in holds_ms {
             let root_use = root_use.clone();
@@ -86,7 +85,7 @@ impl Countdown {
             if hold_ms < floor_ms {
                 changes.push(LedgerChange::Extend { root_use, hold_ms: floor_ms });
             } else if hold_ms == floor_ms {
-                self.readings.retain(|reading| reading.root_use != root_use);
+                self.readings.remove(&root_use);
             } else if let Some(to_ms) = self.lowered_ms(&root_use, hold_ms, now) {
                 let to_ms = to_ms.max(floor_ms);
                 changes.push(LedgerChange::CountDown { root_use, from_ms: hold_ms, to_ms });
@@ -97,16 +96,11 @@ impl Countdown {
 
     /// The next value of a hold, once the time of one step has passed.
     fn lowered_ms(&mut self, root_use: &RootUse, hold_ms: u64, now: Duration) -> Option<u64> {
-        let since = match self.readings.iter().find(|reading| reading.root_use == *root_use) {
-            Some(reading) => reading.since,
-            None => {
-                self.readings.push(Reading { root_use: root_use.clone(), hold_ms, since: now });
-                now
-            }
-        };
+        let first_reading = Reading { hold_ms, since: now };
+        let reading = self.readings.entry(root_use.clone()).or_insert(first_reading);
         let step_ms =
             if hold_ms <= LAST_STEP_MS { hold_ms } else { STEP_MS_MAX.min(hold_ms / STEP_DIVISOR) };
-        let has_passed = now.saturating_sub(since) >= Duration::from_millis(step_ms);
+        let has_passed = now.saturating_sub(reading.since) >= Duration::from_millis(step_ms);
         has_passed.then_some(hold_ms - step_ms)
     }
 }
@@ -125,9 +119,9 @@ pub(crate) fn needed_roots(site: CaSite<'_>, kind: LeafKind) -> BTreeSet<String>
 }
 
 /// The roots on which new certificates depend. Their holds stay full.
-fn current_uses(site: CaSite<'_>) -> Vec<RootUse> {
+fn current_uses(site: CaSite<'_>) -> SortedSet<RootUse> {
     let own = site.view.connect().active().map(|root| root.id.clone());
-    let mut uses: Vec<RootUse> = uses_of(own, LeafKind::Agent).collect();
+    let mut uses: SortedSet<RootUse> = uses_of(own, LeafKind::Agent).collect();
     if site.has_mesh {
         let active = site.view.trust().active().map(|root| root.id.clone());
         uses.extend(uses_of(active, LeafKind::Service));
@@ -136,16 +130,13 @@ fn current_uses(site: CaSite<'_>) -> Vec<RootUse> {
     uses
 }
 
-/// In ascending order, and each once.
-fn trusted_uses(site: CaSite<'_>) -> Vec<RootUse> {
+fn trusted_uses(site: CaSite<'_>) -> SortedSet<RootUse> {
     let own = site.view.connect().roots().iter().map(|root| root.id.clone());
-    let mut uses: Vec<RootUse> = uses_of(own, LeafKind::Agent).collect();
+    let mut uses: SortedSet<RootUse> = uses_of(own, LeafKind::Agent).collect();
     if site.has_mesh {
         let of_mesh = site.view.trust().roots.into_iter().map(|root| root.id.clone());
         uses.extend(uses_of(of_mesh, LeafKind::Service));
     }
-    uses.order();
-    uses.dedup();
     uses
 }
 

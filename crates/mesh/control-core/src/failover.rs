@@ -5,10 +5,9 @@
 //! Invariant: no target is removed. A target that has moved back still gets the calls that no other
 //! target can take.
 
-use std::collections::BTreeMap;
-
 use tribune_mesh_model::plan::{Plan, Source};
 use tribune_ordering::Order as _;
+use tribune_sorted::{SortedMap, SortedSet};
 
 use crate::service_health::FailoverRank;
 
@@ -18,7 +17,7 @@ const UNCONFIRMED_S_MAX: u64 = 3;
 
 #[derive(Debug, Default)]
 pub(crate) struct FailoverOrder {
-    sources: BTreeMap<Source, SourceState>,
+    sources: SortedMap<Source, SourceState>,
 }
 
 #[derive(Debug, Default)]
@@ -86,9 +85,9 @@ impl FailoverOrder {
 
     /// Sorts the targets of each failover, and forgets the sources that the plan no longer has.
     pub fn arrange(&mut self, plan: &mut Plan) {
-        let mut planned: Vec<&Source> = plan.targets.iter().map(|target| &target.source).collect();
-        planned.order();
-        self.sources.retain(|source, _| planned.binary_search(&source).is_ok());
+        let planned: SortedSet<&Source> =
+            plan.targets.iter().map(|target| &target.source).collect();
+        self.sources.retain(|source, _| planned.contains(source));
         let rank_at = |position: &usize| {
             let target = plan.targets.get(*position);
             let state = target.and_then(|target| self.sources.get(&target.source));

@@ -9,6 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use tribune_mesh_model::Registration;
 use tribune_mesh_model::stream::{ALIVE_INTERVAL_S, NOTE_HANGS, ProxyState};
 use tribune_ordering::{CollectOrdered as _, Order as _};
+use tribune_sorted::SortedMap;
 use tribune_state::Rights;
 use tribune_state::acl::{Denial, Resource};
 
@@ -38,7 +39,7 @@ const ABSENCE_S_MAX: u64 = 600;
 #[derive(Debug, Default)]
 pub struct Roster {
     /// By the id of the proxy.
-    members: BTreeMap<String, Member>,
+    members: SortedMap<String, Member>,
     /// The registered proxies whose tokens were refused, each with the last time.
     refused_at_s: BTreeMap<String, u64>,
     last_connection: u64,
@@ -50,17 +51,16 @@ pub struct Roster {
 #[derive(Debug)]
 struct Member {
     record: ProxyRecord,
-    /// In the order of their ids.
-    connections: Vec<Connection>,
+    connections: SortedMap<ConnectionId, Connection>,
     /// When the last connection ended, or the agent started.
     left_s: u64,
     /// Until then, it is expected back.
     expected_until_s: u64,
     /// True if it had an old configuration when it left.
     has_left_behind: bool,
-    /// The few tokens of the record, each with the time when its last connection ended, or when the
-    /// agent started.
-    token_left_s: Vec<([u8; 32], u64)>,
+    /// Maps each token of the record to the time when its last connection ended, or when the agent
+    /// started.
+    token_left_s: SortedMap<[u8; 32], u64>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -73,7 +73,6 @@ impl ConnectionId {
 
 #[derive(Debug)]
 struct Connection {
-    id: ConnectionId,
     token: [u8; 32],
     /// False for a proxy of a version that reports no plans.
     confirms_plans: bool,
@@ -134,7 +133,7 @@ impl Roster {
             let member = Member::new(record, now_s, now_s + RETURN_AFTER_START_S_MAX);
             (member.record.registration.id.clone(), member)
         };
-        Roster { members: records.into_iter().map(member).collect_map(), ..Roster::default() }
+        Roster { members: records.into_iter().map(member).collect(), ..Roster::default() }
     }
 
     /// Notes where the machine's clock stands. Setting it shortens and extends no wait.
@@ -201,7 +200,6 @@ impl Roster {
             Member::new(record, now_s, now_s)
         });
         let new = Connection {
-            id: connection,
             token,
             confirms_plans,
             status: status.clone(),
@@ -210,8 +208,8 @@ impl Roster {
             alive_at_s: None,
             confirmed_version: None,
         };
-        self.index.insert(new.index_keys(), &id);
-        member.connections.push(new);
+        self.index.insert(new.index_keys(connection), &id);
+        member.connections.insert(connection, new);
         Ok(Admission { connection, registration, status })
     }
 
@@ -226,17 +224,16 @@ impl Roster {
         let Some(Member { record, connections, .. }) = self.members.get_mut(&proxy.id) else {
             return RosterChange::Nothing;
         };
-        let found = position_of(connections, id).and_then(|position| connections.get_mut(position));
-        let Some(connection) = found else { return RosterChange::Nothing };
+        let Some(connection) = connections.get_mut(&id) else { return RosterChange::Nothing };
         if connection.status == *status && record.registration == *proxy {
             return RosterChange::Nothing;
         }
-        self.index.remove(connection.index_keys());
+        self.index.remove(connection.index_keys(id));
         if connection.confirms_plans && status.version != connection.status.version {
             connection.unconfirmed_since_s.get_or_insert(now_s);
         }
         let before = std::mem::replace(&mut connection.status, status.clone());
-        self.index.insert(connection.index_keys(), &proxy.id);
+        self.index.insert(connection.index_keys(id), &proxy.id);
         let has_new_record = !status.is_revoked && record.renew(proxy, connection.token, status);
         let is_only_plan = FeedStatus { version: status.version, ..before } == *status;
         if is_only_plan && !has_new_record { RosterChange::Plan } else { RosterChange::Facts }
@@ -254,11 +251,11 @@ impl Roster {
             let found = find_connection(&mut self.members, &proxy, id);
             if let Some(connection) = found.filter(|found| found.status.version == version) {
                 is_news |= connection.fault != fault || connection.is_overdue(now_s);
-                self.index.remove(connection.index_keys());
+                self.index.remove(connection.index_keys(id));
                 connection.unconfirmed_since_s = None;
                 connection.confirmed_version = Some(version);
                 connection.fault.clone_from(&fault);
-                self.index.insert(connection.index_keys(), &proxy);
+                self.index.insert(connection.index_keys(id), &proxy);
             }
         }
         is_news
@@ -281,19 +278,17 @@ impl Roster {
 
     /// The next time at which a proxy counts as hung, unless it gives a sign of life before.
     pub fn next_silence_s(&self, now_s: u64) -> Option<u64> {
-        let connections = self.members.values().flat_map(|member| member.connections.iter());
+        let connections = self.members.values().flat_map(|member| member.connections.values());
         let ends = connections.filter_map(|own| Some(own.alive_at_s? + SILENCE_S_MAX));
         ends.filter(|end_s| now_s < *end_s).min()
     }
 
     pub fn disconnect(&mut self, proxy: &str, id: ConnectionId, now_s: u64) {
         if let Some(member) = self.members.get_mut(proxy) {
-            let position = position_of(&member.connections, id);
-            let ended = position.map(|position| member.connections.remove(position));
+            let ended = member.connections.remove(&id);
             if let Some(ended) = &ended {
-                self.index.remove(ended.index_keys());
-                member.token_left_s.retain(|(digest, _)| *digest != ended.token);
-                member.token_left_s.push((ended.token, now_s));
+                self.index.remove(ended.index_keys(id));
+                member.token_left_s.insert(ended.token, now_s);
             }
             member.has_left_behind =
                 ended.is_some_and(|ended| ended.why_outdated(now_s, self.calendar).is_some());
@@ -334,7 +329,7 @@ impl Roster {
     pub fn authorized(&self, now_s: u64) -> BTreeSet<String> {
         let is_authorized = |member: &Member| {
             !member.connections.is_empty()
-                && member.connections.iter().all(|connection| {
+                && member.connections.values().all(|connection| {
                     !connection.status.is_revoked && connection.silent_since_s(now_s).is_none()
                 })
         };
@@ -369,7 +364,7 @@ impl Member {
         Member {
             token_left_s: record.tokens.iter().map(|token| (token.digest, now_s)).collect(),
             record,
-            connections: Vec::new(),
+            connections: SortedMap::new(),
             left_s: now_s,
             expected_until_s,
             has_left_behind: false,
@@ -381,12 +376,12 @@ impl Member {
     fn forget_ended_tokens(&mut self, now_s: u64, calendar: Calendar) {
         self.record.tokens.retain(|token| {
             let is_connected =
-                self.connections.iter().any(|connection| connection.token == token.digest);
-            let left = self.token_left_s.iter().find(|(digest, _)| *digest == token.digest);
-            let may_return = left.is_some_and(|(_, left_s)| now_s < left_s + ABSENCE_S_MAX);
+                self.connections.values().any(|connection| connection.token == token.digest);
+            let left_s = self.token_left_s.get(&token.digest);
+            let may_return = left_s.is_some_and(|left_s| now_s < left_s + ABSENCE_S_MAX);
             calendar.date_s(now_s) < token.certificate_end_s || is_connected || may_return
         });
-        self.token_left_s.retain(|(digest, _)| self.record.find(digest).is_some());
+        self.token_left_s.retain(|digest, _| self.record.find(digest).is_some());
     }
 
     fn is_expected(&self, now_s: u64) -> bool {
@@ -403,12 +398,12 @@ impl Member {
         ProxyState {
             outdated: self
                 .connections
-                .iter()
+                .values()
                 .find_map(|connection| connection.why_outdated(now_s, calendar)),
-            is_revoked: self.connections.iter().any(|connection| connection.status.is_revoked),
+            is_revoked: self.connections.values().any(|connection| connection.status.is_revoked),
             forbidden: self
                 .connections
-                .iter()
+                .values()
                 .flat_map(|connection| connection.status.forbidden.clone())
                 .collect(),
         }
@@ -416,8 +411,8 @@ impl Member {
 }
 
 impl Connection {
-    fn index_keys(&self) -> IndexKeys {
-        let Connection { id, confirmed_version, .. } = *self;
+    fn index_keys(&self, id: ConnectionId) -> IndexKeys {
+        let Connection { confirmed_version, .. } = *self;
         IndexKeys { id, sent_version: self.status.version, confirmed_version, due_s: self.due_s() }
     }
 
@@ -452,15 +447,9 @@ impl Connection {
 }
 
 fn find_connection<'a>(
-    members: &'a mut BTreeMap<String, Member>,
+    members: &'a mut SortedMap<String, Member>,
     proxy: &str,
     id: ConnectionId,
 ) -> Option<&'a mut Connection> {
-    let connections = &mut members.get_mut(proxy)?.connections;
-    let position = position_of(connections, id)?;
-    connections.get_mut(position)
-}
-
-fn position_of(connections: &[Connection], id: ConnectionId) -> Option<usize> {
-    connections.binary_search_by_key(&id, |connection| connection.id).ok()
+    members.get_mut(proxy)?.connections.get_mut(&id)
 }

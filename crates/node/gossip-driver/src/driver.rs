@@ -16,6 +16,7 @@ use tribune_gossip::{
 use tribune_ordering::CollectOrdered as _;
 use tribune_os::net::sockets::{canonical, set_receive_buffer};
 use tribune_replica::datacenters::PoolCoordinates;
+use tribune_sorted::SortedMap;
 
 use super::log::Log;
 use super::streams;
@@ -72,8 +73,7 @@ pub(super) struct Driver {
     event_answer: Option<oneshot::Sender<u64>>,
     /// The exchanges with other agents. Each one ends with an input.
     exchanges: TaskSet<Input>,
-    /// By the number in their [`JoinId`].
-    joins: HashMap<u64, oneshot::Sender<JoinResult>>,
+    joins: SortedMap<JoinId, oneshot::Sender<JoinResult>>,
     leaving: Vec<oneshot::Sender<()>>,
     has_left: bool,
     keys: KeyQueries,
@@ -101,7 +101,7 @@ impl Driver {
             published,
             event_answer: None,
             exchanges: TaskSet::default(),
-            joins: HashMap::new(),
+            joins: SortedMap::new(),
             leaving: Vec::new(),
             has_left: false,
             keys: KeyQueries { sent: HashMap::new(), received: key_requests },
@@ -155,9 +155,9 @@ impl Driver {
     fn accept(&mut self, request: Request) {
         match request {
             Request::Join(addresses, answer) => {
-                let number = self.joins.keys().max().map_or(1, |last| last + 1);
-                self.joins.insert(number, answer);
-                self.step(Input::Join(JoinId(number), addresses));
+                let id = JoinId(self.joins.keys().last().map_or(1, |last| last.0 + 1));
+                self.joins.insert(id, answer);
+                self.step(Input::Join(id, addresses));
             }
             Request::Leave(answer) => {
                 self.leaving.push(answer);
@@ -243,7 +243,7 @@ impl Driver {
                 });
             }
             Effect::Joined(id, result) => {
-                if let Some(answer) = self.joins.remove(&id.0) {
+                if let Some(answer) = self.joins.remove(&id) {
                     let _ = answer.send(result);
                 }
             }

@@ -1,7 +1,6 @@
 //! Reads the rows of other nodes for alias checks, and waits until they change.
 //! Invariant: all checks of a node that wait for changes after the same indexes share one read.
 
-use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -10,6 +9,7 @@ use tribune_agent_core::{Follow, FollowResult, FollowedNode, Input, SeenIndexes}
 use tribune_base::task::{TaskSet, boxed};
 use tribune_cluster::{Cluster, ClusterError, Consistency, Read, Wait};
 use tribune_ordering::CollectOrdered as _;
+use tribune_sorted::SortedMap;
 use tribune_state::ids::{CheckId, NodeName};
 use tribune_state::{Caller, Index, Source, query};
 
@@ -17,11 +17,10 @@ use tribune_state::{Caller, Index, Source, query};
 const WAIT_MAX: Duration = Duration::from_secs(60);
 
 /// A node, the indexes of its last read, and the token of the checks.
-#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct NodeRead {
     name: NodeName,
-    node_index: Index,
-    checks_index: Index,
+    after: SeenIndexes,
     caller: Caller,
 }
 
@@ -30,18 +29,13 @@ struct NodeRead {
 pub(super) struct NodeWatches {
     tasks: TaskSet<(NodeRead, Result<FollowedNode, ClusterError>)>,
     /// The checks that wait for each read, with the numbers of their registrations.
-    waiting: HashMap<NodeRead, Vec<(CheckId, u64)>>,
+    waiting: SortedMap<NodeRead, Vec<(CheckId, u64)>>,
 }
 
 impl NodeWatches {
     /// Reads the node, or waits for the same read that is under way.
     pub fn begin(&mut self, cluster: &Arc<dyn Cluster>, follow: Follow, caller: Caller) {
-        let target = NodeRead {
-            name: follow.node,
-            node_index: follow.after.node,
-            checks_index: follow.after.checks,
-            caller,
-        };
+        let target = NodeRead { name: follow.node, after: follow.after, caller };
         let waiting = self.waiting.entry(target.clone()).or_default();
         waiting.push((follow.check, follow.generation));
         if waiting.len() == 1 {
@@ -81,12 +75,11 @@ impl NodeWatches {
 }
 
 async fn read_node(cluster: &dyn Cluster, target: &NodeRead) -> Result<FollowedNode, ClusterError> {
-    let NodeRead { name, caller, .. } = target;
-    let after = SeenIndexes { node: target.node_index, checks: target.checks_index };
+    let NodeRead { name, after, caller } = target;
     let read = |after| Read { caller: caller.clone(), ..read(after) };
     let node = query::node(name.clone());
     let checks = query::node_checks(name.clone());
-    if after != SeenIndexes::default() {
+    if *after != SeenIndexes::default() {
         let of_node = cluster.read(node.clone(), read(after.node));
         let of_checks = cluster.read(checks.clone(), read(after.checks));
         tokio::select! {

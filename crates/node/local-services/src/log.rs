@@ -1,11 +1,9 @@
 //! The log lines about the agent's own services and checks: one for each change that an operator
 //! caused or should look at.
 
-use std::collections::BTreeMap;
-
 use tracing::{debug, field, info, warn};
 use tribune_agent_core::{Change, ChangedField, Downtime, Note, changed_fields};
-use tribune_ordering::Order as _;
+use tribune_sorted::SortedMap;
 use tribune_state::catalog::CheckStatus;
 use tribune_state::ids::ServiceId;
 
@@ -34,11 +32,9 @@ pub(super) fn changes(published: &LocalRows, changes: &[Change]) {
         return;
     }
     // A step may change a service or check more than once: the log has the result, services first.
-    let mut last: Vec<&Change> = changes.iter().rev().collect();
-    last.order_by(|one, other| subject(one).cmp(&subject(other)));
-    last.dedup_by(|one, other| subject(one) == subject(other));
-    let lines: Vec<_> = last.into_iter().filter_map(|change| line(published, change)).collect();
-    let mut counts = BTreeMap::new();
+    let last: SortedMap<_, _> = changes.iter().map(|change| (subject(change), change)).collect();
+    let lines: Vec<_> = last.into_values().filter_map(|change| line(published, change)).collect();
+    let mut counts = SortedMap::new();
     lines.iter().for_each(|line| *counts.entry(line.text).or_insert(0) += 1);
     for Line { text, service, check, name, reason, changed } in lines {
         if counts.get(text).is_some_and(|count| *count <= LINES_MAX) {

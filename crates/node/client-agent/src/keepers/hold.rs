@@ -1,6 +1,5 @@
 //! The work of a keeper: it keeps views of its share of the services, and hands them out.
 
-use std::collections::HashSet;
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,9 +12,9 @@ use tokio::time::{sleep, timeout};
 use tribune_agent_core::views::keepers::holders;
 use tribune_base::task::boxed;
 use tribune_cluster::{Cluster, Read, Wait};
-use tribune_ordering::Order as _;
 use tribune_os::net::tcp::is_client_gone;
 use tribune_rpc::agent_message;
+use tribune_sorted::SortedSet;
 use tribune_state::acl::AgentTokens;
 use tribune_state::feed::FeedTopic;
 use tribune_state::{Index, ServiceName, Source, query};
@@ -48,8 +47,7 @@ impl Keeper {
 
     pub async fn hold(&self, agent: &dyn Cluster, tokens: &watch::Receiver<AgentTokens>) {
         let mut index = Index(0);
-        // In ascending order.
-        let mut held: Vec<FeedTopic> = Vec::new();
+        let mut held = SortedSet::<FeedTopic>::new();
         loop {
             let own = tokens.borrow().clone();
             let caller = own.agent.or(&own.default);
@@ -67,12 +65,10 @@ impl Keeper {
                 let share =
                     names.keys().filter(is_own).map(|name| FeedTopic::Service(name.folded()));
                 let before = std::mem::replace(&mut held, share.collect());
-                held.order();
-                held.dedup();
                 self.store.step(|state, moment| {
                     let (views, now) = (&mut state.copies.views, moment.now);
                     held.iter().for_each(|topic| views.want(now, topic.clone(), &caller));
-                    for topic in before.iter().filter(|topic| held.binary_search(topic).is_err()) {
+                    for topic in before.iter().filter(|topic| !held.contains(*topic)) {
                         views.revoke(Some(topic), &caller);
                     }
                 });
@@ -89,7 +85,7 @@ impl Keeper {
             let FeedTopic::Service(name) = topic else { return false };
             views.hand_out(name, own_name, living.keys().map(String::as_str)).is_some()
         };
-        views.topics().filter(is_held).collect::<HashSet<_>>().len()
+        views.topics().filter(is_held).collect::<SortedSet<_>>().len()
     }
 
     pub async fn serve(&self, listener: std::net::TcpListener) {

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use ring::digest::{SHA256, digest};
 use tribune_base::task::spawn_blocking;
 use tribune_cluster::Consistency;
-use tribune_ordering::Order as _;
+use tribune_sorted::SortedMap;
 use tribune_state::Caller;
 use tribune_state::acl::{AgentTokens, TokenRules};
 
@@ -21,16 +21,15 @@ const FILE: &str = "keeper-rights.bin";
 type SavedRules = Vec<(Vec<u8>, TokenRules)>;
 
 pub(super) async fn renew(store: &Arc<CopyStore>, tokens: &AgentTokens, data_dir: Option<&Path>) {
-    let mut all = SavedRules::new();
+    let mut by_hash = SortedMap::new();
     for (hash, caller) in callers(tokens) {
         let _ = store.rights(&caller, Consistency::Stale).await;
         let confirmed = store.step(|it, moment| it.copies.rights.last(moment, &caller));
         if let Some(rules) = confirmed.and_then(|rights| Some(rights.rules()?.clone())) {
-            all.retain(|(known, _)| *known != hash);
-            all.push((hash, rules));
+            by_hash.insert(hash, rules);
         }
     }
-    all.order_by(|(one, _), (other, _)| one.cmp(other));
+    let all: SavedRules = by_hash.into_iter().collect();
     if let Some(file) =
         data_dir.filter(|_| store.resolver.settings.is_enabled).map(|dir| dir.join(FILE))
     {
@@ -39,11 +38,11 @@ pub(super) async fn renew(store: &Arc<CopyStore>, tokens: &AgentTokens, data_dir
 }
 
 pub(super) fn load(store: &CopyStore, tokens: &AgentTokens, data_dir: &Path) {
-    let mut all: SavedRules =
+    let all: SavedRules =
         cache_file::read(&data_dir.join(FILE), FILE_BYTES_MAX).unwrap_or_default();
+    let mut by_hash: SortedMap<_, _> = all.into_iter().collect();
     for (hash, caller) in callers(tokens) {
-        if let Some(position) = all.iter().position(|(known, _)| *known == hash) {
-            let (_, rules) = all.swap_remove(position);
+        if let Some(rules) = by_hash.remove(&hash) {
             store.lock().copies.rights.recall(&caller, rules);
         }
     }

@@ -135,16 +135,16 @@ impl ServerLink {
                     let task = AbortOnDropHandle::new(self.runtime.spawn(boxed(connection)));
                     let connection =
                         Connection { outgoing, parts: HashMap::default(), _task: task };
-                    state.connections.insert(id.0, connection);
+                    state.connections.insert(id, connection);
                 }
-                ServerEffect::Close(id) => drop(state.connections.remove(&id.0)),
+                ServerEffect::Close(id) => drop(state.connections.remove(&id)),
                 ServerEffect::Send(id, request) => state.send(id, request),
                 ServerEffect::AskStatus(id, number) => {
                     state.send_work(id, number, &AgentWork::Status)
                 }
                 ServerEffect::Cancel(id, number) => {
                     state.send_work(id, number, &AgentWork::Cancel);
-                    if let Some(connection) = state.connections.get_mut(&id.0) {
+                    if let Some(connection) = state.connections.get_mut(&id) {
                         connection.parts.remove(&number);
                     }
                 }
@@ -405,7 +405,7 @@ impl ServerLink {
             self.carry_out(&mut state);
             // Drop the connection last: that ends the task which runs this.
             let is_unreachable = state.requests.is_unreachable();
-            let _ = state.connections.remove(&id.0);
+            let _ = state.connections.remove(&id);
             is_unreachable && !std::mem::replace(&mut state.is_loss_reported, is_unreachable)
         };
         if is_unreachable {

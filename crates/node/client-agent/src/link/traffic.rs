@@ -15,6 +15,7 @@ use tribune_cluster::{ClusterError, Contact, Status};
 use tribune_replica::requests::RateLimit;
 use tribune_rpc::agent_message::{AgentRequest, AgentWork, AnswerHead, Content, Reply};
 use tribune_rpc::{agent_message, frame};
+use tribune_sorted::SortedMap;
 
 use super::answer::{ReceivedAnswer, ReceivedRows};
 use super::parts::Parts;
@@ -24,8 +25,7 @@ const PARTS_BYTES_MAX: usize = 4 * ANSWER_BYTES_MAX;
 
 pub struct Traffic {
     pub requests: ServerRequests<Recipient>,
-    /// By the number in their [`ConnectionId`].
-    pub connections: HashMap<u64, Connection>,
+    pub connections: SortedMap<ConnectionId, Connection>,
     /// When the timer's task wakes.
     pub wakes_at: Option<Duration>,
     pub contact: LastContact,
@@ -43,7 +43,7 @@ impl Traffic {
     pub fn new(requests: ServerRequests<Recipient>) -> Traffic {
         Traffic {
             requests,
-            connections: HashMap::default(),
+            connections: SortedMap::new(),
             wakes_at: None,
             contact: LastContact::default(),
             is_loss_reported: false,
@@ -149,7 +149,7 @@ impl Traffic {
     ) -> io::Result<Receipt> {
         // The caller may have gone while the server sent it.
         let is_wanted = self.requests.received_part(now, id, number);
-        let Some(Connection { parts, .. }) = self.connections.get_mut(&id.0).filter(|_| is_wanted)
+        let Some(Connection { parts, .. }) = self.connections.get_mut(&id).filter(|_| is_wanted)
         else {
             return Ok(Receipt::Handled);
         };
@@ -184,7 +184,7 @@ impl Traffic {
 
     /// The whole answer, of which these bytes are the last part.
     fn complete(&mut self, id: ConnectionId, number: u64, last: Bytes) -> Bytes {
-        let connection = self.connections.get_mut(&id.0);
+        let connection = self.connections.get_mut(&id);
         match connection.and_then(|connection| connection.parts.remove(&number)) {
             Some(parts) => parts.complete(&last),
             None => last,
@@ -199,7 +199,7 @@ impl Traffic {
         let mut framed = Vec::with_capacity(frame::HEAD_BYTES + content.len());
         // Longer requests are refused before.
         frame::put_frame(&mut framed, &content);
-        if let Some(connection) = self.connections.get(&id.0) {
+        if let Some(connection) = self.connections.get(&id) {
             // The task reports its end.
             let _ = connection.outgoing.send(framed);
         }

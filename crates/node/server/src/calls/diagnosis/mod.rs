@@ -43,7 +43,7 @@ pub(super) async fn answer(
 ) -> Result<Bytes, ClusterError> {
     let round = fresh_round(server).await?;
     let key = (rights.id(), audience);
-    if let Some((_, answer)) = lock(&round.answers).iter().find(|(known, _)| *known == key) {
+    if let Some(answer) = lock(&round.answers).get(&key) {
         return Ok(answer.clone());
     }
     let work = move || {
@@ -51,8 +51,8 @@ pub(super) async fn answer(
         let diagnosis = diagnose(&round.facts, &round.history, viewer);
         let answer = Bytes::from(serde_json::to_vec(&diagnosis).unwrap_or_default());
         let mut answers = lock(&round.answers);
-        if answers.len() < ANSWERS_MAX && answers.iter().all(|(known, _)| *known != key) {
-            answers.push((key, answer.clone()));
+        if answers.len() < ANSWERS_MAX {
+            answers.insert(key, answer.clone());
         }
         answer
     };

@@ -11,6 +11,7 @@ use tokio::time::Instant;
 use tribune_diagnosis::facts::{Facts, Probe};
 use tribune_diagnosis::report::Diagnosis;
 use tribune_diagnosis::{Audience, Handover, History};
+use tribune_sorted::SortedMap;
 use tribune_state::Index;
 use tribune_state::acl::RightsId;
 use tribune_state::catalog::CheckRow;
@@ -57,12 +58,8 @@ pub(super) struct Round {
     pub basis: Basis,
     pub facts: Facts,
     pub history: Arc<History>,
-    /// A few at most.
-    pub answers: Mutex<Vec<(AnswerKey, Bytes)>>,
+    pub answers: Mutex<SortedMap<(RightsId, Audience), Bytes>>,
 }
-
-/// Callers with the same key get the same answer.
-type AnswerKey = (RightsId, Audience);
 
 /// What callers can see change by other routes.
 #[derive(PartialEq)]
