@@ -171,8 +171,8 @@ impl mesh::MeshHost for Server {
         names
     }
 
-    fn pool(&self) -> WanDatacenters {
-        datacenters::pool(&home(self))
+    fn wan_datacenters(&self) -> WanDatacenters {
+        datacenters::in_wan_pool(&home(self))
     }
 
     fn site(&self) -> SiteNow {

@@ -61,7 +61,7 @@ pub(super) enum RemovalError {
 }
 
 /// The other datacenters whose servers have not all left the WAN pool.
-pub(super) fn pool(home: &Home<'_>) -> WanDatacenters {
+pub(super) fn in_wan_pool(home: &Home<'_>) -> WanDatacenters {
     let mut names = WanDatacenters::default();
     let Some((wan, _)) = home.wan else { return names };
     for member in wan.members_outside(home.datacenter) {

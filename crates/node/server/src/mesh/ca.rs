@@ -180,8 +180,9 @@ async fn cross_sign(
         // A root that has expired vouches for nothing.
         return Ok(String::new());
     };
-    let plan =
-        |view: &View| chains::plan_rotation(site(server, view), &server.pool(), signature.clone());
+    let plan = |view: &View| {
+        chains::plan_rotation(site(server, view), &server.wan_datacenters(), signature.clone())
+    };
     let lagging = match plan(&server.state()) {
         Ok(chain) => return Ok(chain),
         Err(lagging) => lagging,

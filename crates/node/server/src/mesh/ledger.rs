@@ -80,8 +80,11 @@ pub(super) async fn copy_from_primary(
     let report = report?;
     let secondary = &server.mesh().settings.datacenter;
     let received = PrimaryReport { primary, secondary, report: &report };
-    let commands =
-        datacenters::writes_to_copy(ca::site(server, &server.state()), &server.pool(), received);
+    let commands = datacenters::writes_to_copy(
+        ca::site(server, &server.state()),
+        &server.wan_datacenters(),
+        received,
+    );
     if let Err(error) = write(server, commands).await {
         tracing::debug!(%error, "cannot copy the primary's list of datacenters");
     }

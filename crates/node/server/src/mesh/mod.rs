@@ -51,7 +51,7 @@ pub(super) trait MeshHost: Cluster {
     fn site(&self) -> SiteNow;
     /// This one, and all that it knows of.
     fn datacenter_names(&self) -> BTreeSet<String>;
-    fn pool(&self) -> WanDatacenters;
+    fn wan_datacenters(&self) -> WanDatacenters;
     /// True for a row that the primary never had.
     fn is_own(&self, id: &RowId) -> bool;
     /// True if other datacenters may copy its entries.

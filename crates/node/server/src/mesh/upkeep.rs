@@ -44,14 +44,14 @@ pub fn run(server: Server) -> Task {
 
 /// The datacenters without whose answer the primary cannot retire an old root.
 pub(crate) fn awaited_datacenters(server: &Server) -> Vec<String> {
-    retirement::awaited_datacenters(ca::site(server, &server.view()), &server.pool())
+    retirement::awaited_datacenters(ca::site(server, &server.view()), &server.wan_datacenters())
 }
 
 impl Upkeep {
     async fn step(&mut self, server: &Server, clock: Clock) -> Result<(), ClusterError> {
         let view = server.view();
         let site = ca::site(server, &view);
-        let mut commands = self.enrollment.step(site, &server.pool());
+        let mut commands = self.enrollment.step(site, &server.wan_datacenters());
         commands.extend(self.countdown.step(site, clock.now()));
         ledger::write(server, commands).await?;
         self.retire_roots(server).await?;
@@ -65,10 +65,10 @@ impl Upkeep {
     }
 
     async fn retire_roots(&mut self, server: &Server) -> Result<(), ClusterError> {
-        let pool = server.pool();
-        let asked = retirement::datacenters_to_ask(ca::site(server, &server.view()), &pool);
+        let wan = server.wan_datacenters();
+        let asked = retirement::datacenters_to_ask(ca::site(server, &server.view()), &wan);
         let reports = ledger::survey(server, asked.clone()).await?;
-        let mut decided = retirement::decide(ca::site(server, &server.view()), &pool, &reports);
+        let mut decided = retirement::decide(ca::site(server, &server.view()), &wan, &reports);
         // The state may have changed during the survey, and a datacenter that was not asked is not
         // silent.
         decided.silent.retain(|name| asked.contains(name));
