@@ -1,14 +1,16 @@
 //! Finds the connections that a report or a deadline concerns, without a walk through the roster.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Bound::Included;
+
+use tribune_sorted::{SortedMap, SortedSet};
 
 use crate::roster::ConnectionId;
 
 #[derive(Debug, Default, PartialEq)]
 pub(crate) struct ConnectionIndex {
     /// The id of each connection's proxy. Versions are random, so two proxies may have the same.
-    by_version: BTreeMap<(u64, ConnectionId), String>,
-    by_due_s: BTreeSet<(u64, ConnectionId)>,
+    by_version: SortedMap<(u64, ConnectionId), String>,
+    by_due_s: SortedSet<(u64, ConnectionId)>,
 }
 
 /// What a connection is found by.
@@ -40,12 +42,14 @@ impl ConnectionIndex {
 
     /// The connections whose newest or last confirmed plan has this version, with their proxies.
     pub fn with_version(&self, version: u64) -> Vec<(ConnectionId, String)> {
-        let range = (version, ConnectionId::MIN)..=(version, ConnectionId::MAX);
-        self.by_version.range(range).map(|((_, id), proxy)| (*id, proxy.clone())).collect()
+        let entries = self.by_version.iter_from(Included(&(version, ConnectionId::MIN)));
+        let matching = entries.take_while(|((known, _), _)| *known == version);
+        matching.map(|((_, id), proxy)| (*id, proxy.clone())).collect()
     }
 
     pub fn next_due_s(&self, after_s: u64) -> Option<u64> {
-        self.by_due_s.range((after_s + 1, ConnectionId::MIN)..).next().map(|(due_s, _)| *due_s)
+        let mut later = self.by_due_s.iter_from(Included(&(after_s + 1, ConnectionId::MIN)));
+        later.next().map(|(due_s, _)| *due_s)
     }
 }
 

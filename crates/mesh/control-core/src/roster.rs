@@ -68,7 +68,6 @@ pub struct ConnectionId(u64);
 
 impl ConnectionId {
     pub(crate) const MIN: ConnectionId = ConnectionId(u64::MIN);
-    pub(crate) const MAX: ConnectionId = ConnectionId(u64::MAX);
 }
 
 #[derive(Debug)]

@@ -4,14 +4,13 @@
 //! Invariant: the state of a service only ever takes calls away from a proxy. A proxy whose own
 //! checks fail gets none, however healthy its service is.
 
-use std::collections::BTreeMap;
-
 use tribune_api::catalog::rules::KIND_CONNECT_PROXY;
 use tribune_api::health::{CheckServiceNode, HealthCheck, STATUS_CRITICAL, STATUS_PASSING};
 use tribune_api::messages::SERVICE_DRAIN_CHECK;
 use tribune_api::service::Weights;
 use tribune_api::service::panic_threshold::{MassFailure, PANIC_THRESHOLD, is_maintenance};
 use tribune_mesh_model::kind;
+use tribune_sorted::SortedMap;
 
 /// How far back a target moves among the targets of a failover. Lower ranks are tried first.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -56,8 +55,8 @@ impl FailoverRank {
 /// instance. Weights that are set on the sidecar itself stay. A sidecar that names an instance
 /// which is not among the `instances` becomes a last resort.
 pub fn join_instances(endpoints: &mut [CheckServiceNode], instances: &[CheckServiceNode]) {
-    let mut by_id = BTreeMap::new();
-    let mut by_port = BTreeMap::new();
+    let mut by_id = SortedMap::new();
+    let mut by_port = SortedMap::new();
     for instance in instances {
         let node = instance.node.node.as_str();
         by_id.insert((node, instance.service.id.as_str()), instance);

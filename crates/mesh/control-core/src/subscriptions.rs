@@ -3,13 +3,13 @@
 //! A pass over the table asks for all that it needs. That starts what is missing, and at its end
 //! stops what it has not asked for.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use tribune_mesh_model::codec::Field as _;
 use tribune_mesh_model::plan::Source;
 use tribune_mesh_model::stream::{Certificate, Instances};
 use tribune_mesh_model::{EntryRow, ProxyKind};
+use tribune_sorted::SortedMap;
 use tribune_state::Rights;
 use tribune_state::config_entry::EntryQuery;
 
@@ -85,7 +85,7 @@ pub struct SubscriptionId(u64);
 
 #[derive(Debug, Default)]
 pub(crate) struct Subscriptions {
-    slots: BTreeMap<Subscription, Slot>,
+    slots: SortedMap<Subscription, Slot>,
     last_id: u64,
     effects: Vec<Effect>,
 }

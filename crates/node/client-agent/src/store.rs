@@ -3,7 +3,7 @@
 //!
 //! Invariant: while the copies are locked, nobody builds an answer or locks the link.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::HashMap;
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
@@ -17,6 +17,7 @@ use tribune_base::clock::wall_ms;
 use tribune_base::task::{boxed, spawn_blocking};
 use tribune_cluster::shared_answer::{CountedAnswer, SharedAnswer};
 use tribune_cluster::{ClusterError, Consistency};
+use tribune_sorted::SortedMap;
 use tribune_state::acl::Resolver;
 use tribune_state::cache::Cache;
 use tribune_state::codec::{encode_answer, encode_query, encoded_bytes};
@@ -74,7 +75,7 @@ pub(super) struct CopyStore {
 pub(super) struct StoreState {
     pub copies: Copies,
     pub dns: DnsMemory<AbortOnDropHandle<()>>,
-    streams: BTreeMap<StreamId, AbortOnDropHandle<()>>,
+    streams: SortedMap<StreamId, AbortOnDropHandle<()>>,
     /// An entry is dropped at the next change of its topic.
     pub waiting: HashMap<FeedTopic, watch::Sender<()>>,
     /// With the version of their views.

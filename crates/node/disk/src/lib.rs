@@ -9,7 +9,6 @@
 mod lock;
 pub mod private_file;
 
-use std::collections::BTreeMap;
 use std::fs::{self, DirBuilder, File, OpenOptions};
 use std::io;
 use std::os::unix::fs::{DirBuilderExt, FileExt, OpenOptionsExt};
@@ -20,6 +19,7 @@ use tribune_base::entropy::random_bytes;
 use tribune_ordering::Order as _;
 use tribune_os::files::{FileStatus, preallocate, statuses, sync_all, sync_data};
 use tribune_os::posix::Errno;
+use tribune_sorted::SortedMap;
 use tribune_storage::{Disk, DiskError, ballast};
 
 pub use self::lock::{DirLock, LockError};
@@ -42,7 +42,7 @@ struct Shared {
     root: PathBuf,
     directory: File,
     /// The open files. They stay open until they are removed; there are a dozen at most.
-    open: Mutex<BTreeMap<String, OpenFile>>,
+    open: Mutex<SortedMap<String, OpenFile>>,
 }
 
 #[derive(Debug)]
@@ -88,7 +88,7 @@ impl FileDisk {
     pub fn open_existing(root: &Path) -> Result<FileDisk, DiskError> {
         let failed = |error: io::Error| translate("open", &root.to_string_lossy(), &error);
         let directory = File::open(root).map_err(failed)?;
-        let open = Mutex::new(BTreeMap::new());
+        let open = Mutex::new(SortedMap::new());
         Ok(FileDisk { shared: Arc::new(Shared { root: root.to_owned(), directory, open }) })
     }
 
@@ -119,7 +119,7 @@ impl FileDisk {
     }
 
     /// No call panics while it holds the lock, so the map of a poisoned lock is still consistent.
-    fn files(&self) -> MutexGuard<'_, BTreeMap<String, OpenFile>> {
+    fn files(&self) -> MutexGuard<'_, SortedMap<String, OpenFile>> {
         self.shared.open.lock().unwrap_or_else(PoisonError::into_inner)
     }
 

@@ -18,6 +18,7 @@ use tribune_gossip::{
     Asker, GossipKey, Input, KEY_QUERY_TIME_MAX, KEYS_MAX, KeyAction, KeyAnswer, KeyError,
     KeyRequest, Keyring, MemberStatus, Members, NodeName,
 };
+use tribune_sorted::SortedMap;
 use tribune_state::Secret;
 
 use super::driver::Request;
@@ -35,7 +36,7 @@ pub struct PoolKeys {
 }
 
 /// By node; none for a living member that has not answered.
-type Answers = BTreeMap<NodeName, Option<KeyAnswer>>;
+type Answers = SortedMap<NodeName, Option<KeyAnswer>>;
 
 impl PoolKeys {
     async fn ask(&self, request: KeyRequest, relay_factor: u8) -> Answers {
