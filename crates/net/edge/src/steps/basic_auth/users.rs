@@ -1,7 +1,6 @@
 //! The users of a route, and the files in the format of `htpasswd` that have more of them.
 //! Invariant: nobody logs in by a file that cannot be read.
 
-use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::io::{self, Read as _};
 use std::sync::{Arc, Mutex, Weak};
@@ -11,16 +10,17 @@ use arc_swap::ArcSwap;
 use tokio::time::timeout;
 use tribune_base::task::spawn_blocking;
 use tribune_routes::model::User;
+use tribune_sorted::SortedMap;
 
 use super::hash::{HashError, PasswordHash};
 use crate::lock;
 
 #[derive(Default)]
-pub(super) struct Users(BTreeMap<String, Arc<PasswordHash>>);
+pub(super) struct Users(SortedMap<String, Arc<PasswordHash>>);
 
-/// The files that routes use, sorted by path.
+/// The files that routes use, by path.
 #[derive(Default)]
-pub(crate) struct UserFiles(Vec<(String, Weak<UsersFile>)>);
+pub(crate) struct UserFiles(SortedMap<String, Weak<UsersFile>>);
 
 /// It is read again when a request needs it, so it costs nothing in between.
 #[derive(Default)]
@@ -44,7 +44,7 @@ pub enum UsersError {
 impl Users {
     /// With the users that are left out. Of two with one name, the first counts.
     pub fn of(listed: &[User]) -> (Users, Vec<UsersError>) {
-        let (mut users, mut problems) = (BTreeMap::new(), Vec::new());
+        let (mut users, mut problems) = (SortedMap::new(), Vec::new());
         for User { name, hash } in listed {
             // A comment may follow the hash.
             match PasswordHash::parse(hash.expose().split(':').next().unwrap_or_default()) {
@@ -66,24 +66,19 @@ impl Users {
 
 impl UserFiles {
     pub(super) fn open(&mut self, path: &str) -> Arc<UsersFile> {
-        let position = self.0.partition_point(|(other, _)| other.as_str() < path);
-        if let Some((other, file)) = self.0.get(position)
-            && other == path
-            && let Some(file) = file.upgrade()
-        {
+        if let Some(file) = self.0.get(path).and_then(Weak::upgrade) {
             return file;
         }
         let (due_at, text) = (Some(Duration::ZERO).into(), Some(String::new()).into());
         let file =
             Arc::new(UsersFile { path: path.to_owned(), due_at, text, ..Default::default() });
-        // An unused entry for the same path may follow, until the next call of `read_again`.
-        self.0.insert(position, (path.to_owned(), Arc::downgrade(&file)));
+        self.0.insert(path.to_owned(), Arc::downgrade(&file));
         file.read_again();
         file
     }
 
     pub fn read_again(&mut self) {
-        self.0.retain(|(_, file)| file.upgrade().inspect(|file| file.read_again()).is_some());
+        self.0.retain(|_, file| file.upgrade().inspect(|file| file.read_again()).is_some());
     }
 }
 
@@ -177,5 +172,15 @@ mod tests {
         assert_eq!(names(1).await, ["bob"]);
         fs::remove_file(&path).unwrap();
         assert!(names(2).await.is_empty());
+    }
+
+    #[test]
+    fn a_route_that_comes_and_goes_leaves_only_one_entry_for_its_file() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        let mut files = UserFiles::default();
+        for _ in 0..3 {
+            drop(files.open(file.path().to_str().unwrap()));
+        }
+        assert_eq!(files.0.len(), 1);
     }
 }
