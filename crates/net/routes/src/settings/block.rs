@@ -95,13 +95,11 @@ impl<'a> Block<'a> {
         words: &[(&str, T)],
     ) -> Result<Option<T>, SettingsError> {
         let Some(text) = self.text(key)? else { return Ok(None) };
+        let mut choices = Vec::new();
         for (word, value) in words {
             if *word == text {
                 return Ok(Some(*value));
             }
-        }
-        let mut choices = Vec::new();
-        for (word, _) in words {
             choices.push(*word);
         }
         Err(self.error(key, format!("must be one of {}, not {text:?}", choices.join(", "))))

@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use std::net::Ipv4Addr;
 
 use tribune_balancer_core::matcher::host;
-use tribune_ordering::Order as _;
+use tribune_sorted::SortedSet;
 
 use super::https_hosts::EVERY_NAME;
 use super::merge::warning;
@@ -19,8 +19,8 @@ use crate::settings::Listener;
 #[derive(Default)]
 struct ProtectedHosts<'a> {
     names: BTreeSet<&'a str>,
-    /// Wildcards and regular expressions. They are sorted once all routes have been added.
-    patterns: Vec<&'a Condition>,
+    /// Wildcards and regular expressions.
+    patterns: SortedSet<&'a Condition>,
     /// The services with a protected route that names no host. Only a TCP route of the same
     /// service counts as a way around such a route.
     hostless_services: BTreeSet<&'a str>,
@@ -50,8 +50,6 @@ fn warnings_on(listener: &Listener, table: &Table) -> Vec<Warning> {
             protected.add(route);
         }
     }
-    protected.patterns.order();
-    protected.patterns.dedup();
 
     let mut warnings = Vec::new();
     for tcp in tcp_entries {
@@ -74,11 +72,9 @@ impl<'a> ProtectedHosts<'a> {
         }
         for test in tests {
             match whole_name(test) {
-                Some(name) => {
-                    self.names.insert(name);
-                }
-                None => self.patterns.push(test),
-            }
+                Some(name) => self.names.insert(name),
+                None => self.patterns.insert(test),
+            };
         }
     }
 
@@ -95,9 +91,7 @@ impl<'a> ProtectedHosts<'a> {
 
     /// A pattern is not compared with whole names, because its TCP route yields to them.
     fn contains(&self, test: &Condition) -> bool {
-        let Some(name) = whole_name(test) else {
-            return self.patterns.binary_search(&test).is_ok();
-        };
+        let Some(name) = whole_name(test) else { return self.patterns.contains(&test) };
         let request = handshake("", name);
         self.names.contains(name) || self.patterns.iter().any(|pattern| pattern.matches(&request))
     }

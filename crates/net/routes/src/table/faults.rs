@@ -6,7 +6,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use tribune_ordering::{CollectOrdered as _, Order as _};
+use tribune_ordering::CollectOrdered as _;
+use tribune_sorted::{SortedMap, SortedSet};
 
 use super::claims;
 use super::merge::{Candidate, subject};
@@ -52,36 +53,26 @@ enum Hosts {
     Any,
 }
 
-/// A version that is left out, with the warnings that say why.
-pub(super) struct FaultyVersion {
-    pub position: usize,
-    pub warnings: Vec<Warning>,
-}
-
-/// Returns the versions to leave out, sorted by position.
+/// Returns the positions of the versions to leave out, each with the warnings that say why.
 pub(super) fn leave_out(
     service: &str,
     oldest_first: &[(usize, &Assessment)],
-) -> Vec<FaultyVersion> {
+) -> SortedMap<usize, Vec<Warning>> {
     let mut left_out = harmful_to_earlier(service, oldest_first);
-    left_out.order_by_key(|version| version.position);
     let mut newest_first = oldest_first.to_vec();
     newest_first.reverse();
-    newest_first.retain(|(position, _)| find(&left_out, *position).is_none());
-    left_out.append(&mut harmful_to_earlier(service, &newest_first));
-    left_out.order_by_key(|version| version.position);
+    newest_first.retain(|(position, _)| !left_out.contains_key(position));
+    left_out.extend(harmful_to_earlier(service, &newest_first));
     left_out
-}
-
-/// Looks for a version in the result of [`leave_out`].
-pub(super) fn find(left_out: &[FaultyVersion], position: usize) -> Option<&FaultyVersion> {
-    left_out.get(left_out.binary_search_by_key(&position, |version| version.position).ok()?)
 }
 
 /// Admits the versions in the given order, and returns the ones whose faults would take something
 /// from a version that was admitted before them.
-fn harmful_to_earlier(service: &str, versions: &[(usize, &Assessment)]) -> Vec<FaultyVersion> {
-    let mut harmful = Vec::new();
+fn harmful_to_earlier(
+    service: &str,
+    versions: &[(usize, &Assessment)],
+) -> SortedMap<usize, Vec<Warning>> {
+    let mut harmful = SortedMap::new();
     let mut served = Coverage::default();
     let mut admitted_faults = BTreeSet::new();
     for &(position, version) in versions {
@@ -103,7 +94,7 @@ fn harmful_to_earlier(service: &str, versions: &[(usize, &Assessment)]) -> Vec<F
             served.add(version);
             admitted_faults.extend(version.faults.keys());
         } else {
-            harmful.push(FaultyVersion { position, warnings });
+            harmful.insert(position, warnings);
         }
     }
     harmful
@@ -171,10 +162,8 @@ impl Coverage {
     fn add(&mut self, version: &Assessment) {
         let Assessment { working, faults } = version;
         // Several routes can have one name, and that name works only if all of them do.
-        // The faults are sorted by their subjects.
-        let faulty: Vec<&Subject> = faults.keys().map(|fault| &fault.subject).collect();
-        let sound =
-            working.subjects.iter().filter(|subject| faulty.binary_search(subject).is_err());
+        let faulty: SortedSet<&Subject> = faults.keys().map(|fault| &fault.subject).collect();
+        let sound = working.subjects.iter().filter(|subject| !faulty.contains(subject));
         self.subjects.extend(sound.cloned());
         self.hosts.add(&working.hosts);
         self.hosts_on_all_listeners.add(&working.hosts_on_all_listeners);

@@ -4,6 +4,8 @@
 //! *budget* spends half of the allowance on the versions of a service, which are its sets of tags.
 //! Invariant: the allowance depends on what the services need, not on the order of changes.
 
+use tribune_sorted::SortedMap;
+
 use crate::model::Problem;
 
 /// What all services need, and how much each may take.
@@ -11,14 +13,12 @@ use crate::model::Problem;
 pub(super) struct Demands {
     allowance_bytes: usize,
     /// Demands are grouped by the next power of two, so that a change need not visit every service.
-    classes: Vec<DemandClass>,
+    classes: SortedMap<usize, DemandClass>,
 }
 
 /// The services with similar demands.
 #[derive(Clone, Copy, Default)]
 struct DemandClass {
-    /// The power of two to which their demands are rounded up.
-    class_bytes: usize,
     services: usize,
     total_bytes: usize,
 }
@@ -35,7 +35,7 @@ pub(super) struct Budget {
 
 impl Default for Demands {
     fn default() -> Demands {
-        Demands { allowance_bytes: SERVICE_ROUTE_BYTES_MAX, classes: Vec::new() }
+        Demands { allowance_bytes: SERVICE_ROUTE_BYTES_MAX, classes: SortedMap::new() }
     }
 }
 
@@ -81,11 +81,7 @@ impl Demands {
         if bytes <= SERVICE_ROUTE_BYTES_MIN {
             return None;
         }
-        let class_bytes = bytes.next_power_of_two();
-        if self.classes.iter().all(|class| class.class_bytes != class_bytes) {
-            self.classes.push(DemandClass { class_bytes, ..DemandClass::default() });
-        }
-        self.classes.iter_mut().find(|class| class.class_bytes == class_bytes)
+        Some(self.classes.entry(bytes.next_power_of_two()).or_default())
     }
 
     /// True if all services together stay within the limit when each may take this allowance.
@@ -94,8 +90,8 @@ impl Demands {
     /// reading the tags that were refused.
     fn all_fit_with(&self, allowance_bytes: usize) -> bool {
         let mut total_bytes = 0;
-        for class in &self.classes {
-            total_bytes += if class.class_bytes < allowance_bytes {
+        for (class_bytes, class) in &self.classes {
+            total_bytes += if *class_bytes < allowance_bytes {
                 class.total_bytes
             } else {
                 class.services * allowance_bytes

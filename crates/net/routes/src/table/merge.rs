@@ -5,7 +5,8 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use tribune_ordering::{CollectOrdered as _, Order as _};
+use tribune_ordering::CollectOrdered as _;
+use tribune_sorted::SortedSet;
 
 use super::yielding::Standing;
 use super::{Entry, guards};
@@ -86,13 +87,9 @@ pub(super) fn merge(candidates: &[&Candidate]) -> Option<(Candidate, BTreeSet<Wa
 /// A service whose route is closed or down leaves the pool to the others.
 fn pool_members<'a>(all: &[&'a Candidate], warnings: &mut BTreeSet<Warning>) -> Vec<&'a Candidate> {
     let closed = all.iter().filter(|member| member.route.is_closed());
-    let mut closed: Vec<Option<&str>> =
-        closed.map(|member| member.route.origin.service()).collect();
-    closed.order();
-    let (left_out, mut members): (Vec<&Candidate>, Vec<&Candidate>) = all
-        .iter()
-        .copied()
-        .partition(|member| closed.binary_search(&member.route.origin.service()).is_ok());
+    let closed: SortedSet<_> = closed.map(|member| member.route.origin.service()).collect();
+    let (left_out, mut members): (Vec<&Candidate>, Vec<&Candidate>) =
+        all.iter().copied().partition(|member| closed.contains(&member.route.origin.service()));
     let Some(first) = members.first() else { return left_out };
     let left_out = left_out.iter().filter(|member| !member.standing.is_down);
     warnings.extend(left_out.map(|member| conflict(&member.route, &first.route, Effect::Dropped)));
@@ -179,10 +176,8 @@ fn router(leader: &Candidate, all: &[&Candidate], warnings: &mut BTreeSet<Warnin
         let problem = conflict(first, route, Effect::Closed).problem;
         return Route { steps: Vec::new(), action: Action::Closed(problem), ..merged };
     }
-    let mut members: Vec<Option<&str>> =
-        pooled(leader, all).map(|one| one.route.origin.service()).collect();
-    members.order();
-    for own in all.iter().filter(|one| members.binary_search(&one.route.origin.service()).is_ok()) {
+    let members: SortedSet<_> = pooled(leader, all).map(|one| one.route.origin.service()).collect();
+    for own in all.iter().filter(|one| members.contains(&one.route.origin.service())) {
         guards::inherit(&mut merged, &own.route);
     }
     merged

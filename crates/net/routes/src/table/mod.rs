@@ -29,7 +29,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, OnceLock};
 
 use tribune_balancer_core::matcher::{host, path};
-use tribune_ordering::Order as _;
+use tribune_sorted::SortedSet;
 
 pub use self::entry::{Entry, RouteId, TlsHost, is_dns_name};
 use self::index::Index;
@@ -150,7 +150,7 @@ impl Table {
         let new = self.read_service(name, instances, old);
         let mut changes = Changes::default();
         let stale = self.replace_service(name, new, &mut changes.warnings);
-        self.refresh(&stale, Vec::new(), changes)
+        self.refresh(&stale, SortedSet::new(), changes)
     }
 
     /// Keeps the routes of a service, as if none of its instances were healthy.
@@ -330,7 +330,7 @@ impl Table {
     fn refresh(
         &mut self,
         stale: &BTreeSet<String>,
-        mut keys: Vec<Arc<MatchKey>>,
+        mut keys: SortedSet<Arc<MatchKey>>,
         mut changes: Changes,
     ) -> Changes {
         if !stale.is_empty() {
@@ -346,8 +346,6 @@ impl Table {
             let new_bytes = self.demands.allowance_bytes();
             self.reread_services_above(new_bytes, &mut keys, &mut changes);
         }
-        keys.order();
-        keys.dedup();
         for key in keys {
             self.merge(key, &mut changes);
         }
@@ -365,7 +363,7 @@ impl Table {
     fn reread_services_above(
         &mut self,
         bytes: usize,
-        keys: &mut Vec<Arc<MatchKey>>,
+        keys: &mut SortedSet<Arc<MatchKey>>,
         changes: &mut Changes,
     ) {
         let larger: Vec<String> = (self.resolved.iter())
@@ -386,7 +384,7 @@ impl Table {
     fn resolve_all(
         &mut self,
         stale: &BTreeSet<String>,
-        keys: &mut Vec<Arc<MatchKey>>,
+        keys: &mut SortedSet<Arc<MatchKey>>,
         changes: &mut Changes,
     ) {
         let mut affected = stale.clone();
@@ -421,7 +419,7 @@ impl Table {
     }
 
     /// Adds the keys whose routes have changed, and the new warnings.
-    fn resolve(&mut self, name: &str, keys: &mut Vec<Arc<MatchKey>>, changes: &mut Changes) {
+    fn resolve(&mut self, name: &str, keys: &mut SortedSet<Arc<MatchKey>>, changes: &mut Changes) {
         let withdrawn = self.withdrawn.get_shared(name).unwrap_or_default();
         let new = Arc::new(match self.inputs(name) {
             Some(inputs) => Resolved::of_service(inputs, &withdrawn),
@@ -449,7 +447,7 @@ impl Table {
             } else {
                 services.remove(name);
             }
-            keys.push(key.clone());
+            keys.insert(key.clone());
         }
     }
 

@@ -1,12 +1,13 @@
 //! Traefik's names are global: a router may use a middleware or a service from the tags of another
 //! service. This keeps who defines and who uses each name, so that a change reaches only its users.
 //! Invariant: a service that may not share a name has no effect on the routes that use it.
-//! The definitions of a left-out instance count only if all versions of its service have them too.
+//! A left-out instance supplies definitions only if all versions of its service define the same.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use tribune_ordering::Order as _;
+use tribune_sorted::SortedMap;
 
 use super::claims;
 use super::maps::ArcMap;
@@ -26,8 +27,8 @@ pub(super) struct Names {
     users: ArcMap<Name, ArcMap<String, ()>>,
 }
 
-/// Sorted by name. Holds None for a name that only left-out instances define.
-type Corrections = Vec<(Name, Option<Definition>)>;
+/// Holds None for a name that only left-out instances define.
+type Corrections = SortedMap<Name, Option<Definition>>;
 
 /// Which instances may supply a definition.
 #[derive(Clone, Copy)]
@@ -162,8 +163,8 @@ impl Names {
         };
         let old = old.unwrap_or_default();
         let mut affected = BTreeSet::new();
-        for (name, _) in old.iter().chain(new.iter()) {
-            if correction(&old, name) != correction(&new, name)
+        for name in old.keys().chain(new.keys()) {
+            if old.get(name) != new.get(name)
                 && let Some(users) = self.users.get(name)
             {
                 affected.extend(users.keys().cloned());
@@ -248,8 +249,8 @@ impl Names {
         name: &Name,
         declared: &'a Definition,
     ) -> Option<&'a Definition> {
-        match self.corrections.get(service).and_then(|corrections| correction(corrections, name)) {
-            Some((_, corrected)) => corrected.as_ref(),
+        match self.corrections.get(service).and_then(|corrections| corrections.get(name)) {
+            Some(corrected) => corrected.as_ref(),
             None => Some(declared),
         }
     }
@@ -289,29 +290,21 @@ impl Definition {
 
 /// The names of the middlewares that routes use, directly or through a chain of any version.
 fn used_middlewares<'a>(versions: &[&'a Declarations]) -> BTreeSet<&'a str> {
-    let mut defined: Vec<(&str, &Middleware)> = Vec::new();
+    let mut parts_by_name = SortedMap::<&str, Vec<&Part>>::new();
     let mut unvisited: Vec<&Part> = Vec::new();
     for version in versions.iter().copied() {
         for (name, middleware) in &version.middlewares {
-            defined.push((name.as_str(), middleware));
+            parts_by_name.entry(name.as_str()).or_default().extend(&middleware.parts);
         }
         for route in &version.routes {
             unvisited.extend(&route.parts);
         }
     }
-    defined.order_by_key(|(name, _)| *name);
     let mut used = BTreeSet::new();
     while let Some(part) = unvisited.pop() {
-        if let Part::Middleware(Reference::Catalog(name)) = part
-            && used.insert(name.as_str())
-        {
-            let first = defined.partition_point(|(other, _)| *other < name.as_str());
-            for &(other, middleware) in defined.get(first..).unwrap_or_default() {
-                if other != name.as_str() {
-                    break;
-                }
-                unvisited.extend(&middleware.parts);
-            }
+        if let Part::Middleware(Reference::Catalog(name)) = part {
+            used.insert(name.as_str());
+            unvisited.extend(parts_by_name.remove(name.as_str()).unwrap_or_default());
         }
     }
     used
@@ -327,13 +320,6 @@ fn ambiguity(name: &Name, service: &str) -> Option<Warning> {
     })
 }
 
-fn correction<'a>(
-    corrections: &'a Corrections,
-    name: &Name,
-) -> Option<&'a (Name, Option<Definition>)> {
-    corrections.get(corrections.binary_search_by(|(other, _)| other.cmp(name)).ok()?)
-}
-
 fn corrections(service: &Service, left_out: &BTreeSet<usize>, tags: &TagSettings) -> Corrections {
     let mut corrections = Corrections::new();
     if left_out.is_empty() {
@@ -343,7 +329,7 @@ fn corrections(service: &Service, left_out: &BTreeSet<usize>, tags: &TagSettings
     for (name, declared) in &shared_definitions(service, &BTreeSet::new(), tags) {
         let corrected = staying.get(name);
         if corrected != Some(declared) {
-            corrections.push((name.clone(), corrected.cloned()));
+            corrections.insert(name.clone(), corrected.cloned());
         }
     }
     corrections

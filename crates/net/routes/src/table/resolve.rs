@@ -5,12 +5,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use tribune_ordering::Order as _;
+use tribune_sorted::SortedMap;
 
-use super::faults::{self, Assessment, FaultyVersion};
+use super::faults::{self, Assessment};
 use super::memory::Budget;
 use super::merge::{Candidate, MatchKey, warning};
 use super::names::{Definition, Name, Names, Suppliers, Undefined};
-use super::service::{Service, definition_of};
+use super::service::Service;
 use super::versions::settle;
 use super::yielding::{Standing, TlsRouters};
 use super::{claims, footprint};
@@ -24,14 +25,14 @@ use crate::settings::{Settings, doubts};
 #[derive(Default)]
 pub(super) struct Resolved {
     /// For each key, the latest instance's routes come first. All are healthy, or none is.
-    pub routes: BTreeMap<Arc<MatchKey>, Vec<Candidate>>,
+    pub routes: SortedMap<Arc<MatchKey>, Vec<Candidate>>,
     pub warnings: BTreeSet<Warning>,
     /// The names that it has looked for in other services.
     pub foreign_names: BTreeSet<Name>,
     /// The positions of the service's versions whose instances belong to no backend.
     pub left_out: BTreeSet<usize>,
-    /// The versions that are left out for their faults, sorted by position.
-    faulty: Vec<FaultyVersion>,
+    /// The warnings about each version that is left out for its faults, by its position.
+    fault_warnings: SortedMap<usize, Vec<Warning>>,
     /// The warning about the versions that are left out because they do not fit into the memory.
     memory_warning: Option<Warning>,
     /// The allowance that all its routes need.
@@ -57,26 +58,25 @@ pub(super) struct WithdrawnVersions {
     demand_bytes: usize,
 }
 
-/// The versions of a service that are not left out, sorted by position.
+/// The versions of a service that are not left out, by their positions.
 struct StayingVersions<'a> {
-    deciding: Vec<ResolvedVersion<'a>>,
-    unhealthy: Vec<ResolvedVersion<'a>>,
+    deciding: SortedMap<usize, ResolvedVersion<'a>>,
+    unhealthy: SortedMap<usize, ResolvedVersion<'a>>,
     /// True if no healthy version has a route. The unhealthy versions then decide too.
     is_down: bool,
 }
 
 /// The routes of one version of a service, before its versions are merged.
 struct ResolvedVersion<'a> {
-    position: usize,
     declarations: &'a Declarations,
     routes: Vec<Route>,
     assessment: Assessment,
 }
 
 struct Resolver<'a> {
-    /// The latest usable definition of each of the service's own names, sorted by name.
-    middlewares: Vec<(&'a str, &'a Middleware)>,
-    services: Vec<(&'a str, &'a Action)>,
+    /// The latest usable definition of each of the service's own names.
+    middlewares: SortedMap<&'a str, &'a Middleware>,
+    services: SortedMap<&'a str, &'a Action>,
     settings: &'a Settings,
     names: &'a Names,
     suppliers: Suppliers,
@@ -85,7 +85,7 @@ struct Resolver<'a> {
     parts_left: usize,
     budget: Budget,
     /// The guards in the versions of each router so far.
-    guards: BTreeMap<Origin, RouterGuards>,
+    guards: SortedMap<Origin, RouterGuards>,
 }
 
 /// Each version of a router may get a copy of another version's guards.
@@ -124,7 +124,7 @@ impl Resolved {
         let resolver = Resolver::new(inputs, Suppliers::Staying, &withdrawn.positions);
         let mut resolved = Resolved::default();
         let staying = resolved.choose_versions(inputs, resolver);
-        for version in staying.unhealthy {
+        for version in staying.unhealthy.into_values() {
             resolved.add_warnings_of(version, settings);
         }
         resolved.add_versions(staying.deciding, staying.is_down, settings);
@@ -150,15 +150,13 @@ impl Resolved {
         service: &'a Service,
     ) -> BTreeMap<&'a [String], &'a [Warning]> {
         let mut left_out = BTreeMap::new();
-        if self.faulty.is_empty() && self.memory_warning.is_none() {
+        if self.fault_warnings.is_empty() && self.memory_warning.is_none() {
             return left_out;
         }
         for (tags, position) in service.tag_sets() {
             if position.is_none_or(|position| self.left_out.contains(&position)) {
-                let faulty = position.and_then(|position| faults::find(&self.faulty, position));
-                let warnings = faulty
-                    .map_or(self.memory_warning.as_slice(), |faulty| faulty.warnings.as_slice());
-                left_out.insert(tags, warnings);
+                let faults = position.and_then(|position| self.fault_warnings.get(&position));
+                left_out.insert(tags, faults.map_or(self.memory_warning.as_slice(), Vec::as_slice));
             }
         }
         left_out
@@ -174,46 +172,43 @@ impl Resolved {
         let versions = self.resolve_within_budget(inputs, resolver);
         let has_healthy_route = versions
             .iter()
-            .any(|version| service.is_healthy(version.position) && !version.routes.is_empty());
+            .any(|(position, version)| service.is_healthy(*position) && !version.routes.is_empty());
         let is_down = !has_healthy_route;
-        let (mut deciding, unhealthy): (Vec<_>, Vec<_>) = versions
+        let (mut deciding, unhealthy): (SortedMap<_, _>, SortedMap<_, _>) = versions
             .into_iter()
-            .partition(|version| is_down || service.is_healthy(version.position));
+            .partition(|(position, _)| is_down || service.is_healthy(*position));
 
-        let mut oldest_first: Vec<(usize, &Assessment)> = Vec::new();
-        for position in service.oldest_first() {
-            let found = deciding.binary_search_by_key(position, |version| version.position);
-            if let Some(version) = found.ok().and_then(|index| deciding.get(index)) {
-                oldest_first.push((*position, &version.assessment));
-            }
-        }
+        let mut oldest_first: Vec<(usize, &Assessment)> = service
+            .oldest_first()
+            .iter()
+            .filter_map(|position| Some((*position, &deciding.get(position)?.assessment)))
+            .collect();
         // Unhealthy versions decide only if the healthy ones have no routes, so they come first.
         oldest_first.order_by_key(|(position, _)| service.is_healthy(*position));
-        self.faulty = faults::leave_out(inputs.name, &oldest_first);
-        for faulty in &self.faulty {
-            self.left_out.insert(faulty.position);
-            self.warnings.extend(faulty.warnings.iter().cloned());
+        for (position, warnings) in faults::leave_out(inputs.name, &oldest_first) {
+            deciding.remove(&position);
+            self.left_out.insert(position);
+            self.warnings.extend(warnings.iter().cloned());
+            self.fault_warnings.insert(position, warnings);
         }
-        deciding.retain(|version| !self.left_out.contains(&version.position));
         StayingVersions { deciding, unhealthy, is_down }
     }
 
-    /// Returns the versions that fit into the memory, sorted by position.
+    /// Returns the versions that fit into the memory, by their positions.
     fn resolve_within_budget<'a>(
         &mut self,
         inputs: Inputs<'a>,
         mut resolver: Resolver<'a>,
-    ) -> Vec<ResolvedVersion<'a>> {
-        let mut versions = Vec::new();
+    ) -> SortedMap<usize, ResolvedVersion<'a>> {
+        let mut versions = SortedMap::new();
         for (position, declarations) in inputs.service.in_memory_order() {
-            let outcome = resolver.version(position, declarations);
+            let outcome = resolver.version(declarations);
             if let Some(version) = resolver.budget.finish_version(outcome) {
-                versions.push(version);
+                versions.insert(position, version);
             } else {
                 self.left_out.insert(position);
             }
         }
-        versions.order_by_key(|version| version.position);
         self.foreign_names = resolver.foreign_names;
         self.demand_bytes = inputs.service.demand_bytes.max(resolver.budget.demand_bytes());
         if self.demand_bytes > inputs.allowance_bytes {
@@ -237,15 +232,15 @@ impl Resolved {
         }
     }
 
-    /// The versions are sorted by their positions in the service.
+    /// The versions are keyed by their positions in the service.
     fn add_versions(
         &mut self,
-        versions: Vec<ResolvedVersion<'_>>,
+        versions: SortedMap<usize, ResolvedVersion<'_>>,
         is_down: bool,
         settings: &Settings,
     ) {
         let mut declared = Vec::new();
-        for ResolvedVersion { position, declarations, routes, .. } in versions {
+        for (position, ResolvedVersion { declarations, routes, .. }) in versions {
             self.warnings.extend(declarations.warnings.iter().cloned());
             declared.extend(routes.into_iter().map(|route| (position, route)));
         }
@@ -298,17 +293,13 @@ impl<'a> Resolver<'a> {
             foreign_names: BTreeSet::new(),
             parts_left: 0,
             budget: Budget::new(allowance_bytes),
-            guards: BTreeMap::new(),
+            guards: SortedMap::new(),
         }
     }
 
     /// Fails if the routes do not fit into the budget. A version is never admitted in part, since
     /// the routes that are missing might protect the others.
-    fn version(
-        &mut self,
-        position: usize,
-        declarations: &'a Declarations,
-    ) -> Result<ResolvedVersion<'a>, Problem> {
+    fn version(&mut self, declarations: &'a Declarations) -> Result<ResolvedVersion<'a>, Problem> {
         let mut assessment = Assessment::of_definitions(declarations, &self.settings.tags);
         let mut routes = Vec::new();
         for declared in &declarations.routes {
@@ -328,7 +319,7 @@ impl<'a> Resolver<'a> {
             }
             routes.push(route);
         }
-        Ok(ResolvedVersion { position, declarations, routes, assessment })
+        Ok(ResolvedVersion { declarations, routes, assessment })
     }
 
     /// Charges for the case that every version of a router gets the largest guards of any.
@@ -412,7 +403,7 @@ impl<'a> Resolver<'a> {
         name: &str,
         own: Option<&'a Declarations>,
     ) -> Result<(&'a [Part], Option<&'a Declarations>), Problem> {
-        let latest = definition_of(&self.middlewares, name);
+        let latest = self.middlewares.get(name).copied();
         if let Some(middleware) = own.and_then(|own| own.middlewares.get(name).or(latest)) {
             return Ok((&middleware.parts, own));
         }
@@ -425,7 +416,7 @@ impl<'a> Resolver<'a> {
     }
 
     fn action(&mut self, name: &str, own: &'a Declarations) -> Result<Action, Problem> {
-        if let Some(action) = own.services.get(name).or(definition_of(&self.services, name)) {
+        if let Some(action) = own.services.get(name).or(self.services.get(name).copied()) {
             return Ok(action.clone());
         }
         match self.foreign(Name::Service(name.to_owned())) {

@@ -6,6 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use tribune_ordering::Order as _;
+use tribune_sorted::SortedMap;
 
 use super::memory::Budget;
 use super::{claims, footprint};
@@ -216,7 +217,7 @@ impl Service {
         &self,
         left_out: &BTreeSet<usize>,
         settings: &TagSettings,
-    ) -> Vec<(&str, &Middleware)> {
+    ) -> SortedMap<&str, &Middleware> {
         let mut all = Vec::new();
         for version in self.declarations(left_out) {
             for (name, middleware) in &version.middlewares {
@@ -228,7 +229,7 @@ impl Service {
 
     /// The latest usable definition of each Traefik service, among the versions that are not left
     /// out.
-    pub fn traefik_services(&self, left_out: &BTreeSet<usize>) -> Vec<(&str, &Action)> {
+    pub fn traefik_services(&self, left_out: &BTreeSet<usize>) -> SortedMap<&str, &Action> {
         let mut all = Vec::new();
         for version in self.declarations(left_out) {
             for (name, action) in &version.services {
@@ -358,22 +359,16 @@ fn backends_of(declarations: &Declarations) -> Vec<&BackendKey> {
 /// Groups instances by their tags. The healthy sets come first, and then the latest.
 fn sets_of_tags<'a>(instances: &[Registration<'a>]) -> Vec<ReadSet<'a>> {
     let rank = |instance: &Registration<'_>| (!instance.is_healthy, Reverse(instance.index));
-    let mut instances = instances.to_vec();
-    instances.order_by_key(|instance| instance.tags);
-    let mut sets: Vec<ReadSet<'a>> = Vec::new();
-    for instance in instances {
-        match sets.last_mut() {
-            Some(set) if set.latest.tags == instance.tags => {
-                set.first_index = set.first_index.min(instance.index);
-                if rank(&instance) < rank(&set.latest) {
-                    set.latest = instance;
-                }
-            }
-            _ => {
-                sets.push(ReadSet { latest: instance, first_index: instance.index, version: None })
-            }
+    let mut by_tags = SortedMap::new();
+    for &instance in instances {
+        let new = ReadSet { latest: instance, first_index: instance.index, version: None };
+        let set = by_tags.entry(instance.tags).or_insert(new);
+        set.first_index = set.first_index.min(instance.index);
+        if rank(&instance) < rank(&set.latest) {
+            set.latest = instance;
         }
     }
+    let mut sets: Vec<ReadSet<'a>> = by_tags.into_values().collect();
     sets.order_by_key(|set| rank(&set.latest));
     sets
 }
@@ -388,19 +383,18 @@ fn positions_by_age(by_tags: &BTreeMap<Vec<String>, TagSet>) -> Vec<usize> {
 
 /// Chooses the latest usable definition of each name, or the latest if none is usable. So a bad tag
 /// of one instance does not close the routes that borrow a name from its service.
-///
-/// The result is sorted by name.
 fn latest_usable<'a, T>(
-    mut latest_first: Vec<(&'a str, &'a T)>,
+    latest_first: Vec<(&'a str, &'a T)>,
     is_usable: impl Fn(&T) -> bool,
-) -> Vec<(&'a str, &'a T)> {
-    latest_first.order_by_cached_key(|&(name, definition)| (name, !is_usable(definition)));
-    latest_first.dedup_by_key(|(name, _)| *name);
-    latest_first
-}
-
-/// Looks for a name in the result of [`Service::middlewares`] or [`Service::traefik_services`].
-pub(super) fn definition_of<'a, T>(sorted: &[(&str, &'a T)], name: &str) -> Option<&'a T> {
-    let index = sorted.binary_search_by(|&(other, _)| other.cmp(name)).ok()?;
-    sorted.get(index).map(|&(_, definition)| definition)
+) -> SortedMap<&'a str, &'a T> {
+    let mut chosen = SortedMap::new();
+    for &(name, definition) in &latest_first {
+        if is_usable(definition) {
+            chosen.entry(name).or_insert(definition);
+        }
+    }
+    for (name, definition) in latest_first {
+        chosen.entry(name).or_insert(definition);
+    }
+    chosen
 }

@@ -1,7 +1,7 @@
 //! Counts the routes that use each backend, TLS host and listener, to report when one appears or
 //! is no longer needed.
 
-use std::collections::BTreeSet;
+use tribune_sorted::SortedMap;
 
 use super::https_hosts::HttpsHosts;
 use super::maps::OrdMap;
@@ -45,14 +45,7 @@ impl Usage {
     pub fn count(&mut self, changes: &mut Changes) {
         let added = changes.routes_added.iter().map(|entry| (entry, 1));
         let removed = changes.routes_removed.iter().map(|entry| (entry, -1));
-        let mut names = BTreeSet::new();
-        for entry in changes.routes_added.iter().chain(&changes.routes_removed) {
-            for host in &entry.tls_hosts {
-                names.insert(host.name.as_str());
-            }
-        }
-        let hosts_before: Vec<(&str, Option<TlsHost>)> =
-            names.into_iter().map(|name| (name, self.tls_host(name))).collect();
+        let mut hosts_before = SortedMap::new();
         // Additions come first, so that what stays in use never drops to zero.
         for (entry, step) in added.chain(removed) {
             let route = &entry.route;
@@ -62,6 +55,7 @@ impl Usage {
                 }
             }
             for host in &entry.tls_hosts {
+                hosts_before.entry(host.name.as_str()).or_insert_with(|| self.tls_host(&host.name));
                 self.count_host(entry, host, step);
             }
             self.https_hosts.count(entry, step);

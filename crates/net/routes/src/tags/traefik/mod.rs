@@ -15,7 +15,7 @@ mod services;
 mod typos;
 mod version1;
 
-use std::collections::BTreeMap;
+use tribune_sorted::SortedMap;
 
 use self::names::{Protocol, normalized};
 use self::options::Options;
@@ -26,9 +26,9 @@ use crate::model::{Action, BackendKey, Declarations, Effect, Forward, Part, Prob
 /// The tags below `http` or `tcp`, by the names that they define.
 struct Section<'a> {
     protocol: Protocol,
-    routers: BTreeMap<String, Options<'a>>,
-    middlewares: BTreeMap<String, Options<'a>>,
-    services: BTreeMap<String, Options<'a>>,
+    routers: SortedMap<String, Options<'a>>,
+    middlewares: SortedMap<String, Options<'a>>,
+    services: SortedMap<String, Options<'a>>,
     /// The names in misspelled tags such as `http.router.NAME.rule`, with their problems.
     strays: Vec<(String, Problem)>,
 }

@@ -1,13 +1,13 @@
 //! The tags below one key, such as one router's tags. Keys ignore case.
 //! Invariant: reading an option removes it, so whatever remains can be reported.
 
-use std::collections::BTreeMap;
 use std::num::NonZeroU16;
 use std::str::FromStr;
 use std::time::Duration;
 
 use tribune_api::duration::GoDuration;
 use tribune_ordering::Order as _;
+use tribune_sorted::SortedMap;
 
 use super::typos::resembles;
 use crate::model::{Effect, Problem, is_token};
@@ -30,7 +30,7 @@ struct Entry<'a> {
 impl<'a> Options<'a> {
     pub fn of_tags(reader: &Reader<'_>, tags: &'a [String]) -> Options<'a> {
         let parent = reader.settings.traefik_prefix.clone();
-        let mut by_key = BTreeMap::new();
+        let mut by_key = SortedMap::new();
         for tag in tags {
             let Some(rest) = without_prefix(tag, reader.settings) else { continue };
             let (key, value) = rest.split_once('=').unwrap_or((rest, ""));
@@ -79,22 +79,17 @@ impl<'a> Options<'a> {
 
     /// Groups the entries by the first word of their keys. Of several spellings of that word, the
     /// first in the order of bytes counts.
-    pub fn into_named(mut self) -> BTreeMap<String, Options<'a>> {
+    pub fn into_named(mut self) -> SortedMap<String, Options<'a>> {
         self.entries.order_by_key(|entry| entry.key);
-        self.entries.order_by_cached_key(|entry| split_name(entry.key).0.to_ascii_lowercase());
-        let has_same_name = |one: &Entry<'a>, next: &Entry<'a>| {
-            split_name(one.key).0.eq_ignore_ascii_case(split_name(next.key).0)
-        };
-        let mut groups = BTreeMap::new();
-        for group in self.entries.chunk_by(has_same_name) {
-            let Some(first) = group.first() else { continue };
-            let (name, _) = split_name(first.key);
-            let below_name =
-                |entry: &Entry<'a>| Entry { key: split_name(entry.key).1, value: entry.value };
-            let entries = group.iter().map(below_name).collect();
-            groups.insert(name.to_owned(), Options { parent: self.name(name), entries });
+        let mut groups = SortedMap::new();
+        for Entry { key, value } in std::mem::take(&mut self.entries) {
+            let (name, key) = key.split_once('.').unwrap_or((key, ""));
+            let (_, group) = groups.entry(name.to_ascii_lowercase()).or_insert_with(|| {
+                (name.to_owned(), Options { parent: self.name(name), entries: Vec::new() })
+            });
+            group.entries.push(Entry { key, value });
         }
-        groups
+        groups.into_values().collect()
     }
 
     /// Removes the keys that end in `NAME.last`, and returns each name with its problem.
@@ -232,11 +227,6 @@ impl<'a> Options<'a> {
 pub fn without_prefix<'a>(tag: &'a str, settings: &TagSettings) -> Option<&'a str> {
     let (prefix, rest) = tag.split_at_checked(settings.traefik_prefix.len())?;
     rest.strip_prefix('.').filter(|_| prefix.eq_ignore_ascii_case(&settings.traefik_prefix))
-}
-
-/// The first word of a key, and the rest.
-fn split_name(key: &str) -> (&str, &str) {
-    key.split_once('.').unwrap_or((key, ""))
 }
 
 /// The rest of a key that is `parent` or below it.

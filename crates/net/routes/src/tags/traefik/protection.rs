@@ -5,7 +5,7 @@
 use std::time::Duration;
 
 use tribune_balancer_core::limits::parse_network;
-use tribune_ordering::Order as _;
+use tribune_sorted::SortedMap;
 
 use super::options::Options;
 use crate::model::{
@@ -129,11 +129,10 @@ pub(super) fn body_limit(
 }
 
 /// Traefik accepts only the last password of a user who is listed twice.
-fn last_of_each_name(mut users: Vec<User>) -> Vec<User> {
-    users.reverse();
-    users.order_by(|one, other| one.name.cmp(&other.name));
-    users.dedup_by(|one, other| one.name == other.name);
-    users
+fn last_of_each_name(users: Vec<User>) -> Vec<User> {
+    let by_name: SortedMap<String, User> =
+        users.into_iter().map(|user| (user.name.clone(), user)).collect();
+    by_name.into_values().collect()
 }
 
 fn amount(options: &mut Options<'_>) -> Result<u64, Problem> {

@@ -1,6 +1,7 @@
 //! Traefik's routers for HTTP and TCP. Each is one route.
 
 use tribune_ordering::Order as _;
+use tribune_sorted::SortedMap;
 
 use super::matchers::{Syntax, Translator};
 use super::middlewares;
@@ -43,13 +44,13 @@ pub(super) fn routes(reader: &Reader<'_>, mut routers: Vec<Router>) -> Vec<Decla
     let mut untested = Vec::from_iter(routers.extract_if(.., |router| router.untested.is_some()));
     untested.order_by_key(|router| router.route.priority);
     let mut routes = Vec::from_iter(routers.into_iter().map(|router| router.route));
-    let mut closing = Vec::<DeclaredRoute>::new();
+    let mut closing = SortedMap::<Transport, DeclaredRoute>::new();
     for Router { mut route, untested } in untested {
-        match closing.iter_mut().find(|first| first.transport == route.transport) {
+        match closing.get_mut(&route.transport) {
             Some(first) if first.listeners != route.listeners => first.listeners.clear(),
             None if !routes.is_empty() => {
                 route.condition = Condition::any(routes.iter().map(|own| own.condition.clone()));
-                closing.push(route);
+                closing.insert(route.transport, route);
                 continue;
             }
             _ => {}
@@ -58,8 +59,7 @@ pub(super) fn routes(reader: &Reader<'_>, mut routers: Vec<Router>) -> Vec<Decla
             reader.warn(router, problem, Effect::Dropped);
         }
     }
-    closing.order_by_key(|route| route.transport);
-    routes.append(&mut closing);
+    routes.extend(closing.into_values());
     routes
 }
 

@@ -1,9 +1,10 @@
 //! Warns about mistakes that Traefik silently accepts, although they can leave a route without its
 //! protection. The routes stay as they are in Traefik.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use tribune_api::suggestions::edit_distance;
+use tribune_sorted::SortedMap;
 
 use super::options::Options;
 use crate::model::{Effect, Problem};
@@ -34,7 +35,7 @@ pub(super) fn check_prefixes(reader: &Reader<'_>, tags: &[String]) {
 
 /// Warns about middlewares on a router without a rule, next to a router that has one. That is what
 /// a misspelled name of a router looks like.
-pub(super) fn check_routers(reader: &Reader<'_>, routers: &BTreeMap<String, Options<'_>>) {
+pub(super) fn check_routers(reader: &Reader<'_>, routers: &SortedMap<String, Options<'_>>) {
     if !routers.values().any(|router| router.has("rule")) {
         return;
     }
