@@ -1,9 +1,10 @@
 //! The resources that a client should have at one moment.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use sha2::{Digest, Sha256};
+use tribune_sorted::SortedMap;
 
 use crate::messages::{Any, Assignment, Cluster, Listener, RouteTable, Secret};
 
@@ -11,7 +12,7 @@ use crate::messages::{Any, Assignment, Cluster, Listener, RouteTable, Secret};
 pub(crate) const INBOUND: &str = "public_listener";
 
 /// The resources of one type, by name.
-type Resources = BTreeMap<String, Arc<Resource>>;
+pub(crate) type Resources = SortedMap<String, Arc<Resource>>;
 
 #[derive(Default)]
 pub struct Snapshot {
@@ -56,11 +57,7 @@ impl Snapshot {
     }
 
     pub fn keep_clusters(&mut self, names: &BTreeSet<String>) {
-        for (name, cluster) in std::mem::take(&mut self.clusters) {
-            if names.contains(&name) {
-                self.clusters.insert(name, cluster);
-            }
-        }
+        self.clusters.retain(|name, _| names.contains(name));
     }
 
     pub(crate) fn of(&self, kind: ResourceType) -> &Resources {

@@ -3,7 +3,7 @@
 //! It loads every certificate that has not expired, even without a route. So a client gets an HTTP
 //! status instead of a failed handshake while a service is deployed again.
 
-use std::collections::{BTreeSet, HashMap};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -11,8 +11,8 @@ use futures_util::future::join_all;
 use tokio::time::sleep;
 use tribune_base::clock::{now_s, wall_ms};
 use tribune_client::txn;
-use tribune_ordering::Order as _;
 use tribune_routes::table::is_dns_name;
+use tribune_sorted::SortedMap;
 
 use crate::ca::order;
 use crate::cluster::{Consistency, RETRY_PAUSE, to_json};
@@ -37,7 +37,7 @@ struct Difference {
 }
 
 /// The differences that need no second look, by name.
-type Settled = HashMap<String, Difference>;
+type Settled = SortedMap<String, Difference>;
 
 /// Never returns.
 pub(crate) async fn run(shared: Arc<Shared>) {
@@ -76,14 +76,8 @@ async fn settle_all(
     // A balancer that cannot write only loads what the snapshot lists.
     let can_write = shared.presence.holding().borrow().session().is_some();
     let mut open = differences(shared, snapshot, &wanted.filter(|_| can_write).unwrap_or_default());
-    let mut earlier = std::mem::take(settled);
-    open.retain(|(name, difference)| match earlier.remove(name) {
-        Some(same) if same == *difference => {
-            settled.insert(name.clone(), same);
-            false
-        }
-        _ => true,
-    });
+    settled.retain(|name, difference| open.get(name) == Some(difference));
+    open.retain(|name, _| !settled.contains_key(name));
     let (mut open, mut outcome) = (open.into_iter().peekable(), Ok(()));
     while open.peek().is_some() {
         let batch = open.by_ref().take(READS_AT_ONCE_MAX).map(|(name, difference)| async move {
@@ -92,9 +86,7 @@ async fn settle_all(
         });
         for result in join_all(Vec::from_iter(batch)).await {
             match result {
-                Ok((name, difference)) => {
-                    settled.insert(name, difference);
-                }
+                Ok(done) => settled.extend([done]),
                 Err(error) => outcome = Err(error),
             }
         }
@@ -117,12 +109,7 @@ fn drop_expired(shared: &Shared, wanted: &BTreeSet<String>) {
     }
 }
 
-/// Sorted by name.
-fn differences(
-    shared: &Shared,
-    snapshot: &Snapshot,
-    wanted: &BTreeSet<String>,
-) -> Vec<(String, Difference)> {
+fn differences(shared: &Shared, snapshot: &Snapshot, wanted: &BTreeSet<String>) -> Settled {
     let now_ms = wall_ms();
     let unrecorded = wanted.iter().filter(|name| !snapshot.names.contains_key(*name));
     let difference = |name: &String| {
@@ -140,9 +127,7 @@ fn differences(
             (name.clone(), Difference { recorded_serial, held_serial, is_wanted })
         })
     };
-    let mut all: Vec<_> = snapshot.names.keys().chain(unrecorded).filter_map(difference).collect();
-    all.order_by(|(one, _), (other, _)| one.cmp(other));
-    all
+    snapshot.names.keys().chain(unrecorded).filter_map(difference).collect()
 }
 
 async fn settle(

@@ -1,11 +1,9 @@
 //! One entry holds all intentions of a destination. While a copy keeps its own version of an entry,
 //! the source's denies and deletions of single intentions must still arrive.
 
-use std::collections::BTreeMap;
-
 use tribune_mesh_model::EntryRow;
 use tribune_mesh_model::entry::{Action, Entry, IntentionSource, ServiceIntentions, read_row};
-use tribune_ordering::CollectOrdered as _;
+use tribune_sorted::SortedMap;
 
 /// The versions of one entry; none where there is no such entry.
 #[derive(Clone, Copy, Debug)]
@@ -32,7 +30,7 @@ pub fn with_changes(versions: Versions<'_>, earlier: Option<&EntryRow>) -> Optio
     let mut merged = callers(versions.copy);
     let before = callers(earlier);
     let now = callers(versions.source);
-    retain(&mut merged, &|name, _| now.contains_key(name) || !before.contains_key(name));
+    merged.retain(|name, _| now.contains_key(name) || !before.contains_key(name));
     merged.extend(now.into_iter().filter(|(name, theirs)| before.get(name) != Some(theirs)));
     entry_of(versions, merged)
 }
@@ -47,7 +45,7 @@ pub fn without_deleted(
     let mut kept = callers(Some(entry));
     let theirs = callers(side);
     let count = kept.len();
-    retain(&mut kept, &|caller, own| {
+    kept.retain(|caller, own| {
         theirs.contains_key(caller)
             || Reach::of(own) == Reach::Nothing
             || !was_deleted(&caller.name, &caller.peer)
@@ -58,7 +56,7 @@ pub fn without_deleted(
 /// The copy without the intentions that allow something: the source has deleted the entry.
 pub fn only_denies(copy: &EntryRow) -> Option<EntryRow> {
     let mut kept = callers(Some(copy));
-    retain(&mut kept, &|_, own| Reach::of(own) == Reach::Nothing);
+    kept.retain(|_, own| Reach::of(own) == Reach::Nothing);
     entry_of(Versions { copy: Some(copy), source: None }, kept)
 }
 
@@ -99,21 +97,12 @@ struct CallerKey {
     peer: String,
 }
 
-type Callers = BTreeMap<CallerKey, IntentionSource>;
+type Callers = SortedMap<CallerKey, IntentionSource>;
 
 fn callers(row: Option<&EntryRow>) -> Callers {
     let entry: ServiceIntentions = row.map(read_row).unwrap_or_default();
     let key = |own: &IntentionSource| CallerKey { name: own.name.clone(), peer: own.peer.clone() };
-    entry.sources.iter().map(|source| (key(source), source.clone())).collect_map()
-}
-
-/// Builds the map again, since removal from a tree takes long to compile.
-fn retain(callers: &mut Callers, stays: &dyn Fn(&CallerKey, &IntentionSource) -> bool) {
-    for (caller, intention) in std::mem::take(callers) {
-        if stays(&caller, &intention) {
-            callers.insert(caller, intention);
-        }
-    }
+    entry.sources.iter().map(|source| (key(source), source.clone())).collect()
 }
 
 /// An entry that one side already has stays as it is, byte for byte.

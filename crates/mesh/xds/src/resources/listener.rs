@@ -7,7 +7,7 @@ use tribune_balancer_core::limits::IpNet;
 use tribune_mesh_model::Protocol;
 use tribune_mesh_model::entry::{EscapedSlashesAction, UnderscoresAction};
 use tribune_mesh_model::plan::{Listener, Plan, Role, Site, Split};
-use tribune_ordering::Order as _;
+use tribune_sorted::SortedSet;
 
 use super::lifetime::Lifetimes;
 use super::{rbac, route, tls};
@@ -144,9 +144,8 @@ impl Listeners<'_> {
         site: &Site,
         manager: &HttpManager,
     ) -> Option<FilterChain> {
-        let mut networks: Vec<IpNet> = self.plan.trusted_proxies.iter().map(IpNet::trunc).collect();
-        networks.order();
-        networks.dedup();
+        let networks: SortedSet<IpNet> =
+            self.plan.trusted_proxies.iter().map(IpNet::trunc).collect();
         if networks.is_empty() || !planned.role.is_ingress() {
             return None;
         }

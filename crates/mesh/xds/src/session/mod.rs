@@ -15,12 +15,12 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use tribune_ordering::CollectOrdered as _;
+use tribune_sorted::SortedMap;
 
 use self::subscription::{Delivery, Held, Subscription, WILDCARD};
 use crate::messages::message;
 use crate::snapshot::ResourceType::{Clusters, Endpoints, Listeners, Routes, Secrets};
-use crate::snapshot::{INBOUND, Resource, ResourceType, Snapshot};
+use crate::snapshot::{INBOUND, Resource, ResourceType, Resources, Snapshot};
 use crate::wire::{Protocol, Request, RequestError, Response};
 
 /// For each type: more than the services of a large datacenter.
@@ -36,7 +36,7 @@ pub struct Session {
     subscriptions: BTreeMap<ResourceType, Subscription>,
     last_nonce: u64,
     /// The clusters to which no route of the client leads, with the time of their removal.
-    unused_clusters: BTreeMap<String, Duration>,
+    unused_clusters: SortedMap<String, Duration>,
     /// True for grpc-go: see `preview`.
     pub needs_preview: bool,
 }
@@ -54,7 +54,7 @@ impl Session {
             protocol,
             subscriptions: BTreeMap::new(),
             last_nonce: 0,
-            unused_clusters: BTreeMap::new(),
+            unused_clusters: SortedMap::new(),
             needs_preview: false,
         }
     }
@@ -76,7 +76,7 @@ impl Session {
                 .known
                 .into_iter()
                 .map(|(name, version)| (name, Held::earlier(version)))
-                .collect_map();
+                .collect();
         }
         if subscription.names.len().max(subscription.held.len()) > NAMES_MAX {
             return Err(RequestError::TooManyNames(NAMES_MAX));
@@ -123,12 +123,8 @@ impl Session {
     fn note_unused_clusters(&mut self, snapshot: &Snapshot, now: Duration) {
         let is_settled = snapshot.is_whole() && self.has_current_routes(snapshot);
         let Some(clusters) = self.subscriptions.get(&Clusters) else { return };
-        let is_gone = |name: &str| !snapshot.of(Clusters).contains_key(name);
-        for (name, removal) in std::mem::take(&mut self.unused_clusters) {
-            if is_gone(&name) && clusters.held.contains_key(&name) {
-                self.unused_clusters.insert(name, removal);
-            }
-        }
+        let is_gone = |name: &&String| !snapshot.of(Clusters).contains_key(*name);
+        self.unused_clusters.retain(|name, _| is_gone(&name) && clusters.held.contains_key(name));
         // gRPC asks for clusters by name, and keeps each for as long as a call uses it.
         let delay =
             if clusters.names.contains(WILDCARD) { CLUSTER_REMOVAL_DELAY } else { Duration::ZERO };
@@ -235,16 +231,9 @@ impl Session {
                 }
             }
         } else {
-            let mut first_suspect = None;
-            for (name, resource) in std::mem::take(&mut resources) {
-                if !subscription.has_rejected(&name) {
-                    resources.insert(name, resource);
-                } else if first_suspect.is_none() {
-                    first_suspect = Some((name, resource));
-                }
-            }
+            let mut suspects = resources.remove_if(|name, _| subscription.has_rejected(name));
             if resources.is_empty() && removed.is_empty() {
-                resources.extend(first_suspect);
+                resources.extend(suspects.next());
             }
         }
         let nonce = (self.last_nonce + 1).to_string();
@@ -257,12 +246,12 @@ impl Session {
         kind: ResourceType,
         subscription: &Subscription,
         snapshot: &Snapshot,
-    ) -> (BTreeMap<String, Arc<Resource>>, bool) {
+    ) -> (Resources, bool) {
         // A first list without a resource would delete that from a client that has reconnected.
         let cannot_wait = self.protocol.lists_all(kind) && !subscription.has_responded;
         // gRPC learns the names of its clusters from its routes.
         let asks_by_name = kind == Routes && !self.wants_all(Clusters);
-        let (mut due, mut is_complete) = (BTreeMap::new(), true);
+        let (mut due, mut is_complete) = (Resources::new(), true);
         for (name, resource) in subscription.lacking(snapshot.of(kind)) {
             let is_new = subscription.held.get(name).is_none_or(|held| held.resource.is_none());
             if cannot_wait

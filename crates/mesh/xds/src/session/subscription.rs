@@ -2,11 +2,13 @@
 //!
 //! Invariant: a rejected resource holds up no other one, which may carry a deny.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use tribune_sorted::SortedMap;
+
 use super::preview;
-use crate::snapshot::Resource;
+use crate::snapshot::{Resource, Resources};
 use crate::wire::{Protocol, Request, Response};
 
 pub(super) const WILDCARD: &str = "*";
@@ -15,7 +17,7 @@ pub(super) const WILDCARD: &str = "*";
 #[derive(Default)]
 pub(super) struct Subscription {
     pub names: BTreeSet<String>,
-    pub held: BTreeMap<String, Held>,
+    pub held: SortedMap<String, Held>,
     /// The nonce of the last response, until the client reacts.
     pub unanswered: Option<String>,
     pub rejection: Option<String>,
@@ -108,7 +110,7 @@ impl Subscription {
     }
 
     /// A rejection no longer matters once its resource is gone.
-    pub fn forget_rejections_except(&mut self, current: &BTreeMap<String, Arc<Resource>>) {
+    pub fn forget_rejections_except(&mut self, current: &Resources) {
         self.held
             .retain(|name, held| held.status != Delivery::Rejected || current.contains_key(name));
         self.forget_old_rejection();
@@ -127,7 +129,7 @@ impl Subscription {
     /// The resources that the client wants, and lacks in this version.
     pub fn lacking<'a>(
         &self,
-        all: &'a BTreeMap<String, Arc<Resource>>,
+        all: &'a Resources,
     ) -> impl Iterator<Item = (&'a String, &'a Arc<Resource>)> {
         all.iter().filter(|(name, resource)| match self.held.get(*name) {
             Some(Held { resource: None, .. }) if resource.is_placeholder => false,

@@ -21,10 +21,11 @@ use tribune_balancer::proxy::router::{Backend, now};
 use tribune_balancer::proxy::{Instances, Refusal};
 use tribune_balancer::route::BY_HOST;
 use tribune_balancer::{Selection, Target};
-use tribune_ordering::{CollectOrdered as _, Order as _};
+use tribune_ordering::CollectOrdered as _;
 use tribune_routes::explain::LeftOutInstances;
 use tribune_routes::model::{BackendKey, Subset};
 use tribune_routes::table::Table;
+use tribune_sorted::SortedSet;
 
 use self::families::Families;
 pub use self::feed::Feed;
@@ -231,16 +232,15 @@ impl Backends {
 
     fn follow_sources(&mut self, service: &str) {
         let needed = self.slots_of(service).filter_map(|slot| self.source_of(slot));
-        let mut needed: Vec<Source> = needed.collect();
-        needed.order();
-        needed.dedup();
+        let needed: SortedSet<Source> = needed.collect();
         let first = Source { service: service.to_owned(), ..Source::default() };
         let known = self.followed.range(first..).map(|(source, _)| source);
-        let known: Vec<Source> = known.take_while(|of| of.service == service).cloned().collect();
-        for source in known.iter().filter(|source| needed.binary_search(source).is_err()) {
+        let known: SortedSet<Source> =
+            known.take_while(|of| of.service == service).cloned().collect();
+        for source in known.iter().filter(|source| !needed.contains(*source)) {
             self.followed.remove(source);
         }
-        for source in needed.iter().filter(|source| known.binary_search(source).is_err()) {
+        for source in needed.iter().filter(|source| !known.contains(*source)) {
             self.followed.insert(source.clone(), Followed::default());
             self.new_sources.push_back(source.clone());
             self.owner.take().into_iter().for_each(Waker::wake);
