@@ -1,15 +1,16 @@
 //! Adds the names of instances to the warnings that leave them out. A table knows only sets of
 //! tags, so whoever has the instances supplies their names.
 
-use std::collections::BTreeMap;
 use std::fmt;
+
+use tribune_sorted::SortedMap;
 
 use crate::model::Warning;
 
 /// The instances that are left out, by the warning that says why.
 #[derive(Default)]
 pub struct LeftOutInstances {
-    by_warning: BTreeMap<Warning, InstanceNames>,
+    by_warning: SortedMap<Warning, InstanceNames>,
 }
 
 #[derive(Default)]

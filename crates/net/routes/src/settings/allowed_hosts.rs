@@ -1,9 +1,8 @@
 //! Which hosts the tags of a service may claim. The entry `*` is for all services, except where an
 //! entry for one service names a narrower part of it: that part is reserved.
 
-use std::collections::BTreeMap;
-
 use tribune_balancer_core::matcher::host;
+use tribune_sorted::SortedMap;
 
 use super::block::{Block, SettingsError};
 use crate::model::Condition;
@@ -12,7 +11,7 @@ use crate::model::Condition;
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct AllowedHosts {
     /// The names of services are in lower case.
-    by_service: BTreeMap<String, Vec<String>>,
+    by_service: SortedMap<String, Vec<String>>,
     shared: Vec<String>,
     reserved: Vec<String>,
 }
@@ -65,7 +64,7 @@ impl AllowedHosts {
     pub(super) fn read(top: &mut Block<'_>) -> Result<Option<AllowedHosts>, SettingsError> {
         const KEY: &str = "allowed_hosts";
         let is_list = top.value(KEY).is_some_and(|value| value.get(0).unwrap_or(value).is_string());
-        let mut by_service = BTreeMap::<String, Vec<String>>::new();
+        let mut by_service = SortedMap::<String, Vec<String>>::new();
         if is_list {
             by_service.insert("*".to_owned(), top.list(KEY)?);
         } else if let Some(mut block) = top.block(KEY)? {

@@ -2,7 +2,7 @@
 //! be a list of objects, and a list may be its only item, since HCL writes them so.
 //! Invariant: an error repeats no value that may be secret.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use ipnet::IpNet;
@@ -10,7 +10,7 @@ use serde_json::{Map, Value};
 use tribune_api::duration::GoDuration;
 use tribune_api::suggestions::nearest;
 use tribune_balancer_core::limits::parse_network;
-use tribune_ordering::CollectOrdered as _;
+use tribune_sorted::SortedMap;
 
 use crate::model::{Pattern, joined};
 
@@ -26,7 +26,7 @@ pub struct SettingsError {
 pub(super) struct Block<'a> {
     /// Empty at the top.
     place: String,
-    members: BTreeMap<&'a str, &'a Value>,
+    members: SortedMap<&'a str, &'a Value>,
     /// The keys that somebody has asked for.
     known: BTreeSet<&'a str>,
 }
@@ -40,7 +40,7 @@ pub(super) trait Setting: Sized {
 
 impl<'a> Block<'a> {
     pub fn top(object: &'a Map<String, Value>) -> Block<'a> {
-        let members = object.iter().map(|(key, value)| (key.as_str(), value)).collect_map();
+        let members = object.iter().map(|(key, value)| (key.as_str(), value)).collect();
         Block { place: String::new(), members, known: BTreeSet::new() }
     }
 
@@ -158,7 +158,7 @@ impl<'a> Block<'a> {
 
     fn inner(&self, key: &str, objects: &'a [Value]) -> Result<Block<'a>, SettingsError> {
         let mut inner =
-            Block { place: self.place_of(key), members: BTreeMap::new(), known: BTreeSet::new() };
+            Block { place: self.place_of(key), members: SortedMap::new(), known: BTreeSet::new() };
         for object in objects {
             let object = object.as_object().ok_or_else(|| self.error(key, "must be a block"))?;
             for (name, value) in object {

@@ -91,7 +91,7 @@ impl<'a> ProtectedHosts<'a> {
 
     /// A pattern is not compared with whole names, because its TCP route yields to them.
     fn contains(&self, test: &Condition) -> bool {
-        let Some(name) = whole_name(test) else { return self.patterns.contains(&test) };
+        let Some(name) = whole_name(test) else { return self.patterns.contains(test) };
         let request = handshake("", name);
         self.names.contains(name) || self.patterns.iter().any(|pattern| pattern.matches(&request))
     }

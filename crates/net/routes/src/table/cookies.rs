@@ -1,9 +1,8 @@
 //! Finds routes that overwrite each other's sticky cookie: a browser keeps one value for each host,
 //! name and path.
 
-use std::collections::BTreeMap;
-
 use tribune_ordering::Order as _;
+use tribune_sorted::SortedMap;
 
 use super::merge::warning;
 use crate::model::{Action, Effect, Forward, Origin, Problem, Route, Warning};
@@ -16,7 +15,7 @@ pub(super) fn warnings<'a>(routes: impl Iterator<Item = &'a Route>) -> Vec<Warni
     }));
     // A route without a host meets all others, so it must be known before them.
     sticky.order_by_key(|(route, _)| route.condition.is_bound_to_hosts());
-    let (mut owners, mut warnings) = (BTreeMap::<_, &Route>::new(), Vec::new());
+    let (mut owners, mut warnings) = (SortedMap::<_, &Route>::new(), Vec::new());
     for (route, cookie) in sticky {
         let hosts = match &cookie.domain {
             Some(domain) => vec![domain.as_str()],

@@ -4,7 +4,7 @@
 //! version. If two versions would each take something from the other, the older one stays.
 //! Invariant: at least one version stays, so a route that is bad in all of them still answers 503.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use tribune_ordering::CollectOrdered as _;
 use tribune_sorted::{SortedMap, SortedSet};
@@ -19,13 +19,13 @@ use crate::settings::TagSettings;
 #[derive(Default)]
 pub(super) struct Assessment {
     working: Coverage,
-    faults: BTreeMap<Fault, Problem>,
+    faults: SortedMap<Fault, Problem>,
 }
 
 /// What some instances serve.
 #[derive(Default)]
 struct Coverage {
-    subjects: BTreeSet<Subject>,
+    subjects: SortedSet<Subject>,
     hosts: Hosts,
     /// The hosts of the routes that name no listener.
     hosts_on_all_listeners: Hosts,
@@ -74,7 +74,7 @@ fn harmful_to_earlier(
 ) -> SortedMap<usize, Vec<Warning>> {
     let mut harmful = SortedMap::new();
     let mut served = Coverage::default();
-    let mut admitted_faults = BTreeSet::new();
+    let mut admitted_faults = SortedSet::<&Fault>::new();
     for &(position, version) in versions {
         // A version without a route would get requests only through the others' routes.
         let is_useless = !version.working.has_routes() && served.has_routes();

@@ -2,7 +2,6 @@
 //! Traefik's do so only if they are one router with one service; otherwise they conflict.
 //! The route of a healthy instance comes before the others.
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use tribune_ordering::CollectOrdered as _;
@@ -56,9 +55,9 @@ impl MatchKey {
 }
 
 /// The routes are in the order of their services' names, and for each the latest comes first.
-pub(super) fn merge(candidates: &[&Candidate]) -> Option<(Candidate, BTreeSet<Warning>)> {
+pub(super) fn merge(candidates: &[&Candidate]) -> Option<(Candidate, SortedSet<Warning>)> {
     let first = *candidates.first()?;
-    let mut warnings = BTreeSet::new();
+    let mut warnings = SortedSet::new();
     let (route, mut standing) = match first.route.origin {
         _ if candidates.len() == 1 => (first.route.clone(), first.standing.clone()),
         Origin::Fabio { .. } => {
@@ -85,7 +84,10 @@ pub(super) fn merge(candidates: &[&Candidate]) -> Option<(Candidate, BTreeSet<Wa
 }
 
 /// A service whose route is closed or down leaves the pool to the others.
-fn pool_members<'a>(all: &[&'a Candidate], warnings: &mut BTreeSet<Warning>) -> Vec<&'a Candidate> {
+fn pool_members<'a>(
+    all: &[&'a Candidate],
+    warnings: &mut SortedSet<Warning>,
+) -> Vec<&'a Candidate> {
     let closed = all.iter().filter(|member| member.route.is_closed());
     let closed: SortedSet<_> = closed.map(|member| member.route.origin.service()).collect();
     let (left_out, mut members): (Vec<&Candidate>, Vec<&Candidate>) =
@@ -103,9 +105,9 @@ fn pool_members<'a>(all: &[&'a Candidate], warnings: &mut BTreeSet<Warning>) -> 
 /// to a healthy service whose router is open.
 fn eligible_routers<'a>(
     all: &[&'a Candidate],
-    warnings: &mut BTreeSet<Warning>,
+    warnings: &mut SortedSet<Warning>,
 ) -> Vec<&'a Candidate> {
-    let mut exclusions = BTreeSet::new();
+    let mut exclusions = SortedSet::new();
     let members = pool_members(all, &mut exclusions);
     // A closed or unhealthy router is among the members only if there is no better one.
     let lacks_working_router =
@@ -113,12 +115,12 @@ fn eligible_routers<'a>(
     if lacks_working_router {
         return all.to_vec();
     }
-    warnings.append(&mut exclusions);
+    warnings.extend(exclusions);
     members
 }
 
 /// A pool has the protections of all its members, since a request may reach any of them.
-fn pool(first: &Route, routes: &[&Route], warnings: &mut BTreeSet<Warning>) -> Route {
+fn pool(first: &Route, routes: &[&Route], warnings: &mut SortedSet<Warning>) -> Route {
     if let Some(closed) = routes.iter().copied().find(|route| route.is_closed()) {
         let open = routes.iter().filter(|route| !route.is_closed());
         warnings.extend(open.map(|route| conflict(route, closed, Effect::Closed)));
@@ -147,7 +149,7 @@ fn pool(first: &Route, routes: &[&Route], warnings: &mut BTreeSet<Warning>) -> R
 
 /// Of routers with different names, the leader keeps the requests. It also gets the protections of
 /// its services' other routers, which may be versions of it and lead to the same instances.
-fn router(leader: &Candidate, all: &[&Candidate], warnings: &mut BTreeSet<Warning>) -> Route {
+fn router(leader: &Candidate, all: &[&Candidate], warnings: &mut SortedSet<Warning>) -> Route {
     let first = &leader.route;
     let mut merged = first.clone();
     let pool_name = |route: &Route| route.action.backends().next().map(|key| key.subset.clone());

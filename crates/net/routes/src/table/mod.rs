@@ -25,11 +25,11 @@ mod versions;
 mod yielding;
 
 use std::borrow::Cow;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::sync::{Arc, OnceLock};
 
 use tribune_balancer_core::matcher::{host, path};
-use tribune_sorted::SortedSet;
+use tribune_sorted::{SortedMap, SortedSet};
 
 pub use self::entry::{Entry, RouteId, TlsHost, is_dns_name};
 use self::index::Index;
@@ -69,7 +69,7 @@ pub struct Table {
 struct Group {
     services: Arc<BTreeSet<String>>,
     entry: Option<Arc<Entry>>,
-    warnings: Arc<BTreeSet<Warning>>,
+    warnings: Arc<SortedSet<Warning>>,
 }
 
 /// What one change of a table has done. A route that changes is removed and added.
@@ -230,10 +230,10 @@ impl Table {
     }
 
     /// The tags of a service's instances that are left out, each with the warnings that say why.
-    pub fn left_out_tags(&self, service: &str) -> BTreeMap<&[String], &[Warning]> {
+    pub fn left_out_tags(&self, service: &str) -> SortedMap<&[String], &[Warning]> {
         match (self.services.get(service), self.resolved.get(service)) {
             (Some(service), Some(resolved)) => resolved.left_out_tags(service),
-            _ => BTreeMap::new(),
+            _ => SortedMap::new(),
         }
     }
 
@@ -434,7 +434,7 @@ impl Table {
         self.names.set_uses(name, &old.foreign_names, &new.foreign_names);
         self.demands.replace(old.demand_bytes, new.demand_bytes);
         changes.services_resolved.insert(name.to_owned());
-        changes.warnings.extend(new.warnings.difference(&old.warnings).cloned());
+        changes.add_new_warnings(&new.warnings, &old.warnings);
         let added = new.routes.keys().filter(|key| !old.routes.contains_key(*key));
         for key in old.routes.keys().chain(added) {
             let routes = new.routes.get(key);
@@ -471,7 +471,7 @@ impl Table {
             changes.routes_added.push(new.clone());
             changes.routes_removed.extend(group.entry.replace(new));
         }
-        changes.warnings.extend(warnings.difference(&group.warnings).cloned());
+        changes.add_new_warnings(&warnings, &group.warnings);
         group.warnings = Arc::new(warnings);
         self.groups.insert(key, group);
     }
@@ -485,6 +485,10 @@ impl Changes {
     /// Backends and hosts change only together with routes.
     pub fn is_empty(&self) -> bool {
         self.routes_added.is_empty() && self.routes_removed.is_empty() && self.warnings.is_empty()
+    }
+
+    fn add_new_warnings(&mut self, now: &SortedSet<Warning>, before: &SortedSet<Warning>) {
+        self.warnings.extend(now.iter().filter(|warning| !before.contains(*warning)).cloned());
     }
 }
 

@@ -3,11 +3,11 @@
 //! Invariant: a service that may not share a name has no effect on the routes that use it.
 //! A left-out instance supplies definitions only if all versions of its service define the same.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use tribune_ordering::Order as _;
-use tribune_sorted::SortedMap;
+use tribune_sorted::{SortedMap, SortedSet};
 
 use super::claims;
 use super::maps::ArcMap;
@@ -173,13 +173,13 @@ impl Names {
         affected
     }
 
-    pub fn set_uses(&mut self, service: &str, old: &BTreeSet<Name>, new: &BTreeSet<Name>) {
-        for name in new.difference(old) {
+    pub fn set_uses(&mut self, service: &str, old: &SortedSet<Name>, new: &SortedSet<Name>) {
+        for name in new.iter().filter(|name| !old.contains(*name)) {
             let mut users = self.users.take(name);
             users.insert(service.to_owned(), Arc::new(()));
             self.users.insert(name.clone(), Arc::new(users));
         }
-        for name in old.difference(new) {
+        for name in old.iter().filter(|name| !new.contains(*name)) {
             let mut users = self.users.take(name);
             users.remove(service);
             if !users.is_empty() {
@@ -340,8 +340,8 @@ fn shared_definitions(
     service: &Service,
     left_out: &BTreeSet<usize>,
     tags: &TagSettings,
-) -> BTreeMap<Name, Definition> {
-    let mut all = BTreeMap::new();
+) -> SortedMap<Name, Definition> {
+    let mut all = SortedMap::new();
     for (name, middleware) in service.middlewares(left_out, tags) {
         all.insert(Name::Middleware(name.to_owned()), Definition::Middleware(middleware.clone()));
     }
@@ -352,7 +352,7 @@ fn shared_definitions(
 }
 
 /// The shared definitions of all versions, and the latest rule of each router.
-fn all_definitions(service: &Service, tags: &TagSettings) -> BTreeMap<Name, Definition> {
+fn all_definitions(service: &Service, tags: &TagSettings) -> SortedMap<Name, Definition> {
     let left_out = BTreeSet::new();
     let mut all = shared_definitions(service, &left_out, tags);
     for declarations in service.declarations(&left_out) {

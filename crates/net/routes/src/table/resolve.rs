@@ -1,11 +1,11 @@
 //! Turns what the instances of one service declare into routes: follows the names of middlewares
 //! and services, settles disagreements among the instances, and applies the operator's rules.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use tribune_ordering::Order as _;
-use tribune_sorted::SortedMap;
+use tribune_sorted::{SortedMap, SortedSet};
 
 use super::faults::{self, Assessment};
 use super::memory::Budget;
@@ -26,9 +26,9 @@ use crate::settings::{Settings, doubts};
 pub(super) struct Resolved {
     /// For each key, the latest instance's routes come first. All are healthy, or none is.
     pub routes: SortedMap<Arc<MatchKey>, Vec<Candidate>>,
-    pub warnings: BTreeSet<Warning>,
+    pub warnings: SortedSet<Warning>,
     /// The names that it has looked for in other services.
-    pub foreign_names: BTreeSet<Name>,
+    pub foreign_names: SortedSet<Name>,
     /// The positions of the service's versions whose instances belong to no backend.
     pub left_out: BTreeSet<usize>,
     /// The warnings about each version that is left out for its faults, by its position.
@@ -54,7 +54,7 @@ pub(super) struct Inputs<'a> {
 #[derive(Default)]
 pub(super) struct WithdrawnVersions {
     pub positions: BTreeSet<usize>,
-    foreign_names: BTreeSet<Name>,
+    foreign_names: SortedSet<Name>,
     demand_bytes: usize,
 }
 
@@ -80,7 +80,7 @@ struct Resolver<'a> {
     settings: &'a Settings,
     names: &'a Names,
     suppliers: Suppliers,
-    foreign_names: BTreeSet<Name>,
+    foreign_names: SortedSet<Name>,
     /// Of the current route.
     parts_left: usize,
     budget: Budget,
@@ -148,8 +148,8 @@ impl Resolved {
     pub fn left_out_tags<'a>(
         &'a self,
         service: &'a Service,
-    ) -> BTreeMap<&'a [String], &'a [Warning]> {
-        let mut left_out = BTreeMap::new();
+    ) -> SortedMap<&'a [String], &'a [Warning]> {
+        let mut left_out = SortedMap::new();
         if self.fault_warnings.is_empty() && self.memory_warning.is_none() {
             return left_out;
         }
@@ -290,7 +290,7 @@ impl<'a> Resolver<'a> {
             settings,
             names,
             suppliers,
-            foreign_names: BTreeSet::new(),
+            foreign_names: SortedSet::new(),
             parts_left: 0,
             budget: Budget::new(allowance_bytes),
             guards: SortedMap::new(),
@@ -306,7 +306,7 @@ impl<'a> Resolver<'a> {
             let route = self.route(declared, declarations);
             // This copy is only measured and assessed. The route itself is admitted later, after it
             // has been merged with the other versions.
-            let mut warnings = BTreeSet::new();
+            let mut warnings = SortedSet::new();
             let admitted = admit(route.clone(), Effect::Closed, self.settings, &mut warnings);
             let confined = admitted.as_ref().map_or(&route, |candidate| &candidate.route);
             self.budget.charge(footprint::of_route(confined))?;
@@ -440,7 +440,7 @@ fn admit(
     mut route: Route,
     if_closed: Effect,
     settings: &Settings,
-    warnings: &mut BTreeSet<Warning>,
+    warnings: &mut SortedSet<Warning>,
 ) -> Option<Candidate> {
     let mut problems = Vec::new();
     let is_admitted = claims::admit(&mut route, settings, &mut problems);

@@ -2,7 +2,7 @@
 //! their regular expressions, and a set that does not fit into the service's memory is not kept.
 
 use std::cmp::Reverse;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use tribune_ordering::Order as _;
@@ -29,7 +29,7 @@ pub struct Registration<'a> {
 
 #[derive(Default)]
 pub(super) struct Service {
-    by_tags: BTreeMap<Vec<String>, TagSet>,
+    by_tags: SortedMap<Vec<String>, TagSet>,
     /// The different things that the instances declare: the healthy first, then the latest.
     versions: Vec<Arc<Version>>,
     /// The positions of all versions, in the order of their earliest registrations.
@@ -81,7 +81,7 @@ struct VersionReader<'a> {
     old: Option<&'a Service>,
     budget: Budget,
     /// Each instance may have tags of its own, so a version is compared with only a few others.
-    by_outline: BTreeMap<Outline, Vec<NumberedVersion>>,
+    by_outline: SortedMap<Outline, Vec<NumberedVersion>>,
     version_count: usize,
     /// The regular expressions of the versions so far.
     patterns: BTreeSet<Pattern>,
@@ -263,7 +263,7 @@ impl<'a> VersionReader<'a> {
             settings,
             old,
             budget: Budget::new(allowance_bytes),
-            by_outline: BTreeMap::new(),
+            by_outline: SortedMap::new(),
             version_count: 0,
             patterns: BTreeSet::new(),
             compiled: old.map(|old| old.patterns.clone()).unwrap_or_default(),
@@ -374,7 +374,7 @@ fn sets_of_tags<'a>(instances: &[Registration<'a>]) -> Vec<ReadSet<'a>> {
 }
 
 /// Orders the versions by their earliest registrations, so scaling one up does not make it newer.
-fn positions_by_age(by_tags: &BTreeMap<Vec<String>, TagSet>) -> Vec<usize> {
+fn positions_by_age(by_tags: &SortedMap<Vec<String>, TagSet>) -> Vec<usize> {
     let mut sets: Vec<&TagSet> = by_tags.values().collect();
     sets.order_by_key(|set| (set.first_index, Reverse(set.position)));
     let mut seen = BTreeSet::new();

@@ -1,7 +1,7 @@
 //! What only a walk through the whole table can tell. Reports and metrics ask for it every few
 //! seconds, so a table keeps it until its routes change.
 
-use std::collections::BTreeSet;
+use tribune_sorted::SortedSet;
 
 use super::{Table, bypasses, cookies};
 use crate::model::{BackendKey, Warning};
@@ -32,7 +32,7 @@ impl Summary {
 }
 
 fn warnings(table: &Table) -> Vec<Warning> {
-    let mut warnings = BTreeSet::new();
+    let mut warnings = SortedSet::new();
     for (_, service) in table.resolved.iter() {
         warnings.extend(service.warnings.iter().cloned());
     }

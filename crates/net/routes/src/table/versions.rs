@@ -2,7 +2,7 @@
 //! share their Traefik service, so every router that stays leads to all of them.
 //! Invariant: a router keeps each kind of protection for as long as any version has it.
 
-use std::collections::{BTreeMap, BTreeSet};
+use tribune_sorted::{SortedMap, SortedSet};
 
 use super::guards;
 use super::merge::{MatchKey, add_splits, warning};
@@ -22,9 +22,9 @@ struct Latest {
 pub(super) fn settle(
     declared: Vec<(usize, Route)>,
     is_down: bool,
-    warnings: &mut BTreeSet<Warning>,
+    warnings: &mut SortedSet<Warning>,
 ) -> Vec<Route> {
-    let mut routers = BTreeMap::new();
+    let mut routers = SortedMap::new();
     let mut routes = Vec::<Route>::new();
     for (version, route) in declared {
         if let Some(name) = router_name(&route) {
@@ -68,7 +68,7 @@ impl Latest {
         &self,
         routes: &mut [Route],
         older: &Route,
-        warnings: &mut BTreeSet<Warning>,
+        warnings: &mut SortedSet<Warning>,
     ) -> bool {
         let (mut is_covered, mut is_same) = (false, false);
         for position in &self.positions {

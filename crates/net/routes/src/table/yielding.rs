@@ -3,10 +3,10 @@
 //! that the balancer lacks. Any other route pays only for a look at its [`Standing`].
 //! Invariant: a protected path of a service that is down does not become open at another service.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use tribune_balancer_core::matcher::host;
+use tribune_sorted::SortedMap;
 
 use super::Entry;
 use super::guards::{has_guards_of, has_shared_guards, is_guarded, is_guarded_like};
@@ -32,7 +32,7 @@ pub(crate) struct Standing {
 /// The lowest priorities among the routers with `tls` of one service.
 #[derive(Default)]
 pub(super) struct TlsRouters {
-    by_host: BTreeMap<String, Priority>,
+    by_host: SortedMap<String, Priority>,
     of_patterns: Option<Priority>,
     of_all: Option<Priority>,
 }
