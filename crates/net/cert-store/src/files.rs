@@ -3,7 +3,7 @@
 //! Invariant: a change counts once two checks in a row have seen the same files. A program can
 //! therefore replace a certificate and its key one after the other.
 
-use std::collections::{BTreeMap, HashMap, HashSet};
+use std::collections::{HashMap, HashSet};
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -11,6 +11,7 @@ use std::sync::Arc;
 use tribune_base::file_stamp::FileStamp;
 use tribune_client::tls::TlsError;
 use tribune_pki::CertificateInfo;
+use tribune_sorted::SortedMap;
 
 use crate::certificate::Certificate;
 use crate::layout::{self, Listing};
@@ -59,7 +60,7 @@ pub struct LoadedFiles {
     /// The directories below it that cannot be read. Their earlier certificates stay in use.
     unreadable: HashSet<PathBuf>,
     /// The pairs in the directory, by their certificate file.
-    found: BTreeMap<PathBuf, WatchedPair>,
+    found: SortedMap<PathBuf, WatchedPair>,
 }
 
 #[derive(Clone)]

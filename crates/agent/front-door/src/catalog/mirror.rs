@@ -1,18 +1,20 @@
 //! The instances with routing tags, by service. It is pure: updates go in, and the services that
 //! have changed come out.
 
-use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
+use std::collections::{BTreeSet, HashMap, HashSet};
+use std::ops::Bound;
 
 use tribune_api::health::CheckServiceNode;
 use tribune_edge::SharedRow;
 use tribune_routes::settings::Settings;
 use tribune_routes::tags::has_routing_tags;
+use tribune_sorted::{SortedMap, SortedSet};
 
 #[derive(Debug, Default)]
 pub(crate) struct Mirror {
     rows: HashMap<RowId, Row>,
     /// One set for all services, since a map for each would be larger than its few rows.
-    by_service: BTreeSet<(String, RowId)>,
+    by_service: SortedSet<(String, RowId)>,
     /// All nodes of the catalog, in lower case.
     nodes: BTreeSet<String>,
 }
@@ -48,7 +50,7 @@ pub(crate) enum ResetCause {
 }
 
 /// The services that have changed, each with the nodes of its instances that have left the cluster.
-pub(crate) type Changed = BTreeMap<String, BTreeSet<String>>;
+pub(crate) type Changed = SortedMap<String, BTreeSet<String>>;
 
 impl Row {
     /// None if it declares no route. A sidecar does not, although it inherits its service's tags.
@@ -119,7 +121,8 @@ impl Mirror {
     }
 
     fn ids<'a>(&'a self, service: &'a str) -> impl Iterator<Item = &'a RowId> {
-        let from_first = self.by_service.range((service.to_owned(), RowId::default())..);
+        let first = (service.to_owned(), RowId::default());
+        let from_first = self.by_service.iter_from(Bound::Included(&first));
         from_first.take_while(move |(name, _)| name == service).map(|(_, id)| id)
     }
 }

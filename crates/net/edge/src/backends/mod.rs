@@ -9,6 +9,7 @@ mod source;
 pub(crate) mod status;
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
+use std::ops::Bound;
 use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
@@ -25,7 +26,7 @@ use tribune_ordering::CollectOrdered as _;
 use tribune_routes::explain::LeftOutInstances;
 use tribune_routes::model::{BackendKey, Subset};
 use tribune_routes::table::Table;
-use tribune_sorted::SortedSet;
+use tribune_sorted::{SortedMap, SortedSet};
 
 use self::families::Families;
 pub use self::feed::Feed;
@@ -39,18 +40,18 @@ use crate::config::Config;
 pub(crate) struct Backends {
     families: Families,
     /// By key, and by whether they carry whole connections.
-    slots: BTreeMap<(BackendKey, bool), Arc<Slot>>,
+    slots: SortedMap<(BackendKey, bool), Arc<Slot>>,
     /// For `service = "*"`.
     by_host: Arc<Slot>,
     named_by_host: Option<mpsc::Receiver<Instances>>,
     /// The instances whose tags declare routes, by service.
-    declared: BTreeMap<String, Rows>,
-    followed: BTreeMap<Source, Followed>,
+    declared: SortedMap<String, Rows>,
+    followed: SortedMap<Source, Followed>,
     /// The sources that the owner does not follow yet.
     new_sources: VecDeque<Source>,
     owner: Option<Waker>,
     /// The services whose backends must be filled again, each with the slots that it just lost.
-    stale: BTreeMap<String, Vec<Arc<Slot>>>,
+    stale: SortedMap<String, Vec<Arc<Slot>>>,
 }
 
 /// A route's handle to a backend. A reload may put another backend there.
@@ -72,14 +73,14 @@ impl Backends {
     pub fn new(config: Arc<Config>) -> Backends {
         let mut backends = Backends {
             families: Families::new(config),
-            slots: BTreeMap::new(),
+            slots: SortedMap::new(),
             by_host: Arc::new(Slot { key: BackendKey::of(BY_HOST), backend: None.into() }),
             named_by_host: None,
-            declared: BTreeMap::new(),
-            followed: BTreeMap::new(),
+            declared: SortedMap::new(),
+            followed: SortedMap::new(),
             new_sources: VecDeque::new(),
             owner: None,
-            stale: BTreeMap::new(),
+            stale: SortedMap::new(),
         };
         backends.renew_by_host();
         backends
@@ -222,7 +223,7 @@ impl Backends {
     }
 
     fn slots_of<'a>(&'a self, service: &'a str) -> impl Iterator<Item = &'a Arc<Slot>> {
-        let from_first = self.slots.range((BackendKey::of(service), false)..);
+        let from_first = self.slots.iter_from(Bound::Included(&(BackendKey::of(service), false)));
         from_first.map(|(_, slot)| slot).take_while(move |slot| slot.key.service == service)
     }
 
@@ -234,7 +235,7 @@ impl Backends {
         let needed = self.slots_of(service).filter_map(|slot| self.source_of(slot));
         let needed: SortedSet<Source> = needed.collect();
         let first = Source { service: service.to_owned(), ..Source::default() };
-        let known = self.followed.range(first..).map(|(source, _)| source);
+        let known = self.followed.iter_from(Bound::Included(&first)).map(|(source, _)| source);
         let known: SortedSet<Source> =
             known.take_while(|of| of.service == service).cloned().collect();
         for source in known.iter().filter(|source| !needed.contains(*source)) {

@@ -1,6 +1,6 @@
 //! Reports each instance once, however many backends have it.
 
-use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
+use std::collections::{BTreeSet, HashMap, HashSet};
 use std::net::SocketAddr;
 use std::sync::Arc;
 
@@ -8,6 +8,7 @@ use tribune_api::balancing::{BalancedInstance, BalancedService};
 use tribune_balancer::LoadBalancer;
 use tribune_balancer::route::BY_HOST;
 use tribune_routes::model::Subset;
+use tribune_sorted::SortedMap;
 
 use super::{LeftOutRow, Slot};
 
@@ -41,7 +42,7 @@ pub(crate) fn of(
     balancer: &LoadBalancer,
 ) -> Vec<BalancedService> {
     let datacenter = &balancer.datacenter;
-    let mut reports = BTreeMap::<String, Report>::new();
+    let mut reports = SortedMap::<String, Report>::new();
     for slot in slots {
         let Some(backend) = slot.backend.load_full() else { continue };
         let (key, family) = (&slot.key, backend.family());

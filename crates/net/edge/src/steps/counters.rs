@@ -1,14 +1,15 @@
 //! What the limits of routes have counted. Invariant: a count lasts while a route for the same
 //! requests has a limit, whatever else changes in that route or around it.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::HashMap;
 use std::sync::{Arc, Mutex, Weak};
 
 use tribune_routes::model::{Condition, Route, Step, Transport};
+use tribune_sorted::SortedMap;
 
 #[derive(Default)]
 pub(crate) struct Counters {
-    by_place: BTreeMap<LimitPlace, Weak<Counter>>,
+    by_place: SortedMap<LimitPlace, Weak<Counter>>,
     /// Unused entries are removed each time that the map has doubled.
     cleaning_size: usize,
     last_id: u64,
