@@ -1,6 +1,6 @@
 //! Turns the write of a client into a command, if the client may make it and no chain breaks.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
 use tribune_mesh_model::codec::Keyword;
@@ -10,7 +10,7 @@ use tribune_mesh_model::entry::{
 };
 use tribune_mesh_model::intention::ApiIntention;
 use tribune_mesh_model::{EntryTables, Protocol, WILDCARD, kind};
-use tribune_ordering::CollectOrdered as _;
+use tribune_sorted::SortedMap;
 use tribune_state::acl::{Access, Denial};
 use tribune_state::config_entry::{EntryCommand, EntryKey};
 use tribune_state::copies::IntentionId;
@@ -270,8 +270,11 @@ pub fn check_graph(
 fn listener_protocols<'a>(
     entries: &EntryTables,
     services: &'a [String],
-) -> BTreeMap<&'a String, Vec<Keyword<Protocol>>> {
-    let mut found = services.iter().map(|service| (service, Vec::new())).collect_map();
+) -> SortedMap<&'a String, Vec<Keyword<Protocol>>> {
+    let mut found = SortedMap::new();
+    for service in services {
+        found.insert(service, Vec::new());
+    }
     for row in entries.list(kind::INGRESS) {
         if !row.links.iter().any(|link| found.contains_key(link)) {
             continue;

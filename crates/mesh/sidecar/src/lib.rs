@@ -27,7 +27,6 @@ mod tests;
 pub mod tls;
 pub mod traces;
 
-use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -42,6 +41,7 @@ use tribune_mesh_model::stream::{
     ALIVE_INTERVAL_S, Certificate, NOTE_CANNOT_LISTEN, REVOKED_WARNING, Report, Update,
 };
 use tribune_request_log::TraceSettings;
+use tribune_sorted::SortedMap;
 
 use self::access_log::AccessLog;
 use self::backends::Backends;
@@ -95,7 +95,7 @@ pub fn run(options: Options, mut updates: mpsc::Receiver<Update>, reporter: Box<
         reporter,
         sign_of_life: JoinSet::new(),
         plan: Plan::default(),
-        identities: BTreeMap::new(),
+        identities: SortedMap::new(),
         backends: Backends::default(),
         ports: Vec::new(),
         access_log: None,
@@ -135,7 +135,7 @@ struct Sidecar {
     monitor: Arc<Monitor>,
     plan: Plan,
     /// By service.
-    identities: BTreeMap<String, Arc<Identity>>,
+    identities: SortedMap<String, Arc<Identity>>,
     backends: Backends,
     ports: Vec<Port>,
     access_log: Option<Arc<AccessLog>>,

@@ -1,6 +1,5 @@
 //! One port of the proxy: what it serves, and whom it lets in.
 
-use std::collections::BTreeMap;
 use std::io;
 use std::net::UdpSocket;
 use std::pin::Pin;
@@ -18,6 +17,7 @@ use tribune_client::tls::chain;
 use tribune_mesh_model::entry::MeshHttp;
 use tribune_mesh_model::plan::{self, Role, Rule, SourceKind};
 use tribune_mesh_rules::intention::Policy;
+use tribune_sorted::SortedMap;
 use tribune_state::connect::FailureCause;
 
 use crate::access_log::AccessLog;
@@ -72,7 +72,7 @@ impl Sites {
     pub fn new(
         planned: &plan::Listener,
         http: &MeshHttp,
-        identities: &BTreeMap<String, Arc<Identity>>,
+        identities: &SortedMap<String, Arc<Identity>>,
         public_tls: Option<&PublicTls>,
         backends: &[Option<Arc<Planned>>],
         access_log: Option<Arc<AccessLog>>,
@@ -270,7 +270,7 @@ mod tests {
     fn sites(routes: Vec<plan::Route>) -> Sites {
         let sites = vec![plan::Site { routes, ..plan::Site::default() }];
         let planned = plan::Listener { sites, ..plan::Listener::default() };
-        Sites::new(&planned, &MeshHttp::default(), &BTreeMap::new(), None, &[], None)
+        Sites::new(&planned, &MeshHttp::default(), &SortedMap::new(), None, &[], None)
     }
 
     #[test]

@@ -9,6 +9,7 @@ use tribune_mesh_model::plan::Role;
 use tribune_mesh_model::stream::Report;
 use tribune_mesh_rules::intention::Call;
 use tribune_request_log::Recorder;
+use tribune_sorted::SortedMap;
 use tribune_state::acl::is_uuid;
 use tribune_state::connect::{CallReport, ReceivedCalls, SentCalls};
 
@@ -136,7 +137,7 @@ impl Monitor {
     pub fn tick(&self) -> Vec<Report> {
         let state = &mut *self.state();
         state.seconds += 1;
-        let mut by_service = BTreeMap::<String, CallReport>::new();
+        let mut by_service = SortedMap::<String, CallReport>::new();
         for (key, pair) in state.pairs.iter_mut().filter(|(key, _)| !key.source.is_empty()) {
             if let Some(calls) = pair.report(state.seconds, &key.source) {
                 by_service.entry(key.destination.clone()).or_default().received.push(calls);
@@ -228,7 +229,7 @@ fn warn_of_expiry(identity: &Identity) {
 
 /// The value of each series, by its name and its labels.
 #[derive(Default)]
-struct Metrics(BTreeMap<&'static str, BTreeMap<String, u64>>);
+struct Metrics(SortedMap<&'static str, SortedMap<String, u64>>);
 
 impl Metrics {
     fn add(&mut self, name: &'static str, labels: &[(&str, &str)], value: u64) {

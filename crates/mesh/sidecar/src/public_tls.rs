@@ -43,14 +43,13 @@ impl ResolvesServerCert for FilesFirst {
 
 #[cfg(test)]
 mod tests {
-    use std::collections::BTreeMap;
-
     use tokio_rustls::{TlsAcceptor, TlsConnector};
     use tribune_balancer::proxy::router::Router as _;
     use tribune_cert_store::Files;
     use tribune_client::tls::Credentials;
     use tribune_mesh_model::plan::{self, Role};
     use tribune_mesh_model::stream::Certificate;
+    use tribune_sorted::SortedMap;
     use tribune_state::Secret;
 
     use super::*;
@@ -77,7 +76,7 @@ mod tests {
             roots: String::new(),
         };
         let identity = Identity::renew(None, &certificate).unwrap().unwrap();
-        let identities = BTreeMap::from([(String::new(), identity)]);
+        let identities = SortedMap::from_iter([(String::new(), identity)]);
         for (role, name, expected) in [
             (Role::TlsIngress, "shop.example.org", &public),
             (Role::TlsIngress, "shop.ingress.consul", &of_mesh),

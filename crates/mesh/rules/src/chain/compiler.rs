@@ -10,6 +10,7 @@ use tribune_mesh_model::entry::{
     ServiceRoute, ServiceRouter, ServiceSplitter, StoredEntries as _, Subset,
 };
 use tribune_mesh_model::{EntryTables, Protocol, WILDCARD, size};
+use tribune_sorted::SortedMap;
 
 use super::{Chain, ChainError, ChainRequest, ChainRoute, ChainSplit, ChainTarget};
 use crate::or;
@@ -92,7 +93,7 @@ struct Compiler<'a> {
     request: &'a ChainRequest<'a>,
     global_protocol: Keyword<Protocol>,
     /// By service, so that each entry is decoded once.
-    decoded: BTreeMap<String, Arc<ServiceEntries>>,
+    decoded: SortedMap<String, Arc<ServiceEntries>>,
     /// That of all services so far.
     protocol: Option<Protocol>,
     targets: BTreeMap<String, ChainTarget>,
@@ -113,7 +114,7 @@ impl<'a> Compiler<'a> {
             entries,
             request,
             global_protocol: entries.proxy_defaults().protocol().to_lowercase(),
-            decoded: BTreeMap::new(),
+            decoded: SortedMap::new(),
             protocol: None,
             targets: BTreeMap::new(),
             steps: 0,

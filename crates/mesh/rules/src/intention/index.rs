@@ -1,8 +1,7 @@
 //! Finds the deciding intention for many calls, without a search through an entry for each one.
 
-use std::collections::BTreeMap;
-
 use tribune_mesh_model::{EntryTables, WILDCARD, kind};
+use tribune_sorted::SortedMap;
 
 use super::{Call, Intention};
 
@@ -11,12 +10,12 @@ use super::{Call, Intention};
 pub struct IntentionIndex<'a> {
     entries: &'a EntryTables,
     /// The intentions of each decoded entry, by the name of the entry and then of the source.
-    decoded: BTreeMap<&'a str, BTreeMap<String, Intention>>,
+    decoded: SortedMap<&'a str, SortedMap<String, Intention>>,
 }
 
 impl<'a> IntentionIndex<'a> {
     pub fn new(entries: &'a EntryTables) -> IntentionIndex<'a> {
-        IntentionIndex { entries, decoded: BTreeMap::new() }
+        IntentionIndex { entries, decoded: SortedMap::new() }
     }
 
     /// The intention that decides for a call.
@@ -35,7 +34,7 @@ impl<'a> IntentionIndex<'a> {
     fn decode(&mut self, destination: &str) -> Option<&'a str> {
         let row = self.entries.get(kind::INTENTIONS, destination)?;
         self.decoded.entry(&row.name).or_insert_with(|| {
-            let mut by_source = BTreeMap::new();
+            let mut by_source = SortedMap::new();
             for intention in Intention::of_row(row) {
                 if intention.source.peer.is_empty() {
                     by_source.entry(intention.source.name.clone()).or_insert(intention);

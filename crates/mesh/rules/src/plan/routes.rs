@@ -1,6 +1,5 @@
 //! Turns discovery chains into the routes and the targets of a plan.
 
-use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 
 use tribune_mesh_model::codec::Field as _;
@@ -10,6 +9,7 @@ use tribune_mesh_model::plan::{
 };
 use tribune_mesh_model::settings::UpstreamConfig;
 use tribune_mesh_model::{EntryTables, Protocol, size};
+use tribune_sorted::SortedMap;
 
 use crate::chain::{
     self, Chain, ChainError, ChainRequest, ChainRoute, ChainTarget, PLAN_BYTES_MAX, hundredths,
@@ -22,7 +22,7 @@ pub(super) struct Routing<'a> {
     needs_tls13: bool,
     pub targets: Vec<Target>,
     /// The positions in `targets`, by the name of the service or query that they call.
-    positions_by_name: BTreeMap<String, Vec<usize>>,
+    positions_by_name: SortedMap<String, Vec<usize>>,
     bytes: usize,
     pub bytes_max: usize,
 }
@@ -38,7 +38,7 @@ impl<'a> Routing<'a> {
             entries,
             needs_tls13,
             targets: Vec::new(),
-            positions_by_name: BTreeMap::new(),
+            positions_by_name: SortedMap::new(),
             bytes: 0,
             bytes_max,
         }

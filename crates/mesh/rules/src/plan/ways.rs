@@ -96,13 +96,13 @@ fn live_routes(plan: &Plan) -> Vec<LiveRoute<'_>> {
     let is_outbound = |own: &&Listener| own.role == Role::Upstream || own.role.is_ingress();
     for listener in plan.listeners.iter().filter(is_outbound) {
         for site in &listener.sites {
-            let mut served_hosts = BTreeSet::new();
+            let mut served_hosts = BTreeSet::<&str>::new();
             for route in &site.routes {
-                if !served_hosts.contains(&route.host) {
+                if !served_hosts.contains(route.host.as_str()) {
                     live.push(LiveRoute { listener, site, route });
                 }
                 if takes_all(&route.condition.condition()) {
-                    served_hosts.insert(&route.host);
+                    served_hosts.insert(route.host.as_str());
                 }
             }
         }

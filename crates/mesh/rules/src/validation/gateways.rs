@@ -7,6 +7,7 @@ use tribune_mesh_model::codec::Field as _;
 use tribune_mesh_model::entry::{
     IngressGateway, IngressListener, IngressService, LinkedService, TerminatingGateway,
 };
+use tribune_sorted::SortedSet;
 
 use super::defaults::tls_versions;
 use super::error::{InvalidEntry, is_port, require};
@@ -14,7 +15,7 @@ use super::http::header_edits;
 
 pub(super) fn ingress(entry: &IngressGateway) -> Result<(), InvalidEntry> {
     tls_versions(&entry.tls.min_version, &entry.tls.max_version)?;
-    let mut ports = BTreeSet::new();
+    let mut ports = SortedSet::new();
     for IngressListener { port, protocol, tls, services } in entry.listeners.iter() {
         require!(ports.insert(port), "port {port} declared on two listeners");
         require!(is_port(*port), "Invalid Port number {port}");

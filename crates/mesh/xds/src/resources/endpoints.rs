@@ -1,10 +1,11 @@
 //! The instances that get a cluster's traffic, by priority, zone and weight.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::net::IpAddr;
 
 use tribune_balancer_core::Instance;
 use tribune_ordering::Order as _;
+use tribune_sorted::SortedMap;
 
 use crate::inputs::Pool;
 use crate::messages::{Assignment, HealthStatus, address, count, message, split_address};
@@ -93,7 +94,7 @@ impl Endpoints {
     pub fn assignment(&self, cluster_name: &str) -> Assignment {
         let mut endpoints = Vec::new();
         for (priority, equals) in (0_u32..).zip(self.0.chunk_by(|one, next| one.0 == next.0)) {
-            let mut groups = BTreeMap::<_, Vec<_>>::new();
+            let mut groups = SortedMap::<_, Vec<_>>::new();
             for (rank, instance) in equals {
                 let weight = instance.weight.clamp(1, WEIGHT_MAX);
                 let health_status =

@@ -11,7 +11,6 @@ mod subscription;
 #[cfg(test)]
 mod tests;
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -33,7 +32,7 @@ const CLUSTER_REMOVAL_DELAY: Duration = Duration::from_secs(60);
 
 pub struct Session {
     protocol: Protocol,
-    subscriptions: BTreeMap<ResourceType, Subscription>,
+    subscriptions: SortedMap<ResourceType, Subscription>,
     last_nonce: u64,
     /// The clusters to which no route of the client leads, with the time of their removal.
     unused_clusters: SortedMap<String, Duration>,
@@ -52,7 +51,7 @@ impl Session {
     pub fn new(protocol: Protocol) -> Session {
         Session {
             protocol,
-            subscriptions: BTreeMap::new(),
+            subscriptions: SortedMap::new(),
             last_nonce: 0,
             unused_clusters: SortedMap::new(),
             needs_preview: false,

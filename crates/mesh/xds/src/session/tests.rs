@@ -245,8 +245,8 @@ fn a_rejected_secret_never_comes_twice_in_the_same_bytes() {
     let missing = Some("no such file");
     for (expected, rejection) in [("s", None), ("./s", missing), ("s", missing), ("./s", None)] {
         assert_eq!(answer(&mut session, &snapshot, rejection), "secrets +s");
-        let sent =
-            session.subscriptions[&Secrets].held.get("s").unwrap().resource.as_ref().unwrap();
+        let secrets = session.subscriptions.get(&Secrets).unwrap();
+        let sent = secrets.held.get("s").unwrap().resource.as_ref().unwrap();
         assert_eq!(sent.body.value, secret(expected).body.value);
         session.retry_rejected();
     }
