@@ -5,7 +5,7 @@
 //! line of JSON with the error and the services, and then the output.
 
 use std::collections::BTreeSet;
-use std::io::{self, Read as _, Write as _};
+use std::io::{self, Write as _};
 use std::process::ExitCode;
 use std::time::Duration;
 
@@ -47,18 +47,11 @@ pub(crate) async fn render(job: &Job) -> Result<Rendered, String> {
 pub fn render_main() -> ExitCode {
     let run = || {
         limits::confine_memory(RENDER_BYTES_MAX)?;
-        let job = read_job()?;
-        let (result, used) = template::render(job);
+        let (result, used) = template::render(serde_json::from_reader(io::stdin().lock())?);
         let (error, output) = (result.as_ref().err(), result.as_deref().unwrap_or_default());
         let head = serde_json::to_string(&((error, used), output.len()))?;
         let mut out = io::stdout().lock();
         out.write_all(&[head.as_bytes(), b"\n", output].concat()).and_then(|()| out.flush())
     };
     run().map_or(ExitCode::FAILURE, |()| ExitCode::SUCCESS)
-}
-
-fn read_job() -> io::Result<Job> {
-    let mut input = Vec::new();
-    io::stdin().read_to_end(&mut input)?;
-    Ok(serde_json::from_slice(&input)?)
 }
