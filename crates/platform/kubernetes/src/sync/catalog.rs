@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use futures_util::future::join_all;
-use tribune_api::catalog::{CatalogDeregistration, CatalogRegistration};
+use tribune_api::catalog::{CatalogDeregistration, CatalogRegistration, TextMap};
 use tribune_client::{Client, Error};
 use tribune_ordering::CollectOrdered as _;
 
@@ -95,7 +95,7 @@ impl<'a> Catalog<'a> {
                     node,
                     // Each instance has its own address, so the node's is never used.
                     address: "127.0.0.1".to_owned(),
-                    node_meta: Some([source].into_iter().collect_map()),
+                    node_meta: Some(TextMap::from([source])),
                     skip_node_update: true,
                     service: Some(instance.clone().into()),
                     ..CatalogRegistration::default()

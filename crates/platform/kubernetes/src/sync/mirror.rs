@@ -1,6 +1,5 @@
 //! A copy of the objects of one kind, kept current by list and watch.
 
-use std::collections::HashMap;
 use std::convert::Infallible;
 use std::fmt;
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -8,6 +7,7 @@ use std::time::Duration;
 
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep_until};
+use tribune_sorted::SortedMap;
 
 use crate::events::Event;
 use crate::objects::Object;
@@ -17,7 +17,7 @@ use crate::{Kubernetes, KubernetesError, Selection};
 const RETRY_PAUSE_MIN: Duration = Duration::from_millis(250);
 const RETRY_PAUSE_MAX: Duration = Duration::from_secs(10);
 
-pub(super) type Objects<T> = HashMap<ObjectName, T>;
+pub(super) type Objects<T> = SortedMap<ObjectName, T>;
 
 pub(super) struct Mirror<'a, T> {
     selection: Selection<'a>,
@@ -131,7 +131,7 @@ enum Progress {
     Failing(String),
 }
 
-#[derive(Clone, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct ObjectName {
     pub namespace: String,
     pub name: String,

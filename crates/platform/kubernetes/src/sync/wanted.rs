@@ -2,11 +2,12 @@
 //!
 //! Invariant: a mistake in an annotation takes no ready endpoint out of the catalog.
 
-use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 use tribune_api::catalog::{TextMap, Weights};
 use tribune_api::metadata::META_PAIRS_MAX;
-use tribune_ordering::{CollectOrdered as _, Order as _};
+use tribune_ordering::CollectOrdered as _;
+use tribune_sorted::SortedSet;
 
 use super::Options;
 use super::annotations::ServiceAnnotations;
@@ -25,7 +26,7 @@ pub(super) struct Wanted<'a> {
     pub problems: Vec<Problem>,
     pub remarks: BTreeSet<(ObjectName, Remark)>,
     /// Services with node ports, while the nodes are not known. Their instances stay.
-    pub waiting_for_nodes: HashSet<ObjectName>,
+    pub waiting_for_nodes: SortedSet<ObjectName>,
     /// The ids of the ready endpoints of services with a mistake.
     kept_endpoints: BTreeSet<String>,
     kept_namespaces: BTreeSet<String>,
@@ -39,7 +40,7 @@ impl<'a> Wanted<'a> {
             instances: BTreeMap::new(),
             problems: Vec::new(),
             remarks: BTreeSet::new(),
-            waiting_for_nodes: HashSet::new(),
+            waiting_for_nodes: SortedSet::new(),
             kept_endpoints: BTreeSet::new(),
             kept_namespaces: BTreeSet::new(),
         }
@@ -56,13 +57,8 @@ impl<'a> Wanted<'a> {
             let name = (&*slice.metadata.namespace, &*slice.metadata.labels.service_name);
             by_service.entry(name).or_default().push(slice);
         }
-        // The order of the names decides between instances with the same id.
-        let mut services: Vec<_> = services.iter().collect();
-        services.order_by_key(|&(name, _)| name);
         for (name, service) in services {
-            let mut slices =
-                by_service.remove(&(&*name.namespace, &*name.name)).unwrap_or_default();
-            slices.order_by(|one, other| one.metadata.name.cmp(&other.metadata.name));
+            let slices = by_service.remove(&(&*name.namespace, &*name.name)).unwrap_or_default();
             let mut remarks = Vec::new();
             self.add_service(name, service, &slices, nodes, &mut remarks);
             self.remarks.extend(remarks.into_iter().map(|remark| (name.clone(), remark)));
