@@ -6,13 +6,13 @@
 //! A read shows only the latest state, so a release just before the deletion may go unseen. The
 //! contender then waits needlessly, because it cannot tell that holder from one that still runs.
 
-use std::collections::HashMap;
 use std::convert::Infallible;
 use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
 use tribune_api::kv::KvPair;
 use tribune_client::Error;
+use tribune_sorted::SortedMap;
 
 use super::Wanted;
 use super::semaphore::{self, CHANGE_WAIT, REQUEST_TIME_MAX, RETRY_PAUSE};
@@ -46,7 +46,7 @@ impl Sighting {
 pub(super) struct EvictedHolders {
     last_sighting: Option<Sighting>,
     /// The latest time by which each session's program has stopped.
-    deadlines: HashMap<String, Instant>,
+    deadlines: SortedMap<String, Instant>,
 }
 
 impl EvictedHolders {
