@@ -3,7 +3,6 @@
 //!
 //! Invariant: a datacenter that cannot be asked counts as one that lacks the keys.
 
-use std::collections::HashMap;
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
@@ -13,6 +12,7 @@ use tribune_api::operator::datacenter::{DatacenterStatus, Replication};
 use tribune_api::push::{Applied, NodeProgress, NodeState, Written};
 use tribune_cli_base::http::DATACENTERS_ROUTE;
 use tribune_cli_base::{Console, Failure, Parsed, decode};
+use tribune_sorted::SortedMap;
 
 use super::applied::{self, conclude, settle};
 use super::requests::{Requests, failure, unexpected_answer};
@@ -143,17 +143,11 @@ fn wait_for_one(
 
 /// Locks are not copied, and the copy keeps its own locks.
 fn first_difference<'a>(copy: &'a [KvPair], source: &'a [KvPair]) -> Option<&'a KvPair> {
-    let mut pairs = HashMap::<&str, (Option<&KvPair>, Option<&KvPair>)>::new();
-    for pair in copy {
-        pairs.entry(&pair.key).or_default().0 = Some(pair);
-    }
-    for pair in source {
-        pairs.entry(&pair.key).or_default().1 = Some(pair);
-    }
-    let differing = pairs.into_values().filter_map(|(old, new)| {
+    let mut pairs = SortedMap::from_iter(copy.iter().map(|pair| (&pair.key, (Some(pair), None))));
+    source.iter().for_each(|pair| pairs.entry(&pair.key).or_default().1 = Some(pair));
+    pairs.into_values().find_map(|(old, new)| {
         let content = |pair: &'a KvPair| (&pair.value, pair.flags);
         let is_lock = new.or(old).is_some_and(|pair| !pair.session.is_empty());
         old.or(new).filter(|_| !is_lock && old.map(content) != new.map(content))
-    });
-    differing.min_by(|one, other| one.key.cmp(&other.key))
+    })
 }

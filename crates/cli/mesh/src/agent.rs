@@ -76,9 +76,8 @@ impl Agent {
     }
 
     pub fn register(&self, service: &ServiceDefinition) -> Result<(), RequestError> {
-        // `json!` would compile a second encoder for this large type.
-        let body: Value = serde_json::from_slice(&serde_json::to_vec(service)?)?;
-        self.send("PUT", ("/v1/agent/service/register", ""), &[], &body).map(drop)
+        let request = self.client.agent().register_service(service);
+        Ok(self.runtime.block_on(request.into_future())?)
     }
 
     fn send(

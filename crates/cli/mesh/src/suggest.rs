@@ -2,14 +2,14 @@
 //!
 //! Invariant: it allows only what is allowed now. Consul has no such command.
 
-use std::collections::{BTreeSet, HashMap};
+use std::collections::BTreeSet;
 
 use tribune_cli_base::output::shell_word;
 use tribune_cli_base::{Command, Console, Failure, Flag, Parsed, Run};
 use tribune_mesh_model::entry::Action;
 use tribune_mesh_model::intention::{ApiIntention, Verdict};
 use tribune_mesh_model::traffic::{Traffic, TrafficPair};
-use tribune_ordering::Order as _;
+use tribune_sorted::SortedMap;
 
 use super::intention::EXACT;
 use super::{Agent, failed};
@@ -49,7 +49,7 @@ fn observed(agent: &Agent, flags: &Parsed) -> Result<Observed, Failure> {
             .map_err(failed("Error listing the datacenters"))?,
         name => vec![name.to_owned()],
     };
-    let mut all = HashMap::new();
+    let mut all = SortedMap::new();
     let mut incomplete = BTreeSet::new();
     for name in &datacenters {
         let what = format!("Error reading the traffic of {name} (-datacenter asks only one)");
@@ -63,9 +63,7 @@ fn observed(agent: &Agent, flags: &Parsed) -> Result<Observed, Failure> {
             known.is_declared |= pair.is_declared;
         }
     }
-    let mut pairs: Vec<TrafficPair> = all.into_values().collect();
-    pairs.order_by(|a, b| (&a.destination, &a.source).cmp(&(&b.destination, &b.source)));
-    Ok(Observed { pairs, incomplete })
+    Ok(Observed { pairs: all.into_values().collect(), incomplete })
 }
 
 fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {

@@ -18,6 +18,7 @@ use tribune_client::{Client, raw};
 use tribune_ordering::CollectOrdered as _;
 use tribune_os::posix::Signal;
 use tribune_os::process::Processes;
+use tribune_sorted::SortedMap;
 
 use crate::consul::{self, AgentInfo};
 use crate::join::join_all;
@@ -82,7 +83,7 @@ pub(crate) fn is_tribune(report: &ModeReport, address: SocketAddr) -> bool {
 pub(crate) async fn probe(
     servers: &Servers,
     switched_off: &[String],
-) -> BTreeMap<String, Liveness> {
+) -> SortedMap<String, Liveness> {
     let probes = servers.iter().map(async |(name, address)| {
         let is_off = switched_off.contains(name);
         let time_max = if is_off { CONNECT_TIME_MAX / 20 } else { CONNECT_TIME_MAX };
@@ -94,13 +95,7 @@ pub(crate) async fn probe(
         };
         (name.clone(), liveness)
     });
-    join_all(probes).await.into_iter().collect_map()
-}
-
-/// The names of the probed servers whose liveness is not `expected`.
-pub(crate) fn other_than(probed: &BTreeMap<String, Liveness>, expected: Liveness) -> Vec<&String> {
-    let others = probed.iter().filter(|(_, liveness)| **liveness != expected);
-    others.map(|(name, _)| name).collect()
+    join_all(probes).await.into_iter().collect()
 }
 
 /// Asks for servers to be stopped or started: by the operator's command, or the operator.
@@ -108,12 +103,12 @@ pub(crate) struct Requests {
     script: Option<String>,
     verb: &'static str,
     /// Each server is asked for once. None if no command is running for it.
-    asked: Vec<(String, Option<(Child, Processes)>)>,
+    asked: SortedMap<String, Option<(Child, Processes)>>,
 }
 
 impl Requests {
     pub fn new(script: Option<&str>, verb: &'static str) -> Requests {
-        Requests { script: script.map(str::to_owned), verb, asked: Vec::new() }
+        Requests { script: script.map(str::to_owned), verb, asked: SortedMap::new() }
     }
 
     pub fn is_by_hand(&self) -> bool {
@@ -127,14 +122,13 @@ impl Requests {
         name: &str,
         address: SocketAddr,
     ) -> Result<(), Failure> {
-        let Err(position) = self.asked.binary_search_by(|(asked, _)| asked.as_str().cmp(name))
-        else {
+        if self.asked.contains_key(name) {
             return Ok(());
-        };
+        }
         let (verb, ip) = (self.verb, address.ip().to_string());
         let Some(script) = &self.script else {
             console.line(&format!("  Now {verb} Consul on {name} ({ip})."));
-            self.asked.insert(position, (name.to_owned(), None));
+            self.asked.insert(name.to_owned(), None);
             return Ok(());
         };
         let mut command = Command::new("/bin/sh");
@@ -143,7 +137,7 @@ impl Requests {
         // ssh may ask for a password at the terminal.
         let child = Processes::spawn(&mut command, io::stdin().is_terminal());
         let child = child.map_err(failed(format!("Cannot run the {verb} command")))?;
-        self.asked.insert(position, (name.to_owned(), Some(child)));
+        self.asked.insert(name.to_owned(), Some(child));
         Ok(())
     }
 
@@ -156,21 +150,18 @@ impl Requests {
         switched_off: &[String],
         is_done: impl Fn(&String, Liveness) -> bool,
     ) -> Result<Option<String>, Failure> {
-        let probed = probe(servers, switched_off).await;
-        let mut rest = Vec::new();
-        for (name, address) in servers {
-            if probed.get(name).is_some_and(|liveness| !is_done(name, *liveness)) {
-                self.ask(console, name, *address)?;
-                rest.push(name);
-            }
+        let mut rest = probe(servers, switched_off).await;
+        rest.retain(|name, liveness| !is_done(name, *liveness));
+        for (name, address) in servers.iter().filter(|(name, _)| rest.contains_key(*name)) {
+            self.ask(console, name, *address)?;
         }
         self.poll(console);
-        Ok((!rest.is_empty()).then(|| listed(rest)))
+        Ok((!rest.is_empty()).then(|| listed(rest.keys())))
     }
 
     /// Lets a server that has come back be asked for again.
     pub fn forget_ended(&mut self, is_done: impl Fn(&str) -> bool) {
-        self.asked.retain(|(name, child)| child.is_some() || !is_done(name));
+        self.asked.retain(|name, child| child.is_some() || !is_done(name));
     }
 
     /// Reports the commands that have failed since the last call.
@@ -192,19 +183,15 @@ impl Requests {
 
     /// Ends the commands that are still running, so that none stops a server after an undo.
     pub fn cancel(&mut self) {
-        for (_, running) in self.asked.drain(..) {
-            if let Some((_, processes)) = running {
-                processes.send(Signal::KILL);
-            }
+        for (_, processes) in std::mem::take(&mut self.asked).into_values().flatten() {
+            processes.send(Signal::KILL);
         }
     }
 
     /// Waits a little for the commands that are still running.
     pub async fn finish(&mut self, console: &mut Console) {
         let began = Instant::now();
-        while self.asked.iter().any(|(_, running)| running.is_some())
-            && began.elapsed() < COMMAND_REST_MAX
-        {
+        while self.asked.values().any(Option::is_some) && began.elapsed() < COMMAND_REST_MAX {
             sleep(POLL_INTERVAL).await;
             self.poll(console);
         }
@@ -315,6 +302,7 @@ mod tests {
         let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
         let servers = Servers::from([("a".to_owned(), listener.local_addr().unwrap())]);
         let runtime = runtime().unwrap();
-        assert_eq!(runtime.block_on(probe(&servers, &["a".to_owned()]))["a"], Liveness::Running);
+        let probed = runtime.block_on(probe(&servers, &["a".to_owned()]));
+        assert_eq!(probed.get("a"), Some(&Liveness::Running));
     }
 }

@@ -13,6 +13,7 @@ pub trait Stream: AsyncRead + AsyncWrite + Unpin + Send {}
 
 impl<S: AsyncRead + AsyncWrite + Unpin + Send> Stream for S {}
 
+/// The body of a request, in memory or as a stream.
 pub type RequestBody = UnsyncBoxBody<Bytes, io::Error>;
 
 /// Converts a body that is completely in memory.

@@ -51,9 +51,8 @@ impl Ledger {
                      delete {name}"
                 )));
             }
-            let is_plain = |name: &String| {
-                check_names(&[(name.clone(), Bytes::new())].into_iter().collect_map()).is_ok()
-            };
+            let is_plain =
+                |name: &String| check_names(&[(name.clone(), Bytes::new())].into()).is_ok();
             ledger.keys.names = names.lines().map(str::to_owned).filter(is_plain).collect();
         }
         folder.private.clone_from(&ledger.private);

@@ -5,6 +5,8 @@
 //! tree. A preview may not write, so it finds only clashes of ASCII letters.
 //! Invariant: a key never changes or deletes what belongs to another spelling.
 
+use tribune_sorted::SortedMap;
+
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::io;
 use std::os::unix::fs::MetadataExt as _;
@@ -132,18 +134,17 @@ impl<'a, N: Names> Spellings<'a, N> {
     /// Refuses two keys that would share a file or a directory.
     fn check_keys(&mut self, wanted: &[&str]) -> Result<(), SpellingError> {
         // For each directory its paths, each with the first key that needs it.
-        let mut directories = BTreeMap::<&str, BTreeMap<&str, &str>>::new();
+        let mut directories = SortedMap::<&str, SortedMap<&str, &str>>::new();
         for key in wanted {
             for path in paths(key) {
                 directories.entry(split(path).0).or_default().entry(path).or_insert(key);
             }
         }
-        let mut directories: Vec<_> = directories.into_values().collect();
-        directories.retain(|keys| may_clash(keys.keys().map(|path| split(path).1)));
+        directories.retain(|_, keys| may_clash(keys.keys().map(|path| split(path).1)));
         if directories.is_empty() || !self.ignores_spelling()? {
             return Ok(());
         }
-        for keys in &directories {
+        for keys in directories.values() {
             let together = self.new_experiment();
             for (path, key) in keys {
                 let part = split(path).1;

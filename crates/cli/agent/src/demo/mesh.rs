@@ -21,9 +21,10 @@ pub(super) const CANARY_PERCENT: u8 = 10;
 
 /// The configuration entries, each after those that it refers to.
 pub(super) fn entries() -> Vec<Entry> {
+    let config = [("protocol".into(), Opaque("http".into()))];
     let defaults = ProxyDefaults {
         name: kind::GLOBAL.into(),
-        config: Some([("protocol".into(), Opaque("http".into()))].into_iter().collect_map()),
+        config: Some(config.into_iter().collect_map()),
         ..ProxyDefaults::default()
     };
     let routing = [defaults.into(), resolver().into(), splitter().into(), router().into()];
@@ -35,12 +36,11 @@ fn resolver() -> ServiceResolver {
         filter: format!("Service.Meta.version == {version}"),
         ..Subset::default()
     };
+    let subsets = [("stable".into(), subset(STABLE)), ("canary".into(), subset(CANARY))];
     ServiceResolver {
         name: "api".into(),
         default_subset: "stable".into(),
-        subsets: [("stable".into(), subset(STABLE)), ("canary".into(), subset(CANARY))]
-            .into_iter()
-            .collect_map(),
+        subsets: subsets.into_iter().collect_map(),
         ..ServiceResolver::default()
     }
 }

@@ -11,7 +11,7 @@ use tribune_cli_base::http::DATACENTERS_ROUTE;
 use tribune_cli_base::output::{FORMAT_FLAG, show, table, wants_json};
 use tribune_cli_base::{Command, Console, Failure, Parsed, Run};
 use tribune_client::raw;
-use tribune_ordering::Order as _;
+use tribune_sorted::{SortedMap, SortedSet};
 
 pub const LIST: Command = Command {
     name: "operator datacenters",
@@ -137,9 +137,7 @@ fn why(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
         _ => return Ok(()),
     };
     let worst = tests.iter().filter(|test| test.state == state);
-    let mut worst: Vec<_> = worst.map(|test| (test.link, &test.from, &test.to)).collect();
-    worst.order();
-    worst.dedup();
+    let worst = SortedSet::from_iter(worst.map(|test| (test.link, &test.from, &test.to)));
     let names = worst.iter().map(|(link, from, to)| format!("{} from {from} to {to}", link.name()));
     Err(Failure {
         code: 2,
@@ -149,15 +147,16 @@ fn why(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
 
 /// One line for each link and direction, with the worst result of all servers.
 fn results(tests: &[LinkTest]) -> String {
-    let is_back = |test: &LinkTest| tests.first().is_some_and(|first| first.from != test.from);
-    let mut sorted: Vec<&LinkTest> = tests.iter().collect();
-    sorted.order_by_key(|&test| (is_back(test), &test.from, &test.to, test.link));
+    let mut directions = SortedMap::<_, SortedMap<_, Vec<&LinkTest>>>::new();
+    for test in tests {
+        let is_back = tests.first().is_some_and(|first| first.from != test.from);
+        let links = directions.entry((is_back, &test.from, &test.to)).or_default();
+        links.entry(test.link).or_default().push(test);
+    }
     let mut lines = Vec::new();
-    for direction in sorted.chunk_by(|one, next| one.from == next.from && one.to == next.to) {
-        let LinkTest { from, to, .. } = direction[0];
+    for ((_, from, to), links) in directions {
         lines.push(format!("{from} to {to}"));
-        for tests in direction.chunk_by(|one, next| one.link == next.link) {
-            let link = tests[0].link;
+        for (link, tests) in links {
             let worst = tests.iter().map(|test| test.state).max().unwrap_or(LinkState::Untested);
             let state = match worst {
                 LinkState::Unused => "not used",

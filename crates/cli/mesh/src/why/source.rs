@@ -11,7 +11,7 @@ use tribune_mesh_model::{EntryTables, ProxyKind, Registration, kind};
 use tribune_mesh_rules::gateway::GatewayService;
 use tribune_mesh_rules::intention::Call;
 use tribune_mesh_rules::plan::{self, PlanInputs, Way, check_upstream};
-use tribune_ordering::Order as _;
+use tribune_sorted::SortedSet;
 
 use super::catalog::{Catalog, failing_check, fault, no_sidecar};
 use super::destination::target_name;
@@ -182,10 +182,9 @@ impl Caller {
             let why = format!("{name} is a query: see /v1/query/{name}/execute?connect=true");
             return Err(Stop::Unknown(Failure::text(why)));
         }
-        let mut names: Vec<_> =
-            targets().map(|target| (&target.server_name, target_name(target))).collect();
-        names.order();
-        names.dedup();
+        let names = SortedSet::from_iter(
+            targets().map(|target| (&target.server_name, target_name(target))),
+        );
         let names = Vec::from_iter(names.into_iter().map(|(_, name)| name));
         if self.way.choices.iter().any(Vec::is_empty) {
             return Err(Stop::Broken(

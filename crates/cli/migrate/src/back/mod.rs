@@ -247,10 +247,10 @@ async fn prepare(
     refuse_tribune_clients(tribune, report).await?;
     tribune.refuse_other_clusters().await?;
     // Gossip needs some seconds to notice a stop.
-    let probed = servers::probe(&servers::alive_in_pool(report), flags.list("stopped")).await;
-    let alive = servers::other_than(&probed, Liveness::Stopped);
+    let mut alive = servers::probe(&servers::alive_in_pool(report), flags.list("stopped")).await;
+    alive.retain(|_, liveness| *liveness != Liveness::Stopped);
     if !alive.is_empty() {
-        let names = listed(alive);
+        let names = listed(alive.keys());
         return Err(Failure::text(format!("Stop these Consul servers in the pool first: {names}")));
     }
     let id = uuid::Uuid::new_v4().simple().to_string();

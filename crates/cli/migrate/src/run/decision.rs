@@ -4,10 +4,9 @@
 //! Each commit needs the leader's log, so its snapshot has every acknowledged write as long as its
 //! log has no entry of a later term, and its commit index has not moved.
 
-use std::collections::BTreeMap;
-
 use serde::{Deserialize, Serialize};
 use tribune_api::operator::mode::{Mode, ModeReport};
+use tribune_sorted::SortedMap;
 
 use crate::listed;
 use crate::servers::Liveness;
@@ -19,7 +18,7 @@ pub(super) struct Facts {
     pub has_tribune_leader: bool,
     /// The index of the last snapshot that Tribune has restored.
     pub restored_index: Option<u64>,
-    pub servers: BTreeMap<String, Liveness>,
+    pub servers: SortedMap<String, Liveness>,
     /// Stopped servers that agents may still call.
     pub lingering: Vec<String>,
     /// Of the leader, or else of the last one. None if it does not answer.
