@@ -15,6 +15,7 @@ use tribune_agent_core::sync::HeldKeys;
 use tribune_api::push::{KeysOrigin, KeysVersion, NodeKeys, NodeKeysWithOrigin};
 use tribune_client::Error;
 use tribune_ordering::CollectOrdered as _;
+use tribune_sorted::SortedMap;
 use tribune_watch::Fetched;
 
 /// Reads a path with its query from the agent.
@@ -29,7 +30,7 @@ pub struct Inputs {
     fetch: Fetch,
     streams: SelectAll<BoxStream<'static, (Source, Result<Data, ReadError>)>>,
     followed: HashMap<Source, AbortHandle>,
-    errors: BTreeMap<Source, ReadError>,
+    errors: SortedMap<Source, ReadError>,
     /// By prefix.
     pub keys: BTreeMap<String, Keys>,
     /// The answers of the health API, by service.
@@ -89,7 +90,7 @@ impl Inputs {
             fetch,
             streams: SelectAll::new(),
             followed: HashMap::new(),
-            errors: BTreeMap::new(),
+            errors: SortedMap::new(),
             keys: BTreeMap::new(),
             services: HashMap::new(),
         };

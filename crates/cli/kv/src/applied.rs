@@ -1,7 +1,6 @@
 //! `kv applied`: which nodes have the keys of a prefix. Pushes wait for the same.
 
 use std::cmp::Reverse;
-use std::collections::BTreeSet;
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
@@ -10,6 +9,7 @@ use tribune_cli_base::input::one_word;
 use tribune_cli_base::output::{FORMAT_FLAG, table, wants_json};
 use tribune_cli_base::{Command, Console, Failure, Flag, Parsed, Run, WordRule, output};
 use tribune_ordering::Order as _;
+use tribune_sorted::SortedSet;
 
 use super::requests::{KV, Requests, count};
 use super::without_slash;
@@ -153,7 +153,7 @@ pub(super) fn settle(
 
 /// A node whose program has ended is no longer listed. That must not turn a wait into a success.
 fn keep_vanished(nodes: &mut Vec<NodeProgress>, mut known: Vec<NodeProgress>) {
-    let listed = BTreeSet::from_iter(nodes.iter().map(|node| &node.node));
+    let listed = SortedSet::from_iter(nodes.iter().map(|node| &node.node));
     known.retain(|node| !listed.contains(&node.node));
     for node in known.iter_mut().filter(|node| node.state == NodeState::Behind) {
         (node.state, node.error) = (NodeState::Silent, "it no longer reports".to_owned());

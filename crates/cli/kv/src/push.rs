@@ -1,6 +1,6 @@
 //! `kv push` and `kv pull`: a folder of files as a prefix of keys.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::path::Path;
 
 use serde_json::json;
@@ -12,6 +12,7 @@ use tribune_cli_base::{Command, Console, Failure, Flag, Parsed, Run, WordRule};
 use tribune_file_sync::folder::{Files, Folder, FolderError, Permissions};
 use tribune_file_sync::folder_prefix;
 use tribune_ordering::CollectOrdered as _;
+use tribune_sorted::{SortedMap, SortedSet};
 
 use super::applied::{self, TIMEOUT, WAIT};
 use super::difference::{self, Content, Difference, SHORT};
@@ -103,11 +104,11 @@ fn arguments(flags: &Parsed) -> Result<(String, &Path), Failure> {
 fn read_keys(
     requests: &Requests,
     prefix: &str,
-) -> Result<(BTreeMap<String, KvPair>, u64), Failure> {
+) -> Result<(SortedMap<String, KvPair>, u64), Failure> {
     let named = |pair: KvPair| Some((pair.key.strip_prefix(prefix)?.to_owned(), pair));
     let (pairs, index) = requests.list(prefix)?;
     let keys = pairs.into_iter().filter(|pair| !pair.key.ends_with('/')).filter_map(named);
-    Ok((keys.filter(|(name, _)| !is_hidden(name)).collect_map(), index))
+    Ok((keys.filter(|(name, _)| !is_hidden(name)).collect(), index))
 }
 
 fn push(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
@@ -179,11 +180,11 @@ fn push(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
 /// Takes held locks out of a push, and returns those that it would have changed. The servers leave
 /// them alone too, but the difference must not show them, and earlier servers would write them.
 fn remove_held(
-    keys: &mut BTreeMap<String, KvPair>,
+    keys: &mut SortedMap<String, KvPair>,
     values: &mut Files,
     deletes: bool,
 ) -> Vec<String> {
-    let held = keys.extract_if(.., |_, pair| !pair.session.is_empty());
+    let held = keys.remove_if(|_, pair| !pair.session.is_empty());
     let differs = |(name, pair): &(String, KvPair)| {
         values.remove(name).map_or(deletes, |value| value != pair.value.0)
     };
@@ -194,7 +195,7 @@ fn show_edits(
     console: &mut Console,
     prefix: &str,
     edits: &[KeyEdit],
-    keys: &BTreeMap<String, KvPair>,
+    keys: &SortedMap<String, KvPair>,
 ) {
     let shown = edits.iter().map(|edit| Difference {
         name: &edit.key,
@@ -330,17 +331,17 @@ fn values(flags: &Parsed, root: &Path, files: Files) -> Result<Files, ValuesErro
 fn edits(
     prefix: &str,
     values: &Files,
-    keys: &BTreeMap<String, KvPair>,
+    keys: &SortedMap<String, KvPair>,
     deletes: bool,
 ) -> Vec<KeyEdit> {
     let deleted = keys.keys().filter(|_| deletes);
-    let names: BTreeSet<&String> = values.keys().chain(deleted).collect();
+    let names: SortedSet<&String> = values.keys().chain(deleted).collect();
     let differs = |name: &&String| values.get(*name) != keys.get(*name).map(|pair| &pair.value.0);
     names.into_iter().filter(differs).map(|name| edit(prefix, name, values, keys)).collect()
 }
 
 /// It needs its key to be as it was read.
-fn edit(prefix: &str, name: &str, values: &Files, keys: &BTreeMap<String, KvPair>) -> KeyEdit {
+fn edit(prefix: &str, name: &str, values: &Files, keys: &SortedMap<String, KvPair>) -> KeyEdit {
     let (new, old) = (values.get(name), keys.get(name));
     KeyEdit {
         key: format!("{prefix}{name}"),
@@ -367,7 +368,7 @@ fn pull(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     let old: BTreeSet<String> = files.keys().filter(|_| flags.bool("delete")).cloned().collect();
     let kept = files.keys().filter(|name| !old.contains(*name)).map(String::as_str);
     tribune_file_sync::folder::check_spellings(root, &values, kept).map_err(failure)?;
-    let names: BTreeSet<&String> = values.keys().chain(&old).collect();
+    let names: SortedSet<&String> = values.keys().chain(&old).collect();
     let shown = names.into_iter().map(|name| Difference {
         name,
         before: files.get(name).map(|value| Content::of_file(value)),

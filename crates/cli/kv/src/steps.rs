@@ -1,6 +1,5 @@
 //! `kv steps`: lists, follows and stops staged rollouts.
 
-use std::collections::BTreeSet;
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
@@ -9,6 +8,7 @@ use tribune_api::push::{NodeState, Rollout, RolloutState, Written};
 use tribune_cli_base::input::one_word;
 use tribune_cli_base::output::{FORMAT_FLAG, table, wants_json};
 use tribune_cli_base::{Command, Console, Failure, Flag, Parsed, Run, WordRule, output};
+use tribune_sorted::SortedSet;
 
 use super::applied::{self, EXIT_INCOMPLETE, PAUSE_MAX};
 use super::requests::{PUSH, Requests, count, failure};
@@ -120,7 +120,7 @@ fn show_nodes(console: &mut Console, requests: &Requests, push: &Rollout) {
     if console.is_terminal()
         && let Ok(mut applied) = applied::read(requests, &push.prefix, goal)
     {
-        let selected: BTreeSet<_> = push.steps.iter().take(push.step).flatten().collect();
+        let selected: SortedSet<_> = push.steps.iter().take(push.step).flatten().collect();
         applied.nodes.retain(|it| push.written > 0 || selected.contains(&&it.node.to_lowercase()));
         let is_held = applied.nodes.iter().all(|node| node.state == NodeState::Current);
         let hold = if is_held { ". The health checks come after the hold" } else { "" };

@@ -49,7 +49,7 @@ const COMMAND_REST_MAX: Duration = Duration::from_secs(10);
 pub(crate) type Servers = BTreeMap<String, SocketAddr>;
 
 /// The HTTP APIs that answer, by the names of their servers.
-pub(crate) type ServerApis = BTreeMap<String, Client>;
+pub(crate) type ServerApis = SortedMap<String, Client>;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Liveness {
@@ -252,7 +252,7 @@ impl Routes {
             let client = self.reach(name, *address).await.ok()?;
             Some((name.clone(), client))
         });
-        join_all(attempts).await.into_iter().flatten().collect_map()
+        join_all(attempts).await.into_iter().flatten().collect()
     }
 
     async fn identify(&self, address: &str) -> Result<(Client, String), tribune_client::Error> {

@@ -1,12 +1,11 @@
 //! `migrate status`: the mode, both kinds of servers, and the agents that are still Consul's.
 
-use std::collections::BTreeSet;
-
 use serde::Serialize;
 use tribune_api::operator::mode::{Mode, ModeReport, ModeServer};
 use tribune_cli_base::console::runtime;
 use tribune_cli_base::output::{self, FORMAT_FLAG, table};
 use tribune_cli_base::{Command, Console, Failure, Parsed, Run};
+use tribune_sorted::SortedSet;
 
 use crate::consul::{self, Member};
 use crate::target::{self, Tribune};
@@ -79,7 +78,7 @@ fn status(report: &ModeReport, foreign: &[ModeServer], members: &[Member]) -> St
     let is_server = |member: &Member| {
         member.is_server() || report.servers.iter().any(|server| server.name == member.name)
     };
-    let ours = BTreeSet::from_iter(&report.tribune_agents);
+    let ours = SortedSet::from_iter(&report.tribune_agents);
     let agents = |tribune: bool, server: bool| {
         let present = members.iter().filter(|member| !member.has_left());
         let chosen = present

@@ -10,9 +10,9 @@ use std::io::{self, Write as _};
 use std::os::unix::fs::MetadataExt as _;
 
 use serde::{Deserialize, Serialize};
-use tribune_ordering::CollectOrdered as _;
 use tribune_os::files::{NEEDS_WRITE_OUT, sync_all, sync_file_system, write_out};
 use tribune_os::posix::fs::FileType;
+use tribune_sorted::SortedSet;
 
 use super::spelling::paths;
 use super::tree::{parents, split};
@@ -39,9 +39,9 @@ impl<'a> Moves<'a> {
     pub fn plan(folder: &'a Folder, changes: &Changes) -> Result<Moves<'a>, FolderError> {
         let type_of =
             |name: &str| folder.tree.type_of(name).map_err(|it| folder.tree.failure(name, &it));
-        let old_spellings: BTreeSet<&str> =
+        let old_spellings: SortedSet<&str> =
             changes.respelled.values().map(String::as_str).collect();
-        let mut all = BTreeSet::new();
+        let mut all = SortedSet::new();
         for name in &changes.deleted {
             if paths(name).any(|path| old_spellings.contains(path)) {
                 continue;
@@ -209,7 +209,8 @@ impl<'a> Moves<'a> {
 
     /// The top and each directory with a move, with their hidden directories.
     fn directories(&self) -> Vec<(&str, String)> {
-        let names = self.all.iter().map(|(name, _)| split(name).0).chain([""]).collect_set();
+        let names = self.all.iter().map(|(name, _)| split(name).0).chain([""]);
+        let names: SortedSet<&str> = names.collect();
         names.into_iter().map(|name| (name, self.hidden(name))).collect()
     }
 

@@ -1,7 +1,5 @@
 //! `operator datacenters`, `operator remove-datacenter` and `why datacenter`.
 
-use std::collections::BTreeSet;
-
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 use tribune_api::messages::NO_SERVER_ANSWERS;
@@ -92,7 +90,7 @@ fn tables(all: &[DatacenterStatus]) -> String {
     let mut rows = head(&["Datacenter", "Servers", "RTT", "Primary", "State"]);
     let mut copies = head(&["Datacenter", "Copies", "From", "Lag", "Error"]);
     let primaries = all.iter().filter_map(|it| Some(&it.report.as_ref()?.primary));
-    let is_disputed = BTreeSet::from_iter(primaries.filter(|name| !name.is_empty())).len() > 1;
+    let is_disputed = SortedSet::from_iter(primaries.filter(|name| !name.is_empty())).len() > 1;
     for DatacenterStatus { name, servers, alive_servers, round_trip_ms, error, report } in all {
         let state = match report {
             Some(report) if !report.has_leader => "no leader",

@@ -1,6 +1,5 @@
 //! The rows that a restore would change, for its dry run.
 
-use std::collections::BTreeSet;
 use std::fs::File;
 use std::io::Seek as _;
 
@@ -8,6 +7,7 @@ use tribune_api::operator::backup::RestoreReport;
 use tribune_api::visible;
 use tribune_archive::{Change, Difference};
 use tribune_cli_base::{Console, Failure, Parsed};
+use tribune_sorted::SortedSet;
 
 /// Of each kind. `snapshot diff` lists all.
 const ROWS_SHOWN_MAX: usize = 20;
@@ -20,7 +20,7 @@ pub(super) fn show(
     only_acl: bool,
 ) -> Result<(), Failure> {
     file.rewind().map_err(super::failed("Error reading snapshot"))?;
-    let held = BTreeSet::from_iter(&report.held);
+    let held = SortedSet::from_iter(&report.held);
     let is_shown = |row: &Difference| {
         if row.kind == "key" && held.contains(&row.name) {
             return false;

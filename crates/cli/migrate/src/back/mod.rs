@@ -26,6 +26,8 @@ use tribune_cli_base::gossip_key::new_key;
 use tribune_cli_base::output::indented;
 use tribune_cli_base::{Command, Console, Failure, Flag, Parsed, Run};
 use tribune_client::Client;
+use tribune_ordering::CollectOrdered as _;
+use tribune_sorted::SortedSet;
 
 use self::decision::{Contact, Halt, Progress};
 use crate::consul::{self, AgentInfo};
@@ -203,7 +205,7 @@ async fn report(tribune: &Tribune, progress: Progress) -> Result<ModeReport, Fai
 
 /// Tribune's client agents cannot use Consul's servers.
 async fn refuse_tribune_clients(tribune: &Tribune, report: &ModeReport) -> Result<(), Failure> {
-    let mut clients = BTreeSet::from_iter(&report.tribune_agents);
+    let mut clients = SortedSet::from_iter(&report.tribune_agents);
     clients.retain(|name| report.servers.iter().all(|server| server.name != **name));
     if !clients.is_empty() {
         // The report leaves out servers that were replaced.
@@ -271,7 +273,7 @@ async fn prepare(
     let temporary_key = info.stats.is_gossip_encrypted().then(new_key);
     let old_addresses = crate::run::old_gossip_addresses(directory)?;
     let old_ports = old_addresses.iter().map(SocketAddr::port);
-    let used = old_ports.chain(members.iter().map(|member| member.port)).collect();
+    let used = old_ports.chain(members.iter().map(|member| member.port)).collect_set();
     let gossip_port = choose_port(flags.given("gossip-port"), &used)?;
     let settings = Settings {
         data_dir,

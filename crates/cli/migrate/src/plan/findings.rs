@@ -2,11 +2,11 @@
 //!
 //! Invariant: what could not be checked is a finding too.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use tribune_api::operator::backup::RestoreReport;
 use tribune_archive::{CA_ROOTS, ConsulVersion, INTERNAL_RECORDS, UNUSABLE_AUTH_METHODS};
+use tribune_sorted::{SortedMap, SortedSet};
 
 use super::old_config::OldConfig;
 use super::survey::Survey;
@@ -104,7 +104,7 @@ pub(super) fn of_keyring(survey: &Survey) -> Option<Finding> {
 
 /// One cluster may be the one that waits for the move.
 fn of_tribune_clusters(survey: &Survey) -> Option<Finding> {
-    let mut clusters = BTreeMap::<&str, Vec<&str>>::new();
+    let mut clusters = SortedMap::<&str, Vec<&str>>::new();
     for member in survey.members.iter().filter(|member| !member.has_left()) {
         if let Some(cluster) = member.cluster_for_consul_agents() {
             clusters.entry(cluster).or_default().push(&member.name);
@@ -125,7 +125,7 @@ fn is_enterprise(version: &str) -> bool {
 }
 
 fn of_versions(survey: &Survey) -> Vec<Finding> {
-    let mut by_version = BTreeMap::<&str, Vec<&str>>::new();
+    let mut by_version = SortedMap::<&str, Vec<&str>>::new();
     for agent in survey.agents() {
         by_version.entry(agent.version()).or_default().push(&agent.name);
     }
@@ -300,7 +300,7 @@ pub(crate) fn of_data(usage: &Usage, survey: &Survey) -> Vec<Finding> {
     }
     let on_servers =
         survey.raft.servers.iter().filter_map(|server| usage.by_node.get(&server.node));
-    let on_servers = BTreeSet::from_iter(on_servers.flatten());
+    let on_servers = SortedSet::from_iter(on_servers.flatten());
     if !on_servers.is_empty() {
         found.push(Finding::change(format!(
             "These end with Consul's servers, on whose nodes they are: {}. Move them to client \
@@ -341,6 +341,8 @@ fn item(text: &str) -> String {
 
 #[cfg(test)]
 mod tests {
+    use std::collections::{BTreeMap, BTreeSet};
+
     use serde_json::{from_value, json};
 
     use super::*;

@@ -3,12 +3,13 @@
 //! Invariant: the HTTP clients made here carry no token. Any member of the pool can name any
 //! address, and a client machine must not learn the operator's token.
 
-use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::collections::{BTreeSet, HashMap};
 use std::time::Duration;
 
 use tribune_cli_base::{Failure, Flag, Parsed};
 use tribune_client::{Client, raw};
-use tribune_ordering::{CollectOrdered as _, Order as _};
+use tribune_ordering::Order as _;
+use tribune_sorted::SortedMap;
 
 use crate::consul::{self, AgentInfo, Member};
 use crate::join::join_all;
@@ -28,7 +29,7 @@ const SAMPLE_MAX: usize = 64;
 const CONNECT_TIME_MAX: Duration = Duration::from_secs(3);
 
 /// The HTTP APIs that answer, by the names of their agents.
-pub(super) type AgentApis = BTreeMap<String, Client>;
+pub(super) type AgentApis = SortedMap<String, Client>;
 
 /// Consul's client agents that are alive in Tribune's pool.
 pub(super) async fn living(tribune: &Tribune) -> Result<Vec<Member>, Failure> {
@@ -62,7 +63,7 @@ pub(super) async fn find(entry: &Client, flags: &Parsed, agents: &[Member]) -> A
     }
     let probes =
         apis.into_iter().map(async |(name, api)| answers(&api).await.then_some((name, api)));
-    join_all(probes).await.into_iter().flatten().collect_map()
+    join_all(probes).await.into_iter().flatten().collect()
 }
 
 /// Finds the names in `-agent-addr` that would be ignored.
@@ -157,7 +158,7 @@ mod tests {
                 config.tls_files.server_name = operators_name.map(str::to_owned);
             });
             let apis = find(&entry.unwrap(), &flags, &[named("a")]).await;
-            let config = raw::config(&apis["a"]);
+            let config = raw::config(apis.get("a").unwrap());
             assert_eq!(config.address, tunnel);
             assert_eq!(config.tls_files.server_name.as_deref(), expected);
         }

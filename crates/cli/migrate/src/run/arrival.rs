@@ -5,7 +5,7 @@
 //! Invariant: a move succeeds only if a request has worked through every agent that was alive
 //! before it, and that has neither left nor been replaced by Tribune's.
 
-use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::collections::{BTreeSet, HashMap};
 use std::net::IpAddr;
 use std::time::{Duration, Instant};
 
@@ -145,7 +145,7 @@ async fn read_expected(
 impl ExpectedAgent {
     fn of_alive(members: &[Member]) -> Vec<ExpectedAgent> {
         let ip_of = |member: &Member| Some(member.gossip_address()?.ip().to_canonical());
-        let mut agents_by_ip = BTreeMap::<IpAddr, usize>::new();
+        let mut agents_by_ip = HashMap::<IpAddr, usize>::new();
         for ip in members.iter().filter_map(ip_of) {
             *agents_by_ip.entry(ip).or_default() += 1;
         }

@@ -90,7 +90,7 @@ mod tests {
             (json!(403), Some(Severity::Unchecked)),
         ] {
             let api = client(agent(json!({ "/v1/operator/keyring": answer })));
-            let apis = ServerApis::from([("t1".to_owned(), api)]);
+            let apis = ServerApis::from_iter([("t1".to_owned(), api)]);
             let found = check(&leader, &servers, &apis).await.unwrap();
             assert_eq!(found.first().map(|finding| finding.severity), expected);
         }

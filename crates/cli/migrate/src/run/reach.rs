@@ -5,14 +5,14 @@
 //! shows whether the connection was made.
 //! Source of the errors: answers of Consul 1.8.7.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::HashMap;
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
 use tokio::time::sleep;
 use tribune_cli_base::Failure;
 use tribune_client::{Client, Error};
-use tribune_ordering::CollectOrdered as _;
+use tribune_sorted::SortedMap;
 
 use super::agents::AgentApis;
 use super::own_machine;
@@ -31,12 +31,12 @@ const TOKEN_SPREAD_TIME: Duration = Duration::from_millis(250);
 const TOKEN_ATTEMPTS_MAX: u32 = 3;
 
 /// The server and gossip ports of the new servers, each with the name of its server.
-pub(super) type Ports = BTreeMap<SocketAddr, String>;
+pub(super) type Ports = SortedMap<SocketAddr, String>;
 
 /// The results of all tests, by the names of the agents.
 #[derive(Debug, Default)]
 pub(super) struct PortTests {
-    by_agents: BTreeMap<String, Result<PortTest, Untried>>,
+    by_agents: SortedMap<String, Result<PortTest, Untried>>,
     /// The server ports that refuse the address of an agent on this machine.
     by_this_command: HashMap<String, Vec<SocketAddr>>,
 }
@@ -71,7 +71,7 @@ enum JoinResult {
 
 pub(super) fn ports(new_servers: &Servers, pool: &[Member]) -> Ports {
     let mut ports: Ports =
-        new_servers.iter().map(|(name, address)| (*address, name.clone())).collect_map();
+        new_servers.iter().map(|(name, address)| (*address, name.clone())).collect();
     for member in pool.iter().filter(|member| new_servers.contains_key(&member.name)) {
         ports.extend(member.gossip_address().map(|address| (address, member.name.clone())));
     }
@@ -88,7 +88,7 @@ impl PortTests {
         let tests = apis
             .iter()
             .map(async |(name, api)| (name.clone(), try_agent(name, api, ports, acl_leader).await));
-        let by_agents = join_all(tests).await.into_iter().collect_map();
+        let by_agents = join_all(tests).await.into_iter().collect();
         if let Some(leader) = acl_leader {
             let cannot = "Cannot delete the temporary tokens of this command from Consul";
             temporary_tokens::delete_all(leader).await.map_err(failed(cannot))?;

@@ -8,11 +8,11 @@ mod table;
 mod tests;
 mod values;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::net::SocketAddr;
 
 use tribune_client::{Client, Error, Token};
-use tribune_ordering::CollectOrdered as _;
+use tribune_sorted::SortedMap;
 
 use self::values::{AgentSelf, DefaultToken};
 pub(crate) use self::values::{SecuritySettings, default_settings};
@@ -22,7 +22,7 @@ use crate::servers::{Routes, Servers, Unreachable};
 use crate::{consul, listed};
 
 /// The settings of each server by its name, or why they cannot be read.
-pub(crate) type ServerSettings = BTreeMap<String, Result<SecuritySettings, ReadError>>;
+pub(crate) type ServerSettings = SortedMap<String, Result<SecuritySettings, ReadError>>;
 
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum ReadError {
@@ -43,7 +43,7 @@ pub(crate) async fn read(routes: &Routes, servers: &Servers) -> ServerSettings {
     let reads = servers
         .iter()
         .map(async |(name, address)| (name.clone(), read_one(routes, name, *address).await));
-    join_all(reads).await.into_iter().collect_map()
+    join_all(reads).await.into_iter().collect()
 }
 
 async fn read_one(
@@ -78,7 +78,7 @@ async fn default_token(anonymous: &Client) -> DefaultToken {
 
 /// Both directions count: a weaker setting lets others in, and a stricter one shuts users out.
 pub(crate) fn compare(old: &ServerSettings, new: &ServerSettings, advice: &str) -> Vec<Finding> {
-    let mut differences = BTreeMap::<Difference<'_>, Sides<'_>>::new();
+    let mut differences = SortedMap::<Difference<'_>, Sides<'_>>::new();
     for (old_name, old_settings) in readable(old) {
         for (new_name, new_settings) in readable(new) {
             for difference in differences_of(old_settings, new_settings) {
@@ -159,7 +159,7 @@ fn token_difference(old: &DefaultToken, new: &DefaultToken) -> Option<Difference
 
 fn unreadable(servers: &ServerSettings) -> Vec<Finding> {
     let mut found = Vec::new();
-    let mut names_by_keys = BTreeMap::<Vec<&str>, Vec<&str>>::new();
+    let mut names_by_keys = SortedMap::<Vec<&str>, Vec<&str>>::new();
     for (name, settings) in servers {
         match settings {
             Ok(settings) => names_by_keys.entry(settings.unreadable_keys()).or_default().push(name),

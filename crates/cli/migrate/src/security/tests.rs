@@ -31,7 +31,8 @@ fn shown_by_consul(changes: &Value) -> Value {
 }
 
 fn running(shown: Value) -> ServerSettings {
-    [("s1".to_owned(), Ok(SecuritySettings::of_server(from_value(shown).unwrap())))].into()
+    let settings = SecuritySettings::of_server(from_value(shown).unwrap());
+    ServerSettings::from_iter([("s1".to_owned(), Ok(settings))])
 }
 
 /// The files that fit [`shown_by_consul`].
@@ -46,7 +47,7 @@ fn files(changes: &Value) -> ServerSettings {
     for (key, value) in same.as_object().unwrap().iter().chain(changes.as_object().unwrap()) {
         settings.replace(keys::find(key).unwrap().key, value.clone());
     }
-    [("t1".to_owned(), Ok(SecuritySettings::of_files(&settings)))].into()
+    ServerSettings::from_iter([("t1".to_owned(), Ok(SecuritySettings::of_files(&settings)))])
 }
 
 fn texts(old: &ServerSettings, new: &ServerSettings, severity: Severity) -> Vec<String> {
@@ -58,7 +59,7 @@ fn texts(old: &ServerSettings, new: &ServerSettings, severity: Severity) -> Vec<
 fn the_same_settings_in_another_form_are_no_obstacle() {
     let old = running(shown_by_consul(&json!({})));
     assert_eq!(texts(&old, &files(&json!({})), Severity::Change), [""; 0]);
-    assert_eq!(old["s1"].as_ref().unwrap().unreadable_keys(), [""; 0]);
+    assert_eq!(old.get("s1").unwrap().as_ref().unwrap().unreadable_keys(), [""; 0]);
 }
 
 #[test]
@@ -100,7 +101,8 @@ fn a_default_token_must_be_the_same_or_is_named_as_unreadable() {
     let known = |secret: &str| DefaultToken::Known(Token::new(secret));
     let with_token = |default_token| {
         let settings = SecuritySettings::of_files(&default_settings());
-        ServerSettings::from([("a".to_owned(), Ok(SecuritySettings { default_token, ..settings }))])
+        let settings = SecuritySettings { default_token, ..settings };
+        ServerSettings::from_iter([("a".to_owned(), Ok(settings))])
     };
     for (old, new, expected) in [
         (DefaultToken::None, DefaultToken::None, None),

@@ -1,11 +1,9 @@
 //! Reads and writes the instances on the sync's node.
 
-use std::collections::BTreeMap;
-
 use futures_util::future::join_all;
 use tribune_api::catalog::{CatalogDeregistration, CatalogRegistration, TextMap};
 use tribune_client::{Client, Error};
-use tribune_ordering::CollectOrdered as _;
+use tribune_sorted::SortedMap;
 
 use super::changes::{Change, Changes};
 use super::instance::Instance;
@@ -19,7 +17,7 @@ pub(super) struct Catalog<'a> {
     client: &'a Client,
     node: &'a str,
     /// The instances of the node by their ids. None if they must be read.
-    registered: Option<BTreeMap<String, Instance>>,
+    registered: Option<SortedMap<String, Instance>>,
 }
 
 impl<'a> Catalog<'a> {
@@ -74,7 +72,7 @@ impl<'a> Catalog<'a> {
     }
 
     /// Taking the instances means that an update that ends early is followed by a new read.
-    async fn take_or_read(&mut self) -> Result<BTreeMap<String, Instance>, Problem> {
+    async fn take_or_read(&mut self) -> Result<SortedMap<String, Instance>, Problem> {
         if let Some(registered) = self.registered.take() {
             return Ok(registered);
         }
@@ -83,7 +81,7 @@ impl<'a> Catalog<'a> {
             return Err(Problem::NodeHasAgent { node: self.node.to_owned() });
         }
         let rows = self.client.catalog().node(self.node).await?.services.unwrap_or_default();
-        Ok(rows.into_iter().map(|row| (row.id.clone(), Instance::from(row))).collect_map())
+        Ok(rows.into_iter().map(|row| (row.id.clone(), Instance::from(row))).collect())
     }
 
     async fn write(&self, change: &Change) -> Result<(), Error> {

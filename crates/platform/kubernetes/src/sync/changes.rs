@@ -1,6 +1,6 @@
 //! Compares the wanted instances with the registered ones.
 
-use std::collections::BTreeMap;
+use tribune_sorted::SortedMap;
 
 use super::instance::Instance;
 use super::problem::Problem;
@@ -27,7 +27,7 @@ impl Change {
 }
 
 impl Changes {
-    pub fn between(registered: &BTreeMap<String, Instance>, wanted: &Wanted<'_>) -> Changes {
+    pub fn between(registered: &SortedMap<String, Instance>, wanted: &Wanted<'_>) -> Changes {
         let mut changes = Changes::default();
         for (id, instance) in &wanted.instances {
             if registered.get(id) != Some(instance) {

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use tribune_api::metadata::{META_KEY_BYTES_MAX, META_PAIRS_MAX, META_VALUE_BYTES_MAX};
+use tribune_sorted::SortedSet;
 
 use super::mirror::ObjectName;
 
@@ -79,12 +80,12 @@ pub(super) enum Remark {
 #[derive(Default)]
 pub(super) struct ProblemLog {
     reported: BTreeSet<String>,
-    remarks: BTreeSet<(ObjectName, Remark)>,
+    remarks: SortedSet<(ObjectName, Remark)>,
 }
 
 impl ProblemLog {
-    pub fn report_remarks(&mut self, current: BTreeSet<(ObjectName, Remark)>) {
-        for (service, why) in current.difference(&self.remarks) {
+    pub fn report_remarks(&mut self, current: SortedSet<(ObjectName, Remark)>) {
+        for (service, why) in current.iter().filter(|remark| !self.remarks.contains(*remark)) {
             tracing::warn!(%service, %why, "check this Kubernetes service");
         }
         self.remarks = current;

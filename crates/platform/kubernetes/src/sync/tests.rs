@@ -1,9 +1,8 @@
 //! The decisions of the sync, from the objects of Kubernetes to the writes in the catalog.
 
-use std::collections::BTreeMap;
-
 use serde_json::{Value, json};
 use tribune_api::catalog::{NodeService, Weights};
+use tribune_sorted::SortedMap;
 
 use super::changes::{Change, Changes};
 use super::instance::{CLUSTER_KEY, Instance, NAMESPACE_KEY};
@@ -70,7 +69,7 @@ fn only_instance(wanted: &Wanted<'_>) -> Instance {
 }
 
 /// The writes in their order, and then the problems.
-fn changes(registered: &BTreeMap<String, Instance>, wanted: &Wanted<'_>) -> Vec<String> {
+fn changes(registered: &SortedMap<String, Instance>, wanted: &Wanted<'_>) -> Vec<String> {
     let changes = Changes::between(registered, wanted);
     let writes = changes.registrations.iter().chain(&changes.removals).map(|change| match change {
         Change::Register(instance) => format!("+{}", instance.id),
@@ -193,7 +192,7 @@ fn only_its_own_instances_are_removed() {
     let with_meta = |key: &str, value: &str| {
         let mut instance = only_instance(&annotated(&options, &[]));
         instance.meta.insert(key.to_owned(), value.to_owned());
-        changes(&BTreeMap::from([(instance.id.clone(), instance)]), &nothing)
+        changes(&SortedMap::from_iter([(instance.id.clone(), instance)]), &nothing)
     };
     assert_eq!(with_meta("team", "sales"), ["-web.shop.10.0.0.1-8080"]);
     assert!(with_meta(CLUSTER_KEY, "").is_empty());
@@ -234,7 +233,7 @@ fn an_instance_without_a_port_is_written_only_once() {
     let stored = serde_json::to_value(NodeService::from(only_instance(&wanted))).unwrap();
     assert_eq!(stored.get("Port"), None);
     let read = Instance::from(serde_json::from_value::<NodeService>(stored).unwrap());
-    assert!(changes(&BTreeMap::from([(read.id.clone(), read)]), &wanted).is_empty());
+    assert!(changes(&SortedMap::from_iter([(read.id.clone(), read)]), &wanted).is_empty());
 }
 
 fn remarks(wanted: &Wanted<'_>) -> Vec<Remark> {

@@ -2,12 +2,12 @@
 //!
 //! Invariant: a mistake in an annotation takes no ready endpoint out of the catalog.
 
-use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::collections::{BTreeSet, HashMap};
 
 use tribune_api::catalog::{TextMap, Weights};
 use tribune_api::metadata::META_PAIRS_MAX;
 use tribune_ordering::CollectOrdered as _;
-use tribune_sorted::SortedSet;
+use tribune_sorted::{SortedMap, SortedSet};
 
 use super::Options;
 use super::annotations::ServiceAnnotations;
@@ -22,9 +22,9 @@ pub(super) struct Wanted<'a> {
     /// The mark of this sync's instances.
     cluster: &'a str,
     /// By their ids.
-    pub instances: BTreeMap<String, Instance>,
+    pub instances: SortedMap<String, Instance>,
     pub problems: Vec<Problem>,
-    pub remarks: BTreeSet<(ObjectName, Remark)>,
+    pub remarks: SortedSet<(ObjectName, Remark)>,
     /// Services with node ports, while the nodes are not known. Their instances stay.
     pub waiting_for_nodes: SortedSet<ObjectName>,
     /// The ids of the ready endpoints of services with a mistake.
@@ -37,9 +37,9 @@ impl<'a> Wanted<'a> {
         Wanted {
             options,
             cluster,
-            instances: BTreeMap::new(),
+            instances: SortedMap::new(),
             problems: Vec::new(),
-            remarks: BTreeSet::new(),
+            remarks: SortedSet::new(),
             waiting_for_nodes: SortedSet::new(),
             kept_endpoints: BTreeSet::new(),
             kept_namespaces: BTreeSet::new(),
