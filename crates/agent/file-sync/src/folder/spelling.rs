@@ -5,12 +5,12 @@
 //! tree. A preview may not write, so it finds only clashes of ASCII letters.
 //! Invariant: a key never changes or deletes what belongs to another spelling.
 
-use tribune_sorted::SortedMap;
-
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::io;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
+
+use tribune_sorted::SortedMap;
 
 use super::tree::{Tree, parents, split};
 use super::{Permissions, RESERVED};
