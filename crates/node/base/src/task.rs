@@ -5,9 +5,8 @@
 //! The generic functions here only box their arguments, and leave the rest to ordinary functions.
 
 use std::any::Any;
-use std::io;
 use std::marker::PhantomData;
-use std::thread;
+use std::{io, thread};
 
 use futures_util::StreamExt as _;
 pub use futures_util::future::BoxFuture;

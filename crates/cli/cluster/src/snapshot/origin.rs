@@ -8,9 +8,8 @@ use std::io::{self, Seek as _};
 use tribune_api::operator::datacenter::DatacenterStatus;
 use tribune_archive::Origin;
 use tribune_cli_base::console::runtime;
-use tribune_cli_base::decode;
 use tribune_cli_base::http::DATACENTERS_ROUTE;
-use tribune_cli_base::{Console, Failure, Parsed};
+use tribune_cli_base::{Console, Failure, Parsed, decode};
 use tribune_client::{Client, raw};
 
 /// Returns true if it has warned. The file is then at its start again. What keeps this from
