@@ -23,20 +23,18 @@ pub(crate) async fn join_all<F: Future>(futures: impl Iterator<Item = F>) -> Vec
 
 #[cfg(test)]
 mod tests {
-    use std::time::Duration;
-
-    use tokio::time::{Instant, sleep};
+    use tokio::sync::Barrier;
 
     use super::*;
 
-    #[tokio::test(start_paused = true)]
+    #[tokio::test]
     async fn futures_run_concurrently_and_keep_their_order() {
-        let began = Instant::now();
-        let waits = [3, 1, 2].into_iter().map(async |seconds: u64| {
-            sleep(Duration::from_secs(seconds)).await;
-            seconds
+        // No future ends before all have started, and the last to start ends first.
+        let barrier = Barrier::new(3);
+        let waits = [3, 1, 2].into_iter().map(async |number: u64| {
+            barrier.wait().await;
+            number
         });
         assert_eq!(join_all(waits).await, [3, 1, 2]);
-        assert_eq!(began.elapsed().as_secs(), 3);
     }
 }

@@ -5,7 +5,7 @@ use std::future::pending;
 use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
-use tribune_api::health::CheckServiceNode;
+use tribune_api::decode::shared;
 use tribune_base::task::{Task, boxed};
 use tribune_client_agent::federation::or_anonymous;
 use tribune_cluster::server_call::{CallOutcome, ServerCall};
@@ -71,7 +71,7 @@ pub(crate) async fn read(
     let Found { service, endpoints, behind_proxies, is_hidden, left, change } = found;
     let began = Instant::now();
     let Endpoints { rows, rank } = Endpoints::new(&endpoints, behind_proxies, source.only_passing);
-    let rows = CheckServiceNode::list_to_json(&rows).map_err(ControlError::failed)?;
+    let rows = shared::health_rows_to_json(&rows).map_err(ControlError::failed)?;
     let pause = (began.elapsed() * PAUSE_FACTOR).min(Duration::from_secs(1));
     *earlier_nodes =
         endpoints.iter().take(LOOKUPS_MAX).map(|instance| instance.node.node.clone()).collect();

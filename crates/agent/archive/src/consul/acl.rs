@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use serde_json::{Map, Value};
 use tribune_api::acl as wire;
-use tribune_api::decode::{Unknown, from_value};
+use tribune_api::decode::{Unknown, from_value, shared};
 use tribune_api::duration::GoDuration;
 use tribune_api::json::decode_base64;
 use tribune_state::acl::{AclKind, AclRow};
@@ -47,8 +47,8 @@ pub(super) fn read(kind: AclKind, decoder: &mut Decoder<'_>) -> io::Result<Optio
         return Ok(None);
     }
     let row: AclRow = match kind {
-        AclKind::Token => decode_with(fields.into(), wire::Token::from_value)?.into(),
-        AclKind::Policy => decode_with(fields.into(), wire::Policy::from_value)?.into(),
+        AclKind::Token => decode_with(fields.into(), shared::token_from_value)?.into(),
+        AclKind::Policy => decode_with(fields.into(), shared::policy_from_value)?.into(),
         AclKind::Role => decode::<wire::Role>(fields.into())?.into(),
         AclKind::BindingRule => decode::<wire::BindingRule>(fields.into())?.into(),
         AclKind::Method => decode::<wire::AuthMethod>(fields.into())?.into(),

@@ -8,7 +8,7 @@ use serde::de::DeserializeOwned;
 use serde_json::{Map, Value};
 use tribune_api::catalog::{CatalogRegistration, Node, NodeService};
 use tribune_api::coordinate::CoordinateEntry;
-use tribune_api::decode::{DecodeError, Unknown, from_value};
+use tribune_api::decode::{DecodeError, Unknown, from_value, shared};
 use tribune_api::duration::GoDuration;
 use tribune_api::health::HealthCheck;
 use tribune_api::operator::AutopilotConfiguration;
@@ -88,7 +88,7 @@ pub(super) fn require(text: &str, what: &str) -> io::Result<()> {
 
 /// A node has a record of its own. Its service and check records repeat its fields.
 pub(super) fn register(record: Value) -> io::Result<Vec<Row>> {
-    let record = decode_with(record, CatalogRegistration::from_value)?;
+    let record = decode_with(record, shared::registration_from_value)?;
     require(&record.node, "the name of the node")?;
     let mut rows = Vec::new();
     if let Some(service) = record.service {

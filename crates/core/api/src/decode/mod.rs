@@ -9,7 +9,8 @@
 
 pub mod parse;
 mod path;
-mod shared;
+#[doc(hidden)]
+pub mod shared;
 pub mod text;
 mod value;
 

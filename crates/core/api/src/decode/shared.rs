@@ -11,50 +11,45 @@ use crate::acl::{Policy, Token};
 use crate::catalog::CatalogRegistration;
 use crate::health::CheckServiceNode;
 
-impl CatalogRegistration {
-    /// Decodes a registration by Go's rules.
-    ///
-    /// # Errors
-    /// As [`from_value`].
-    pub fn from_value(value: Value, unknown: Unknown) -> Result<CatalogRegistration, DecodeError> {
-        from_value(value, unknown)
-    }
+/// Decodes a registration by Go's rules.
+///
+/// # Errors
+/// As [`from_value`].
+pub fn registration_from_value(
+    value: Value,
+    unknown: Unknown,
+) -> Result<CatalogRegistration, DecodeError> {
+    from_value(value, unknown)
 }
 
-impl Token {
-    /// Decodes a token by Go's rules.
-    ///
-    /// # Errors
-    /// As [`from_value`].
-    pub fn from_value(value: Value, unknown: Unknown) -> Result<Token, DecodeError> {
-        from_value(value, unknown)
-    }
+/// Decodes a token by Go's rules.
+///
+/// # Errors
+/// As [`from_value`].
+pub fn token_from_value(value: Value, unknown: Unknown) -> Result<Token, DecodeError> {
+    from_value(value, unknown)
 }
 
-impl Policy {
-    /// Decodes a policy by Go's rules.
-    ///
-    /// # Errors
-    /// As [`from_value`].
-    pub fn from_value(value: Value, unknown: Unknown) -> Result<Policy, DecodeError> {
-        from_value(value, unknown)
-    }
+/// Decodes a policy by Go's rules.
+///
+/// # Errors
+/// As [`from_value`].
+pub fn policy_from_value(value: Value, unknown: Unknown) -> Result<Policy, DecodeError> {
+    from_value(value, unknown)
 }
 
-impl CheckServiceNode {
-    /// Reads the rows in a response of `health/service`. `null` is an empty list.
-    ///
-    /// # Errors
-    /// If the bytes are not such a list.
-    pub fn list_from_json(json: &[u8]) -> serde_json::Result<Vec<CheckServiceNode>> {
-        serde_json::from_slice(json).map(Option::unwrap_or_default)
-    }
+/// Reads the rows in a response of `health/service`. `null` is an empty list.
+///
+/// # Errors
+/// If the bytes are not such a list.
+pub fn health_rows_from_json(json: &[u8]) -> serde_json::Result<Vec<CheckServiceNode>> {
+    serde_json::from_slice(json).map(Option::unwrap_or_default)
+}
 
-    /// Writes rows for [`CheckServiceNode::list_from_json`], without Go's escapes.
-    ///
-    /// # Errors
-    /// As [`serde_json::to_string`].
-    pub fn list_to_json(rows: &[CheckServiceNode]) -> serde_json::Result<String> {
-        serde_json::to_string(rows)
-    }
+/// Writes rows for [`health_rows_from_json`], without Go's escapes.
+///
+/// # Errors
+/// As [`serde_json::to_string`].
+pub fn health_rows_to_json(rows: &[CheckServiceNode]) -> serde_json::Result<String> {
+    serde_json::to_string(rows)
 }

@@ -14,6 +14,7 @@ use std::time::{Duration, Instant};
 
 use tokio::sync::{mpsc, watch};
 use tribune_api::balancing::BalancedService;
+use tribune_api::decode::shared;
 use tribune_api::health::CheckServiceNode;
 
 use super::head::hops::OwnVia;
@@ -247,7 +248,7 @@ impl Instances {
     /// # Errors
     /// If it is something else.
     pub fn decode(answer: &[u8]) -> serde_json::Result<Vec<CheckServiceNode>> {
-        CheckServiceNode::list_from_json(answer)
+        shared::health_rows_from_json(answer)
     }
 
     /// Uses the rows of `health/service`. `left` has the nodes that have left the cluster. False if
