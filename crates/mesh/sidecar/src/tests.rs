@@ -1,6 +1,5 @@
 //! What a new plan does to the connections and the requests that are open.
 
-use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::task::{Context, Waker};
@@ -11,6 +10,7 @@ use tribune_balancer::proxy::router::{Addresses, Exchange, Session as _};
 use tribune_mesh_model::Protocol;
 use tribune_mesh_model::identity::ServiceIdentity;
 use tribune_mesh_model::plan::{self, Plan, Role, Route, Rule, Source, SourceKind, Split, Target};
+use tribune_sorted::SortedMap;
 
 use crate::backends::Backends;
 use crate::listener::{Listener, Sites};
@@ -41,7 +41,7 @@ fn sites(server_names: &[&str], rule: &Rule) -> Arc<Sites> {
     let planned = plan::Listener { sites, ..plan::Listener::default() };
     let plan = outside_plan();
     let backends = Backends::default().replace(&plan, None, &Monitor::new("gateway"));
-    Arc::new(Sites::new(&planned, &plan.http, &BTreeMap::new(), None, &backends, None))
+    Arc::new(Sites::new(&planned, &plan.http, &SortedMap::new(), None, &backends, None))
 }
 
 fn allow_all() -> Rule {

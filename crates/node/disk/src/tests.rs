@@ -1,5 +1,6 @@
 //! The real disk keeps the contract of `Disk`, and the log runs on it.
 
+use std::collections::BTreeMap;
 use std::os::unix::fs::PermissionsExt;
 use std::sync::atomic::{AtomicU32, Ordering};
 

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use serde_json::{Map, Value};
-use tribune_api::catalog::{CatalogRegistration, Node, NodeService};
+use tribune_api::catalog::{Node, NodeService};
 use tribune_api::coordinate::CoordinateEntry;
 use tribune_api::decode::{DecodeError, Unknown, from_value, shared};
 use tribune_api::duration::GoDuration;

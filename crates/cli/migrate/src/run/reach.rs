@@ -258,7 +258,8 @@ mod tests {
     /// Judges the tests in a fleet with the agents `a` and `b`.
     fn severities(tests: &PortTests, needs_one: bool) -> Vec<Severity> {
         let agents: Vec<Member> = from_value(json!([{ "Name": "a" }, { "Name": "b" }])).unwrap();
-        let found = tests.findings(&agents, &[(port(), "t1".to_owned())].into(), needs_one);
+        let names = SortedMap::from_iter([(port(), "t1".to_owned())]);
+        let found = tests.findings(&agents, &names, needs_one);
         found.iter().map(|finding| finding.severity).collect()
     }
 
