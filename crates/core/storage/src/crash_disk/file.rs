@@ -2,6 +2,7 @@
 //! two.
 
 use super::TestRng;
+use super::content::Content;
 
 /// The size of a sector.
 pub const SECTOR_BYTES: usize = 512;
@@ -10,9 +11,9 @@ pub const SECTOR_BYTES: usize = 512;
 #[derive(Clone, Debug, Default)]
 pub struct File {
     /// The content that readers see, as from the page cache.
-    pub live: Vec<u8>,
+    pub(super) live: Content,
     /// The durable content.
-    durable: Vec<u8>,
+    durable: Content,
     /// The changes since the last sync, in order.
     unsynced: Vec<Change>,
 }
@@ -64,17 +65,16 @@ impl File {
     }
 
     pub fn read(&self, offset: usize, len: usize) -> Vec<u8> {
-        let end = offset.saturating_add(len).min(self.live.len());
-        self.live.get(offset..end).unwrap_or_default().to_vec()
+        self.live.read(offset, len)
     }
 
     pub fn write(&mut self, offset: usize, bytes: &[u8]) {
-        write(&mut self.live, offset, bytes);
+        self.live.write(offset, bytes);
         self.unsynced.push(Change::Write { offset, bytes: bytes.to_vec() });
     }
 
     pub fn resize(&mut self, len: usize) {
-        resize(&mut self.live, len);
+        self.live.resize(len);
         self.unsynced.push(Change::Resize(len));
     }
 
@@ -153,15 +153,15 @@ enum Sectors {
 }
 
 impl Change {
-    fn apply(self, to: &mut Vec<u8>) {
+    fn apply(self, to: &mut Content) {
         match self {
-            Change::Write { offset, bytes } => write(to, offset, &bytes),
-            Change::Resize(len) => resize(to, len),
+            Change::Write { offset, bytes } => to.write(offset, &bytes),
+            Change::Resize(len) => to.resize(len),
         }
     }
 
     /// Applies a random part of the sectors.
-    fn apply_torn(self, to: &mut Vec<u8>, rng: &mut TestRng) -> Sectors {
+    fn apply_torn(self, to: &mut Content, rng: &mut TestRng) -> Sectors {
         let Change::Write { offset, bytes } = self else {
             let keep = rng.chance(500);
             if keep {
@@ -175,7 +175,7 @@ impl Change {
             let left = SECTOR_BYTES - (offset + start) % SECTOR_BYTES;
             let end = (start + left).min(bytes.len());
             if rng.chance(500) {
-                write(to, offset + start, bytes.get(start..end).unwrap_or_default());
+                to.write(offset + start, bytes.get(start..end).unwrap_or_default());
                 kept += 1;
             } else {
                 lost += 1;
@@ -187,22 +187,6 @@ impl Change {
             (0, _) => Sectors::None,
             _ => Sectors::Some,
         }
-    }
-}
-
-/// `Vec::resize` writes one byte at a time in a debug build.
-fn resize(file: &mut Vec<u8>, len: usize) {
-    file.truncate(len);
-    file.extend_from_slice(&vec![0; len - file.len()]);
-}
-
-fn write(to: &mut Vec<u8>, offset: usize, bytes: &[u8]) {
-    let end = offset + bytes.len();
-    if to.len() < end {
-        resize(to, end);
-    }
-    if let Some(place) = to.get_mut(offset..end) {
-        place.copy_from_slice(bytes);
     }
 }
 

@@ -4,6 +4,7 @@
 //! `sync_dir`. A power loss may keep or lose everything else. A test plans a [`Fault`] for one
 //! call; the simulator sets the rates of [`DiskFaults`], and counts those that affect a call.
 
+mod content;
 mod file;
 mod state;
 

@@ -1,0 +1,66 @@
+//! The bytes of a simulated file. Zeroes at its end take no memory, because the log reserves
+//! megabytes that it never writes.
+
+/// The bytes of a file.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Content {
+    /// The start of the file. All later bytes are zero.
+    start: Vec<u8>,
+    /// The length of the file, which is at least that of `start`.
+    len: usize,
+}
+
+impl Content {
+    pub fn len(&self) -> usize {
+        self.len
+    }
+
+    /// Returns fewer bytes than `len` if the file ends earlier.
+    pub fn read(&self, offset: usize, len: usize) -> Vec<u8> {
+        let end = offset.saturating_add(len).min(self.len);
+        let stored = self.start.get(offset..end.min(self.start.len()));
+        let mut bytes = stored.unwrap_or_default().to_vec();
+        pad_with_zeroes(&mut bytes, end.saturating_sub(offset));
+        bytes
+    }
+
+    /// Extends the file if necessary.
+    pub fn write(&mut self, offset: usize, bytes: &[u8]) {
+        let end = offset + bytes.len();
+        self.len = self.len.max(end);
+        pad_with_zeroes(&mut self.start, end);
+        if let Some(place) = self.start.get_mut(offset..end) {
+            place.copy_from_slice(bytes);
+        }
+    }
+
+    /// Truncates the file, or extends it with zeroes.
+    pub fn resize(&mut self, len: usize) {
+        self.start.truncate(len);
+        self.len = len;
+    }
+}
+
+/// `Vec::resize` writes one byte at a time in a debug build.
+fn pad_with_zeroes(bytes: &mut Vec<u8>, len_min: usize) {
+    bytes.extend_from_slice(&vec![0; len_min.saturating_sub(bytes.len())]);
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn bytes_that_were_truncated_or_never_written_read_as_zeroes() {
+        let mut content = Content::default();
+        content.write(1, &[1, 2, 3]);
+        assert_eq!(content.read(0, usize::MAX), [0, 1, 2, 3]);
+        content.resize(3);
+        content.resize(6);
+        assert_eq!(content.read(2, 10), [2, 0, 0, 0]);
+        assert_eq!(content.read(4, 1), [0]);
+        assert!(content.read(7, 1).is_empty());
+        content.write(4, &[9]);
+        assert_eq!(content.read(0, usize::MAX), [0, 1, 2, 0, 9, 0]);
+    }
+}
