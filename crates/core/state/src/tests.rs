@@ -336,9 +336,8 @@ fn answer(view: &View, query: &Query) -> (Index, String) {
     (answer.index, format!("{:?}", answer.body))
 }
 
-fn answers(store: &Store, queries: &[Query]) -> Vec<(Index, String)> {
-    let view = store.view();
-    queries.iter().map(|query| answer(&view, query)).collect()
+fn answers(view: &View, queries: &[Query]) -> Vec<(Index, String)> {
+    queries.iter().map(|query| answer(view, query)).collect()
 }
 
 pub(crate) fn apply(store: &mut Store, command: Command) -> Vec<Event> {
@@ -399,39 +398,67 @@ fn a_snapshot_of_an_unknown_level_is_refused_before_its_unknown_records() {
     );
 }
 
+fn reads_instances(query: &Query) -> bool {
+    let Query::Catalog(query) = query else { return false };
+    matches!(query.what, Catalog::Service(_) | Catalog::ServiceStatus(_))
+}
+
+/// Applies the commands, with a recovery before one of them, and repeats each query after each.
+fn check_changes_and_indexes(
+    queries: &[Query],
+    commands: Vec<Command>,
+    recovered_before: usize,
+) -> Result<(), TestCaseError> {
+    let mut store = fresh();
+    let mut view = store.view();
+    let mut newest = answers(&view, queries);
+    for (number, command) in commands.into_iter().enumerate() {
+        if number == recovered_before {
+            // Its clients may have seen the indexes of a server that was far ahead.
+            let shown = store.at().0 + RECOVERY_GAP - 1;
+            store.recover(uuid::Uuid::from_u128(1)).expect("a position is left");
+            view = store.view();
+            newest = answers(&view, queries);
+            prop_assert!(newest.iter().all(|(index, _)| index.0 > shown));
+        }
+        let events = apply(&mut store, command.clone());
+        let view_before = std::mem::replace(&mut view, store.view());
+        let before = std::mem::replace(&mut newest, answers(&view, queries));
+        for ((query, (index, body)), new) in queries.iter().zip(before).zip(&newest) {
+            let (new_index, new_body) = (new.0, &new.1);
+            prop_assert!(new_index >= index, "{query:?} fell after {command:?}");
+            if *new_body != body {
+                let topics = view_before.topics(query);
+                prop_assert!(new_index > index, "{query:?} stood still after {command:?}");
+                prop_assert!(wakes(&events, &topics), "{query:?} missed {command:?}");
+                let at = view.indexes(query).map(|indexes| indexes.change);
+                prop_assert!(at.is_none_or(|at| at > index), "{query:?} sleeps on {command:?}");
+            }
+        }
+    }
+    Ok(())
+}
+
 proptest! {
+    // The queries are divided between two tests, which can run at the same time.
     #[test]
-    fn no_change_is_missed_and_no_index_falls(
+    fn no_change_of_instances_is_missed_and_no_index_falls(
         commands in vec(command(), 0..60),
         recovered_before: prop::sample::Index,
     ) {
-        let queries = queries();
-        let mut store = fresh();
-        let recovered_before = recovered_before.index(60);
-        let mut newest = answers(&store, &queries);
-        for (number, command) in commands.into_iter().enumerate() {
-            if number == recovered_before {
-                // Its clients may have seen the indexes of a server that was far ahead.
-                let shown = store.at().0 + RECOVERY_GAP - 1;
-                store.recover(uuid::Uuid::from_u128(1)).expect("a position is left");
-                newest = answers(&store, &queries);
-                prop_assert!(newest.iter().all(|(index, _)| index.0 > shown));
-            }
-            let view = store.view();
-            let events = apply(&mut store, command.clone());
-            let before = std::mem::replace(&mut newest, answers(&store, &queries));
-            for ((query, (index, body)), new) in queries.iter().zip(before).zip(&newest) {
-                let (new_index, new_body) = (new.0, &new.1);
-                prop_assert!(new_index >= index, "{query:?} fell after {command:?}");
-                if *new_body != body {
-                    let topics = view.topics(query);
-                    prop_assert!(new_index > index, "{query:?} stood still after {command:?}");
-                    prop_assert!(wakes(&events, &topics), "{query:?} missed {command:?}");
-                    let at = store.view().indexes(query).map(|indexes| indexes.change);
-                    prop_assert!(at.is_none_or(|at| at > index), "{query:?} sleeps on {command:?}");
-                }
-            }
-        }
+        let mut queries = queries();
+        queries.retain(reads_instances);
+        check_changes_and_indexes(&queries, commands, recovered_before.index(60))?;
+    }
+
+    #[test]
+    fn no_other_change_is_missed_and_no_index_falls(
+        commands in vec(command(), 0..60),
+        recovered_before: prop::sample::Index,
+    ) {
+        let mut queries = queries();
+        queries.retain(|query| !reads_instances(query));
+        check_changes_and_indexes(&queries, commands, recovered_before.index(60))?;
     }
 
     #[test]
@@ -583,7 +610,7 @@ proptest! {
         let at = at.index(bytes.len());
         bytes[at] ^= 1 << bit;
         if let Ok(damaged) = restore(&bytes) {
-            answers(&damaged, &queries());
+            answers(&damaged.view(), &queries());
         }
         bytes.truncate(at);
         prop_assert!(restore(&bytes).is_err());

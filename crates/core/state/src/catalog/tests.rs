@@ -14,7 +14,7 @@ use crate::ids::{CheckId, Index, LogIndex, NodeName, ServiceId, ServiceName};
 use crate::session::{Behavior, SessionCommand, SessionCreate};
 use crate::stamp::Stamp;
 use crate::summary::INSTANCES_MAX;
-use crate::{Body, Event, Outcome, Query, Refusal, Rights, SessionId, Store};
+use crate::{Body, Event, Outcome, Query, Refusal, Rights, SessionId, Store, View};
 
 /// A store with short methods for tests.
 #[derive(Default)]
@@ -55,10 +55,14 @@ impl World {
     }
 
     fn ask(&self, query: CatalogQuery) -> (u64, String) {
-        let answer = self.store.view().answer(&Query::Catalog(query), &Rights::All);
-        let Body::Catalog(body) = answer.body else { panic!("not of the catalog") };
-        (answer.index.0, show(&body))
+        ask(&self.store.view(), query)
     }
+}
+
+fn ask(view: &View, query: CatalogQuery) -> (u64, String) {
+    let answer = view.answer(&Query::Catalog(query), &Rights::All);
+    let Body::Catalog(body) = answer.body else { panic!("not of the catalog") };
+    (answer.index.0, show(&body))
 }
 
 impl From<CatalogCommand> for Command {
@@ -707,13 +711,14 @@ proptest! {
         for op in &ops {
             let (outcome, _) = world.apply(command(op));
             prop_assert_eq!(outcome == Outcome::Flag(true), model.apply(op));
+            let view = world.store.view();
             let nodes: Vec<String> = model.nodes.keys().map(|n| format!("n{n}")).collect();
-            prop_assert_eq!(world.ask(Catalog::Nodes.into()).1, nodes.join(" "));
+            prop_assert_eq!(ask(&view, Catalog::Nodes.into()).1, nodes.join(" "));
             for name in 0..2 {
                 let text = format!("name{name}");
-                prop_assert_eq!(world.ask(of(&text)).1, model.instances(name, false));
-                prop_assert_eq!(world.ask(passing(&text)).1, model.instances(name, true));
-                prop_assert_eq!(world.ask(statuses(&text)).1, model.statuses(name));
+                prop_assert_eq!(ask(&view, of(&text)).1, model.instances(name, false));
+                prop_assert_eq!(ask(&view, passing(&text)).1, model.instances(name, true));
+                prop_assert_eq!(ask(&view, statuses(&text)).1, model.statuses(name));
             }
             for n in 0..3 {
                 let services: Vec<String> = model
@@ -726,20 +731,20 @@ proptest! {
                     format!("n{n} {address}: {}", services.join(" "))
                 });
                 let name: NodeName = format!("n{n}").as_str().into();
-                prop_assert_eq!(world.ask(Catalog::Node(name.clone()).into()).1, expected);
+                prop_assert_eq!(ask(&view, Catalog::Node(name.clone()).into()).1, expected);
                 let checks: Vec<String> = model
                     .checks
                     .iter()
                     .filter(|(key, _)| key.0 == n)
                     .map(|(key, row)| show_check(*key, row.1))
                     .collect();
-                prop_assert_eq!(world.ask(Catalog::NodeChecks(name).into()).1, checks.join(" "));
+                prop_assert_eq!(ask(&view, Catalog::NodeChecks(name).into()).1, checks.join(" "));
             }
             let checks: Vec<String> =
                 model.checks.iter().map(|(key, row)| show_check(*key, row.1)).collect();
             let any = Catalog::State(STATE_ANY.to_owned()).into();
-            prop_assert_eq!(world.ask(any).1, checks.join(" "));
-            let answer = world.store.view().answer(&Query::Summary, &Rights::All);
+            prop_assert_eq!(ask(&view, any).1, checks.join(" "));
+            let answer = view.answer(&Query::Summary, &Rights::All);
             let Body::Summary(summary) = answer.body else { panic!("not a summary") };
             let counts = [summary.nodes.total, summary.services, summary.instances.total];
             prop_assert_eq!(counts, model.counts());

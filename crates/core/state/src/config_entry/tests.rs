@@ -9,7 +9,7 @@ use super::read::TOPICS_MAX;
 use super::*;
 use crate::system::SystemCommand;
 use crate::tests::{apply, fresh, restored, wakes};
-use crate::{Body, Command, Query, Rights, Secret, Store, Topic};
+use crate::{Body, Command, Query, Rights, Secret, Store, Topic, View};
 
 const NAMES: [&str; 8] = ["web", "Web", "db", "API", "Ärger", WILDCARD, kind::GLOBAL, kind::MESH];
 const KINDS: [&str; 11] = [
@@ -59,12 +59,12 @@ fn address_of(store: &Store, service: &str) -> Option<std::net::Ipv4Addr> {
     store.view().catalog().virtuals.address(&service.into())
 }
 
-fn topics_of(store: &Store, query: &EntryQuery) -> Vec<Topic> {
-    store.view().topics(&Query::Entries(query.clone().into()))
+fn topics_of(view: &View, query: &EntryQuery) -> Vec<Topic> {
+    view.topics(&Query::Entries(query.clone().into()))
 }
 
-fn read(store: &Store, query: &EntryQuery) -> (Index, Vec<Arc<EntryRow>>) {
-    let answer = store.view().answer(&Query::Entries(query.clone().into()), &Rights::All);
+fn read(view: &View, query: &EntryQuery) -> (Index, Vec<Arc<EntryRow>>) {
+    let answer = view.answer(&Query::Entries(query.clone().into()), &Rights::All);
     let Body::Entries(rows) = answer.body else { panic!("not entries") };
     (answer.index, rows)
 }
@@ -103,15 +103,16 @@ proptest! {
         queries in vec(query(), 8),
     ) {
         let mut store = fresh();
-        let begin = |store: &Store, query| (topics_of(store, query), read(store, query));
-        let mut waits = Vec::from_iter(queries.iter().map(|query| begin(&store, query)));
+        let begin = |view: &View, query| (topics_of(view, query), read(view, query));
+        let mut waits = Vec::from_iter(queries.iter().map(|query| begin(&store.view(), query)));
         for (put, delete) in changes {
             let events = write(&mut store, put, delete);
+            let view = store.view();
             for (query, (topics, (index, rows))) in queries.iter().zip(&mut waits) {
-                let (new_index, new_rows) = read(&store, query);
+                let (new_index, new_rows) = read(&view, query);
                 if wakes(&events, topics) {
                     prop_assert!(new_index > *index, "{query:?} sleeps on after {events:?}");
-                    (*topics, (*index, *rows)) = begin(&store, query);
+                    (*topics, (*index, *rows)) = begin(&view, query);
                 } else {
                     prop_assert_eq!(&new_rows, &*rows, "{:?} missed {:?}", query, events);
                 }
@@ -127,7 +128,8 @@ proptest! {
         let mut store = fresh();
         let address = |store: &Store| address_of(store, service);
         for (put, delete) in changes {
-            let (topics, before) = (topics_of(&store, &related(&[service], &[])), address(&store));
+            let topics = topics_of(&store.view(), &related(&[service], &[]));
+            let before = address(&store);
             let events = write(&mut store, put, delete);
             prop_assert!(address(&store) == before || wakes(&events, &topics), "{events:?}");
         }
@@ -164,7 +166,7 @@ fn a_name_beyond_ascii_keeps_its_address_once_all_servers_are_upgraded() {
     let address = put(&mut store, "Ärger");
     assert!(address.is_some());
     assert_eq!(put(&mut store, "Ärger"), None, "as on a server that is not upgraded");
-    let topics = topics_of(&store, &related(&["Ärger"], &[]));
+    let topics = topics_of(&store.view(), &related(&["Ärger"], &[]));
     assert!(wakes(&raise_level(&mut store), &topics));
     assert_eq!(address_of(&store, "Ärger"), address);
     assert_eq!([put(&mut store, "Ärger"), put(&mut store, "ärger")], [address; 2]);
@@ -178,7 +180,7 @@ fn a_name_beyond_ascii_keeps_its_address_once_all_servers_are_upgraded() {
 fn a_sidecar_wakes_only_for_the_entries_of_its_plan() {
     let mut store = fresh();
     write(&mut store, vec![row(kind::RESOLVER, "db", &["Standby"])], Vec::new());
-    let topics = topics_of(&store, &related(&["web", "db"], &["web"]));
+    let topics = topics_of(&store.view(), &related(&["web", "db"], &["web"]));
     for (kind, name, is_woken) in [
         (kind::INTENTIONS, "WEB", true),
         (kind::INTENTIONS, WILDCARD, true),
@@ -204,6 +206,6 @@ fn a_query_about_many_services_waits_for_any_entry() {
     let mut store = fresh();
     write(&mut store, vec![row(kind::ROUTER, "web", &many)], Vec::new());
     for query in [related(&many, &[]), related(&[], &many), related(&["web"], &["web"])] {
-        assert_eq!(topics_of(&store, &query), [Topic::ConfigEntries]);
+        assert_eq!(topics_of(&store.view(), &query), [Topic::ConfigEntries]);
     }
 }

@@ -10,14 +10,18 @@ use crate::kv::{KvCommand, KvSet};
 use crate::level::LEVEL_MAX;
 use crate::system::SystemCommand;
 use crate::tests::{apply, command, fresh, queries, restored, wakes};
-use crate::{Body, Command, Event, Rights, Store};
+use crate::{Body, Command, Event, Rights, Store, View};
 
 fn feed(topic: &FeedTopic, after: Option<Position>, is_for_view: bool) -> Query {
     Query::Feed(Box::new(FeedQuery { topics: vec![topic.clone()], after, is_for_view }))
 }
 
 fn read(store: &Store, query: &Query) -> (Index, Batch) {
-    let sent = encode_answer(&store.view().answer(query, &Rights::All), usize::MAX).unwrap();
+    read_view(&store.view(), query)
+}
+
+fn read_view(view: &View, query: &Query) -> (Index, Batch) {
+    let sent = encode_answer(&view.answer(query, &Rights::All), usize::MAX).unwrap();
     let answer = decode_answer(&sent).unwrap();
     let Body::Feed(batch) = answer.body else { panic!("{answer:?}") };
     (answer.index, *batch)
@@ -48,8 +52,8 @@ struct Reader {
 }
 
 impl Reader {
-    fn follow(&mut self, store: &Store, is_for_view: bool) {
-        let (_, batch) = read(store, &feed(&self.topic, self.position, is_for_view));
+    fn follow(&mut self, view: &View, is_for_view: bool) {
+        let (_, batch) = read_view(view, &feed(&self.topic, self.position, is_for_view));
         if let Some((_, rows)) = batch.snapshot {
             self.rows = rows.into();
         }
@@ -76,9 +80,10 @@ proptest! {
             if step == 0 {
                 store = restored(&store);
             }
+            let view = store.view();
             for (reader, query) in all.iter_mut().filter(|_| step < 5) {
-                reader.follow(&store, true);
-                let answer = store.view().answer(query, &Rights::All);
+                reader.follow(&view, true);
+                let answer = view.answer(query, &Rights::All);
                 prop_assert_eq!(bytes(&reader.rows.answer(query).unwrap()), bytes(&answer.body));
                 let indexes = [answer.index, answer.index_without_wait];
                 prop_assert_eq!([reader.index; 2], indexes, "{:?}", query);
@@ -95,13 +100,14 @@ proptest! {
             FeedTopic::Checks, FeedTopic::Prefix("a".into()), FeedTopic::Key("a/b".into()),
         ];
         let mut readers = topics.map(reader);
-        readers.iter_mut().for_each(|reader| reader.follow(&store, false));
+        readers.iter_mut().for_each(|reader| reader.follow(&store.view(), false));
         for command in commands {
             let before = store.view();
             let events = apply(&mut store, command);
+            let view = store.view();
             for reader in &mut readers {
                 let query = feed(&reader.topic, reader.position, false);
-                let (index, batch) = read(&store, &query);
+                let (index, batch) = read_view(&view, &query);
                 prop_assert!(batch.snapshot.is_none());
                 prop_assert_eq!(index > before.index(), !batch.changes.is_empty());
                 prop_assert!(batch.changes.is_empty() || wakes(&events, &before.topics(&query)));
@@ -112,7 +118,7 @@ proptest! {
                     reader.rows.apply(change);
                 }
                 reader.position = Some(batch.end);
-                let (_, all) = read(&store, &feed(&reader.topic, None, false));
+                let (_, all) = read_view(&view, &feed(&reader.topic, None, false));
                 let all = TopicRows::from(all.snapshot.unwrap().1);
                 prop_assert_eq!(bytes(&reader.rows), bytes(&all));
             }
@@ -218,14 +224,14 @@ fn a_view_follows_an_index_that_reaping_raises_below_its_position() {
     put(&mut store, "a/2", 1);
     apply(&mut store, Command::Kv(KvCommand::DeleteTree("a/".into())));
     put(&mut store, "b", 1);
-    view.follow(&store, true);
+    view.follow(&store.view(), true);
     let (before, through) = (view.index, store.view().index());
 
     // Both tombstones have the same index, so only the first one raises the floor.
     for _ in 0..2 {
         let reap = SystemCommand::ReapOldest { through, most: 1 };
         apply(&mut store, Command::System(reap));
-        view.follow(&store, true);
+        view.follow(&store.view(), true);
         assert_eq!(view.index, store.view().answer(&topic.query(), &Rights::All).index);
     }
     assert!(view.index > before);

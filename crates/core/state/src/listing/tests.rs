@@ -29,7 +29,7 @@ fn register_instance(store: &mut Store, wall_s: u64, [node, id, service, status]
     let register = Register { node, skip_node_update: false, service, checks };
     let command = Command::Catalog(CatalogCommand::Register(register.into()));
     let stamp = Stamp { wall_ms: wall_s * 1000, ..Stamp::default() };
-    store.apply(&Entry { at: LogIndex(store.view().at().0 + 1), stamp, command });
+    store.apply(&Entry { at: LogIndex(store.at().0 + 1), stamp, command });
 }
 
 fn ask(store: &Store, query: ListQuery) -> Listed {
@@ -100,9 +100,10 @@ proptest! {
         expected.retain(|row| row.name.eq_ignore_ascii_case(&node));
         prop_assert_eq!(nodes(of_node(List::Nodes)), expected);
 
+        let view = store.view();
         let checks = |state: &str| {
             let query = Query::Catalog(Catalog::State(state.to_owned()).into());
-            match store.view().body(&query, &Rights::All) {
+            match view.body(&query, &Rights::All) {
                 Body::Catalog(CatalogBody::Checks(rows)) => rows,
                 _ => panic!("no checks"),
             }
@@ -127,7 +128,8 @@ proptest! {
         for ((node, id), (service, status)) in &instances {
             register_instance(&mut store, 1, [node, id, service, status]);
         }
-        let answer = |query: Query| format!("{:?}", store.view().body(&query, &Rights::All));
+        let view = store.view();
+        let answer = |query: Query| format!("{:?}", view.body(&query, &Rights::All));
         // No row has this id, but the filter then names no values.
         let filters = |name, id, model| [text.clone(), format!("{text} or # == none")].map(|text| {
             Some(Filter::new(&text.replace('@', name).replace('#', id), model).unwrap())
