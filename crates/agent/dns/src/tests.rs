@@ -429,9 +429,9 @@ fn small_world() -> Store {
 }
 
 fn ask(bytes: &[u8], transport: Transport, seed: u64) -> Option<Vec<u8>> {
-    let view = small_world().view();
+    static VIEW: LazyLock<View> = LazyLock::new(|| small_world().view());
     static CONFIG: LazyLock<Arc<RuntimeConfig>> = LazyLock::new(|| config("alt_domain = \"alt\""));
-    let source = source(view, &CONFIG);
+    let source = source(VIEW.clone(), &CONFIG);
     answer(bytes, transport, &source, &mut Shuffler::new(seed))
 }
 

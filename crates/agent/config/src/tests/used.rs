@@ -139,6 +139,7 @@ fn every_used_key_has_a_reader_outside_of_this_crate() {
         sources.push(fs::read_to_string(crates.join(used)).unwrap());
     }
     let mut unread = BTreeMap::new();
+    let mut baselines = BTreeMap::new();
     for row in rows().filter(|row| row.used && row.alias_of.is_none()) {
         // The agent reads its tokens by their keys.
         if WITHOUT_READER.contains(&row.key) || row.key.starts_with("acl.tokens.") {
@@ -150,7 +151,8 @@ fn every_used_key_has_a_reader_outside_of_this_crate() {
                 let required = REQUIRED.iter().find(|(key, _)| *key == row.key);
                 let required = required.map_or("", |(_, hcl)| hcl);
                 let both = format!("{required}\n{}", fragment(row));
-                difference(&fields(required), &fields(&both))
+                let baseline = baselines.entry(required).or_insert_with(|| fields(required));
+                difference(baseline, &fields(&both))
             }
         };
         if !changed.iter().any(|field| sources.iter().any(|source| field.is_read_in(source))) {

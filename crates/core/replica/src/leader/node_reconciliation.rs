@@ -432,6 +432,12 @@ mod tests {
         }
 
         fn set(&mut self, name: &str, id: &str, status: PoolStatus) {
+            self.insert_member(name, id, status);
+            self.nodes.set_members(self.members.clone(), true);
+        }
+
+        /// Changes the pool without telling the leader.
+        fn insert_member(&mut self, name: &str, id: &str, status: PoolStatus) {
             let (node_id, address) = (id.to_owned(), [10, 0, 0, 1].into());
             let name = NodeName::from(name);
             let (is_server, cluster, disk) = (false, ClusterTag::Unknown, DiskHealth::Good);
@@ -449,7 +455,6 @@ mod tests {
                 disk,
             };
             self.members.insert(name.folded(), member);
-            self.nodes.set_members(self.members.clone(), true);
         }
 
         /// Runs ticks until nothing is due. Returns their number.
@@ -679,8 +684,9 @@ mod tests {
     fn a_tick_changes_a_limited_number_of_nodes() {
         let mut leader = Leader::default();
         for number in 0..3 * NODES_PER_TICK_MAX {
-            leader.set(&number.to_string(), "", PoolStatus::Alive);
+            leader.insert_member(&number.to_string(), "", PoolStatus::Alive);
         }
+        leader.nodes.set_members(leader.members.clone(), true);
         assert_eq!(leader.run_until_idle(), 3);
         assert_eq!(leader.store.view().catalog().all_nodes().count(), 3 * NODES_PER_TICK_MAX);
     }

@@ -126,7 +126,8 @@ impl Server {
             assert!(first.index > self.hard_state.commit, "a committed entry is replaced");
             let has_gap = |pair: &[LogEntry]| pair[0].index + 1 != pair[1].index;
             assert!(!batch.entries.windows(2).any(has_gap), "a batch with a gap");
-            self.log.retain(|entry| entry.index < first.index);
+            let kept = self.log.partition_point(|entry| entry.index < first.index);
+            self.log.truncate(kept);
             self.log.extend(batch.entries);
         }
         self.hard_state = batch.hard_state.unwrap_or(self.hard_state);
