@@ -630,25 +630,32 @@ async fn a_dropped_lock_is_free_at_once() {
 }
 
 /// The servers are away as well, so they do not end the session by themselves.
-#[tokio::test]
-async fn after_an_outage_the_session_of_a_lost_lock_is_ended() {
+async fn check_lock_after_outage(is_dropped: bool) {
     let server = LockServer::new();
     let fake = server.fake().await;
-    let lock = || fake.client().lock("l").lock_delay(Duration::from_secs(1));
-    for is_dropped in [false, true] {
-        let held = soon(lock().acquire()).await.unwrap();
-        let cut = Instant::now();
-        server.hangs.send_replace(true);
-        soon(held.lost()).await;
-        assert!(held.is_lost() && cut.elapsed() < Duration::from_secs(5), "{:?}", cut.elapsed());
-        // A program that has stopped drops the lock. Then the next one need not wait.
-        let held = Some(held).filter(|_| !is_dropped);
-        server.hangs.send_replace(false);
-        server.wait_for(|key| key.sessions.is_empty()).await;
-        let delay = server.key.lock().unwrap().free_at.take();
-        assert_eq!(delay.is_some(), !is_dropped);
-        drop(held);
-    }
+    let lock = fake.client().lock("l").lock_delay(Duration::from_secs(1));
+    let held = soon(lock.acquire()).await.unwrap();
+    let cut = Instant::now();
+    server.hangs.send_replace(true);
+    soon(held.lost()).await;
+    assert!(held.is_lost() && cut.elapsed() < Duration::from_secs(5), "{:?}", cut.elapsed());
+    // A program that has stopped drops the lock. Then the next one need not wait.
+    let held = Some(held).filter(|_| !is_dropped);
+    server.hangs.send_replace(false);
+    server.wait_for(|key| key.sessions.is_empty()).await;
+    let delay = server.key.lock().unwrap().free_at.take();
+    assert_eq!(delay.is_some(), !is_dropped);
+    drop(held);
+}
+
+#[tokio::test]
+async fn after_an_outage_the_session_of_a_lost_lock_is_ended() {
+    check_lock_after_outage(false).await;
+}
+
+#[tokio::test]
+async fn after_an_outage_a_dropped_lock_leaves_no_delay() {
+    check_lock_after_outage(true).await;
 }
 
 #[tokio::test]
