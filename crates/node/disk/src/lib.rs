@@ -29,6 +29,8 @@ pub use self::lock::{DirLock, LockError};
 const PREFILL_BYTES: usize = 4 << 10;
 /// A long prefill is synced in steps of this size: a sync of the log waits behind each one.
 const PREFILL_SYNC_BYTES: u64 = 256 << 10;
+/// The multiplier of the 128-bit PCG generators, which gives the longest period.
+const GENERATOR_MULTIPLIER: u128 = 0x2360_ed05_1fc6_5da4_4385_df64_9fcc_f645;
 
 /// A clonable handle of one directory. Clones share the open files, so a snapshot can be written on
 /// a thread other than the log.
@@ -254,7 +256,7 @@ impl Disk for FileDisk {
     }
 
     fn reserve(&mut self, name: &str, len: u64) -> Result<(), DiskError> {
-        self.create_with(name, len, random_bytes)
+        self.create_with(name, len, incompressible_page)
     }
 
     fn write(&mut self, name: &str, offset: u64, bytes: &[u8]) -> Result<(), DiskError> {
@@ -310,6 +312,21 @@ impl Disk for FileDisk {
         let is_in_place = self.with_file(name, OpenFile::is_in_place);
         is_in_place.unwrap_or_else(|error| !matches!(error, DiskError::NotFound { .. }))
     }
+}
+
+/// A page that a file system can neither compress nor share with another one.
+///
+/// The bytes are no secret, so only the seed comes from the kernel. Drawing a whole ballast from
+/// there would take a fifth of the processor time of a server's first start.
+fn incompressible_page() -> [u8; PREFILL_BYTES] {
+    let mut state = u128::from_le_bytes(random_bytes());
+    let mut page = [0; PREFILL_BYTES];
+    for chunk in page.as_chunks_mut::<16>().0 {
+        // A linear congruential generator. Its low bits repeat soon, so the high ones are mixed in.
+        state = state.wrapping_mul(GENERATOR_MULTIPLIER).wrapping_add(1);
+        *chunk = (state ^ (state >> 64)).to_le_bytes();
+    }
+    page
 }
 
 /// True if a path leads to a file. After an error other than a missing one, nobody knows.
