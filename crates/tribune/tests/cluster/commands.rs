@@ -81,13 +81,28 @@ fn a_debug_archive_has_profiles_and_no_secrets() {
     let agent = server(&dir.path().join("data")).config(&config).arg(format!("-encrypt={KEY}"));
     let (agent, name) = (start(&agent), dir.path().join("debug").display().to_string());
     let mut client = agent.connect().unwrap();
-    // It ends with the agent.
-    std::thread::spawn(move || while client.send("PUT", "/v1/kv/a", KEY.as_bytes()).is_ok() {});
-    let profile = agent.get("/debug/pprof/profile?seconds=3&debug=1").unwrap();
+    let mut write_secret = || client.send("PUT", "/v1/kv/a", KEY.as_bytes()).unwrap();
+    let profile = std::thread::scope(|scope| {
+        let profile = scope.spawn(|| agent.get("/debug/pprof/profile?seconds=3&debug=1"));
+        // Only a busy agent has stacks to sample.
+        while !profile.is_finished() {
+            write_secret();
+        }
+        profile.join().unwrap().unwrap()
+    });
     let expected = if cfg!(tribune_portable) { "stacks are not available" } else { "tribune_" };
     assert!(profile.contains(expected) && !profile.contains("take_sample"), "{profile}");
     assert!(agent.get("/debug/pprof/heap?debug=1").unwrap().contains("keys < tables"));
-    output(&agent, &format!("debug -duration=10s -output={name}")).expect("an archive");
+    std::thread::scope(|scope| {
+        let debug = scope.spawn(|| output(&agent, &format!("debug -duration=10s -output={name}")));
+        // The log in the archive needs requests, but not as many as the agent can serve.
+        let has_ended = || {
+            write_secret();
+            Ok(debug.is_finished())
+        };
+        wait_until_equal("the end of the capture", &true, has_ended).expect("in time");
+        debug.join().unwrap().expect("an archive");
+    });
     let mut unpack = Command::new("gzip");
     let content = unpack.args(["-dc", &format!("{name}.tar.gz")]).output().unwrap().stdout;
     let content = agent.get("/debug/pprof/cmdline").unwrap() + &String::from_utf8_lossy(&content);
