@@ -168,7 +168,10 @@ fn a_view_shows_own_writes_and_outlasts_servers_and_a_restart() {
     stop(clients.agents.remove(0));
     let file = clients.data_of(0).join("views.bin");
     assert_eq!(file.metadata().expect("saved").permissions().mode() & 0o777, 0o600);
-    let mut again = clients.commands[0].spawn().expect("it starts");
+    // No server returns, so two of the requests below wait for this whole time.
+    let impatient =
+        clients.commands[0].clone().config(r#"performance { rpc_hold_timeout = "1s" }"#);
+    let mut again = impatient.spawn().expect("it starts");
     wait_until("its API", || {
         again.process.check_running().and(again.get("/v1/agent/self")).map(drop)
     })

@@ -2,8 +2,9 @@
 
 use tribune_testkit::wait_until;
 
-use super::Cluster;
+use super::{Cluster, QUICK_PROMOTION};
 use crate::support::write_history::{History, load_until};
+use crate::upgrades::snapshot_index;
 use crate::{server, start, stop, temp_dir};
 
 #[test]
@@ -39,7 +40,7 @@ fn a_single_server_grows_to_three_and_is_replaced() {
     let data = temp_dir();
     let command = |name: &str| server(&data.path().join(name)).arg(format!("-node={name}"));
     let mut history = History::default();
-    let first = command("node1").config("raft_snapshot_threshold = 1000");
+    let first = command("node1").config("raft_snapshot_threshold = 1000").config(QUICK_PROMOTION);
     let join = |name: &str, other| command(name).arg("-bootstrap-expect=0").join(other);
     let others = ["node2", "node3"].map(|name| join(name, &first));
     let mut agents = vec![start(&first)];
@@ -48,6 +49,11 @@ fn a_single_server_grows_to_three_and_is_replaced() {
         agents.extend(others.iter().map(|other| other.spawn().expect("the agent starts")));
         let voters = "voters=\"node1, node2, node3\"";
         agents[0].process.wait_for_log(voters).expect("all are voters");
+        let has_snapshot = wait_until("a snapshot under load", || {
+            anyhow::ensure!(snapshot_index(&data.path().join("node1")) > 0, "there is none");
+            Ok(())
+        });
+        has_snapshot.expect("in time");
     });
     for agent in &mut agents[1..] {
         agent.first_write().expect("a write");

@@ -21,6 +21,9 @@ use tribune_testkit::{Agent, AgentCommand, wait_until};
 
 use crate::{program_path, temp_dir};
 
+/// Lets a new server vote after one second in place of ten.
+const QUICK_PROMOTION: &str = r#"autopilot { server_stabilization_time = "1s" }"#;
+
 /// Three servers that form a cluster. Dropping it ends them.
 pub struct Cluster {
     pub commands: Vec<AgentCommand>,

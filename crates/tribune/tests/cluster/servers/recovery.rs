@@ -6,7 +6,7 @@ use std::process::Stdio;
 use serde_json::{Value, json};
 use tribune_testkit::{wait_until, wait_until_equal};
 
-use super::Cluster;
+use super::{Cluster, QUICK_PROMOTION};
 use crate::agent::shutdown::get;
 use crate::program;
 use crate::support::write_history::{History, load_until};
@@ -40,7 +40,7 @@ impl Identity {
 
 #[test]
 fn one_of_three_servers_continues_and_the_others_join_again() {
-    let mut cluster = Cluster::start("");
+    let mut cluster = Cluster::start(QUICK_PROMOTION);
     let leader = cluster.leader(&[0, 1, 2]);
     let (survivor, third) = ((leader + 1) % 3, (leader + 2) % 3);
     let mut history = History::default();

@@ -287,7 +287,7 @@ fn write_late_part(agent: &Agent) {
 }
 
 /// The index of the newest snapshot, from its name `snap-INDEX-TERM`; 0 without one.
-fn snapshot_index(data: &Path) -> u64 {
+pub fn snapshot_index(data: &Path) -> u64 {
     let names = std::fs::read_dir(data.join("log")).expect("the log").flatten();
     let index = |name: &str| {
         let (index, term) = name.strip_prefix("snap-")?.split_once('-')?;
