@@ -1,5 +1,5 @@
 //! The one type of stream and the one type of request body that all HTTP clients use.
-//! hyper and rustls are compiled again for each further type (ADR 24).
+//! hyper and rustls are compiled again for each further type (ADR 42).
 
 use std::io;
 

@@ -1,8 +1,8 @@
 //! Carries requests about keys to all members, and their answers back. The caller of the pool
 //! carries a request out, since it must save the keys before it answers.
 //!
-//! Invariant: a member that sends or accepts plain text never shows a key, and never lends its own
-//! key to a stranger's request.
+//! Invariant: a member that sends or accepts plain text never reveals a key, and never encrypts a
+//! request that a stranger may have sent.
 
 use std::net::SocketAddr;
 
@@ -20,12 +20,13 @@ use crate::wire::query::{Asker, KeyAnswer, KeyRequest, QueryMessage, QueryRespon
 /// The most members that send an answer on. Source: Consul 2.1 documentation, `keyring`.
 pub const RELAY_FACTOR_MAX: u8 = 5;
 
-/// Sends a request to all members, also to this one.
+/// Sends a request to this member, and to all others if encryption is enforced both ways.
 pub(crate) fn ask(state: &mut State, id: u32, request: KeyRequest, relay_factor: u8) {
     let time = state.members.queries.clock.now();
     let asker = Asker { time, id, address: Some(state.local.address), relay_factor };
     if state.envelope.keyring.is_strict() {
         let bytes = request.encode(&asker, &state.local.name);
+        // This marks our own query as seen.
         state.members.queries.is_new(time, &bytes);
         dissemination::spread_user(state, Topic::PassedOn, &bytes);
     }

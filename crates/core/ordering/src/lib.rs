@@ -2,14 +2,14 @@
 //!
 //! The standard library compiles its whole sort again for each closure, and `collect` into a
 //! `BTreeMap` contains such a sort. The methods here give the same order, and all their callers
-//! share one sort. They are somewhat slower, so the hot paths keep the standard methods (ADR 24).
+//! share one sort. They are somewhat slower, so the hot paths keep the standard methods (ADR 42).
 
 #![forbid(unsafe_code)]
 
 use std::cmp::Ordering;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Stable sorts. Each method has the same effect as the slice's method with `sort` for `order`.
+/// Stable sorts. `order` behaves like `sort`, `order_by` like `sort_by`, and so on.
 pub trait Order<T> {
     fn order(&mut self)
     where

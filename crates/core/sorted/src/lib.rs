@@ -6,7 +6,7 @@
 //!
 //! They suit up to a few hundred thousand entries. Keep the standard types in public interfaces,
 //! for types that are compiled anyway such as `BTreeSet<String>`, and for maps that gain and lose
-//! an entry with each request, because a `SortedMap` allocates for each first entry.
+//! an entry with each request, because a `SortedMap` allocates whenever it stops being empty.
 
 #![forbid(unsafe_code)]
 

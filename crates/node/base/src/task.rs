@@ -1,4 +1,4 @@
-//! Tasks without their own type.
+//! Type-erased tasks.
 //!
 //! Tokio compiles its whole machinery again for each type of task, and each crate that awaits an
 //! `async fn` compiles its body again. A box prevents both, so all but the hottest tasks have one.

@@ -1,5 +1,5 @@
 //! Starts background tasks. They share one boxed type, because tokio's task is compiled again for
-//! each type of future (ADR 24).
+//! each type of future (ADR 42).
 
 use std::pin::Pin;
 

@@ -1,6 +1,6 @@
 //! The sessions that a write may end, before it is applied. The leader gives their locks to nobody
-//! else meanwhile, because the lock delay begins only with the end. One session too many does no
-//! harm, so all sessions of a node count.
+//! else meanwhile, because the lock delay starts only when a session ends. Overestimating is safe,
+//! so all sessions of an affected node count.
 
 use std::collections::BTreeSet;
 
@@ -20,7 +20,7 @@ pub struct Risk {
     pub has_unknown_node_id: bool,
 }
 
-/// Finds the sessions that a write may end.
+/// Finds the sessions that a write may end. The end of a restore may end any session.
 pub fn at_risk(view: &View, command: &Command) -> Risk {
     let mut search = Search { view, nodes: BTreeSet::new(), has_unknown_node_id: false };
     match command {

@@ -32,7 +32,7 @@ impl<T: Stored + Ord> Set<T> {
 }
 
 impl<A: Stored + Ord, B: Stored + Ord + Default> Set<(A, B)> {
-    /// The second parts of the pairs that begin with `first`.
+    /// The second parts of the pairs that begin with `first`. `B::default()` must be the least `B`.
     pub fn seconds_of(&self, first: A) -> impl Iterator<Item = &B> {
         let start = (first, B::default());
         let pairs = self.0.starting_at(&start);

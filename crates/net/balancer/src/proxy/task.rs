@@ -1,5 +1,5 @@
 //! Starts the tasks that belong to a thread or a connection. They share one boxed type, because
-//! tokio's task is compiled again for each type of future (ADR 24). The tasks that ordinary
+//! tokio's task is compiled again for each type of future (ADR 42). The tasks that ordinary
 //! requests start call `spawn_local` themselves, which saves an allocation.
 
 use std::pin::Pin;
