@@ -15,8 +15,6 @@ use std::os::unix::fs::{DirBuilderExt, FileExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use rand_chacha::ChaCha8Rng;
-use rand_chacha::rand_core::{RngCore as _, SeedableRng as _};
 use tribune_base::entropy::random_bytes;
 use tribune_ordering::Order as _;
 use tribune_os::files::{FileStatus, preallocate, statuses, sync_all, sync_data};
@@ -31,6 +29,8 @@ pub use self::lock::{DirLock, LockError};
 const PREFILL_BYTES: usize = 4 << 10;
 /// A long prefill is synced in steps of this size: a sync of the log waits behind each one.
 const PREFILL_SYNC_BYTES: u64 = 256 << 10;
+/// The multiplier of the 128-bit PCG generators, which gives the longest period.
+const GENERATOR_MULTIPLIER: u128 = 0x2360_ed05_1fc6_5da4_4385_df64_9fcc_f645;
 
 /// A clonable handle of one directory. Clones share the open files, so a snapshot can be written on
 /// a thread other than the log.
@@ -319,8 +319,13 @@ impl Disk for FileDisk {
 /// The bytes are no secret, so only the seed comes from the kernel. Drawing a whole ballast from
 /// there would take a fifth of the processor time of a server's first start.
 fn incompressible_page() -> [u8; PREFILL_BYTES] {
+    let mut state = u128::from_le_bytes(random_bytes());
     let mut page = [0; PREFILL_BYTES];
-    ChaCha8Rng::from_seed(random_bytes()).fill_bytes(&mut page);
+    for chunk in page.as_chunks_mut::<16>().0 {
+        // A linear congruential generator. Its low bits repeat soon, so the high ones are mixed in.
+        state = state.wrapping_mul(GENERATOR_MULTIPLIER).wrapping_add(1);
+        *chunk = (state ^ (state >> 64)).to_le_bytes();
+    }
     page
 }
 
