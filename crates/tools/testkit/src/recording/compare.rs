@@ -13,6 +13,9 @@ use crate::http;
 /// Consul 2.1 has this count, as the tests of its Go client show. The recordings are older.
 const NEWER_COUNT: &str = ".ConnectServiceInstances.inference-gateway";
 
+/// JSON writes a whole float without its point, so a recording may show this float as an integer.
+const DEVIATION: &str = ".Stddev";
+
 /// The real answer.
 #[derive(Debug, Clone)]
 pub enum Answer {
@@ -254,8 +257,9 @@ impl Comparison<'_> {
     }
 
     fn json_text(&mut self, at: &str, recorded: &str, real: &Value) {
+        let recorded_type = if at.ends_with(DEVIATION) { "<float>" } else { recorded };
         if self.modes.types
-            && let Some(fits) = fits_type(recorded, real)
+            && let Some(fits) = fits_type(recorded_type, real)
         {
             if !fits {
                 self.note(format!("{at}: expected {recorded}, got {}", short(real)));

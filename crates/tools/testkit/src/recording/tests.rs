@@ -240,6 +240,16 @@ fn the_mode_types_compares_types_and_keys_but_not_values() {
 }
 
 #[test]
+fn a_deviation_that_was_recorded_as_whole_may_have_a_fraction() {
+    let recorded = "! shape\n> GET /a\n< 200\n< Content-Type: application/json\n<\n\
+                    < {\"Stddev\": \"<int>\"}\n";
+    let differences = |body| play(recorded, &[answer(200, HEADERS, body)]).remove(0);
+
+    assert_eq!(differences(r#"{"Stddev":31.08}"#), [""; 0]);
+    assert_eq!(differences(r#"{"Stddev":"0"}"#).len(), 1);
+}
+
+#[test]
 fn a_sorted_list_may_have_any_order_but_the_same_elements() {
     let recorded = "! sorted\n> GET /a\n< 200\n< Content-Type: application/json\n<\n\
                     < [\n<   \"a\",\n<   \"b\"\n< ]\n";

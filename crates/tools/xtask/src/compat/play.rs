@@ -5,9 +5,9 @@ use std::path::Path;
 use std::time::Duration;
 use std::{fs, thread};
 
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, ensure};
 use tribune_testkit::recording::{Bindings, Client, Exchange, Transcript, compare, expand};
-use tribune_testkit::{Agent, AgentCommand};
+use tribune_testkit::{Agent, AgentCommand, wait_until};
 
 use crate::workspace;
 
@@ -100,8 +100,26 @@ impl Player {
         if transcript.name.starts_with("random/catalog") {
             thread::sleep(OWN_NODE_SETTLES_AFTER);
         }
+        if transcript.exchanges.iter().any(reads_shape_of_metrics) {
+            wait_for_timed_request(&agent)?;
+        }
         let (http, dns, folder) = (command.http(), command.dns(), folder.join("work"));
         let client = Client { http, dns, program: consul, folder };
         Ok(Self { _agent: agent, ports: command.ports, client })
     }
+}
+
+fn reads_shape_of_metrics(exchange: &Exchange) -> bool {
+    exchange.modes.types && exchange.request.title().starts_with("GET /v1/agent/metrics")
+}
+
+/// Waits until the metrics show the time of a request, as the recorded ones do. They describe the
+/// last interval, and the first one may have ended before any request.
+fn wait_for_timed_request(agent: &Agent) -> Result<()> {
+    wait_until("the metrics show a request", || {
+        let metrics = agent.get("/v1/agent/metrics")?;
+        ensure!(metrics.contains("consul.api.http"), "they are {metrics}");
+        Ok(())
+    })?;
+    Ok(())
 }
