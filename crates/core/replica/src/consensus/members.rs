@@ -55,10 +55,14 @@ impl Members {
         Members { voters: voters.to_vec(), ..Members::default() }
     }
 
+    /// True for a server that belongs to no cluster yet.
+    pub fn is_empty(&self) -> bool {
+        self.voters.is_empty() && *self == Members::default()
+    }
+
     /// True if this server is a member.
     pub fn contains(&self, id: u64) -> bool {
-        let Members { voters, learners, old_voters, .. } = self;
-        [voters, learners, old_voters].iter().any(|ids| ids.contains(&id))
+        self.voters.contains(&id) || self.learners.contains(&id) || self.old_voters.contains(&id)
     }
 
     /// True while the voters change: the cluster still needs a majority of the old ones.

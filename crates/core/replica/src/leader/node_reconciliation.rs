@@ -151,9 +151,12 @@ impl PoolNodes {
 
     /// The disk of a server, as it says in its tags.
     pub fn disk(&self, server: &ServerRow) -> DiskHealth {
-        let id = server.node_id.to_string();
-        let member = self.members.get(&server.name.folded()).filter(|member| member.node_id == id);
-        member.map_or(DiskHealth::Good, |member| member.disk)
+        let member = self.members.get(&server.name.folded());
+        let troubled = member.filter(|member| member.disk != DiskHealth::Good);
+        match troubled {
+            Some(member) if member.node_id == server.node_id.to_string() => member.disk,
+            _ => DiskHealth::Good,
+        }
     }
 
     /// True if a server answers gossip, and does not say that it has no data.

@@ -14,6 +14,7 @@ use std::time::Duration;
 use tribune_ordering::CollectOrdered;
 use tribune_sorted::SortedMap;
 use tribune_state::View;
+use tribune_state::system::ServerRow;
 use uuid::Uuid;
 
 use self::met::MetServers;
@@ -185,24 +186,34 @@ impl Membership {
             self.refused_by = None;
         }
         let own_hello = self.own.as_mut()?;
-        let without_cluster = self.others.iter().filter(|(_, Introduction { hello, .. })| {
-            !hello.is_member && hello.bootstrap_expect == own_hello.bootstrap_expect
-        });
-        let known = Some(view.system().cluster_id).filter(|id| !id.is_nil());
-        let mut next = Hello {
-            cluster_id: known.or(wanted.id).unwrap_or_default(),
-            recoveries: view.system().recoveries.clone(),
-            has_leader,
-            is_member: *members != Members::default(),
-            candidates: without_cluster.map(|(id, _)| *id).collect_set(),
-            ..own_hello.clone()
+        let mut candidates = vec![own_hello.server.raft_id];
+        for (id, Introduction { hello, .. }) in &self.others {
+            if !hello.is_member && hello.bootstrap_expect == own_hello.bootstrap_expect {
+                candidates.push(*id);
+            }
+        }
+        let system = view.system();
+        let cluster_id = if system.cluster_id.is_nil() {
+            wanted.id.unwrap_or_default()
+        } else {
+            system.cluster_id
         };
-        next.candidates.insert(own_hello.server.raft_id);
-        if *own_hello == next && self.published.is_introduced {
+        let is_member = !members.is_empty();
+        let is_unchanged = own_hello.cluster_id == cluster_id
+            && own_hello.recoveries == system.recoveries
+            && own_hello.has_leader == has_leader
+            && own_hello.is_member == is_member
+            && own_hello.candidates.len() == candidates.len()
+            && candidates.iter().all(|id| own_hello.candidates.contains(id));
+        if is_unchanged && self.published.is_introduced {
             return None;
         }
         self.published.is_introduced = !wanted.is_joining;
-        *own_hello = next;
+        own_hello.cluster_id = cluster_id;
+        own_hello.recoveries = system.recoveries.clone();
+        own_hello.has_leader = has_leader;
+        own_hello.is_member = is_member;
+        own_hello.candidates = candidates.into_iter().collect_set();
         (!wanted.is_joining).then_some(own_hello)
     }
 
@@ -260,28 +271,45 @@ impl Membership {
         view: &View,
         members: &Members,
     ) -> Option<Vec<(u64, String)>> {
-        let rows = view.servers().filter(|row| members.contains(row.raft_id));
-        let mut wanted: SortedMap<u64, String> =
-            rows.map(|row| (row.raft_id, row.address.clone())).collect();
-        // A server that was removed must learn that.
-        let left = view.left_servers().map(|left| &left.server);
-        let heard = left.filter(|row| self.is_alive(row.raft_id, now));
-        wanted.extend(heard.map(|row| (row.raft_id, row.address.clone())));
-        for hello in self.introduced() {
-            let id = hello.server.raft_id;
-            if !(wanted.contains_key(&id) && self.tries_former_address(id, now)) {
-                wanted.insert(id, hello.server.address.clone());
-            }
-        }
         let own_row = &self.own.as_ref()?.server;
-        let is_other =
-            |(id, address): &(u64, String)| *id != own_row.raft_id || *address != own_row.address;
-        let wanted: Vec<_> = wanted.into_iter().filter(is_other).collect();
-        if self.published.connected == wanted {
+        let mut wanted = self.addresses(now, view, members);
+        wanted.retain(|(id, address)| *id != own_row.raft_id || *address != own_row.address);
+        if self.published.is_connected_to(&wanted) {
             return None;
         }
+        let wanted: Vec<_> =
+            wanted.iter().map(|(id, address)| (*id, (*address).to_owned())).collect();
         self.published.connected = wanted.clone();
         Some(wanted)
+    }
+
+    /// The address of each known server, in the order of their Raft ids.
+    fn addresses<'a>(
+        &'a self,
+        now: Duration,
+        view: &'a View,
+        members: &Members,
+    ) -> Vec<(u64, &'a str)> {
+        let mut addresses = Vec::new();
+        for row in view.servers() {
+            if members.contains(row.raft_id) {
+                addresses.push((row.raft_id, row.address.as_str()));
+            }
+        }
+        // A server that was removed must learn that.
+        for left in view.left_servers() {
+            if self.is_alive(left.server.raft_id, now) {
+                set_address(&mut addresses, &left.server);
+            }
+        }
+        for hello in self.introduced() {
+            let id = hello.server.raft_id;
+            let is_listed = addresses.iter().any(|(listed, _)| *listed == id);
+            if !(is_listed && self.tries_former_address(id, now)) {
+                set_address(&mut addresses, &hello.server);
+            }
+        }
+        addresses
     }
 
     /// Followers do not hear each other, so one takes a copy of another's data for a move. The copy
@@ -293,9 +321,16 @@ impl Membership {
     }
 }
 
+/// Adds or replaces the address of a server, in a list that is ordered by Raft id.
+fn set_address<'a>(addresses: &mut Vec<(u64, &'a str)>, server: &'a ServerRow) {
+    addresses.retain(|(id, _)| *id != server.raft_id);
+    let position = addresses.partition_point(|(id, _)| *id < server.raft_id);
+    addresses.insert(position, (server.raft_id, server.address.as_str()));
+}
+
 #[cfg(test)]
 mod tests {
-    use tribune_state::system::{ServerRow, SystemCommand};
+    use tribune_state::system::SystemCommand;
     use tribune_state::{Command, Entry, LogIndex, Stamp, Store};
 
     use super::*;

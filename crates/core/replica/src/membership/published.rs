@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use tribune_ordering::Order;
 use tribune_state::View;
+use tribune_state::system::ServerRow;
 
 use crate::clusters::ClusterTag;
 use crate::consensus::members::Members;
@@ -32,6 +33,12 @@ pub(crate) struct DriverState {
 }
 
 impl DriverState {
+    /// True if the driver keeps connections to exactly these servers.
+    pub(super) fn is_connected_to(&self, servers: &[(u64, &str)]) -> bool {
+        let connected = self.connected.iter().map(|(id, address)| (*id, address.as_str()));
+        connected.eq(servers.iter().copied())
+    }
+
     /// The cluster of this server, if the driver does not know it yet.
     pub fn changed_cluster(&mut self, tag: ClusterTag) -> Option<ClusterTag> {
         let is_changed = self.cluster.replace(tag) != Some(tag);
@@ -61,6 +68,11 @@ impl DriverState {
         if members.is_changing() {
             return None;
         }
+        if have_names(view, &members.voters, &self.names.voters)
+            && have_names(view, &members.learners, &self.names.learners)
+        {
+            return None;
+        }
         let names = |ids: &[u64]| {
             let rows = view.servers().filter(|row| ids.contains(&row.raft_id));
             let mut names: Vec<_> = rows.map(|row| row.name.to_string()).collect();
@@ -75,9 +87,15 @@ impl DriverState {
     }
 }
 
+/// True if these servers have these names, in any order. No two servers share a name.
+fn have_names(view: &View, ids: &[u64], names: &[String]) -> bool {
+    let is_listed = |row: &ServerRow| names.iter().any(|name| name == row.name.as_str());
+    ids.len() == names.len() && ids.iter().all(|id| view.server(*id).is_some_and(is_listed))
+}
+
 #[cfg(test)]
 mod tests {
-    use tribune_state::system::{ServerRow, SystemCommand};
+    use tribune_state::system::SystemCommand;
     use tribune_state::{Command, Entry, LogIndex, Stamp, Store};
 
     use super::*;

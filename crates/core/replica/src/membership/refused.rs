@@ -42,6 +42,9 @@ impl RefusedServers {
     /// The messages to servers that cannot know why they were refused. Any of them may be lost, so
     /// they are repeated for some time.
     pub fn refusals(&self, now: Duration) -> Vec<(u64, MessageBody)> {
+        if self.by_id.is_empty() {
+            return Vec::new();
+        }
         let is_due = |refused: &RefusedServer| {
             now < refused.at + GONE_AFTER
                 && matches!(

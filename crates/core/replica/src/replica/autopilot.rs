@@ -158,6 +158,9 @@ pub(super) fn replaced(replica: &ReplicaState, members: &Members, now: Duration)
 /// while no change of the members is under way, and before the change that adds those servers. A
 /// new cluster then has its level before it has a second member, and before its first write.
 pub(super) fn raise_level(replica: &mut ReplicaState, members: &Members, added: &[ServerRow]) {
+    if level(replica) >= LEVEL_MAX {
+        return;
+    }
     let expected = replica.membership.hello().map_or(0, |hello| hello.bootstrap_expect);
     let servers = members.voters.len() + members.learners.len() + added.len();
     // A server that a new cluster still waits for may support less.
@@ -181,20 +184,20 @@ pub(super) fn commands(replica: &mut ReplicaState) -> Vec<Command> {
     if level(replica) >= LEVEL_OPERATOR && view.autopilot().is_none() {
         let settings = replica.config.autopilot.clone();
         let set = AutopilotSet { settings, cas: Some(Index(0)) };
-        commands.push(SystemCommand::Autopilot(Box::new(set)));
+        commands.push(Command::System(SystemCommand::Autopilot(Box::new(set))));
     }
     if level(replica) >= LEVEL_GATES && view.feature_gates().is_none() {
         let gates = replica.config.feature_gates.clone();
         let set = FeatureGatesSet { gates, source: GateSource::Bootstrap, cas: Some(Index(0)) };
-        commands.push(SystemCommand::FeatureGates(Box::new(set)));
+        commands.push(Command::System(SystemCommand::FeatureGates(Box::new(set))));
     }
     let now_ms = view.system().running_ms();
-    let old = view.left_servers().filter(|left| left.since_ms + LEFT_KEPT_MS < now_ms);
-    commands.extend(old.map(|left| {
-        let (raft_id, reason) = (left.server.raft_id, LeaveReason::Pruned);
-        SystemCommand::Leave { raft_id, reason }
-    }));
-    let mut commands: Vec<_> = commands.into_iter().map(Command::System).collect();
+    for left in view.left_servers() {
+        if left.since_ms + LEFT_KEPT_MS < now_ms {
+            let (raft_id, reason) = (left.server.raft_id, LeaveReason::Pruned);
+            commands.push(Command::System(SystemCommand::Leave { raft_id, reason }));
+        }
+    }
     let settings = &replica.config.acl.settings;
     if settings.is_enabled && level(replica) >= LEVEL_ACL && !replica.disk_space().is_blocked() {
         let Leader { state, writes, .. } = &mut replica.leadership.tasks;

@@ -19,10 +19,11 @@ use crate::leader::node_reconciliation::PoolStatus;
 
 /// A server that looks for its cluster; none if it has one, or fixed members.
 fn formation<'a>(replica: &'a ReplicaState, members: &Members) -> Option<Formation<'a>> {
-    let own_name = &replica.membership.hello()?.server.name;
-    let is_empty = *members == Members::default() && replica.log.consensus.leader() == 0;
-    is_empty.then(|| Formation {
-        own: own_name,
+    if !members.is_empty() || replica.log.consensus.leader() != 0 {
+        return None;
+    }
+    Some(Formation {
+        own: &replica.membership.hello()?.server.name,
         pool: replica.leadership.tasks.pool.members(),
         joins: replica.config.joins && !replica.leadership.tasks.pool.is_complete,
         remembered: replica.config.remembered_cluster,
@@ -35,6 +36,10 @@ fn formation<'a>(replica: &'a ReplicaState, members: &Members) -> Option<Formati
 pub(super) fn wanted(replica: &ReplicaState, members: &Members) -> WantedCluster {
     if let Some(forming) = formation(replica, members) {
         return forming.wanted_cluster();
+    }
+    let own_cluster = replica.log.view().system().cluster_id;
+    if !own_cluster.is_nil() {
+        return WantedCluster { id: Some(own_cluster), is_joining: false };
     }
     let (leader, now) = (replica.log.consensus.leader(), replica.clock.now());
     let id = replica.membership.cluster_to_name(leader, members, now);
@@ -63,7 +68,7 @@ pub(super) fn tag(replica: &ReplicaState, members: &Members) -> ClusterTag {
         };
     }
     // A new cluster has no id at first, nor has a member that copies its data.
-    let is_empty = *members == Members::default() && replica.log.consensus.leader() == 0;
+    let is_empty = members.is_empty() && replica.log.consensus.leader() == 0;
     if is_empty { ClusterTag::Empty } else { ClusterTag::Unknown }
 }
 

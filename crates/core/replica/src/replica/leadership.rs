@@ -1,10 +1,9 @@
 //! What a server holds in order to lead. None of it is in the log: the next leader builds its own
 //! from the state, and from what it hears.
 
-use std::collections::BTreeSet;
 use std::time::Duration;
 
-use tribune_sorted::SortedMap;
+use tribune_sorted::{SortedMap, SortedSet};
 
 use super::succession::Succession;
 use super::write_delays::WriteDelays;
@@ -43,8 +42,8 @@ pub(super) struct MemberHealth {
     /// When members were last found unhealthy.
     pub checked_at: Duration,
     /// The members that were reported as failed, and those with a bad disk.
-    pub failed: BTreeSet<u64>,
-    pub bad_disks: BTreeSet<u64>,
+    pub failed: SortedSet<u64>,
+    pub bad_disks: SortedSet<u64>,
 }
 
 impl MemberHealth {

@@ -47,7 +47,7 @@ impl ReplicatedLog {
         let RestoredState { mut store, mut term, mut members, snapshot_bytes, format } = restored;
         let mut compaction = Compaction::new(store.at().0, snapshot_bytes);
         let snapshot = SnapshotSource { index: store.at().0, term, members: members.clone() };
-        if members == Members::default() {
+        if members.is_empty() {
             // A server without members votes only for itself, when it starts a cluster.
             let starts_cluster = config.voters.is_empty() && hard_state.vote == config.id;
             let only_self = [config.id];

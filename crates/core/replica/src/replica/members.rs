@@ -5,7 +5,7 @@
 use std::time::Duration;
 
 use tribune_ordering::CollectOrdered;
-use tribune_state::system::{LeaveReason, LeftServer, ServerRow, SystemCommand};
+use tribune_state::system::{LeaveReason, ServerRow, SystemCommand};
 use tribune_state::{Caller, Command, View};
 
 use super::state::ReplicaState;
@@ -187,7 +187,7 @@ pub(super) fn tick(replica: &mut ReplicaState, effects: &mut Vec<Effect>) -> Res
     cluster::give_up_forming(replica, &members)?;
     let obstacle = cluster::obstacle(replica, &members);
     // A server that has heard a leader belongs to its cluster, however long the snapshot takes.
-    if members == Members::default()
+    if members.is_empty()
         && !has_leader
         && obstacle.is_none()
         && replica.membership.starts_cluster()
@@ -221,8 +221,9 @@ pub(super) fn tick(replica: &mut ReplicaState, effects: &mut Vec<Effect>) -> Res
     if let Some(servers) = replica.membership.connections(now, &view, &members) {
         effects.push(Effect::Connect(servers));
     }
-    effects
-        .extend(replica.membership.published.changed_names(&view, &members).map(Effect::Members));
+    if let Some(names) = replica.membership.published.changed_names(&view, &members) {
+        effects.push(Effect::Members(names));
+    }
     no_leader::publish(replica, &members, tag, obstacle, effects);
     register(replica, now, effects);
     Ok(())
@@ -339,14 +340,18 @@ fn change_members(
             rows.extend(added);
         }
     }
-    let rows = rows.into_iter().map(|row| SystemCommand::PutServer(Box::new(row)));
-    let mut commands: Vec<Command> = rows.map(Command::System).collect();
-    commands.extend(former(replica, members).flat_map(|row| registration::removal(&view, row)));
+    let mut commands = Vec::new();
+    for row in rows {
+        commands.push(Command::System(SystemCommand::PutServer(Box::new(row))));
+    }
+    for row in former(replica, members) {
+        commands.extend(registration::removal(&view, row));
+    }
     if replica.role.is_leader {
         let ids = members.voters.iter().chain(&members.learners).copied();
         let running = ids.filter(|id| autopilot::answers(replica, *id, now)).collect_set();
         replica.leadership.tasks.state.running = running;
-        commands.extend(autopilot::commands(replica));
+        commands.append(&mut autopilot::commands(replica));
     }
     let (leader, context) = replica.leader_context();
     leader.propose_own(context, commands);
@@ -394,10 +399,10 @@ fn leaving(replica: &ReplicaState, members: &Members, now: Duration) -> Option<u
     let running = &replica.leadership.tasks.state.running;
     let ids = members.voters.iter().chain(&members.learners).copied();
     let mut leaving = ids.filter(|id| {
+        let Some(left) = replica.log.view().left_server(*id) else { return false };
         let process = replica.membership.processes.heard(*id, now);
-        let is_back = |left: &LeftServer| process.is_some_and(|process| left.may_return(process));
-        let left = replica.log.view().left_server(*id);
-        *id != replica.config.id && left.is_some_and(|left| !is_back(left))
+        let is_back = process.is_some_and(|process| left.may_return(process));
+        *id != replica.config.id && !is_back
     });
     leaving.find(|id| leave::works_without(members, running, *id).is_ok())
 }
@@ -434,8 +439,10 @@ fn former<'a>(
 /// does not.
 fn register(replica: &mut ReplicaState, now: Duration, effects: &mut Vec<Effect>) {
     let is_due = replica.membership.registered_at.is_none_or(|at| now >= at + REGISTER_EVERY);
-    let is_member = replica.log.members().contains(replica.config.id);
-    if !replica.log.follows() || !is_due || !is_member || replica.membership.is_leaving {
+    if !is_due || !replica.log.follows() || replica.membership.is_leaving {
+        return;
+    }
+    if !replica.log.members().contains(replica.config.id) {
         return;
     }
     replica.membership.registered_at = Some(now);

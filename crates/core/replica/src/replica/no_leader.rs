@@ -22,7 +22,9 @@ pub(super) fn publish(
     obstacle: Option<Obstacle>,
     effects: &mut Vec<Effect>,
 ) {
-    effects.extend(replica.membership.published.changed_cluster(tag).map(Effect::Cluster));
+    if let Some(tag) = replica.membership.published.changed_cluster(tag) {
+        effects.push(Effect::Cluster(tag));
+    }
     let cause = (replica.log.consensus.leader() == 0).then(|| cause(replica, members, obstacle));
     let (is_changed, is_due) =
         replica.membership.published.changed_no_leader(replica.clock.now(), &cause);
@@ -36,11 +38,11 @@ pub(super) fn publish(
 
 fn cause(replica: &ReplicaState, members: &Members, obstacle: Option<Obstacle>) -> NoLeaderCause {
     // An earlier refusal does not matter to a member, unless it was removed.
-    let is_refused = *members == Members::default() || replica.membership.is_removed;
+    let is_refused = members.is_empty() || replica.membership.is_removed;
     if let Some(why) = replica.membership.refused_by.as_ref().filter(|_| is_refused) {
         return NoLeaderCause::Refused(why.clone());
     }
-    if *members != Members::default() {
+    if !members.is_empty() {
         return missing(replica, members).map_or(NoLeaderCause::Electing, NoLeaderCause::Missing);
     }
     if let Some(obstacle) = obstacle {

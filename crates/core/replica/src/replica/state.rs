@@ -2,7 +2,6 @@
 
 use crate::clock::{Clock, ClockSkew};
 use crate::config::ReplicaConfig;
-use crate::consensus::members::Members;
 use crate::effect::Role;
 use crate::leader::disk_space::DiskSpace;
 use crate::leader::{Leader, LeaderContext};
@@ -34,7 +33,7 @@ impl ReplicaState {
 
     pub(super) fn may_vote(&self) -> bool {
         self.clock.now() >= self.clock.election_timeout()
-            && *self.log.consensus.members() != Members::default()
+            && !self.log.consensus.members().is_empty()
     }
 
     pub(super) fn disk_space(&self) -> DiskSpace {
