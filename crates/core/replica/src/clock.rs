@@ -23,6 +23,8 @@ const STEADY_MS_MIN: u64 = 10_000;
 #[derive(Debug)]
 pub(crate) struct Clock {
     tick: Duration,
+    /// Of a longer time between two steps, only this much is counted.
+    gap_max: Duration,
     /// The driver's time at the last call of [`Clock::advance`].
     stepped_at: Duration,
     now: Duration,
@@ -37,8 +39,15 @@ impl Clock {
     /// Starts at this time of the driver.
     pub fn new(driver_now: Duration, multiplier: u32) -> Clock {
         let tick = TICK * multiplier.max(1);
-        let (now, ticked_at) = (Duration::ZERO, Duration::ZERO);
-        Clock { tick, stepped_at: driver_now, now, ticked_at, wall_ms: 0, wall_offset_ms: None }
+        Clock {
+            tick,
+            gap_max: tick * ELECTION_TICKS / 2,
+            stepped_at: driver_now,
+            now: Duration::ZERO,
+            ticked_at: Duration::ZERO,
+            wall_ms: 0,
+            wall_offset_ms: None,
+        }
     }
 
     /// The time between two heartbeats of a leader.
@@ -64,11 +73,10 @@ impl Clock {
     /// Advances to the driver's time. True if there was a gap, of which only a part is counted: the
     /// other servers may have elected a new leader meanwhile.
     pub fn advance(&mut self, driver_now: Duration) -> bool {
-        let gap_max = self.election_timeout() / 2;
         let passed = driver_now.saturating_sub(self.stepped_at);
         self.stepped_at = self.stepped_at.max(driver_now);
-        self.now += passed.min(gap_max);
-        passed > gap_max
+        self.now += passed.min(self.gap_max);
+        passed > self.gap_max
     }
 
     /// Sets the wall time, after [`Clock::advance`]. Returns by how much it has jumped ahead since

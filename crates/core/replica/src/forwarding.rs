@@ -225,6 +225,11 @@ impl Forwarding {
         now.saturating_sub(self.leader_since)
     }
 
+    /// True if requests wait to be sent to the leader.
+    pub fn has_unsent(&self) -> bool {
+        !self.unsent.is_empty()
+    }
+
     /// The requests to send to the leader now.
     pub fn take_unsent(&mut self, now: Duration) -> Vec<LeaderRequest> {
         let term = self.leader.1;
@@ -322,6 +327,9 @@ impl Forwarding {
     /// [`Forwarding::answered_at`] before them. `is_stuck` is true if it applies nothing for a
     /// while.
     pub fn overdue(&mut self, now: Duration, is_stuck: bool) -> Vec<ClientAnswer> {
+        if self.outcomes.is_empty() {
+            return Vec::new();
+        }
         let is_due = |came_at: Duration| is_stuck || came_at + OUTCOME_WAIT <= now;
         let due = self.outcomes.extract_if(.., |_, (came_at, _)| is_due(*came_at));
         let answers = due.map(|((at, request), (_, outcome))| {
@@ -334,6 +342,9 @@ impl Forwarding {
     /// Fails the requests that waited too long, and prepares others to be sent again. `is_stuck`
     /// is true if this server applies nothing for a while, because of its disk.
     pub fn tick(&mut self, now: Duration, is_stuck: bool) -> Vec<ClientAnswer> {
+        if self.waiting.is_empty() {
+            return Vec::new();
+        }
         let is_late = |waiting: &WaitingRequest| waiting.deadline <= now;
         let late = self.waiting.iter().filter(|(_, waiting)| is_late(waiting));
         let late: Vec<RequestKey> = late.map(|(key, _)| *key).collect();

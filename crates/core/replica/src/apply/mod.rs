@@ -140,7 +140,11 @@ impl Changes {
             self.events.extend(events.into_iter().filter(is_for_leader));
             return;
         }
-        self.events.extend(events);
+        if self.events.is_empty() {
+            self.events = events;
+        } else {
+            self.events.extend(events);
+        }
         if self.events.len() > EVENTS_MAX {
             self.events.retain(is_for_leader);
             self.events.push(Event::Reset);

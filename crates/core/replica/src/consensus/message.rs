@@ -117,7 +117,11 @@ const KINDS: [(MessageKind, MessageType); 12] = [
 impl RaftMessage {
     /// A message of the `raft` crate; none if it is of a kind that servers do not exchange.
     pub(super) fn from_raft(message: &Message) -> Option<ServerMessage> {
-        let (kind, _) = KINDS.into_iter().find(|(_, name)| *name == message.msg_type)?;
+        let &(kind, _) = KINDS.iter().find(|(_, name)| *name == message.msg_type)?;
+        let mut entries = Vec::with_capacity(message.entries.len());
+        for entry in message.entries.as_slice() {
+            entries.push(log_entry(entry));
+        }
         let mut raft = RaftMessage {
             kind,
             term: message.term,
@@ -127,7 +131,7 @@ impl RaftMessage {
             commit_term: message.commit_term,
             reject: message.reject,
             reject_hint: message.reject_hint,
-            entries: message.entries.iter().map(log_entry).collect(),
+            entries,
             context: message.context.clone(),
             state: None,
         };
@@ -150,9 +154,9 @@ impl RaftMessage {
 
     /// The same for the `raft` crate.
     pub(super) fn into_raft(self, from: u64, to: u64) -> Message {
-        let name = KINDS.into_iter().find(|(kind, _)| *kind == self.kind);
+        let name = KINDS.iter().find(|(kind, _)| *kind == self.kind);
         let mut message = Message {
-            msg_type: name.map_or(MessageType::MsgHeartbeat, |(_, name)| name),
+            msg_type: name.map_or(MessageType::MsgHeartbeat, |(_, name)| *name),
             from,
             to,
             term: self.term,
@@ -162,10 +166,12 @@ impl RaftMessage {
             commit_term: self.commit_term,
             reject: self.reject,
             reject_hint: self.reject_hint,
-            entries: self.entries.iter().map(raft_entry).collect(),
             context: self.context,
             ..Message::default()
         };
+        if !self.entries.is_empty() {
+            message.entries = self.entries.iter().map(raft_entry).collect();
+        }
         if self.kind == MessageKind::Snapshot {
             let members =
                 Members::decode(&message.context).map(|(_, members)| members).unwrap_or_default();
@@ -199,6 +205,9 @@ impl SentEntries {
     /// Removes messages that repeat others. Of the ones without entries, the last has the newest
     /// commit index.
     pub fn without_repeated(&mut self, mut messages: Vec<ServerMessage>) -> Vec<ServerMessage> {
+        if !messages.iter().any(is_about_entries) {
+            return messages;
+        }
         messages.retain(|message| !self.repeats_acknowledgement(message));
         let mut sending = BTreeSet::new();
         messages.reverse();
@@ -221,6 +230,12 @@ impl SentEntries {
             && std::mem::replace(&mut self.acknowledged, position) == position
             && !raft.reject
     }
+}
+
+/// True if a message sends or acknowledges entries, unlike a heartbeat.
+fn is_about_entries(message: &ServerMessage) -> bool {
+    let MessageBody::Raft(raft) = &message.body else { return false };
+    matches!(raft.kind, MessageKind::Append | MessageKind::AppendResponse)
 }
 
 #[cfg(test)]

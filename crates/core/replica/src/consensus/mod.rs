@@ -170,7 +170,7 @@ impl Consensus {
     /// The last index in the log of a member, as the leader knows it; others only know their own.
     pub fn last_index_of(&self, id: u64) -> u64 {
         let progress = self.node.raft.prs().get(id).filter(|_| self.is_elected());
-        progress.map_or(self.last_index(), |progress| progress.matched)
+        progress.map_or_else(|| self.last_index(), |progress| progress.matched)
     }
 
     /// The members after the last applied entry.
@@ -409,24 +409,24 @@ impl Consensus {
         let mut output = ConsensusOutput::default();
         self.node.advance_apply_to(applied);
         let proposed_bytes = std::mem::take(&mut self.unsynced.proposed_bytes) as u64;
-        if self.is_elected() {
+        if proposed_bytes > 0 && self.is_elected() {
             let messages = proposed_bytes.div_ceil(MESSAGE_BYTES_MAX);
             (0..messages).for_each(|_| self.node.raft.bcast_append());
         }
         while self.node.has_ready() {
             let mut ready = self.node.ready();
-            for entry in ready.take_committed_entries() {
-                output.committed.push(log_entry(&entry));
+            for entry in ready.committed_entries() {
+                output.committed.push(log_entry(entry));
             }
-            for state in ready.take_read_states() {
+            for state in ready.read_states() {
                 let number = state.request_ctx.last_chunk().copied().map(u64::from_be_bytes);
                 output.reads.extend(number.map(|number| (number, state.index)));
             }
             let number = ready.number();
-            let messages = ready.take_messages();
-            self.outgoing.extend(messages.iter().filter_map(RaftMessage::from_raft));
-            let messages = ready.take_persisted_messages();
-            for message in messages.iter().filter_map(RaftMessage::from_raft) {
+            for message in ready.messages().iter().filter_map(RaftMessage::from_raft) {
+                self.outgoing.push(message);
+            }
+            for message in ready.persisted_messages().iter().filter_map(RaftMessage::from_raft) {
                 if self.may_leave_now(&message) {
                     self.outgoing.push(message);
                 } else {

@@ -82,6 +82,16 @@ impl Reads {
         self.last_number
     }
 
+    /// True if there are reads that consensus does not know yet.
+    pub fn has_new(&self) -> bool {
+        !self.new.is_empty()
+    }
+
+    /// True if no read waits.
+    pub fn is_empty(&self) -> bool {
+        self.new.is_empty() && self.unconfirmed.is_empty() && self.confirmed.is_empty()
+    }
+
     /// The number under which consensus must now confirm all new reads, if there are any.
     pub fn begin(&mut self, now: Duration) -> Option<u64> {
         if self.new.is_empty() {

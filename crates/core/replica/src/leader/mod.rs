@@ -132,11 +132,14 @@ impl Leader {
         self.was_in_standby = !serves;
         let mut commands = Vec::new();
         if serves {
-            let expired = self.state.sessions.expired(now, EXPIRED_SESSIONS_MAX).into_iter();
-            commands.extend(expired.map(|id| Command::Session(SessionCommand::Destroy(id))));
+            for id in self.state.sessions.expired(now, EXPIRED_SESSIONS_MAX) {
+                commands.push(Command::Session(SessionCommand::Destroy(id)));
+            }
         }
         if serves && disk_space == DiskSpace::Ample {
-            commands.extend(self.state.coordinates.tick(now).into_iter().map(Command::Coordinate));
+            for rows in self.state.coordinates.tick(now) {
+                commands.push(Command::Coordinate(rows));
+            }
         }
         if disk_space == DiskSpace::Ample {
             commands.extend(self.registration.tick(now, view));
@@ -153,7 +156,7 @@ impl Leader {
         commands.extend(self.state.deleted_keys.tick(disk_space, view));
         commands.extend(self.state.restore.tick(now, view));
         if serves {
-            commands.extend(self.state.pushes.tick(now, view));
+            commands.append(&mut self.state.pushes.tick(now, view));
             let own_node = self.registration.node();
             commands.extend(own_node.and_then(|node| self.pool.tick(now, view, node)));
         }

@@ -137,6 +137,10 @@ impl Pushes {
 
     /// The commands that are due.
     pub fn tick(&mut self, now: Duration, view: &View) -> Vec<Command> {
+        let is_idle = self.reports.is_empty() && self.changed.is_empty() && self.steps.is_empty();
+        if is_idle && view.pushes().running().next().is_none() {
+            return Vec::new();
+        }
         let old = self.reports.remove_if(|_, held| now > held.came_at + 3 * REPORT_INTERVAL);
         self.bytes -= old.map(|(_, held)| held.bytes).sum::<usize>();
         let (mut commands, mut steps) = (Vec::from_iter(self.follow()), SortedMap::new());

@@ -94,8 +94,12 @@ impl SessionTtl {
     /// Returns up to `limit` expired sessions, whose end the caller must propose. Each gets a new
     /// deadline, in case the proposal is lost.
     pub fn expired(&mut self, now: Duration, limit: usize) -> Vec<SessionId> {
-        let expired: Vec<SessionId> =
-            std::iter::from_fn(|| Some(self.deadlines.pop_expired(now)?.1)).take(limit).collect();
+        let mut expired = Vec::new();
+        while expired.len() < limit
+            && let Some((_, id)) = self.deadlines.pop_expired(now)
+        {
+            expired.push(id);
+        }
         for id in &expired {
             self.deadlines.set(*id, now + RETRY);
             self.ending.insert(*id);

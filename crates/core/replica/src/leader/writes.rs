@@ -3,7 +3,7 @@
 //! each index and term. If it is replaced, writes with an origin can go to the next leader: the
 //! state recognises them and applies each once.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, VecDeque};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -23,6 +23,9 @@ use crate::leader::admission::{Admission, AdmissionContext, AdmissionResult};
 use crate::leader::disk_space::DiskSpace;
 use crate::leader::proposals::{ENTRY_BYTES_MAX, Proposals, UNSYNCED_BYTES_MAX};
 use crate::request_types::{ClusterError, Priority, RequestId, Write};
+
+/// The number of answers for which memory is kept between steps. Most steps have fewer.
+const ANSWERS_KEPT: usize = 64;
 
 /// A command for the leader to write.
 #[derive(Debug)]
@@ -75,7 +78,7 @@ pub(crate) struct Writes {
     takeover_until: Duration,
     /// The writes of other servers that have no answer yet, by process and sequence.
     of_servers: BTreeSet<(u64, u64)>,
-    answers: Vec<WriteAnswer>,
+    answers: VecDeque<WriteAnswer>,
 }
 
 /// A write of a client that was in the log when this server lost its leadership.
@@ -95,7 +98,7 @@ impl Writes {
             disk_space: DiskSpace::Ample,
             takeover_until: Duration::ZERO,
             of_servers: BTreeSet::new(),
-            answers: Vec::new(),
+            answers: VecDeque::new(),
         }
     }
 
@@ -104,9 +107,18 @@ impl Writes {
         self.disk_space
     }
 
-    /// The answers since the last call.
-    pub fn take_answers(&mut self) -> Vec<WriteAnswer> {
-        std::mem::take(&mut self.answers)
+    /// True if writes wait until the log may accept them.
+    pub fn has_queued(&self) -> bool {
+        !self.proposals.queue_is_empty()
+    }
+
+    /// Removes the oldest answer, and returns it.
+    pub fn next_answer(&mut self) -> Option<WriteAnswer> {
+        let answer = self.answers.pop_front()?;
+        if self.answers.is_empty() {
+            self.answers.shrink_to(ANSWERS_KEPT);
+        }
+        Some(answer)
     }
 
     /// Admits a write, or queues it until the log may accept more.
@@ -259,7 +271,7 @@ impl Writes {
         if let (Requester::Server(_), Some(origin)) = (requester, &origin) {
             self.of_servers.remove(&(origin.process, origin.sequence));
         }
-        self.answers.push(WriteAnswer { requester, origin, result });
+        self.answers.push_back(WriteAnswer { requester, origin, result });
     }
 
     /// Sets the free space, and refuses the queued writes that it does not allow. If another server
@@ -292,6 +304,9 @@ impl Writes {
     }
 
     fn refuse_queued(&mut self, may: impl FnMut(&PendingWrite) -> Result<(), ClusterError>) {
+        if !self.has_queued() {
+            return;
+        }
         for (write, error) in self.proposals.refuse_queued(may) {
             self.answer(write.requester, write.origin, Err(error));
         }
@@ -432,8 +447,7 @@ mod tests {
                     deadline: None,
                 },
             );
-            let answers = writes.take_answers();
-            assert_eq!(answers.first().map(|answer| answer.result.is_ok()), Some(is_done));
+            assert_eq!(writes.next_answer().map(|answer| answer.result.is_ok()), Some(is_done));
         }
     }
 
@@ -452,7 +466,7 @@ mod tests {
                 .queue(PendingWrite { requester, command, options, origin, deadline }, 1 << 10);
         }
         writes.refuse_late(Duration::from_secs(1));
-        let refused: Vec<WriteAnswer> = writes.take_answers();
+        let refused: Vec<WriteAnswer> = std::iter::from_fn(|| writes.next_answer()).collect();
         assert_eq!(refused.len(), 1);
         assert_eq!(refused[0].requester, Requester::Server(1));
         assert_eq!(refused[0].result, Err(ClusterError::Overloaded));

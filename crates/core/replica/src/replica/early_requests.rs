@@ -40,6 +40,16 @@ impl EarlyRequests {
         }
     }
 
+    /// True if requests to confirm reads wait.
+    pub fn has_reads(&self) -> bool {
+        !self.reads.is_empty()
+    }
+
+    /// True if no request waits.
+    pub fn is_empty(&self) -> bool {
+        self.requests.is_empty() && self.reads.is_empty()
+    }
+
     /// Removes the requests to confirm reads, and returns them.
     pub fn take_reads(&mut self) -> Vec<(u64, RaftMessage)> {
         std::mem::take(&mut self.reads)

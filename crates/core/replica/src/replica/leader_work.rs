@@ -44,7 +44,9 @@ pub(super) fn request(
 /// That is decided only now, because a request may wait for a leader.
 pub(super) fn forward(replica: &mut ReplicaState, effects: &mut Vec<Effect>) {
     let now = replica.clock.now();
-    if !replica.requests.can_ask_leader(now, &replica.log) {
+    if !replica.requests.forwarding.has_unsent()
+        || !replica.requests.can_ask_leader(now, &replica.log)
+    {
         return;
     }
     let (leader, supported) = (replica.log.consensus.leader(), leader_level(replica));
@@ -238,8 +240,8 @@ fn write(replica: &mut ReplicaState, write: PendingWrite) {
 
 /// Sends the answers of writes to their clients, or to the servers that got them.
 pub(super) fn answer_writes(replica: &mut ReplicaState, effects: &mut Vec<Effect>) {
-    for WriteAnswer { requester, origin, result } in replica.leadership.tasks.writes.take_answers()
-    {
+    while let Some(answer) = replica.leadership.tasks.writes.next_answer() {
+        let WriteAnswer { requester, origin, result } = answer;
         match (requester, origin) {
             (Requester::Client(request), origin) => {
                 origin.into_iter().for_each(|origin| replica.requests.forwarding.end(origin));

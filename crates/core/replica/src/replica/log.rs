@@ -116,6 +116,9 @@ impl ReplicatedLog {
     /// The work of consensus that is due. Its messages get what followers must know of the state.
     pub fn poll(&mut self, now: Duration) -> ConsensusOutput {
         let mut output = self.consensus.poll(self.apply.at());
+        if output.messages.is_empty() {
+            return output;
+        }
         let (state, members) = (self.apply.hash(), self.consensus.members());
         self.apply.chain_check.add_state(&mut output.messages, state, members, now);
         for message in &mut output.messages {

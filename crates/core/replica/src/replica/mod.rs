@@ -35,7 +35,7 @@ use tribune_storage::{HardState, LogEntry, LogEvent};
 
 use self::leadership::Leadership;
 use self::log::ReplicatedLog;
-use self::open_requests::{OpenRequests, client_effect};
+use self::open_requests::{OpenRequests, answer_clients};
 use self::outbox::Outbox;
 use self::state::ReplicaState;
 use crate::clock::{Clock, ClockSkew};
@@ -294,7 +294,7 @@ fn tick(replica: &mut ReplicaState, effects: &mut Vec<Effect>) {
         replica.log.consensus.tick();
     }
     let now = replica.clock.now();
-    effects.extend(replica.requests.tick(now, &replica.log, &mut replica.outbox));
+    replica.requests.tick(now, &replica.log, &mut replica.outbox, effects);
     replica.log.disk.update(now, role::disk_health(replica));
     replica.log.apply.lock_delays.expire(now);
     if replica.role.is_leader {
@@ -312,18 +312,19 @@ fn run_until_idle(replica: &mut ReplicaState, effects: &mut Vec<Effect>) -> Resu
     let now = replica.clock.now();
     snapshots::install(&mut replica.log, effects)?;
     replica.log.apply.chain_check.verify(replica.log.apply.hash())?;
-    if replica.leads() {
-        let (leader, context) = replica.leader_context();
-        leader.propose_queued(context);
-    }
+    propose_queued(replica);
     leader_work::answer_writes(replica, effects);
     loop {
         confirm_reads(replica, now);
         let mut output = replica.log.poll(now);
         replica.leadership.succession.explain(&mut output.messages);
-        effects.extend(output.append.map(Effect::Append));
-        replica.outbox.messages.extend(output.messages);
-        for (number, committed) in output.reads {
+        if let Some(batch) = output.append {
+            effects.push(Effect::Append(batch));
+        }
+        if !output.messages.is_empty() {
+            replica.outbox.messages.append(&mut output.messages);
+        }
+        for &(number, committed) in &output.reads {
             if replica.leadership.lease.acknowledge(number) {
                 replica.role.heard_at = replica.clock.driver_now();
             } else {
@@ -343,13 +344,23 @@ fn run_until_idle(replica: &mut ReplicaState, effects: &mut Vec<Effect>) -> Resu
         }
     }
     let space = replica.disk_space();
-    effects.extend(snapshots::order(&mut replica.log, now, &replica.config, space));
+    if let Some(order) = snapshots::order(&mut replica.log, now, &replica.config, space) {
+        effects.push(order);
+    }
     let overdue = replica.requests.forwarding.overdue(now, replica.log.consensus.has_slow_disk());
     role::publish(replica, effects);
-    effects.extend(overdue.into_iter().map(client_effect));
+    answer_clients(overdue, effects);
     leader_work::forward(replica, effects);
-    effects.extend(replica.outbox.take((replica.config.id, replica.requests.forwarding.process())));
+    replica.outbox.flush((replica.config.id, replica.requests.forwarding.process()), effects);
     Ok(())
+}
+
+/// Moves the queued writes of a leader to the log, as far as its limit allows.
+fn propose_queued(replica: &mut ReplicaState) {
+    if replica.leadership.tasks.writes.has_queued() && replica.leads() {
+        let (leader, context) = replica.leader_context();
+        leader.propose_queued(context);
+    }
 }
 
 /// Confirms new reads and the lease. The lease also ends during a suspension.
@@ -366,12 +377,13 @@ fn confirm_reads(replica: &mut ReplicaState, now: Duration) {
         replica.leadership.lease.renew(number, driver_now);
         replica.log.consensus.confirm_read(number);
     }
-    if replica.leads() && !role::holds_reads(replica) {
+    if replica.requests.early.has_reads() && replica.leads() && !role::holds_reads(replica) {
         for (from, message) in replica.requests.early.take_reads() {
             replica.log.consensus.receive(from, message);
         }
     }
-    if (replica.role.is_leader || replica.requests.can_ask_leader(now, &replica.log))
+    if replica.requests.reads.has_new()
+        && (replica.role.is_leader || replica.requests.can_ask_leader(now, &replica.log))
         && let Some(number) = replica.requests.reads.begin(now)
     {
         replica.log.consensus.confirm_read(number);
@@ -401,13 +413,9 @@ fn apply_committed(
     }
     effects.push(Effect::Publish(StateUpdate { view: replica.log.view().clone(), events }));
     effects.append(&mut answers);
-    if replica.leads() {
-        // Writes may have waited for the first entries of this leader.
-        let (leader, context) = replica.leader_context();
-        leader.propose_queued(context);
-    }
+    // Writes may have waited for the first entries of this leader.
+    propose_queued(replica);
     leader_work::answer_writes(replica, effects);
-    let answered = replica.requests.forwarding.applied(replica.log.apply.at());
-    effects.extend(answered.into_iter().map(client_effect));
+    answer_clients(replica.requests.forwarding.applied(replica.log.apply.at()), effects);
     Ok(())
 }

@@ -49,17 +49,29 @@ impl OpenRequests {
     }
 
     /// Ends late requests. Another server gets the queries that cannot wait for this one's state.
-    pub fn tick(&mut self, now: Duration, log: &ReplicatedLog, outbox: &mut Outbox) -> Vec<Effect> {
-        let mut effects = Vec::new();
-        self.reads.tick(now, &mut effects);
-        if let Some(ahead) = self.server_ahead(now, log) {
-            for request in self.reads.take_queries(now) {
-                outbox.send(ahead, MessageBody::Query(request));
+    pub fn tick(
+        &mut self,
+        now: Duration,
+        log: &ReplicatedLog,
+        outbox: &mut Outbox,
+        effects: &mut Vec<Effect>,
+    ) {
+        if !self.reads.is_empty() {
+            self.reads.tick(now, effects);
+            if let Some(ahead) = self.server_ahead(now, log) {
+                for request in self.reads.take_queries(now) {
+                    outbox.send(ahead, MessageBody::Query(request));
+                }
             }
         }
-        let answers = self.forwarding.tick(now, log.consensus.has_slow_disk());
+        answer_clients(self.forwarding.tick(now, log.consensus.has_slow_disk()), effects);
+    }
+}
+
+/// Adds an effect for each answer.
+pub(super) fn answer_clients(answers: Vec<ClientAnswer>, effects: &mut Vec<Effect>) {
+    if !answers.is_empty() {
         effects.extend(answers.into_iter().map(client_effect));
-        effects
     }
 }
 

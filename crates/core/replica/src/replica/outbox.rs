@@ -16,15 +16,23 @@ impl Outbox {
         self.messages.push(ServerMessage { from: 0, process: 0, to, body });
     }
 
-    /// The role for the driver, if it has changed.
-    pub fn changed_role(&mut self, role: Role) -> Option<Effect> {
-        (std::mem::replace(&mut self.role, role) != role).then_some(Effect::Role(role))
+    /// Tells the driver the role, if it has changed.
+    pub fn publish_role(&mut self, role: Role, effects: &mut Vec<Effect>) {
+        if self.role != role {
+            self.role = role;
+            effects.push(Effect::Role(role));
+        }
     }
 
-    /// The messages, with the Raft id and the process of this server as their sender.
-    pub fn take(&mut self, sender: (u64, u64)) -> Option<Effect> {
+    /// Sends the messages, with the Raft id and the process of this server as their sender.
+    pub fn flush(&mut self, sender: (u64, u64), effects: &mut Vec<Effect>) {
+        if self.messages.is_empty() {
+            return;
+        }
         let mut messages = std::mem::take(&mut self.messages);
-        messages.iter_mut().for_each(|message| (message.from, message.process) = sender);
-        (!messages.is_empty()).then_some(Effect::Send(messages))
+        for message in &mut messages {
+            (message.from, message.process) = sender;
+        }
+        effects.push(Effect::Send(messages));
     }
 }

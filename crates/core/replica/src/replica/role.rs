@@ -18,11 +18,12 @@ pub(super) fn publish(replica: &mut ReplicaState, effects: &mut Vec<Effect>) {
     let ReplicaState {
         log: ReplicatedLog { apply, consensus, .. }, leadership, role: before, ..
     } = &*replica;
+    let last = consensus.last_index();
     // The state before the start had nothing outside of the log, nor what a leader replaced.
-    let recovered_index = apply.recovered_index.min(consensus.last_index());
+    let recovered_index = apply.recovered_index.min(last);
     let is_registered = apply.at() >= registered_through(replica);
     let has_caught_up =
-        replica.log.applied_own_term() && apply.at() >= recovered_index && is_registered;
+        || replica.log.applied_own_term() && apply.at() >= recovered_index && is_registered;
     let is_pending = consensus.is_elected() && !before.is_leader;
     let snapshot = consensus.tail().snapshot.as_ref();
     let role = Role {
@@ -30,11 +31,11 @@ pub(super) fn publish(replica: &mut ReplicaState, effects: &mut Vec<Effect>) {
         heard_at: before.heard_at,
         is_leader: before.is_leader,
         is_member: consensus.members().contains(replica.config.id),
-        caught_up: before.caught_up || has_caught_up,
+        caught_up: before.caught_up || has_caught_up(),
         term: consensus.term(),
         lease_until: if is_registered { leadership.lease.until() } else { Duration::ZERO },
         committed: consensus.committed(),
-        last: consensus.last_index(),
+        last,
         snapshot_index: snapshot.map_or(0, |snapshot| snapshot.index),
         snapshot_term: snapshot.map_or(0, |snapshot| snapshot.term),
         disk: replica.log.disk.health(),
@@ -43,7 +44,7 @@ pub(super) fn publish(replica: &mut ReplicaState, effects: &mut Vec<Effect>) {
     };
     replica.role = role;
     replica.leadership.succession.follow(role.leader);
-    effects.extend(replica.outbox.changed_role(role));
+    replica.outbox.publish_role(role, effects);
 }
 
 /// The last entry with which a new leader registered itself. Earlier states may lack its node, so
@@ -79,12 +80,11 @@ pub(super) fn update_leadership(
         leader_work::lose_writes(replica, effects);
         return true;
     }
-    let (view, members) = (replica.log.view(), replica.log.members());
     if is_elected
         && is_idle
         && !replica.role.is_leader
         && replica.log.applied_own_term()
-        && replica.membership.is_formed(view, members)
+        && replica.membership.is_formed(replica.log.view(), replica.log.members())
     {
         replica.role.is_leader = true;
         replica.role.term = replica.log.consensus.term();
@@ -101,7 +101,7 @@ pub(super) fn update_leadership(
         }
         return true;
     }
-    if !is_elected {
+    if !is_elected && !replica.requests.early.is_empty() {
         replica.requests.early = EarlyRequests::default();
     }
     false

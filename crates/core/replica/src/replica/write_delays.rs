@@ -24,8 +24,9 @@ impl WriteDelays {
         for id in members.voters.iter().chain(&members.old_voters) {
             self.0.entry(*id).or_default();
         }
+        let last_index = consensus.last_index();
         for (id, delay) in &mut self.0 {
-            delay.tick(consensus.last_index_of(*id), consensus.last_index());
+            delay.tick(consensus.last_index_of(*id), last_index);
         }
     }
 
