@@ -121,7 +121,8 @@ pub(crate) fn encode(
         out.extend_from_slice(&entry.data);
     }
     out.resize(body_start + body_bytes, 0);
-    let body_crc = salted_crc(location, out.get(body_start..)?);
+    let seed = crc_seed(location);
+    let body_crc = crc32c::crc32c_append(seed, out.get(body_start..)?);
 
     let mut header = Vec::with_capacity(FRAME_HEADER_BYTES);
     header.extend_from_slice(&MARKER);
@@ -138,7 +139,7 @@ pub(crate) fn encode(
     header.put_u64_le(meta.hard_state.commit);
     header.put_u64_le(meta.floor_index);
     header.put_u32_le(body_crc);
-    let header_crc = salted_crc(location, &header);
+    let header_crc = crc32c::crc32c_append(seed, &header);
     header.put_u32_le(header_crc);
     out.get_mut(start..body_start)?.copy_from_slice(&header);
     Some(())
@@ -212,9 +213,13 @@ pub(crate) fn decode_body(
 }
 
 fn salted_crc(location: FrameLocation, bytes: &[u8]) -> u32 {
-    let seed = crc32c::crc32c(&location.salt.to_le_bytes());
-    let seed = crc32c::crc32c_append(seed, &location.offset.to_le_bytes());
-    crc32c::crc32c_append(seed, bytes)
+    crc32c::crc32c_append(crc_seed(location), bytes)
+}
+
+/// The checksum of the salt and the offset, which both checksums of a frame continue.
+fn crc_seed(location: FrameLocation) -> u32 {
+    let words = [location.salt.to_le_bytes(), location.offset.to_le_bytes()];
+    crc32c::crc32c(words.as_flattened())
 }
 
 #[cfg(test)]

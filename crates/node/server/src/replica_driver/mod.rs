@@ -74,10 +74,14 @@ impl Requests {
 
     /// One task answers many writes, so that this thread wakes the runtime only once.
     fn answer_writes(&mut self, runtime: &Handle) {
-        let answers = std::mem::take(&mut self.answers);
-        let are_many = answers.len() > 1;
-        let send = || answers.into_iter().for_each(|(client, result)| _ = client.send(result));
-        if are_many { drop(runtime.spawn(boxed(async { send() }))) } else { send() }
+        if self.answers.len() > 1 {
+            let answers = std::mem::take(&mut self.answers);
+            let send = || answers.into_iter().for_each(|(client, result)| _ = client.send(result));
+            drop(runtime.spawn(boxed(async { send() })));
+        } else if let Some((client, result)) = self.answers.pop() {
+            // The client may have disconnected.
+            let _ = client.send(result);
+        }
     }
 }
 
@@ -158,8 +162,9 @@ impl<D: Disk + Clone + 'static> Driver<D> {
             let effects = self.replica.step(now, wall_ms(), self.inputs.drain(..));
             self.meter.stepped(self.clock.now().saturating_sub(now));
             for effect in effects {
-                let input = self.carry_out(effect)?;
-                self.inputs.extend(input);
+                if let Some(input) = self.carry_out(effect)? {
+                    self.inputs.push(input);
+                }
             }
             self.requests.answer_writes(&self.runtime);
             if self.inputs.is_empty() {
@@ -186,8 +191,9 @@ impl<D: Disk + Clone + 'static> Driver<D> {
             Effect::Notice(notice) => report(notice),
             Effect::Publish(published) => self.publish(published),
             Effect::Reply { request, result } => {
-                let client = self.requests.writes.remove(&request);
-                self.requests.answers.extend(client.map(|client| (client, result)));
+                if let Some(client) = self.requests.writes.remove(&request) {
+                    self.requests.answers.push((client, result));
+                }
             }
             Effect::ReadReady { request, result } => {
                 respond(&mut self.requests.reads, request, result);
