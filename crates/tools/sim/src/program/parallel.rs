@@ -5,7 +5,7 @@ use std::sync::{Mutex, PoisonError};
 use std::thread::{available_parallelism, scope};
 
 /// Calls `next` with each result, and `work` with each job that it returns. Several jobs run at a
-/// time. Ends when `next` returns no more.
+/// time. A thread ends when `next` has no job for it.
 pub fn run_all<J, T>(
     next: impl FnMut(Option<T>) -> Option<J> + Send,
     work: impl Fn(J) -> T + Sync,

@@ -49,6 +49,18 @@ impl Part {
         }
     }
 
+    /// The simulated time and the operations that the running worlds are expected to add. Each
+    /// counts as an average finished world, or as planned while none has finished.
+    fn outstanding(&self, scale: Scale) -> (Duration, u64) {
+        let finished = self.passed + self.failed.len() as u64;
+        let running = self.to - self.from - finished;
+        if finished == 0 {
+            return (scale.duration.mul_f64(running as f64), scale.operations * running);
+        }
+        let duration = self.stats.simulated.mul_f64(running as f64 / finished as f64);
+        (duration, self.stats.acknowledged() * running / finished)
+    }
+
     fn add(&mut self, other: &Part) {
         self.to = self.to.max(other.to);
         self.passed += other.passed;
@@ -91,9 +103,11 @@ fn of_one_kind(options: &Options, world: WorldName, budget: Option<Duration>) ->
     let from = all.to.max(options.seed);
     let mut part = Part { world: world.name().to_owned(), from, to: from, ..Part::default() };
     let (known, done) = stories(options, world, scale);
+    // If the running worlds fall short of the estimate, the last one to finish starts another.
     let enough = |part: &Part| {
-        let simulated = all.stats.simulated + part.stats.simulated;
-        let done = all.stats.acknowledged() + part.stats.acknowledged();
+        let (duration, operations) = part.outstanding(scale);
+        let simulated = all.stats.simulated + part.stats.simulated + duration;
+        let done = all.stats.acknowledged() + part.stats.acknowledged() + operations;
         simulated >= workload.duration && done >= workload.operations
     };
     let next = |finished: Option<WorldResult>| {
