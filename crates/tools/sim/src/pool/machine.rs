@@ -70,6 +70,11 @@ impl Machine {
         format!("10.0.0.{}:8300", self.address)
     }
 
+    /// The number in an address that [`Machine::rpc_address`] has returned.
+    pub fn number_in(rpc_address: &str) -> Option<usize> {
+        rpc_address.strip_prefix("10.0.0.")?.strip_suffix(":8300")?.parse().ok()
+    }
+
     /// Deletes the data.
     pub fn wipe(&mut self, rng: &mut Rng) {
         self.disk.state().wipe();

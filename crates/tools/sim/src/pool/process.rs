@@ -373,7 +373,8 @@ fn send(world: &mut World, from: usize, message: ServerMessage) {
 
 /// The machine with a running server at this address.
 fn at(world: &World, address: &str) -> Option<usize> {
-    let is_there = |host: &Machine| host.process.is_some() && host.rpc_address() == address;
+    let number = Machine::number_in(address)?;
+    let is_there = |host: &Machine| host.process.is_some() && host.address == number;
     world.machines.iter().position(is_there)
 }
 
@@ -383,23 +384,34 @@ fn dial(world: &mut World, machine: usize) {
     let pool = gossip::servers(world, machine);
     let own_address = world.machines[machine].rpc_address();
     let Some(server) = server(world, machine) else { return };
-    let Some(introduction) = server.introduction.clone() else { return };
+    if server.introduction.is_none() {
+        return;
+    }
     server.found.retain(|_, address| pool.contains(address));
-    let mut addresses: Vec<String> = server.listed.values().cloned().collect();
-    addresses.extend(pool.iter().filter(|address| **address != own_address).cloned());
-    for address in addresses {
-        let Some(to) = at(world, &address).filter(|to| *to != machine) else { continue };
+    let listed: Vec<String> = server.listed.values().cloned().collect();
+    let in_pool = pool.iter().filter(|address| **address != own_address);
+    for address in listed.iter().chain(in_pool) {
+        let Some(to) = at(world, address).filter(|to| *to != machine) else { continue };
         let (epoch, raft_id) = (world.machines[to].epoch, world.machines[to].raft_id);
-        let theirs = running(world, to).and_then(|other| other.introduction.clone());
-        let Some(theirs) = theirs else { continue };
+        if running(world, to).is_none_or(|other| other.introduction.is_none()) {
+            continue;
+        }
         let Some(server) = self::server(world, machine) else { return };
-        if pool.contains(&address) {
+        if server.found.get(&raft_id) != Some(address) && pool.contains(address) {
             server.found.insert(raft_id, address.clone());
         }
-        if server.open.insert(address, epoch) != Some(epoch) {
-            input_after(world, machine, MESSAGE, Input::Message(theirs));
-            input_after(world, to, MESSAGE, Input::Message(introduction.clone()));
+        if server.open.get(address) != Some(&epoch) {
+            server.open.insert(address.clone(), epoch);
+            introduce(world, to, machine);
+            introduce(world, machine, to);
         }
+    }
+}
+
+/// Sends the introduction of a server on a new connection.
+fn introduce(world: &mut World, from: usize, to: usize) {
+    if let Some(message) = running(world, from).and_then(|server| server.introduction.clone()) {
+        input_after(world, to, MESSAGE, Input::Message(message));
     }
 }
 
