@@ -124,11 +124,12 @@ pub(crate) fn encode(
     let seed = crc_seed(location);
     let body_crc = crc32c::crc32c_append(seed, out.get(body_start..)?);
 
-    let mut header = Vec::with_capacity(FRAME_HEADER_BYTES);
-    header.extend_from_slice(&MARKER);
+    let (covered, header_crc) = out.get_mut(start..body_start)?.split_last_chunk_mut()?;
+    let mut header = &mut *covered;
+    header.put_slice(&MARKER);
     header.put_u8(FRAME_VERSION);
     header.put_u8(meta.flags);
-    header.extend_from_slice(&[0; 2]);
+    header.put_slice(&[0; 2]);
     header.put_u32_le(u32::try_from(body_bytes).ok()?);
     header.put_u32_le(u32::try_from(entries.len()).ok()?);
     header.put_u64_le(meta.number);
@@ -139,9 +140,7 @@ pub(crate) fn encode(
     header.put_u64_le(meta.hard_state.commit);
     header.put_u64_le(meta.floor_index);
     header.put_u32_le(body_crc);
-    let header_crc = crc32c::crc32c_append(seed, &header);
-    header.put_u32_le(header_crc);
-    out.get_mut(start..body_start)?.copy_from_slice(&header);
+    *header_crc = crc32c::crc32c_append(seed, covered).to_le_bytes();
     Some(())
 }
 

@@ -64,8 +64,8 @@ impl Segment {
         }
     }
 
-    pub(crate) fn name(&self) -> String {
-        self.name.clone()
+    pub(crate) fn name(&self) -> &str {
+        &self.name
     }
 
     pub(crate) fn is_empty(&self) -> bool {
@@ -147,7 +147,7 @@ pub(crate) fn adopt(
     segment: &Segment,
     temporary: &str,
 ) -> Result<(), DiskError> {
-    disk.rename(temporary, &segment.name())?;
+    disk.rename(temporary, segment.name())?;
     disk.sync_dir()
 }
 

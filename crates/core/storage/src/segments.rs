@@ -179,7 +179,7 @@ impl Segments {
         let count = self.droppable(through_index, before_number).count();
         for _ in 0..count {
             if let Some(oldest) = self.older.front() {
-                crate::disk::remove_if_there(disk, &oldest.name())?;
+                crate::disk::remove_if_there(disk, oldest.name())?;
                 self.older.pop_front();
             }
         }

@@ -391,7 +391,7 @@ fn repair(
     report: &mut RecoveryReport,
 ) -> Result<(), OpenError> {
     let active = state.segments.active();
-    let file = active.name();
+    let file = active.name().to_owned();
     let end = active.end_offset;
     let start = match scan.last {
         Some((_, position)) if position.segment == active.number => position.offset,

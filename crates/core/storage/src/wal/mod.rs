@@ -174,7 +174,7 @@ impl<D: Disk> Wal<D> {
 
     /// False if somebody removed or replaced the files of the log. Then no batch is appended.
     pub fn is_in_place(&self) -> bool {
-        self.disk.is_in_place(&self.state.segments.active().name())
+        self.disk.is_in_place(self.state.segments.active().name())
     }
 
     /// True if a batch fits into the active segment.
@@ -305,7 +305,7 @@ impl<D: Disk> Wal<D> {
         let made = segments.make_room(&mut self.disk, &self.options, needed_bytes, is_low);
         made.map_err(|error| self.failed(&error))?;
         let active = self.state.segments.active();
-        let (name, offset) = (active.name(), active.end_offset);
+        let (name, offset) = (active.name().to_owned(), active.end_offset);
         let meta = FrameMeta {
             flags: new.flags,
             number: self.state.frames + 1,
