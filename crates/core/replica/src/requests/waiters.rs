@@ -405,7 +405,9 @@ mod tests {
         let (view, mut waiters) = (Store::default().view(), Waiters::default());
         let name_bytes = 60_000;
         let mut register = |n: usize| {
-            let query = Query::Kv(KvQuery::Get(format!("{n:0name_bytes$}").as_str().into()));
+            let digits = n.to_string();
+            let name = "0".repeat(name_bytes - digits.len()) + &digits;
+            let query = Query::Kv(KvQuery::Get(name.as_str().into()));
             waiters.register(&view, (query, Rights::All), Index(1), ())
         };
         let tickets: Vec<_> = (0..).map_while(&mut register).collect();

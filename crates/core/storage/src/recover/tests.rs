@@ -322,9 +322,14 @@ fn headers(disk: &CrashDisk) -> BTreeSet<(String, usize, Vec<u8>)> {
     let mut found = BTreeSet::new();
     for name in disk.list().unwrap() {
         let bytes = crate::disk::read_file(disk, &name).unwrap().unwrap();
-        let aligned = bytes.windows(crate::frame::FRAME_HEADER_BYTES).enumerate().step_by(8);
-        let headers = aligned.filter(|(_, it)| it.starts_with(b"TFrm"));
-        found.extend(headers.map(|(at, it)| (name.clone(), at, it.to_vec())));
+        let (words, _) = bytes.as_chunks::<{ crate::frame::FRAME_ALIGN_BYTES }>();
+        for (number, word) in words.iter().enumerate() {
+            if let [b'T', b'F', b'r', b'm', ..] = word {
+                let at = number * word.len();
+                let header = bytes.get(at..at + crate::frame::FRAME_HEADER_BYTES);
+                found.extend(header.map(|header| (name.clone(), at, header.to_vec())));
+            }
+        }
     }
     found
 }
