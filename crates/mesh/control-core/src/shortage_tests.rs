@@ -27,7 +27,7 @@ impl Proxy {
         let upstreams = json!([{ "DestinationName": "api", "LocalBindPort": 1 }]);
         let proxy = json!({ "DestinationServiceName": "db", "Upstreams": upstreams });
         let json = json!({ "Kind": "connect-proxy", "Port": 21000, "Proxy": proxy });
-        let service: NodeService = serde_json::from_value(json).unwrap();
+        let service: NodeService = serde_json::from_slice(json.to_string().as_bytes()).unwrap();
         let subject = Subject::Proxy(Box::new(service.try_into().unwrap()));
         Proxy {
             feed: Feed::new(subject, AgentFacts::default(), FeedStatus::default()),

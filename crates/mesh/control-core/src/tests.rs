@@ -14,7 +14,8 @@ const END_S: u64 = 5000;
 fn sidecar_of(service: &str) -> Registration {
     let proxy = json!({ "DestinationServiceName": service });
     let json = json!({ "ID": "proxy", "Kind": "connect-proxy", "Port": 21000, "Proxy": proxy });
-    serde_json::from_value::<NodeService>(json).unwrap().try_into().unwrap()
+    let service: NodeService = serde_json::from_slice(json.to_string().as_bytes()).unwrap();
+    service.try_into().unwrap()
 }
 
 fn applicant() -> Applicant {
@@ -39,10 +40,10 @@ fn with_proxy() -> (Roster, ConnectionId, FeedStatus) {
 
 #[test]
 fn a_deleted_token_gets_only_back_what_it_had() {
-    let saved = serde_json::to_string(&with_proxy().0.records()).unwrap();
+    let saved = serde_json::to_vec(&with_proxy().0.records()).unwrap();
     let deleted = || Applicant { rights: Err(Denial::UnknownToken), ..applicant() };
     let admit = |applicant, now_s| {
-        let mut roster = Roster::restore(serde_json::from_str(&saved).unwrap(), now_s);
+        let mut roster = Roster::restore(serde_json::from_slice(&saved).unwrap(), now_s);
         roster.admit(applicant, now_s, 0).map(|admission| admission.status.is_revoked)
     };
     assert_eq!(admit(deleted(), END_S - 1), Ok(true));

@@ -116,7 +116,7 @@ fn outcome(mesh: &Value) -> Option<Outcome> {
         entries.put(row);
     }
     for service in mesh["proxies"].as_object().unwrap().values() {
-        let service: NodeService = serde_json::from_value(service.clone()).unwrap();
+        let service: NodeService = serde_json::from_slice(service.to_string().as_bytes()).unwrap();
         add_proxy(service.try_into().unwrap(), &entries, &mut outcome);
     }
     Some(outcome)
@@ -207,7 +207,7 @@ fn verdict(fixture: &Fixture, plain: &Outcome, (pointer, values): &Case) -> Opti
 }
 
 fn fixture() -> Fixture {
-    serde_json::from_str(include_str!("../testdata/mesh.json")).unwrap()
+    serde_json::from_slice(include_bytes!("../testdata/mesh.json")).unwrap()
 }
 
 fn check(cases: &[Case]) {

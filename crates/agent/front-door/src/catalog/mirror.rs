@@ -138,7 +138,8 @@ mod tests {
     fn row(service: Value, checks: Value) -> (RowId, Option<Row>) {
         let id = RowId { node: "a".into(), id: service["ID"].as_str().unwrap().into() };
         let row = json!({ "Node": { "Node": "A" }, "Service": service, "Checks": checks });
-        (id, Row::of(serde_json::from_value(row).unwrap(), &Settings::default()))
+        let row = serde_json::from_slice(row.to_string().as_bytes()).unwrap();
+        (id, Row::of(row, &Settings::default()))
     }
 
     fn instance(id: &str, service: &str, tag: &str) -> (RowId, Option<Row>) {

@@ -316,7 +316,8 @@ mod tests {
     }
 
     fn proxy(kind: &str, service: &str) -> CheckServiceNode {
-        serde_json::from_value(json!({ "Service": { "Kind": kind, "Service": service } })).unwrap()
+        let row = json!({ "Service": { "Kind": kind, "Service": service } });
+        tribune_cli_base::decode::answer(&row).unwrap()
     }
 
     #[test]

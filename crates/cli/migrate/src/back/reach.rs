@@ -171,7 +171,8 @@ mod tests {
             (vec![("s1", alive)], false),
         ] {
             let members = pool.iter().map(|(name, status)| json!({"Name": name, "Status": status}));
-            let members: Vec<Member> = serde_json::from_value(members.collect()).unwrap();
+            let members: Vec<Member> =
+                tribune_cli_base::decode::answer(&members.collect()).unwrap();
             assert_eq!(are_all_alive(&servers, &members), expected, "{pool:?}");
         }
     }

@@ -343,7 +343,8 @@ fn item(text: &str) -> String {
 mod tests {
     use std::collections::{BTreeMap, BTreeSet};
 
-    use serde_json::{from_value, json};
+    use serde_json::json;
+    use tribune_cli_base::decode;
 
     use super::*;
 
@@ -354,11 +355,11 @@ mod tests {
         };
         let voter = |name| json!({ "Node": name, "Voter": true });
         Survey {
-            entry: from_value(json!({ "Config": { "Datacenter": "dc1", "NodeName": "c" } }))
+            entry: decode::answer(&json!({ "Config": { "Datacenter": "dc1", "NodeName": "c" } }))
                 .unwrap(),
             leader: Err(crate::plan::survey::LeaderError::NoLeader),
-            raft: from_value(json!({ "Servers": [voter("a"), voter("b")] })).unwrap(),
-            members: from_value(json!([member("a", "consul"), member("c", "node")])).unwrap(),
+            raft: decode::answer(&json!({ "Servers": [voter("a"), voter("b")] })).unwrap(),
+            members: decode::answer(&json!([member("a", "consul"), member("c", "node")])).unwrap(),
             datacenters: vec!["dc1".to_owned()],
             is_healthy: true,
             token: None,
@@ -409,7 +410,7 @@ mod tests {
         let server = |name: &str, cluster: &str, status: u8| {
             let tags =
                 json!({ "build": "2.1.0:tribune", "tribune_serves": "1", "cluster": cluster });
-            from_value(json!({ "Name": name, "Status": status, "Tags": tags })).unwrap()
+            decode::answer(&json!({ "Name": name, "Status": status, "Tags": tags })).unwrap()
         };
         let (alive, left, failed) = (1, 3, 4);
         for (cluster, status, expected) in [

@@ -229,7 +229,7 @@ pub(super) fn write(
 
 #[cfg(test)]
 mod tests {
-    use serde_json::from_value;
+    use tribune_cli_base::decode;
 
     use super::*;
     use crate::plan::survey::OwnToken;
@@ -245,10 +245,10 @@ mod tests {
         old.add(&acl.to_string()).unwrap();
         let server = json!({ "Addr": "10.0.0.1", "Port": 8301, "Tags": { "role": "consul" } });
         let survey = Survey {
-            entry: from_value(json!({ "Config": { "Datacenter": "east" } })).unwrap(),
+            entry: decode::answer(&json!({ "Config": { "Datacenter": "east" } })).unwrap(),
             leader: Err(crate::plan::survey::LeaderError::NoLeader),
             raft: Default::default(),
-            members: vec![from_value(server).unwrap()],
+            members: vec![decode::answer(&server).unwrap()],
             datacenters: Vec::new(),
             is_healthy: true,
             token: Some(OwnToken::default()),
@@ -275,7 +275,7 @@ mod tests {
             "start_in_standby": true,
             "tls": { "defaults": { "verify_incoming": true } }, "disable_kv_key_validation": true,
         });
-        assert_eq!(serde_json::from_str::<Json>(&files["t1.json"]).unwrap(), expected);
+        assert_eq!(serde_json::from_slice::<Json>(files["t1.json"].as_bytes()).unwrap(), expected);
         assert_eq!(files.len(), 1);
     }
 

@@ -113,14 +113,15 @@ fn warnings_of(registration: &Registration) -> Vec<String> {
 
 #[cfg(test)]
 mod tests {
-    use serde_json::{Value, from_value, json};
+    use serde_json::{Value, json};
+    use tribune_cli_base::decode;
 
     use super::*;
 
     fn reasons(entries: &[Value], proxies: &[Value]) -> Vec<String> {
         let mut usage = MeshUsage::default();
         for proxy in proxies {
-            usage.add_proxy(from_value(proxy.clone()).unwrap());
+            usage.add_proxy(decode::answer(proxy).unwrap());
         }
         for entry in entries {
             usage.add_entry(&Entry::decode(entry).unwrap().to_row());

@@ -74,8 +74,9 @@ impl Usage {
 
 #[cfg(test)]
 mod tests {
-    use serde_json::{from_value, json};
+    use serde_json::json;
     use tribune_api::prepared_query::PreparedQuery;
+    use tribune_cli_base::decode;
 
     use super::*;
 
@@ -89,7 +90,7 @@ mod tests {
             (json!({ "Name": "q", "Service": to_peer }), 1),
             (json!({ "Name": "q", "Service": db, "Template": bad_template }), 1),
         ] {
-            let row = PreparedRow::from(from_value::<PreparedQuery>(query).unwrap());
+            let row = PreparedRow::from(decode::answer::<PreparedQuery>(&query).unwrap());
             let mut usage = Usage::default();
             usage.add(&Row::Prepared(row.into()), &mut MeshUsage::default());
             assert_eq!(usage.unsupported.len(), expected, "{usage:?}");

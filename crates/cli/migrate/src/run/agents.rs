@@ -118,7 +118,8 @@ async fn answers(api: &Client) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use serde_json::{from_value, json};
+    use serde_json::json;
+    use tribune_cli_base::decode;
     use tribune_client::{Config, Token};
 
     use super::*;
@@ -129,11 +130,11 @@ mod tests {
     }
 
     fn named(name: &str) -> Member {
-        from_value(json!({ "Name": name, "Tags": { "dc": "dc1" } })).unwrap()
+        decode::answer(&json!({ "Name": name, "Tags": { "dc": "dc1" } })).unwrap()
     }
 
     fn member(address: String) -> Member {
-        from_value(json!({ "Addr": address, "Port": 8301 })).unwrap()
+        decode::answer(&json!({ "Addr": address, "Port": 8301 })).unwrap()
     }
 
     #[test]

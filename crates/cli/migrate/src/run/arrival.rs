@@ -254,8 +254,9 @@ fn is_failure_to_reach_servers(error: &Error) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use serde_json::{from_value, json};
+    use serde_json::json;
     use tribune_api::operator::mode::PATH;
+    use tribune_cli_base::decode;
 
     use super::*;
     use crate::testing::{agent, client};
@@ -293,7 +294,7 @@ mod tests {
         let mut evidence = Evidence::default();
         for (height, expected) in [(0.5, false), (0.5, false), (0.25, true)] {
             let entries = json!([{ "Node": "a", "Coord": { "Height": height } }]);
-            evidence.note_coordinates(from_value(entries).unwrap());
+            evidence.note_coordinates(decode::answer(&entries).unwrap());
             assert_eq!(evidence.has_arrived(&expected_agent(true)), expected);
         }
     }
@@ -301,7 +302,7 @@ mod tests {
     #[test]
     fn an_address_that_agents_share_identifies_none_of_them() {
         let pool = json!([{ "Addr": "10.0.0.1" }, { "Addr": "10.0.0.1" }, { "Addr": "10.0.0.2" }]);
-        let expected = ExpectedAgent::of_alive(&from_value::<Vec<Member>>(pool).unwrap());
+        let expected = ExpectedAgent::of_alive(&decode::answer::<Vec<Member>>(&pool).unwrap());
         let known: Vec<bool> = expected.iter().map(|agent| agent.own_ip.is_some()).collect();
         assert_eq!(known, [false, false, true]);
     }

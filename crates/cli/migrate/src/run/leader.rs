@@ -120,7 +120,8 @@ mod tests {
             "latest_configuration": "[{Suffrage:Voter ID:1 Address:10.0.0.1:8300} $"}}}"#;
         let others = "{Suffrage:Nonvoter ID:2 Address:10.0.0.2:8300} \
             {Suffrage:Voter ID:3 Address:10.0.0.3:8300}]";
-        let mut info: AgentInfo = serde_json::from_str(&text.replace('$', others)).unwrap();
+        let mut info: AgentInfo =
+            serde_json::from_slice(text.replace('$', others).as_bytes()).unwrap();
         let servers = Servers::from([("a".to_owned(), "10.0.0.1:8300".parse().unwrap())]);
         let state = raft_state(&info, &servers).unwrap();
         assert_eq!(state.voters, ["a", "10.0.0.3:8300"]);

@@ -55,13 +55,14 @@ async fn connect(source: IpAddr, server: SocketAddr) -> std::io::Result<()> {
 
 #[cfg(test)]
 mod tests {
-    use serde_json::{from_value, json};
+    use serde_json::json;
+    use tribune_cli_base::decode;
 
     use super::*;
 
     #[tokio::test]
     async fn the_ports_that_refuse_an_agent_on_this_machine_are_found() {
-        let agent: Member = from_value(json!({ "Addr": "127.0.0.1", "Port": 8301 })).unwrap();
+        let agent: Member = decode::answer(&json!({ "Addr": "127.0.0.1", "Port": 8301 })).unwrap();
         let open = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
         let not_listening = TcpSocket::new_v4().unwrap();
         not_listening.bind(([127, 0, 0, 1], 0).into()).unwrap();

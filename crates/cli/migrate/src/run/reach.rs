@@ -245,7 +245,8 @@ fn source_in(cause: &str) -> Option<IpAddr> {
 
 #[cfg(test)]
 mod tests {
-    use serde_json::{from_value, json};
+    use serde_json::json;
+    use tribune_cli_base::decode;
 
     use super::*;
     use crate::plan::findings::Severity::{self, Change, Unchecked};
@@ -257,7 +258,8 @@ mod tests {
 
     /// Judges the tests in a fleet with the agents `a` and `b`.
     fn severities(tests: &PortTests, needs_one: bool) -> Vec<Severity> {
-        let agents: Vec<Member> = from_value(json!([{ "Name": "a" }, { "Name": "b" }])).unwrap();
+        let agents: Vec<Member> =
+            decode::answer(&json!([{ "Name": "a" }, { "Name": "b" }])).unwrap();
         let names = SortedMap::from_iter([(port(), "t1".to_owned())]);
         let found = tests.findings(&agents, &names, needs_one);
         found.iter().map(|finding| finding.severity).collect()
@@ -309,7 +311,7 @@ mod tests {
     #[tokio::test]
     async fn an_agent_on_this_machine_is_tested_only_from_the_address_that_it_binds() {
         let members = json!([{ "Name": "a", "Addr": "127.0.0.1", "Port": 8301 }]);
-        let agents: Vec<Member> = from_value(members).unwrap();
+        let agents: Vec<Member> = decode::answer(&members).unwrap();
         let not_listening = tokio::net::TcpSocket::new_v4().unwrap();
         not_listening.bind(([127, 0, 0, 1], 0).into()).unwrap();
         let closed = not_listening.local_addr().unwrap();
@@ -332,7 +334,7 @@ mod tests {
             { "Name": "t1", "Addr": "10.0.0.9", "Port": 8301 },
             { "Name": "a", "Addr": "10.0.0.1", "Port": 8301 },
         ]);
-        let pool: Vec<Member> = from_value(pool).unwrap();
+        let pool: Vec<Member> = decode::answer(&pool).unwrap();
         let ports = ports(&[("t1".to_owned(), port())].into(), &pool);
         assert_eq!(ports.keys().map(SocketAddr::port).collect::<Vec<_>>(), [8300, 8301]);
     }

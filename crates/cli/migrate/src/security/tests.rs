@@ -1,6 +1,7 @@
 //! Running servers of both generations against files, and against each other.
 
-use serde_json::{Value, from_value, json};
+use serde_json::{Value, json};
+use tribune_cli_base::decode;
 use tribune_config::table::{self as keys, Guard};
 
 use super::*;
@@ -31,7 +32,7 @@ fn shown_by_consul(changes: &Value) -> Value {
 }
 
 fn running(shown: Value) -> ServerSettings {
-    let settings = SecuritySettings::of_server(from_value(shown).unwrap());
+    let settings = SecuritySettings::of_server(decode::answer(&shown).unwrap());
     ServerSettings::from_iter([("s1".to_owned(), Ok(settings))])
 }
 

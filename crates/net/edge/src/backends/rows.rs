@@ -197,7 +197,9 @@ mod tests {
 
     #[test]
     fn a_row_keeps_only_what_routes_and_selections_read() {
-        let shared = |row| SharedRow::new(serde_json::from_value(row).unwrap());
+        let shared = |row: serde_json::Value| {
+            SharedRow::new(serde_json::from_slice(row.to_string().as_bytes()).unwrap())
+        };
         let full = shared(serde_json::json!({
             "Node": { "Node": "n", "TaggedAddresses": { "lan": "a" }, "Meta": { "a": "b" } },
             "Service": {

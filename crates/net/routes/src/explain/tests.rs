@@ -76,7 +76,7 @@ fn the_listing_is_in_order_and_has_no_secret() {
     let services = Vec::from_iter(all.routes.iter().map(|route| route.service.as_str()));
     assert_eq!(services, ["", "", "", "", "shut", "api", "web"]);
     let json = serde_json::to_string(&all).unwrap();
-    assert_eq!(serde_json::from_str::<Listing>(&json).unwrap(), all);
+    assert_eq!(serde_json::from_slice::<Listing>(json.as_bytes()).unwrap(), all);
     let explained = serde_json::to_string(&ask(&table, "a.example.org/admin", None)).unwrap();
     assert!(!json.contains("sesame") && !explained.contains("sesame"), "{json} {explained}");
 }

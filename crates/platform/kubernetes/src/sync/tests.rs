@@ -230,9 +230,9 @@ fn an_instance_without_a_port_is_written_only_once() {
     headless["spec"] = json!({ "clusterIP": "None" });
     let wanted = wanted(&options, headless, &[slice("a", &["10.0.0.1"])]);
     // The catalog omits a port of 0.
-    let stored = serde_json::to_value(NodeService::from(only_instance(&wanted))).unwrap();
-    assert_eq!(stored.get("Port"), None);
-    let read = Instance::from(serde_json::from_value::<NodeService>(stored).unwrap());
+    let stored = serde_json::to_vec(&NodeService::from(only_instance(&wanted))).unwrap();
+    assert_eq!(serde_json::from_slice::<Value>(&stored).unwrap().get("Port"), None);
+    let read = Instance::from(serde_json::from_slice::<NodeService>(&stored).unwrap());
     assert!(changes(&SortedMap::from_iter([(read.id.clone(), read)]), &wanted).is_empty());
 }
 
