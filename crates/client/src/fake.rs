@@ -6,6 +6,7 @@ use std::pin::Pin;
 use std::sync::{Arc, Mutex};
 
 use bytes::Bytes;
+use futures_util::FutureExt as _;
 use http_body_util::{BodyExt, Full};
 use hyper::body::Incoming;
 use hyper::server::conn::http1;
@@ -15,6 +16,7 @@ use hyper_util::rt::TokioIo;
 use tokio::net::{TcpListener, UnixListener};
 use tokio::task::JoinSet;
 
+use crate::wire::Stream;
 use crate::{Client, Config};
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -56,14 +58,15 @@ impl Fake {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap().to_string();
         let (handler, seen) = recording(handler);
-        let mut tasks = JoinSet::new();
-        tasks.spawn(async move {
+        let accepting = async move {
             let mut connections = JoinSet::new();
             loop {
                 let (stream, _) = listener.accept().await.unwrap();
-                connections.spawn(serve(stream, handler.clone()));
+                connections.spawn(serve(Box::new(stream), handler.clone()).boxed());
             }
-        });
+        };
+        let mut tasks = JoinSet::new();
+        tasks.spawn(accepting.boxed());
         Fake { address, seen, _tasks: tasks }
     }
 
@@ -74,11 +77,12 @@ impl Fake {
     {
         let listener = UnixListener::bind(path).unwrap();
         let (handler, seen) = recording(handler);
-        let mut tasks = JoinSet::new();
-        tasks.spawn(async move {
+        let accepting = async move {
             let (stream, _) = listener.accept().await.unwrap();
-            serve(stream, handler).await;
-        });
+            serve(Box::new(stream), handler).await;
+        };
+        let mut tasks = JoinSet::new();
+        tasks.spawn(accepting.boxed());
         Fake { address: format!("unix://{}", path.display()), seen, _tasks: tasks }
     }
 
@@ -120,10 +124,7 @@ where
     (handler, seen)
 }
 
-async fn serve<S>(stream: S, handler: Handler)
-where
-    S: tokio::io::AsyncRead + tokio::io::AsyncWrite + Unpin + 'static,
-{
+async fn serve(stream: Box<dyn Stream>, handler: Handler) {
     let service = service_fn(move |request: Request<Incoming>| {
         let handler = handler.clone();
         async move {

@@ -25,17 +25,17 @@ impl Grpc {
         let requests = Arc::new(Requests::default());
         let seen = requests.clone();
         let mut tasks = JoinSet::new();
-        tasks.spawn(async move {
+        tasks.spawn(boxed(async move {
             while let Ok((stream, _)) = listener.accept().await {
                 match &acceptor {
-                    None => serve(stream, &seen).await,
+                    None => serve(Box::new(stream), &seen).await,
                     Some(acceptor) => match acceptor.accept(stream).await {
-                        Ok(stream) => serve(stream, &seen).await,
+                        Ok(stream) => serve(Box::new(stream), &seen).await,
                         Err(_) => continue,
                     },
                 }
             }
-        });
+        }));
         Grpc { address, requests, _tasks: tasks }
     }
 
@@ -45,10 +45,7 @@ impl Grpc {
     }
 }
 
-async fn serve<S>(stream: S, requests: &Requests)
-where
-    S: tokio::io::AsyncRead + tokio::io::AsyncWrite + Unpin,
-{
+async fn serve(stream: Box<dyn Stream>, requests: &Requests) {
     let Ok(mut connection) = server::handshake(stream).await else { return };
     while let Some(Ok((request, mut respond))) = connection.accept().await {
         let work = async {

@@ -163,13 +163,13 @@ async fn of_an_endless_body_no_more_is_read_than_the_limit() {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let port = listener.local_addr().unwrap().port();
     let mut tasks = JoinSet::new();
-    tasks.spawn(async move {
+    tasks.spawn(boxed(async move {
         let (mut stream, _) = listener.accept().await.unwrap();
         head(&mut stream).await;
         let _ = stream.write_all(b"HTTP/1.1 200 OK\r\n\r\n").await;
         // Ends only when the probe hangs up.
         while stream.write_all(&[b'x'; 4096]).await.is_ok() {}
-    });
+    }));
     let (status, output) =
         run(ProbeSpec::Http(get(&format!("http://127.0.0.1:{port}/"))), LIMIT).await;
     assert_eq!(status, "passing");

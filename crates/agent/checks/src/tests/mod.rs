@@ -8,6 +8,7 @@ mod stream;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use futures_util::future::BoxFuture;
 use rustls::pki_types::{PrivateKeyDer, PrivatePkcs8KeyDer};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream, UdpSocket};
@@ -18,6 +19,11 @@ use tribune_agent_core::{GrpcProbe, HttpProbe, TlsProbe};
 use super::*;
 
 const LIMIT: Duration = Duration::from_secs(10);
+
+/// Gives all tasks one type, because tokio is compiled again for each type that it spawns.
+fn boxed(task: impl Future<Output = ()> + Send + 'static) -> BoxFuture<'static, ()> {
+    Box::pin(task)
+}
 
 /// A server that gives the same bytes to everyone, and keeps its requests.
 struct Canned {
@@ -34,13 +40,13 @@ impl Canned {
         let requests = Arc::new(Mutex::new(Vec::new()));
         let seen = requests.clone();
         let mut tasks = JoinSet::new();
-        tasks.spawn(async move {
+        tasks.spawn(boxed(async move {
             while let Ok((mut stream, _)) = listener.accept().await {
                 let request = head(&mut stream).await;
                 seen.lock().unwrap().push(request);
                 let _ = stream.write_all(answer.as_bytes()).await;
             }
-        });
+        }));
         Canned { port, requests, _tasks: tasks }
     }
 

@@ -204,7 +204,7 @@ async fn serve(
     let (head, body) = request.split_once("\r\n\r\n").unwrap();
     let id = || head.split('/').nth(2).unwrap().parse::<usize>().unwrap();
     let said = if head.starts_with("POST /containers/") {
-        let body: serde_json::Value = serde_json::from_str(body).unwrap();
+        let body: serde_json::Value = serde_json::from_slice(body.as_bytes()).unwrap();
         let (args, variables) = (body["Cmd"].clone(), body["Env"].clone());
         let read = |list| serde_json::from_value(list).unwrap();
         let new = Started { args: read(args), variables: read(variables), ..Started::default() };
@@ -240,12 +240,12 @@ async fn running_engine(dir: &std::path::Path, shows_process: bool) -> (String, 
     let listener = UnixListener::bind(&path).unwrap();
     let started: Arc<Mutex<Vec<Started>>> = Arc::default();
     let mut tasks = JoinSet::new();
-    tasks.spawn(async move {
+    tasks.spawn(boxed(async move {
         let mut connections = JoinSet::new();
         while let Ok((stream, _)) = listener.accept().await {
-            connections.spawn(serve(stream, shows_process, started.clone()));
+            connections.spawn(boxed(serve(stream, shows_process, started.clone())));
         }
-    });
+    }));
     (format!("unix://{}", path.display()), tasks)
 }
 

@@ -81,14 +81,14 @@ async fn secure(alpn: &[u8]) -> (String, String, JoinSet<()>) {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap().to_string();
     let mut tasks = JoinSet::new();
-    tasks.spawn(async move {
+    tasks.spawn(boxed(async move {
         while let Ok((stream, _)) = listener.accept().await {
             let Ok(mut stream) = acceptor.accept(stream).await else { continue };
             let _ = stream.read(&mut [0; 1024]).await;
             let _ = stream.write_all(b"HTTP/1.1 200 OK\r\nContent-Length: 0\r\n\r\n").await;
             let _ = stream.shutdown().await;
         }
-    });
+    }));
     (address, root, tasks)
 }
 
@@ -156,14 +156,14 @@ async fn the_agents_certificate_is_sent_to_servers_that_request_one() {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let url = format!("https://{}/", listener.local_addr().unwrap());
     let mut tasks = JoinSet::new();
-    tasks.spawn(async move {
+    tasks.spawn(boxed(async move {
         while let Ok((stream, _)) = listener.accept().await {
             let Ok(mut stream) = acceptor.accept(stream).await else { continue };
             let _ = stream.read(&mut [0; 1024]).await;
             let _ = stream.write_all(b"HTTP/1.1 200 OK\r\nContent-Length: 0\r\n\r\n").await;
             let _ = stream.shutdown().await;
         }
-    });
+    }));
     let dir = folder("identity");
     let (cert_file, key_file) = (dir.join("cert.pem"), dir.join("key.pem"));
     std::fs::write(&cert_file, client.cert.pem()).unwrap();
