@@ -155,7 +155,10 @@ fn add_proxy(mut proxy: Registration, entries: &EntryTables, outcome: &mut Outco
         variable: &|_| None,
     };
     let file = bootstrap::for_proxy(&link, &proxy, &options, &mut Findings::default());
-    outcome.for_envoy += &file.map_or_else(|why| why.to_string(), |file| json!(file).to_string());
+    outcome.for_envoy += &match file {
+        Ok(file) => serde_json::to_string(&file).unwrap(),
+        Err(why) => why.to_string(),
+    };
 }
 
 /// Some fields have an effect only next to others, and some exclude each other. So a field is tried
