@@ -8,7 +8,7 @@ use std::sync::Arc;
 use tribune_balancer_core::matcher::host;
 
 use super::Entry;
-use super::maps::{ArcMap, OrdMap};
+use super::maps::ArcMap;
 use super::merge::warning;
 use super::usage::add;
 use crate::model::{Condition, Effect, Origin, Problem, Route, Step, Transport, Warning};
@@ -17,7 +17,7 @@ use crate::settings::Settings;
 /// Counts the routers by listener and host. An empty name stands for all listeners, or for a rule
 /// that names no host.
 #[derive(Clone, Default)]
-pub(super) struct HttpsHosts(ArcMap<String, OrdMap<String, isize>>);
+pub(super) struct HttpsHosts(ArcMap<String, ArcMap<String, isize>>);
 
 impl HttpsHosts {
     /// `step` is 1 for a route that is added, and -1 for one that is removed.

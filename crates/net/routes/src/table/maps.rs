@@ -34,6 +34,13 @@ impl<K: Ord + Clone, V: Any + Send + Sync> ArcMap<K, V> {
         self.tree.get(key)?.downcast_ref()
     }
 
+    pub fn contains_key<Q: Ord + ?Sized>(&self, key: &Q) -> bool
+    where
+        K: Borrow<Q>,
+    {
+        self.tree.contains_key(key)
+    }
+
     /// Returns a value that does not borrow the map.
     pub fn get_shared<Q: Ord + ?Sized>(&self, key: &Q) -> Option<Arc<V>>
     where

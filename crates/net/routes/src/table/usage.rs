@@ -1,19 +1,21 @@
 //! Counts the routes that use each backend, TLS host and listener, to report when one appears or
 //! is no longer needed.
 
+use std::sync::Arc;
+
 use tribune_sorted::SortedMap;
 
 use super::https_hosts::HttpsHosts;
-use super::maps::OrdMap;
+use super::maps::ArcMap;
 use super::{Changes, Entry, TlsHost};
 use crate::model::{BackendKey, Condition, Route, Step, Transport};
 
 #[derive(Clone, Default)]
 pub(super) struct Usage {
-    backends: OrdMap<BackendKey, isize>,
-    hosts: OrdMap<String, HostUsage>,
+    backends: ArcMap<BackendKey, isize>,
+    hosts: ArcMap<String, HostUsage>,
     /// The TCP routes for TLS, by listener. The operator's for all listeners have an empty name.
-    tls_routes: OrdMap<String, isize>,
+    tls_routes: ArcMap<String, isize>,
     /// Those that are [`is_unplaced_tls`].
     unplaced_tls_routes: isize,
     /// The routes that need a client certificate, and whose hosts `hosts` cannot tell.
@@ -130,7 +132,7 @@ impl Usage {
             routes.all += step;
             routes.of_operator += step * isize::from(route.origin.service().is_none());
         };
-        let usage = self.hosts.entry(host.name.clone()).or_default();
+        let mut usage = self.hosts.take(host.name.as_str());
         for listener in route.listeners.iter().filter(|_| !route.transport.is_tcp()) {
             match usage.placed_https.iter_mut().find(|(own, _)| own == listener) {
                 Some((_, routes)) => count(routes),
@@ -148,8 +150,8 @@ impl Usage {
         if route.listeners.is_empty() && !route.transport.is_tcp() {
             count(&mut usage.https);
         }
-        if usage.all == 0 {
-            self.hosts.remove(&host.name);
+        if usage.all != 0 {
+            self.hosts.insert(host.name.clone(), Arc::new(usage));
         }
     }
 }
@@ -170,12 +172,12 @@ fn has_simple_hosts(condition: &Condition) -> bool {
 }
 
 /// Returns the new count.
-pub(super) fn add<K: Ord + Clone>(counts: &mut OrdMap<K, isize>, key: &K, step: isize) -> isize {
+pub(super) fn add<K: Ord + Clone>(counts: &mut ArcMap<K, isize>, key: &K, step: isize) -> isize {
     let count = counts.get(key).copied().unwrap_or(0) + step;
     if count == 0 {
         counts.remove(key);
     } else {
-        counts.insert(key.clone(), count);
+        counts.insert(key.clone(), Arc::new(count));
     }
     count
 }
