@@ -7,9 +7,9 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::future::join_all;
 use tokio::time::sleep;
 use tribune_base::clock::{now_s, wall_ms};
+use tribune_base::task::join_all;
 use tribune_client::txn;
 use tribune_routes::table::is_dns_name;
 use tribune_sorted::SortedMap;
@@ -84,7 +84,7 @@ async fn settle_all(
             let record = snapshot.names.get(&name).cloned().unwrap_or_default();
             settle(shared, &name, record, difference.is_wanted).await.map(|()| (name, difference))
         });
-        for result in join_all(Vec::from_iter(batch)).await {
+        for result in join_all(batch).await {
             match result {
                 Ok(done) => settled.extend([done]),
                 Err(error) => outcome = Err(error),

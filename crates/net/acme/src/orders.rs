@@ -4,10 +4,9 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 use tribune_base::clock::{Clock, wall_ms, whole_ms};
-use tribune_base::task::boxed;
+use tribune_base::task::{TaskSet, boxed};
 use tribune_client::txn;
 use tribune_ordering::CollectOrdered as _;
 
@@ -28,7 +27,7 @@ const STEPS_AT_ONCE_MAX: usize = 4;
 pub(crate) async fn run(shared: Arc<Shared>) {
     let (mut snapshots, mut names) = (shared.snapshot.subscribe(), shared.names.subscribe());
     let mut holdings = shared.presence.holding();
-    let (mut running, mut busy) = (JoinSet::new(), BTreeSet::<String>::new());
+    let (mut running, mut busy) = (TaskSet::default(), BTreeSet::<String>::new());
     let clock = Clock::start();
     let mut observations =
         Observations { ports: shared.config.ports.clone(), ..Observations::default() };
