@@ -4,7 +4,7 @@
 //! it in a tag of its own, until the others have dropped it.
 //! Invariant: no proof outlives a later refusal by the same server.
 
-use std::collections::{BTreeSet, HashMap, HashSet};
+use std::collections::{HashMap, HashSet};
 use std::net::IpAddr;
 use std::time::Duration;
 
@@ -12,7 +12,7 @@ use tokio::time::Instant;
 use tribune_gossip::{MemberStatus, Members};
 use tribune_replica::agents::{CERTIFIED_AGENT, UNCERTIFIED_AGENT};
 use tribune_replica::consul_members::is_consul;
-use tribune_sorted::SortedMap;
+use tribune_sorted::{SortedMap, SortedSet};
 
 /// An agent that is refused soon tries again. It is named at most this long after its last try.
 pub(crate) const AGENT_SHOWN_FOR: Duration = Duration::from_secs(120);
@@ -111,7 +111,7 @@ impl CertificateRefusals {
     }
 }
 
-fn lines_of_others<'a>(members: &'a Members, own_name: &str, tag: &str) -> BTreeSet<&'a str> {
+fn lines_of_others<'a>(members: &'a Members, own_name: &str, tag: &str) -> SortedSet<&'a str> {
     let others = members.values().filter(|member| &*member.name != own_name);
     let living = others.filter(|member| member.status == MemberStatus::Alive);
     living.filter_map(|member| member.tags.get(tag)).flat_map(str::lines).collect()

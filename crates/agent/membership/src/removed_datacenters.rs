@@ -10,6 +10,7 @@ use std::path::PathBuf;
 use tokio::sync::watch;
 use tribune_gossip::{Member, MemberStatus, Members, NodeName};
 use tribune_gossip_driver::{Gossip, known_agents};
+use tribune_sorted::SortedSet;
 
 use crate::remembered_agents::use_disk;
 
@@ -56,7 +57,7 @@ fn outdated(pool: &Members) -> Vec<NodeName> {
     let living = pool.values().filter(|member| member.status == MemberStatus::Alive);
     let running = datacenters(living.clone());
     let named = living.filter_map(|member| member.tags.get(TAG)).flat_map(|tag| tag.split(','));
-    let removed = BTreeSet::from_iter(named.filter(|name| !running.contains(*name)));
+    let removed: SortedSet<&str> = named.filter(|name| !running.contains(*name)).collect();
     let is_removed =
         |member: &&Member| member.tags.get("dc").is_some_and(|dc| removed.contains(dc));
     pool.values().filter(is_removed).map(|member| member.name.clone()).collect()

@@ -27,6 +27,7 @@ use tribune_gossip_driver::known_agents::{KnownServer, WAN};
 use tribune_gossip_driver::{Gossip, GossipSockets, PoolHandle, known_agents};
 use tribune_replica::agents::{PRIMARY, PROMOTION, is_server};
 use tribune_server::{Identity, Server, copies};
+use tribune_sorted::SortedSet;
 
 use crate::joining::{JoinError, join_one, keep_joining_agent};
 use crate::remembered_agents::use_disk;
@@ -280,7 +281,7 @@ async fn warn_of_primaries(gossip: &Gossip) {
 /// The addresses in this pool of the living servers of the own datacenter that are not in it.
 fn missing(lan: &[Member], wan: &[Member]) -> Vec<SocketAddr> {
     let is_alive = |member: &&Member| member.status == MemberStatus::Alive;
-    let known: BTreeSet<&str> = wan.iter().filter(is_alive).map(|member| &*member.name).collect();
+    let known: SortedSet<&str> = wan.iter().filter(is_alive).map(|member| &*member.name).collect();
     let servers = lan.iter().filter(is_alive);
     let servers = servers.filter(|member| is_server(member));
     let missing = servers.filter_map(|member| {

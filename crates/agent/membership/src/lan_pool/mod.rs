@@ -3,7 +3,6 @@
 #[cfg(test)]
 mod tests;
 
-use std::collections::BTreeSet;
 use std::future::pending;
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -30,6 +29,7 @@ use tribune_replica::clusters::ClusterTag;
 use tribune_replica::disk_health::{DISK, DiskHealth};
 use tribune_replica::{agents, clusters};
 use tribune_server::Identity;
+use tribune_sorted::SortedSet;
 
 use crate::gossip_keys::keyring;
 use crate::joining::{JoinError, join_one, keep_joining_agent};
@@ -177,7 +177,7 @@ impl LanPool {
         let has_server = |members: &Members| agents::has_server(members, datacenter, &self.name);
         let loss = format!("no other server of datacenter {datacenter:?} answers");
         // Those that have not led to this agent itself.
-        let others = &Mutex::new(agents.iter().map(String::as_str).collect::<BTreeSet<&str>>());
+        let others = &Mutex::new(agents.iter().map(String::as_str).collect::<SortedSet<&str>>());
         let join = |agent| {
             let answered = move |names: Vec<NodeName>| {
                 let mut others = others.lock().unwrap_or_else(PoisonError::into_inner);

@@ -5,7 +5,7 @@
 //! replaces it with Consul's row of the same token.
 //! Invariant: the move adds no token, and no secret to a configuration file.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::net::IpAddr;
 
 use serde_json::{Value as Json, json};
@@ -13,7 +13,7 @@ use tribune_cli_base::Failure;
 use tribune_cli_base::output::indented;
 use tribune_config::table::{Guard, Row};
 use tribune_config::{AgentArgs, Machine};
-use tribune_ordering::CollectOrdered as _;
+use tribune_sorted::{SortedMap, SortedSet};
 
 use super::findings::Finding;
 use super::old_config::OldConfig;
@@ -112,7 +112,7 @@ fn settings(
     layout: &Layout,
     name: &str,
     ip: IpAddr,
-) -> BTreeMap<&'static str, Json> {
+) -> SortedMap<&'static str, Json> {
     let mut settings = shared_settings(old, survey);
     let consul_servers = Vec::from_iter(survey.agents().filter(|member| member.is_server()));
     for (key, value) in &mut settings {
@@ -146,9 +146,10 @@ fn settings(
 }
 
 /// What all new servers take over from the datacenter.
-fn shared_settings(old: &OldConfig, survey: &Survey) -> BTreeMap<&'static str, Json> {
+fn shared_settings(old: &OldConfig, survey: &Survey) -> SortedMap<&'static str, Json> {
     let kept = old.rows().filter(|(row, _)| !is_replaced(row) && !is_left_out(row));
-    let mut settings = kept.map(|(row, value)| (row.key, value.clone())).collect_map();
+    let mut settings: SortedMap<&str, Json> =
+        kept.map(|(row, value)| (row.key, value.clone())).collect();
     // The key in the files is only the first that the datacenter had.
     settings.remove("encrypt");
     settings.extend(survey.gossip_keys.first().map(|key| ("encrypt", json!(key))));
@@ -174,7 +175,7 @@ fn is_left_out(row: &Row) -> bool {
         || LEFT_OUT.iter().any(|start| row.key.starts_with(start))
 }
 
-fn nested(settings: BTreeMap<&'static str, Json>) -> Json {
+fn nested(settings: SortedMap<&'static str, Json>) -> Json {
     let mut root = json!({});
     for (key, value) in settings {
         *key.split('.').fold(&mut root, |block, name| &mut block[name]) = value;
@@ -190,7 +191,7 @@ pub(super) fn findings(old: &OldConfig) -> Vec<Finding> {
     let of_tls = old.rows().filter(|(row, _)| {
         row.key.starts_with("tls.") && (row.key.ends_with("_file") || row.key.ends_with("_path"))
     });
-    let paths = BTreeSet::from_iter(of_tls.filter_map(|(_, path)| path.as_str()));
+    let paths: SortedSet<&str> = of_tls.filter_map(|(_, path)| path.as_str()).collect();
     let mut found = Vec::new();
     if !left_out.is_empty() {
         let keys = left_out.join(", ");

@@ -1,7 +1,7 @@
 //! Reads the configuration files of a Consul server, under the present names of their keys. Unlike
 //! an agent, it accepts what Tribune does not have, so that the plan can name it.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
 use serde_json::Value as Json;
@@ -10,12 +10,13 @@ use tribune_config::table::{self, KeyType, Row};
 use tribune_config::value::{Data, Position, Value};
 use tribune_config::{Environment as _, Machine, hcl, json};
 use tribune_ordering::Order as _;
+use tribune_sorted::SortedMap;
 
 use crate::failed;
 
 #[derive(Default)]
 pub(crate) struct OldConfig {
-    values: BTreeMap<&'static str, Json>,
+    values: SortedMap<&'static str, Json>,
     /// The keys that Tribune does not know.
     pub unknown: BTreeSet<String>,
 }
