@@ -105,7 +105,6 @@ impl Agent<'_> {
     /// client.agent().register_service(&api::agent::ServiceDefinition::new("web", 80)).await?;
     /// # Ok(()) }
     /// ```
-    #[inline]
     pub fn register_service(&self, service: &ServiceDefinition) -> Write<()> {
         let call = Call::new("PUT", "/v1/agent/service/register", "").with_json(service);
         Write::new(self.0, call, nothing)

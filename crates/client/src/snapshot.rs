@@ -10,7 +10,7 @@ use hyper::body::Frame;
 use tokio::io::{AsyncRead, AsyncReadExt as _};
 use tribune_api::operator::backup::{BackupStatus, RestoreReport};
 
-use crate::call::{Call, Read, Transport, optional};
+use crate::call::{Call, Read, Reply, Transport, optional};
 use crate::download::Download;
 use crate::error::Error;
 
@@ -117,7 +117,11 @@ impl Snapshots<'_> {
         });
         let call = Call { time_max: Some(RESTORE_TIME_MAX), ..call.with_bare("report") };
         let body = StreamBody::new(parts).boxed_unsync();
-        let reply = self.0.upload(&call, body).await?.success()?;
-        if reply.body.is_empty() { Ok(RestoreReport::default()) } else { reply.json() }
+        restore_report(&self.0.upload(&call, body).await?.success()?)
     }
+}
+
+/// Not part of the generic `upload`, so that its callers share one decoder.
+fn restore_report(reply: &Reply) -> Result<RestoreReport, Error> {
+    if reply.body.is_empty() { Ok(RestoreReport::default()) } else { reply.json() }
 }

@@ -2,10 +2,9 @@
 
 use std::time::Duration;
 
-use serde::Deserialize as _;
 use tribune_api::visible;
 use tribune_cli_base::output::{FORMAT_FLAG, json, wants_json};
-use tribune_cli_base::{Command, Console, Failure, Flag, Parsed, Run};
+use tribune_cli_base::{Command, Console, Failure, Flag, Parsed, Run, decode};
 use tribune_client::raw;
 use tribune_diagnosis::report::{Area, Diagnosis, Omitted, Problem, Verdict};
 
@@ -66,7 +65,7 @@ fn show(console: &mut Console, flags: &Parsed) -> Result<Verdict, Failure> {
     };
     let failure = "Error querying the status";
     let value = console.wait(request, failure)?;
-    let diagnosis = Diagnosis::deserialize(&value)
+    let diagnosis = decode::answer_with(&value, Diagnosis::from_json)
         .map_err(|error| Failure::text(format!("{failure}: {error}")))?;
     if as_json {
         json(console, &value);

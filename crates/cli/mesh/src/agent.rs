@@ -47,7 +47,7 @@ impl Agent {
         Ok(decode::answer(&self.read(route, name, params)?)?)
     }
 
-    fn read(&self, route: &str, name: &str, params: Params<'_>) -> Result<Value, RequestError> {
+    pub fn read(&self, route: &str, name: &str, params: Params<'_>) -> Result<Value, RequestError> {
         Ok(self.runtime.block_on(raw::get(&self.client, route, name, params))?)
     }
 

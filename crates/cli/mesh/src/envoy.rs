@@ -7,12 +7,13 @@ use std::os::unix::process::CommandExt as _;
 
 use serde::Deserialize;
 use tribune_api::service::NodeService;
-use tribune_cli_base::{Command, Console, Failure, Flag, Parsed, Run, WordRule};
+use tribune_cli_base::{Command, Console, Failure, Flag, Parsed, Run, WordRule, decode};
 use tribune_mesh_model::Registration;
 use tribune_mesh_model::settings::Findings;
 use tribune_os::process::pass_on;
 use tribune_xds::bootstrap::{self, ProxyOptions};
 
+use super::agent::RequestError;
 use super::registration::{self, Wanted, find_proxy, gateway_kind};
 use super::{Agent, failed, link};
 
@@ -66,11 +67,9 @@ Runs Envoy, which gets its configuration from the agent's gRPC port. With
     ..Command::FOR_AGENT
 };
 
-/// A service as its agent shows it.
+/// The field that an agent adds to a service when it shows it.
 #[derive(Deserialize)]
-struct LocalService {
-    #[serde(flatten)]
-    service: NodeService,
+struct Placement {
     #[serde(default, rename = "Datacenter")]
     datacenter: String,
 }
@@ -82,9 +81,8 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     let agent = Agent::new(console, flags)?;
     let link = link::find(console, &agent, flags)?;
     let id = identify(console, &agent, flags)?;
-    let LocalService { service, datacenter } = agent
-        .get("/v1/agent/service/", &id, &[registration::CURRENT_PERMISSIONS])
-        .map_err(failed("Error reading the proxy's registration"))?;
+    let (service, Placement { datacenter }) =
+        read_service(&agent, &id).map_err(failed("Error reading the proxy's registration"))?;
     let mut proxy = Registration::try_from(service.clone()).map_err(|_| match &*service.kind {
         "" => Failure::text(format!("{id:?} is not a proxy: use -sidecar-for for its sidecar")),
         kind => registration::unknown_gateway(kind.trim_end_matches("-gateway")),
@@ -121,6 +119,13 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
         "Error running {program}: {error}. Install Envoy, name it with -envoy-binary, or use \
          `connect proxy`"
     )))
+}
+
+/// Decodes the response twice, because `#[serde(flatten)]` would compile a second decoder for
+/// every type in a service.
+fn read_service(agent: &Agent, id: &str) -> Result<(NodeService, Placement), RequestError> {
+    let response = agent.read("/v1/agent/service/", id, &[registration::CURRENT_PERMISSIONS])?;
+    Ok((decode::answer(&response)?, decode::answer(&response)?))
 }
 
 /// The id of the proxy's registration.

@@ -12,7 +12,7 @@ use serde::Deserialize;
 use serde::de::{DeserializeOwned, IgnoredAny};
 use serde_json::Value;
 use tokio::time::timeout;
-use tribune_api::operator::keys::{KeyringChange, PoolKeyring};
+use tribune_api::operator::keys::KeyringChange;
 use tribune_cli_base::Failure;
 use tribune_client::{Client, Config, Error, raw};
 use tribune_ordering::Order as _;
@@ -209,7 +209,7 @@ pub(crate) async fn count(client: &Client, path: &str, is_stale: bool) -> Result
 pub(crate) async fn gossip_keys(client: &Client) -> Result<Vec<String>, Failure> {
     let answer = keyring(client, "GET", &Value::Null).await;
     let pools = answer.map_err(failed("Cannot list the gossip keys"))?;
-    let pools: Vec<PoolKeyring> = tribune_cli_base::decode::answer(&pools)
+    let pools = tribune_cli_base::decode::keyrings(&pools)
         .map_err(failed("The list of gossip keys is invalid"))?;
     let pool = pools.into_iter().find(|pool| !pool.wan).unwrap_or_default();
     let mut keys = Vec::from_iter(pool.keys.into_keys());

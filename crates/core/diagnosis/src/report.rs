@@ -39,6 +39,14 @@ impl Diagnosis {
         Diagnosis { datacenter: datacenter.to_owned(), status, total, problems, omitted, unchecked }
     }
 
+    /// Decodes a response. The crates that read one share this copy of the decoder.
+    ///
+    /// # Errors
+    /// If the bytes are not a diagnosis in JSON.
+    pub fn from_json(json: &[u8]) -> serde_json::Result<Diagnosis> {
+        serde_json::from_slice(json)
+    }
+
     /// No token exists yet, so the permissions that one lacks would be no reason for anything.
     #[must_use]
     pub fn before_first_election(self) -> Diagnosis {

@@ -59,7 +59,7 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
 }
 
 fn decode(answer: serde_json::Value) -> Result<ModeReport, Failure> {
-    serde_json::from_value(answer)
+    tribune_cli_base::decode::mode_report(&answer)
         .map_err(|why| Failure::text(format!("Error reading the mode: {why}")))
 }
 

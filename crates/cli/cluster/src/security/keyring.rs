@@ -3,9 +3,8 @@
 //! Source: recording cli/event, and recordings of Consul 1.8.7.
 
 use serde_json::json;
-use tribune_api::operator::keys::PoolKeyring;
 use tribune_cli_base::words::HarmlessWords;
-use tribune_cli_base::{Command, Console, Failure, Flag, Parsed, Run, WordRule};
+use tribune_cli_base::{Command, Console, Failure, Flag, Parsed, Run, WordRule, decode};
 use tribune_client::raw;
 
 pub const COMMAND: Command = Command {
@@ -79,8 +78,7 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
             .map(drop);
     }
     let pools = console.wait(raw::get(&client, ROUTE, "", &params), "error")?;
-    let pools: Vec<PoolKeyring> =
-        serde_json::from_value(pools).map_err(|why| Failure::text(format!("error: {why}")))?;
+    let pools = decode::keyrings(&pools).map_err(|why| Failure::text(format!("error: {why}")))?;
     for pool in pools {
         console.line("");
         console.line(&if pool.wan {

@@ -321,5 +321,8 @@ fn an_agent_without_an_answer_is_never_well() {
 #[test]
 fn kinds_of_a_later_version_can_be_read() {
     let json = r#"{"Kind": "new-kind", "Severity": "critical", "NewField": 1}"#;
-    assert_eq!(serde_json::from_str::<Problem>(json).unwrap().kind, ProblemKind::Other);
+    assert_eq!(
+        serde_json::from_slice::<Problem>(json.as_bytes()).unwrap().kind,
+        ProblemKind::Other
+    );
 }

@@ -156,7 +156,7 @@ impl World {
         self.history.observe(&facts);
         let diagnosis = diagnose(&facts, &self.history, viewer);
         let json = serde_json::to_string(&diagnosis).unwrap();
-        assert_eq!(serde_json::from_str::<Diagnosis>(&json).unwrap(), diagnosis);
+        assert_eq!(Diagnosis::from_json(json.as_bytes()).unwrap(), diagnosis);
         for problem in &diagnosis.problems {
             assert!(!problem.cause.is_empty() && !problem.next_step.is_empty(), "{problem:?}");
             assert!(problem.since.0.is_some(), "{problem:?}");
