@@ -1,9 +1,8 @@
 //! Finds files of one crate that import each other in a circle. An import counts for the file that
 //! defines the item. Tests, `mod` lines and re-exports do not count.
+//! It uses no regular expression, which would need half a minute for all files in a debug build.
 
 use std::collections::{BTreeMap, BTreeSet};
-
-use regex::Regex;
 
 use super::complaint::Complaint;
 use super::source::Source;
@@ -23,11 +22,8 @@ struct Module<'a> {
     imported: Vec<ItemPath>,
 }
 
-pub fn judge(files: &[Source]) -> Result<Vec<Complaint>, regex::Error> {
-    let paths = Regex::new(
-        r#"//.*|"[^"\n]*"|(pub(?:\([^)]*\))? )?\buse ([^;]*);|pub\([^)]*\)|(\w+(?:::\w+)+)"#,
-    )?;
-    let modules: Modules = files.iter().filter_map(|file| module(file, &paths)).collect();
+pub fn judge(files: &[Source]) -> Vec<Complaint> {
+    let modules: Modules = files.iter().filter_map(module).collect();
     let imports = BTreeMap::from_iter(modules.iter().map(|(name, module)| {
         let found = module.used.iter().filter_map(|path| resolve(&modules, name, path, 0));
         (module.file, found.collect())
@@ -47,23 +43,74 @@ pub fn judge(files: &[Source]) -> Result<Vec<Complaint>, regex::Error> {
             )
         })
     };
-    Ok(modules.values().filter_map(complaint).collect())
+    modules.values().filter_map(complaint).collect()
 }
 
-fn module<'a>(source: &'a Source, paths: &Regex) -> Option<(ItemPath, Module<'a>)> {
+fn module(source: &Source) -> Option<(ItemPath, Module<'_>)> {
     let (folder, rest) =
         source.path.strip_prefix("crates/")?.strip_suffix(".rs")?.split_once("/src/")?;
     let parts = rest.split('/').filter(|part| !["mod", "lib"].contains(part));
     let mut module = Module { file: &source.path, used: Vec::new(), imported: Vec::new() };
-    let text = Vec::from_iter(source.own().map(|(_, line)| line)).join("\n");
-    for found in paths.captures_iter(&text) {
-        let [public, import, inline] = [1, 2, 3].map(|it| found.get(it).map(|it| it.as_str()));
-        module.imported.extend(import.into_iter().flat_map(expand));
-        module
-            .used
-            .extend(import.filter(|_| public.is_none()).or(inline).into_iter().flat_map(expand));
+    let mut lines = source.own().map(|(_, line)| line.trim_start());
+    while let Some(line) = lines.next() {
+        let item = without_visibility(line);
+        if let Some(first_line) = item.strip_prefix("use ") {
+            let paths = expand(&whole_statement(first_line, &mut lines));
+            let is_private = item == line;
+            if is_private {
+                module.used.extend(paths.clone());
+            }
+            module.imported.extend(paths);
+        } else if item.contains("::") {
+            module.used.extend(outside_strings_and_comment(item).into_iter().flat_map(paths_in));
+        }
     }
     Some(([folder].into_iter().chain(parts).map(str::to_owned).collect(), module))
+}
+
+/// Removes `pub`, `pub(crate)` and so on from the start of a line.
+fn without_visibility(line: &str) -> &str {
+    if line.starts_with("pub(") {
+        return line.split_once(") ").map_or(line, |(_, item)| item);
+    }
+    line.strip_prefix("pub ").unwrap_or(line)
+}
+
+/// Joins the lines of a statement, up to its semicolon.
+fn whole_statement<'a>(first_line: &'a str, lines: impl Iterator<Item = &'a str>) -> String {
+    let mut statement = String::new();
+    for line in std::iter::once(first_line).chain(lines) {
+        if let Some((end, _)) = line.split_once(';') {
+            statement.push_str(end);
+            break;
+        }
+        statement.push_str(line);
+        statement.push(' ');
+    }
+    statement
+}
+
+fn outside_strings_and_comment(line: &str) -> Vec<&str> {
+    let mut pieces = Vec::new();
+    let mut rest = line;
+    while let Some((before, quoted)) = rest.split_once('"')
+        && !before.contains("//")
+        && let Some((_, after)) = quoted.split_once('"')
+    {
+        pieces.push(before);
+        rest = after;
+    }
+    pieces.extend(rest.split("//").next());
+    pieces
+}
+
+/// The paths with at least two parts: `f(a::b, c)` gives `a::b`.
+fn paths_in(code: &str) -> Vec<ItemPath> {
+    code.split(|c: char| !c.is_alphanumeric() && c != '_' && c != ':')
+        .map(|word| word.trim_matches(':'))
+        .filter(|word| word.contains("::"))
+        .map(|path| path.split("::").map(str::to_owned).collect())
+        .collect()
 }
 
 /// `a::{b, c::d as e}` gives `a::b` and `a::c::d`.
@@ -141,11 +188,21 @@ mod tests {
                 ("f", last),
             ];
             judge(&files.map(|(name, text)| Source::new(&format!("crates/x/src/{name}.rs"), text)))
-                .unwrap()
                 .len()
         };
-        assert_eq!(circles("use crate::A;"), 1);
-        for harmless in ["use crate::b::B;", "pub use crate::A;", "// crate::A", "use a::A;"] {
+        for closing in
+            ["use crate::A;", r#"f("//", crate::A::<u8>::new())"#, "pub(crate) a: crate::A,"]
+        {
+            assert_eq!(circles(closing), 1, "{closing}");
+        }
+        for harmless in [
+            "use crate::b::B;",
+            "pub use crate::A;",
+            "pub(crate) use crate::A;",
+            "// crate::A",
+            r#"f("crate::A") // "a" crate::A"#,
+            "use a::A;",
+        ] {
             assert_eq!(circles(harmless), 0, "{harmless}");
         }
     }

@@ -18,7 +18,7 @@ use crate::{frozen, workspace};
 /// Checks the working tree.
 pub fn run() -> Result<()> {
     let files = files()?;
-    let complaints = [judge(&files), circles::judge(&files)?].concat();
+    let complaints = [judge(&files), circles::judge(&files)].concat();
     for complaint in &complaints {
         println!("{complaint}");
     }

@@ -90,54 +90,61 @@ fn head_and_length(source: &Source) -> Vec<Complaint> {
 
 /// A string that is forbidden in some lines.
 struct Banned {
-    /// A part of every match. Expressions are slow in a debug build.
-    clue: &'static str,
+    /// Every match contains one of these. Expressions are slow in a debug build.
+    clues: &'static [&'static str],
+    /// It sees a line without its indentation.
     text: Regex,
     /// Whether it is forbidden in this file, or in its tests.
     holds: fn(&Source, is_test: bool) -> bool,
     instead: &'static str,
 }
 
+impl Banned {
+    fn has_clue_in(&self, text: &str) -> bool {
+        self.clues.iter().any(|clue| text.contains(clue))
+    }
+}
+
 #[expect(clippy::expect_used, reason = "a test reads all of them")]
 static BANNED: LazyLock<Vec<Banned>> = LazyLock::new(|| {
-    let banned = |clue, text: &str, holds, instead| {
+    let banned = |clues: &'static [&'static str], text: &str, holds, instead| {
         // Code ends where a comment or a string begins.
         let text = text.replace("CODE", r#"^[^/"]*"#);
-        Banned { clue, text: Regex::new(&text).expect("an expression"), holds, instead }
+        Banned { clues, text: Regex::new(&text).expect("an expression"), holds, instead }
     };
     vec![
         banned(
-            "// ",
-            r"^\s*// (?:use|let|mod|return|break|continue)\b.*;$",
+            &["// "],
+            r"^// (?:use|let|mod|return|break|continue)\b.*;$",
             |_, _| true,
             DEAD_CODE,
         ),
         banned(
-            "// ",
-            r"^\s*// (?:\S*[(!].*;|[\w.]+ \S?= .*;|.*=>.*,|.*[^,] \{)$",
+            &["// "],
+            r"^// (?:\S*[(!].*;|[\w.]+ \S?= .*;|.*=>.*,|.*[^,] \{)$",
             |_, _| true,
             DEAD_CODE,
         ),
         banned(
-            "//",
+            &["TOD", "FIXM", "XX"],
             r"//.*\b(?:TO[D]O|FIXM[E]|XX[X])\b",
             |_, _| true,
             "do it now, or leave the mark out",
         ),
         banned(
-            "sleep",
+            &["sleep"],
             r"CODE\bsleep(?:_until)?\(",
             |_, is_test| is_test,
             "advance `now`, pause tokio's clock, or wait for an event with a deadline",
         ),
         banned(
-            "clippy::",
+            &["clippy::"],
             r"clippy::(?:print_std|dbg_macro)",
             |source, _| is_core(&source.path),
             "return a fact; whoever handles it outside of the core says so",
         ),
         banned(
-            "imbl::",
+            &["imbl::"],
             r"CODE\bimbl::",
             |source, _| {
                 !source.path.starts_with("crates/core/state/src/table")
@@ -146,7 +153,7 @@ static BANNED: LazyLock<Vec<Banned>> = LazyLock::new(|| {
             "use `Table` of crates/core/state/src/table/mod.rs",
         ),
         banned(
-            "raft:",
+            &["raft:"],
             r"CODE(?:^|[^:\w])raft::",
             |source, _| !source.path.starts_with("crates/core/replica/src/consensus"),
             "use the message types of crates/core/replica/src/consensus",
@@ -156,7 +163,8 @@ static BANNED: LazyLock<Vec<Banned>> = LazyLock::new(|| {
 
 fn lines(source: &Source) -> Vec<Complaint> {
     let mut complaints = Vec::new();
-    let possible: Vec<_> = BANNED.iter().filter(|it| source.text.contains(it.clue)).collect();
+    let possible: Vec<_> =
+        BANNED.iter().filter(|banned| banned.has_clue_in(&source.text)).collect();
     for (number, line) in source.text.lines().enumerate() {
         let width = line.chars().count();
         if width > LINE_CHARS_MAX {
@@ -165,7 +173,7 @@ fn lines(source: &Source) -> Vec<Complaint> {
         }
         let is_test = number >= source.own_lines;
         for banned in possible.iter().filter(|banned| (banned.holds)(source, is_test)) {
-            if line.contains(banned.clue) && banned.text.is_match(line) {
+            if banned.has_clue_in(line) && banned.text.is_match(line.trim_start()) {
                 complaints.push(source.complain(number + 1, line.trim(), banned.instead));
             }
         }
@@ -183,13 +191,13 @@ fn struct_sizes(source: &Source) -> Vec<Complaint> {
     let lines: Vec<&str> = source.text.lines().take(source.own_lines).collect();
     for (at, line) in lines.iter().enumerate().filter(|(_, line)| line.ends_with('{')) {
         let Some(found) = declaration(line) else { continue };
-        let attributes = lines[..at].iter().rev().take_while(|line| !line.is_empty());
-        if attributes.into_iter().any(|line| WIRE.is_match(line)) {
+        let body = lines[at + 1..].iter().take_while(|line| **line != "}");
+        if body.clone().count() <= STRUCT_FIELDS_MAX {
             continue;
         }
-        let fields = lines[at + 1..].iter().take_while(|line| **line != "}");
-        let fields = fields.filter(|line| FIELD.is_match(line)).count();
-        if fields > STRUCT_FIELDS_MAX {
+        let fields = body.filter(|line| FIELD.is_match(line)).count();
+        let mut attributes = lines[..at].iter().rev().take_while(|line| !line.is_empty());
+        if fields > STRUCT_FIELDS_MAX && !attributes.any(|line| WIRE.is_match(line)) {
             let found =
                 format!("`{}` has {fields} fields, of at most {STRUCT_FIELDS_MAX}", &found[1]);
             let instead = "it holds several things: give each its own struct";
@@ -229,7 +237,9 @@ fn split_impls(files: &[Source]) -> Vec<Complaint> {
 
 /// The start of a struct or an enum, with its name.
 fn declaration(line: &str) -> Option<Captures<'_>> {
-    line.starts_with(['p', 's', 'e']).then(|| STRUCT.captures(line))?
+    let has_clue =
+        line.starts_with(['p', 's', 'e']) && (line.contains("struct ") || line.contains("enum "));
+    if has_clue { STRUCT.captures(line) } else { None }
 }
 
 /// The type of `impl<T> Type<T> {`; none for the impl of a trait.
