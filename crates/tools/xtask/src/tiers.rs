@@ -1,7 +1,7 @@
 //! Checks that each test and each check belongs to a tier of CI: `.ci/run` or `.ci/full`.
 //! It asks the scripts and cargo what they run, so it keeps no list of tests.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -18,10 +18,16 @@ pub fn run<'a>(tasks: impl Iterator<Item = &'a str>) -> Result<()> {
     let all = listed(&["--tests", "--"])?;
     let mut orphans = checks_without_part(tasks, &commands);
     orphans.extend(tests_without_part(&commands, &all)?);
+    let mut by_function: BTreeMap<&str, Vec<&Test>> = BTreeMap::new();
+    for test in &all {
+        by_function.entry(test.function()).or_default().push(test);
+    }
     for path in workspace::files()? {
         if path.ends_with(".rs") {
             let source = fs::read_to_string(workspace::root().join(&path))?;
-            let is_built = |name: &&str| all.iter().any(|test| test.may_be(name, &path));
+            let is_built = |name: &&str| {
+                by_function.get(*name).into_iter().flatten().any(|test| test.may_be(name, &path))
+            };
             let unbuilt = tests_in(&source).into_iter().filter(|name| !is_built(name));
             orphans
                 .extend(unbuilt.map(|name| format!("{name} in {path}: cargo does not build it")));
@@ -44,10 +50,14 @@ struct Test {
 }
 
 impl Test {
+    /// Its name without the modules.
+    fn function(&self) -> &str {
+        self.name.rsplit("::").next().unwrap_or_default()
+    }
+
     /// True if it has the name of this function, and the package of its file.
     fn may_be(&self, function: &str, file: &str) -> bool {
-        self.name.rsplit("::").next() == Some(function)
-            && Path::new(file).starts_with(&self.package)
+        self.function() == function && Path::new(file).starts_with(&self.package)
     }
 }
 
