@@ -4,7 +4,9 @@
 //! numbers of a kind are different values. A value from a wrong answer counts only until a later
 //! answer has another, so that one error is not reported repeatedly.
 
+use std::cell::RefCell;
 use std::collections::BTreeMap;
+use std::rc::Rc;
 use std::sync::LazyLock;
 
 use regex::{Captures, Regex, escape};
@@ -113,15 +115,33 @@ pub fn matches(recorded: &str, real: &str, bindings: &mut Bindings) -> Result<()
         end = found.end();
     }
     expression.push_str(&format!(r"{}\z", escape(&recorded[end..])));
-    let expression = Regex::new(&expression).map_err(|error| error.to_string())?;
-    let Some(found) = expression.captures(real).filter(|_| !names.is_empty()) else {
-        return Err(format!("expected {recorded:?}, got {real:?}"));
-    };
+    let difference = || format!("expected {recorded:?}, got {real:?}");
+    if names.is_empty() {
+        return Err(difference());
+    }
+    let expression = compiled(&expression).map_err(|error| error.to_string())?;
+    let found = expression.captures(real).ok_or_else(difference)?;
     for (at, name) in names.into_iter().enumerate() {
         let value = found.get(at + 1).map_or("", |value| value.as_str());
         bindings.bind(name, value)?;
     }
     Ok(())
+}
+
+/// Compiles each expression once. Thousands of texts, such as `<i1>` and `<i2>`, share a few.
+fn compiled(expression: &str) -> Result<Rc<Regex>, regex::Error> {
+    thread_local! {
+        static COMPILED: RefCell<BTreeMap<String, Rc<Regex>>> =
+            const { RefCell::new(BTreeMap::new()) };
+    }
+    COMPILED.with_borrow_mut(|known| {
+        if let Some(regex) = known.get(expression) {
+            return Ok(Rc::clone(regex));
+        }
+        let regex = Rc::new(Regex::new(expression)?);
+        known.insert(expression.to_owned(), Rc::clone(&regex));
+        Ok(regex)
+    })
 }
 
 /// The possible values of a placeholder.
