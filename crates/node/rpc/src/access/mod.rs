@@ -23,6 +23,7 @@ use tokio::net::{TcpStream, ToSocketAddrs};
 use tokio::sync::{Notify, mpsc, watch};
 use tokio_rustls::{TlsAcceptor, TlsConnector};
 use tribune_base::entropy::random_bytes;
+use tribune_base::task::BoxFuture;
 use tribune_gossip::{Keyring, Members};
 use tribune_pki::{PeerRole, PortTls, Purpose, TlsFault};
 use tribune_replica::agents::OldAgents;
@@ -219,29 +220,41 @@ impl PortAccess {
     ) -> io::Result<OpenConnection> {
         let mut changes = self.tls.clone();
         let tls = changes.borrow_and_update().clone();
-        let settings = &tls.settings;
-        if settings.has_auto_encrypt && purpose == CLIENT_AGENTS {
+        if tls.settings.has_auto_encrypt && purpose == CLIENT_AGENTS {
             // The sender exists as long as the settings.
-            let _ = settings.own.0.subscribe().wait_for(Option::is_some).await;
+            let _ = tls.settings.own.0.subscribe().wait_for(Option::is_some).await;
         }
         let socket = connect(address).await?;
-        let (address, needs_tls) = (socket.peer_addr()?, settings.verifies_outgoing);
-        let open = async |mut stream| {
-            let is_proven = self.prove(&tls, &mut stream, purpose).await?;
-            let mut session = Session::new(&stream, changes.clone(), None);
-            session.datacenter = datacenter.map(str::to_owned);
-            Ok(OpenConnection { stream, purpose, is_proven, session })
-        };
-        if settings.roots.is_empty() && !needs_tls {
-            return open(Stream::Plain(socket)).await;
-        }
-        match async { open(self.begin_tls(&tls, datacenter, socket).await?).await }.await {
-            Err(error) if !needs_tls => {
-                tracing::debug!(%address, %error, "connecting to a server without TLS");
-                open(Stream::Plain(connect(address).await?)).await
+        self.handshake(socket, &tls, changes, datacenter, purpose).await
+    }
+
+    fn handshake<'a>(
+        &'a self,
+        socket: TcpStream,
+        tls: &'a PortTls,
+        changes: watch::Receiver<Arc<PortTls>>,
+        datacenter: Option<&'a str>,
+        purpose: u8,
+    ) -> BoxFuture<'a, io::Result<OpenConnection>> {
+        Box::pin(async move {
+            let (address, needs_tls) = (socket.peer_addr()?, tls.settings.verifies_outgoing);
+            let open = async |mut stream| {
+                let is_proven = self.prove(tls, &mut stream, purpose).await?;
+                let mut session = Session::new(&stream, changes.clone(), None);
+                session.datacenter = datacenter.map(str::to_owned);
+                Ok(OpenConnection { stream, purpose, is_proven, session })
+            };
+            if tls.settings.roots.is_empty() && !needs_tls {
+                return open(Stream::Plain(socket)).await;
             }
-            result => result,
-        }
+            match async { open(self.begin_tls(tls, datacenter, socket).await?).await }.await {
+                Err(error) if !needs_tls => {
+                    tracing::debug!(%address, %error, "connecting to a server without TLS");
+                    open(Stream::Plain(connect(address).await?)).await
+                }
+                result => result,
+            }
+        })
     }
 
     async fn begin_tls(
