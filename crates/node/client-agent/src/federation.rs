@@ -12,7 +12,7 @@ use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
-use tribune_base::task::{boxed, join_all};
+use tribune_base::task::{BoxFuture, boxed, join_all};
 use tribune_cluster::server_call::{CallOutcome, ServerCall};
 use tribune_cluster::{Cluster, ClusterError};
 use tribune_metrics::Registry;
@@ -137,26 +137,30 @@ impl Federation {
         Ok(link.agent.clone())
     }
 
-    async fn current_list(&self) -> DatacenterList {
-        let mut list = self.list.lock().await;
-        if self.config.is_server || list.asked_at.is_none_or(|at| at.elapsed() >= LIST_AGE_MAX) {
-            let ask = |call| timeout(LIST_WAIT_MAX, self.config.home.call(call, Caller::Anonymous));
-            let (datacenters, conflicts) =
-                tokio::join!(ask(ServerCall::Datacenters), ask(ServerCall::NameConflicts));
-            match conflicts {
-                Ok(Ok(CallOutcome::NameConflicts(all))) => list.conflicts = all.into(),
-                Ok(Err(ClusterError::UnknownRequest)) => list.conflicts = Arc::default(),
-                _ => {}
+    fn current_list(&self) -> BoxFuture<'_, DatacenterList> {
+        Box::pin(async move {
+            let mut list = self.list.lock().await;
+            if self.config.is_server || list.asked_at.is_none_or(|at| at.elapsed() >= LIST_AGE_MAX)
+            {
+                let ask =
+                    |call| timeout(LIST_WAIT_MAX, self.config.home.call(call, Caller::Anonymous));
+                let (datacenters, conflicts) =
+                    tokio::join!(ask(ServerCall::Datacenters), ask(ServerCall::NameConflicts));
+                match conflicts {
+                    Ok(Ok(CallOutcome::NameConflicts(all))) => list.conflicts = all.into(),
+                    Ok(Err(ClusterError::UnknownRequest)) => list.conflicts = Arc::default(),
+                    _ => {}
+                }
+                (list.datacenters, list.is_current) = match datacenters {
+                    Ok(Ok(CallOutcome::Datacenters(all))) => (all.into(), true),
+                    // The server has an earlier version.
+                    Ok(Err(ClusterError::UnknownRequest)) => (Arc::default(), true),
+                    _ => (list.datacenters.clone(), false),
+                };
+                list.asked_at = Some(Instant::now());
             }
-            (list.datacenters, list.is_current) = match datacenters {
-                Ok(Ok(CallOutcome::Datacenters(all))) => (all.into(), true),
-                // The server has an earlier version.
-                Ok(Err(ClusterError::UnknownRequest)) => (Arc::default(), true),
-                _ => (list.datacenters.clone(), false),
-            };
-            list.asked_at = Some(Instant::now());
-        }
-        list.clone()
+            list.clone()
+        })
     }
 
     fn open(self: &Arc<Self>, name: String) -> Link {

@@ -168,7 +168,7 @@ impl CopyStore {
     ) -> Result<Rights, ClusterError> {
         // Another datacenter has its own settings, and nothing of it is cached.
         if self.link.dialer.remote.is_some() {
-            let rules = Box::pin(self.link.request_rules(caller, consistency)).await?;
+            let rules = self.link.request_rules(caller, consistency).await?;
             return Ok(rules.map_or(Rights::All, |rules| self.resolver.compile(caller, rules)));
         }
         if !self.resolver.settings.is_enabled {

@@ -91,19 +91,21 @@ impl<'a> RouteRequest<'a> {
         RouteRequest { body, ..self }
     }
 
-    pub async fn send(self) -> RouteResponse {
-        let RouteRequest { context, method, path, query, body } = self;
-        let is_write = method != Method::GET;
-        let call = Call {
-            caller: context.caller.clone(),
-            transfer: Arc::new(Transfer::of(context.peer.address)),
-            body,
-            ..Call::in_process(method, &query, Bytes::new())
-        };
-        let api = without_own_settings(&context.home);
-        // With its type erased, the compiler checks this large future once, not for each method.
-        let reply: Pending<'_, _> = Box::pin(tribune_http_api::answer(&api, &path, call));
-        RouteResponse { reply: reply.await, is_write }
+    /// The future is boxed, so that the compiler checks it once, and not for each method.
+    pub fn send(self) -> Pending<'a, RouteResponse> {
+        Box::pin(async move {
+            let RouteRequest { context, method, path, query, body } = self;
+            let is_write = method != Method::GET;
+            let call = Call {
+                caller: context.caller.clone(),
+                transfer: Arc::new(Transfer::of(context.peer.address)),
+                body,
+                ..Call::in_process(method, &query, Bytes::new())
+            };
+            let api = without_own_settings(&context.home);
+            let reply = tribune_http_api::answer(&api, &path, call).await;
+            RouteResponse { reply, is_write }
+        })
     }
 }
 

@@ -30,7 +30,7 @@ use tribune_base::clock::{Clock, wall_ms, whole_ms};
 use tribune_base::entropy::random_bytes;
 use tribune_base::task::boxed;
 use tribune_cluster::shared_answer::Rows;
-use tribune_cluster::{ClusterError, Consistency, Contact};
+use tribune_cluster::{ClusterError, Consistency, Contact, PendingResult};
 use tribune_metrics::{Counter, Registry};
 use tribune_replica::requests::Priority;
 use tribune_rpc::agent_message::{AgentRead, AgentWork, Reply};
@@ -256,7 +256,7 @@ impl ServerLink {
     ) -> Result<T, ClusterError> {
         match request(caller.clone()).await {
             Err(ClusterError::UnknownRequest) if !caller.is_anonymous() => {
-                let rules = Box::pin(self.request_rules(caller, Consistency::Stale)).await;
+                let rules = self.request_rules(caller, Consistency::Stale).await;
                 let has_tokens = !matches!(rules, Err(ClusterError::UnknownRequest));
                 // The agent may have moved to an upgraded server meanwhile.
                 request(if has_tokens { caller.clone() } else { Caller::Anonymous }).await
@@ -278,14 +278,16 @@ impl ServerLink {
         }
     }
 
-    pub async fn request_rules(
-        self: &Arc<Self>,
-        caller: &Caller,
+    pub fn request_rules<'a>(
+        self: &'a Arc<Self>,
+        caller: &'a Caller,
         consistency: Consistency,
-    ) -> Result<Option<TokenRules>, ClusterError> {
-        let typed = query::own_rules();
-        let answer = self.request_own(&typed.query, caller, consistency).await?;
-        Ok(Rows::of(answer, typed.rows)?.clone())
+    ) -> PendingResult<'a, Option<TokenRules>> {
+        Box::pin(async move {
+            let typed = query::own_rules();
+            let answer = self.request_own(&typed.query, caller, consistency).await?;
+            Ok(Rows::of(answer, typed.rows)?.clone())
+        })
     }
 
     /// Returns once the status is current. A server answers that question before later ones.

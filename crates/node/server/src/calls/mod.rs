@@ -84,7 +84,7 @@ pub(super) async fn call(
     caller: Caller,
 ) -> Result<CallOutcome, ClusterError> {
     let (settings, home) = (&server.profile.calls, home(server));
-    let rights = access::rights(server, caller.clone(), Consistency::Stale);
+    let rights = server.rights(caller.clone(), Consistency::Stale);
     match call {
         ServerCall::Execute(..)
         | ServerCall::ExecuteForWatch(..)
@@ -110,7 +110,7 @@ pub(super) async fn call(
             let status = copies::status::of_tokens(server, rights.await.ok().as_ref());
             Ok(CallOutcome::Replication(status))
         }
-        ServerCall::Copies(call) => Box::pin(copies::calls::call(server, *call, caller)).await,
+        ServerCall::Copies(call) => copies::calls::call(server, *call, caller).await,
         ServerCall::Datacenters => Ok(CallOutcome::Datacenters(match &settings.wan {
             Some((pool, _)) => pool.datacenters().await,
             None => Vec::new(),
@@ -123,16 +123,16 @@ pub(super) async fn call(
         ServerCall::Diagnose(audience) => {
             diagnosis::answer(server, audience, rights.await?).await.map(CallOutcome::Diagnosis)
         }
-        ServerCall::Mode(change) => Box::pin(mode::call(server, change, caller)).await,
-        ServerCall::ForceMode(change) => Box::pin(mode::force(server, change, caller)).await,
+        ServerCall::Mode(change) => mode::call(server, change, caller).await,
+        ServerCall::ForceMode(change) => mode::force(server, change, caller).await,
         ServerCall::SignAgent(request) => Box::pin(sign_agent(server, &request, caller)).await,
         ServerCall::Keyring(request) => change_keys(settings, &request, &rights.await?).await,
         ServerCall::SaveBackup(id) => {
             rights.await?.require(Resource::Acl.write(""))?;
             Ok(save_backup(server, id).await)
         }
-        ServerCall::Mesh(call) => Box::pin(mesh::call(server, *call, caller, false)).await,
-        ServerCall::MeshOfPrimary(call) => Box::pin(mesh::call(server, *call, caller, true)).await,
+        ServerCall::Mesh(call) => mesh::call(server, *call, caller, false).await,
+        ServerCall::MeshOfPrimary(call) => mesh::call(server, *call, caller, true).await,
         ServerCall::ClusterTrend => {
             let name = server.view().server(server.profile.raft_id).map(|row| row.name.to_string());
             let name = name.unwrap_or_else(|| server.profile.rpc_address.clone());
@@ -322,7 +322,7 @@ async fn allow_signing(server: &Server, request: &CertificateRequest) -> Result<
         return Err(why.into());
     }
     let caller = caller.clone().of_client_agent();
-    let rights = || access::rights(server, caller.clone(), Consistency::Default);
+    let rights = || server.rights(caller.clone(), Consistency::Default);
     let rights = match (rights().await, new_node) {
         (Err(ClusterError::Denied(_)), Some((token, id))) => {
             add_node(server, request, &token.clone().of_client_agent(), id).await?;

@@ -11,7 +11,9 @@ use tokio::time::timeout;
 use tribune_api::operator::mode::{self as api, ModeChange, ModeReport, ModeServer};
 use tribune_base::task::join_all;
 use tribune_cluster::server_call::CallOutcome;
-use tribune_cluster::{Cluster, ClusterError, ClusterStatus as _, Consistency, Read, Write};
+use tribune_cluster::{
+    Cluster, ClusterError, ClusterStatus as _, Consistency, PendingResult, Read, Write,
+};
 use tribune_gossip::{Member, MemberStatus, Members};
 use tribune_gossip_driver::PoolHandle;
 use tribune_replica::agents::{ROLE, ROLE_SERVER, SERVES_CONSUL, TRIBUNE_ROLE, server_address};
@@ -85,28 +87,30 @@ pub(super) async fn force(
     answer(server, Some(change), NeedsData::No, caller).await
 }
 
-async fn answer(
+fn answer(
     server: &Server,
     change: Option<ModeChange>,
     needs_data: NeedsData,
     caller: Caller,
-) -> Result<CallOutcome, ClusterError> {
-    let rights = access::rights(server, caller.clone(), Consistency::Stale).await?;
-    match change {
-        Some(change) => {
-            rights.require(Resource::Operator.write(""))?;
-            if let Err(why) = carry_out(server, &change, needs_data, caller).await? {
-                return Ok(CallOutcome::Failed(why.to_string()));
+) -> PendingResult<'_, CallOutcome> {
+    Box::pin(async move {
+        let rights = server.rights(caller.clone(), Consistency::Stale).await?;
+        match change {
+            Some(change) => {
+                rights.require(Resource::Operator.write(""))?;
+                if let Err(why) = carry_out(server, &change, needs_data, caller).await? {
+                    return Ok(CallOutcome::Failed(why.to_string()));
+                }
+            }
+            None => {
+                rights.require(Resource::Operator.read(""))?;
+                if server.contact().known_leader {
+                    catch_up(server).await?;
+                }
             }
         }
-        None => {
-            rights.require(Resource::Operator.read(""))?;
-            if server.contact().known_leader {
-                catch_up(server).await?;
-            }
-        }
-    }
-    Ok(CallOutcome::Mode(Box::new(report(server))))
+        Ok(CallOutcome::Mode(Box::new(report(server))))
+    })
 }
 
 /// Returns once the state of this server has everything that was committed before the call.

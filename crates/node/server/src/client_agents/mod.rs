@@ -24,7 +24,7 @@ use tokio::task::{AbortHandle, JoinSet};
 use tokio::time::error::Elapsed;
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
-use tribune_base::task::spawn_blocking;
+use tribune_base::task::{BoxFuture, spawn_blocking};
 use tribune_cluster::shared_answer::SharedAnswer;
 use tribune_cluster::{Cluster, ClusterError, ClusterStatus as _, Consistency, Read, Wait, Write};
 use tribune_replica::requests::{Priority, ServerAccess};
@@ -389,21 +389,23 @@ impl Answering {
         }
     }
 
-    async fn fail(&self, error: ClusterError) {
-        if error == ClusterError::Stopping {
-            // The agent sends its requests to another server.
-            return self.agent.stopping.cancel();
-        }
-        let error = match error {
-            ClusterError::RateLimited => ClusterError::Overloaded,
-            ClusterError::Unsaved => ClusterError::LeadershipLost,
-            ClusterError::Standby => ClusterError::NoLeader,
-            ClusterError::Denied(_) if !self.agent.knows_tokens.load(Ordering::Relaxed) => {
-                ClusterError::UnknownRequest
+    fn fail(&self, error: ClusterError) -> BoxFuture<'_, ()> {
+        Box::pin(async move {
+            if error == ClusterError::Stopping {
+                // The agent sends its requests to another server.
+                return self.agent.stopping.cancel();
             }
-            error => error,
-        };
-        self.reply(&Reply::Failed(error)).await;
+            let error = match error {
+                ClusterError::RateLimited => ClusterError::Overloaded,
+                ClusterError::Unsaved => ClusterError::LeadershipLost,
+                ClusterError::Standby => ClusterError::NoLeader,
+                ClusterError::Denied(_) if !self.agent.knows_tokens.load(Ordering::Relaxed) => {
+                    ClusterError::UnknownRequest
+                }
+                error => error,
+            };
+            self.reply(&Reply::Failed(error)).await;
+        })
     }
 
     fn status_frame(&self) -> Vec<u8> {

@@ -31,7 +31,7 @@ const SEAL_INTERVAL: Duration = Duration::from_secs(30);
 /// Returns the number of the request.
 pub(super) async fn run(answering: Answering, query: Bytes, wants_seals: bool) -> u64 {
     if let Err(error) = follow(&answering, query, wants_seals).await {
-        Box::pin(answering.fail(error)).await;
+        answering.fail(error).await;
     }
     answering.number
 }

@@ -10,7 +10,7 @@ use tribune_client_agent::federation::ALL_WAIT_MAX;
 use tribune_cluster::server_call::{
     CallOutcome, CopyCall, CopyOutcome, PromoteOptions, ServerCall,
 };
-use tribune_cluster::{Cluster, ClusterError, Consistency, Read};
+use tribune_cluster::{Cluster, ClusterError, Consistency, PendingResult, Read};
 use tribune_federation::{Peer, Site, Standing, promotion};
 use tribune_state::acl::Resource;
 use tribune_state::backup::tokens::fingerprint;
@@ -24,16 +24,14 @@ use crate::{Server, mesh};
 
 const PRIMARY_CHANGED: &str = "the primary was changed at the same time: try again";
 
-pub async fn call(
-    server: &Server,
-    call: CopyCall,
-    caller: Caller,
-) -> Result<CallOutcome, ClusterError> {
-    match carry_out(server, call, caller).await {
-        Ok(outcome) => Ok(CallOutcome::Copies(outcome)),
-        Err(CallError::Failed(why)) => Ok(CallOutcome::Failed(why)),
-        Err(CallError::Cluster(error)) => Err(error),
-    }
+pub fn call(server: &Server, call: CopyCall, caller: Caller) -> PendingResult<'_, CallOutcome> {
+    Box::pin(async move {
+        match carry_out(server, call, caller).await {
+            Ok(outcome) => Ok(CallOutcome::Copies(outcome)),
+            Err(CallError::Failed(why)) => Ok(CallOutcome::Failed(why)),
+            Err(CallError::Cluster(error)) => Err(error),
+        }
+    })
 }
 
 async fn carry_out(

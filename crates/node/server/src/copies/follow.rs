@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep, timeout};
 use tribune_base::task::{join_all, spawn_blocking};
-use tribune_cluster::{Cluster, ClusterError, Read, Wait, Write};
+use tribune_cluster::{Cluster, ClusterError, PendingResult, Read, Wait, Write};
 use tribune_federation::logins::REVOCATION_WAIT_MAX;
 use tribune_federation::{CopyError, FollowInput, FollowStep, Follower, differences};
 use tribune_replica::requests::ServerAccess as _;
@@ -139,19 +139,21 @@ async fn revoke(
 }
 
 /// None if the datacenter records no lineage.
-pub(super) async fn changes(
-    server: &Server,
-    datacenter: &str,
+pub(super) fn changes<'a>(
+    server: &'a Server,
+    datacenter: &'a str,
     query: CopyQuery,
-    token: &Caller,
+    token: &'a Caller,
     wait: Option<Index>,
-) -> Result<Option<Box<SourceChanges>>, ClusterError> {
-    let there: Arc<dyn Cluster> = link(server, datacenter).await?;
-    let wait = wait.map(|index| Wait { index, max: QUIET_TIME_MAX });
-    match there.read(query::copies(query), Read { wait, ..Read::of(token) }).await {
-        Err(ClusterError::UnknownRequest) => Ok(None),
-        changes => Ok(Option::clone(&*changes?)),
-    }
+) -> PendingResult<'a, Option<Box<SourceChanges>>> {
+    Box::pin(async move {
+        let there: Arc<dyn Cluster> = link(server, datacenter).await?;
+        let wait = wait.map(|index| Wait { index, max: QUIET_TIME_MAX });
+        match there.read(query::copies(query), Read { wait, ..Read::of(token) }).await {
+            Err(ClusterError::UnknownRequest) => Ok(None),
+            changes => Ok(Option::clone(&*changes?)),
+        }
+    })
 }
 
 /// What the log has said of a copy.

@@ -19,7 +19,7 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 use tribune_base::entropy::random_u64;
-use tribune_base::task::{Task, boxed};
+use tribune_base::task::{BoxFuture, Task, boxed};
 use tribune_client_agent::ClientAgent;
 use tribune_cluster::{ClusterError, Write, WriteNote};
 pub use tribune_federation::Settings;
@@ -156,20 +156,26 @@ pub(super) async fn is_current(server: &Server) -> Result<bool, ClusterError> {
 }
 
 /// Writes here, in order. False if the condition of a command did not hold.
-async fn store(server: &Server, source: &str, commands: Vec<Command>) -> Result<bool, CopyError> {
-    let reason = format!("copied from datacenter {source}");
-    let note = (!source.is_empty()).then(|| Box::new(WriteNote { address: None, reason }));
-    for command in commands {
-        let write = Write { note: note.clone(), ..Write::of_server() };
-        let why = match server.write_here(command, write, None).await {
-            Ok(Outcome::Flag(false)) => return Ok(false),
-            Ok(Outcome::Refused(why)) => format!("this datacenter refuses the copies: {why}"),
-            Ok(_) => continue,
-            Err(why) => format!("this datacenter cannot store the copies: {why}"),
-        };
-        return Err(CopyError::Request(why));
-    }
-    Ok(true)
+fn store<'a>(
+    server: &'a Server,
+    source: &'a str,
+    commands: Vec<Command>,
+) -> BoxFuture<'a, Result<bool, CopyError>> {
+    Box::pin(async move {
+        let reason = format!("copied from datacenter {source}");
+        let note = (!source.is_empty()).then(|| Box::new(WriteNote { address: None, reason }));
+        for command in commands {
+            let write = Write { note: note.clone(), ..Write::of_server() };
+            let why = match server.write_here(command, write, None).await {
+                Ok(Outcome::Flag(false)) => return Ok(false),
+                Ok(Outcome::Refused(why)) => format!("this datacenter refuses the copies: {why}"),
+                Ok(_) => continue,
+                Err(why) => format!("this datacenter cannot store the copies: {why}"),
+            };
+            return Err(CopyError::Request(why));
+        }
+        Ok(true)
+    })
 }
 
 /// Why the source of a copy cannot be read.

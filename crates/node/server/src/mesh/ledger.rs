@@ -6,7 +6,7 @@ use tokio::time::timeout;
 use tribune_agent_core::client_agent::DIAL_LONGEST;
 use tribune_base::task::join_all;
 use tribune_cluster::server_call::{MeshCall, MeshOutcome};
-use tribune_cluster::{ClusterError, Read, Write};
+use tribune_cluster::{ClusterError, PendingResult, Read, Write};
 use tribune_mesh_ca_core::datacenters::{self, PrimaryReport, Reports, RootReport};
 use tribune_mesh_ca_core::{change_ledger, holds};
 use tribune_ordering::CollectOrdered as _;
@@ -121,12 +121,11 @@ pub(super) async fn forget_here(server: &dyn MeshHost, name: &str) -> Result<(),
     write(server, vec![change_ledger(LedgerChange::RemoveDatacenter(name.to_owned()))]).await
 }
 
-pub(super) async fn write(
-    server: &dyn MeshHost,
-    commands: Vec<Command>,
-) -> Result<(), ClusterError> {
-    for command in commands {
-        server.propose(command, Write::of_server()).await?;
-    }
-    Ok(())
+pub(super) fn write(server: &dyn MeshHost, commands: Vec<Command>) -> PendingResult<'_, ()> {
+    Box::pin(async move {
+        for command in commands {
+            server.propose(command, Write::of_server()).await?;
+        }
+        Ok(())
+    })
 }

@@ -18,7 +18,7 @@ use tribune_agent_core::client_agent::DIAL_LONGEST;
 use tribune_base::entropy::random_u64;
 use tribune_base::task::{BoxFuture, spawn_blocking};
 use tribune_cluster::server_call::{CallOutcome, MeshCall, MeshOutcome, ServerCall};
-use tribune_cluster::{Cluster, ClusterError, Consistency, Read, Write};
+use tribune_cluster::{Cluster, ClusterError, Consistency, PendingResult, Read, Write};
 use tribune_federation::route::absent_deletion;
 use tribune_mesh_ca::CaError;
 use tribune_mesh_ca_core::chains::LaggingDatacenters;
@@ -94,26 +94,29 @@ impl MeshError {
 }
 
 /// A call that a secondary has passed on is not passed on again.
-pub(super) async fn call(
+pub(super) fn call(
     server: &dyn MeshHost,
     call: MeshCall,
     caller: Caller,
     is_passed_on: bool,
-) -> Result<CallOutcome, ClusterError> {
-    let until = Instant::now() + MOVE_WAIT_MAX;
-    loop {
-        if is_passed_on || matches!(call, MeshCall::Write(_)) {
-            server.await_owner(until).await;
+) -> PendingResult<'_, CallOutcome> {
+    Box::pin(async move {
+        let until = Instant::now() + MOVE_WAIT_MAX;
+        loop {
+            if is_passed_on || matches!(call, MeshCall::Write(_)) {
+                server.await_owner(until).await;
+            }
+            if is_passed_on && !server.site().site().is_primary() {
+                return MeshError::NotPrimary(server.mesh().settings.datacenter.clone())
+                    .into_outcome();
+            }
+            match carry_out(server, call.clone(), caller.clone()).await {
+                // The primary is moving.
+                Err(MeshError::NotPrimary(_)) if Instant::now() < until => sleep(MOVE_PAUSE).await,
+                result => return result.map(CallOutcome::Mesh).or_else(MeshError::into_outcome),
+            }
         }
-        if is_passed_on && !server.site().site().is_primary() {
-            return MeshError::NotPrimary(server.mesh().settings.datacenter.clone()).into_outcome();
-        }
-        match carry_out(server, call.clone(), caller.clone()).await {
-            // The primary is moving.
-            Err(MeshError::NotPrimary(_)) if Instant::now() < until => sleep(MOVE_PAUSE).await,
-            result => return result.map(CallOutcome::Mesh).or_else(MeshError::into_outcome),
-        }
-    }
+    })
 }
 
 async fn carry_out(
@@ -196,33 +199,35 @@ async fn store_as_primary(
 }
 
 /// Checks a write against the newest entries, until no other write comes between.
-async fn store(
-    server: &dyn MeshHost,
-    rights: &tribune_state::Rights,
+fn store<'a>(
+    server: &'a dyn MeshHost,
+    rights: &'a tribune_state::Rights,
     write: Arc<EntryWrite>,
-) -> Result<MeshOutcome, MeshError> {
-    // Its own check does not count as waiting, however long a busy machine needs for it.
-    let until = Instant::now() + TURN_WAIT_MAX;
-    let turn = timeout_at(until, server.mesh().writing.lock()).await;
-    let _turn = turn.or(Err(ClusterError::Overloaded))?;
-    loop {
-        let Some(command) = check(server, rights, write.clone()).await? else {
-            return Ok(MeshOutcome::NotNow);
-        };
-        let keys = changed_keys(&command);
-        let command = match keys.is_empty() {
-            true => absent_deletion(&write, &command).filter(|_| server.is_source()),
-            false => Some(Command::Entries(command.into())),
-        };
-        let Some(command) = command else { return Ok(MeshOutcome::Written(keys)) };
-        if propose(server, command).await? {
-            return Ok(MeshOutcome::Written(keys));
+) -> BoxFuture<'a, Result<MeshOutcome, MeshError>> {
+    Box::pin(async move {
+        // Its own check does not count as waiting, however long a busy machine needs for it.
+        let until = Instant::now() + TURN_WAIT_MAX;
+        let turn = timeout_at(until, server.mesh().writing.lock()).await;
+        let _turn = turn.or(Err(ClusterError::Overloaded))?;
+        loop {
+            let Some(command) = check(server, rights, write.clone()).await? else {
+                return Ok(MeshOutcome::NotNow);
+            };
+            let keys = changed_keys(&command);
+            let command = match keys.is_empty() {
+                true => absent_deletion(&write, &command).filter(|_| server.is_source()),
+                false => Some(Command::Entries(command.into())),
+            };
+            let Some(command) = command else { return Ok(MeshOutcome::Written(keys)) };
+            if propose(server, command).await? {
+                return Ok(MeshOutcome::Written(keys));
+            }
+            if Instant::now() >= until {
+                return Err(ClusterError::Overloaded.into());
+            }
+            sleep(Duration::from_millis(random_u64() % CONFLICT_PAUSE_MS_MAX)).await;
         }
-        if Instant::now() >= until {
-            return Err(ClusterError::Overloaded.into());
-        }
-        sleep(Duration::from_millis(random_u64() % CONFLICT_PAUSE_MS_MAX)).await;
-    }
+    })
 }
 
 /// It takes its turn among the writes, so that many checks cannot occupy all cores.
@@ -280,21 +285,24 @@ async fn ask_primary(
 }
 
 /// Asks another datacenter, and gives up once its servers have had the time to accept a connection.
-async fn ask_datacenter(
-    server: &dyn MeshHost,
-    name: &str,
+fn ask_datacenter<'a>(
+    server: &'a dyn MeshHost,
+    name: &'a str,
     call: MeshCall,
     caller: Caller,
-) -> Result<MeshOutcome, MeshError> {
-    let ask = async { server.link(name).await?.call(ServerCall::Mesh(call.into()), caller).await };
-    let Ok(outcome) = timeout(DIAL_LONGEST, ask).await else {
-        return Err(MeshError::Silent(name.to_owned()));
-    };
-    match outcome? {
-        CallOutcome::Mesh(outcome) => Ok(outcome),
-        CallOutcome::Failed(why) => Err(why.into()),
-        _ => Err(ClusterError::UnknownRequest.into()),
-    }
+) -> BoxFuture<'a, Result<MeshOutcome, MeshError>> {
+    Box::pin(async move {
+        let ask =
+            async { server.link(name).await?.call(ServerCall::Mesh(call.into()), caller).await };
+        let Ok(outcome) = timeout(DIAL_LONGEST, ask).await else {
+            return Err(MeshError::Silent(name.to_owned()));
+        };
+        match outcome? {
+            CallOutcome::Mesh(outcome) => Ok(outcome),
+            CallOutcome::Failed(why) => Err(why.into()),
+            _ => Err(ClusterError::UnknownRequest.into()),
+        }
+    })
 }
 
 /// A state that has every acknowledged write.
