@@ -1,6 +1,5 @@
 //! The handle of a server for the HTTP API and DNS. It never blocks a thread.
 
-use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -25,6 +24,7 @@ use tribune_replica::requests::{
     Wakeup, check_datacenter,
 };
 use tribune_replica::{Input, Role};
+use tribune_sorted::SortedMap;
 use tribune_state::stamp::Origin;
 use tribune_state::system::{LeaveReason, SystemCommand};
 use tribune_state::{Caller, Command, Outcome, Query, Source, View};
@@ -467,7 +467,7 @@ impl Upkeep for Server {
     }
 
     fn memory_use(&self) -> Vec<MemoryUse> {
-        let mut tables = BTreeMap::new();
+        let mut tables: SortedMap<&str, usize> = SortedMap::default();
         for row in self.view().backup_rows() {
             *tables.entry(row.table()).or_default() += row.bytes();
         }

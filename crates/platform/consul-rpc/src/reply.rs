@@ -104,6 +104,14 @@ impl<T: Serialize> Serialize for Field<'_, T> {
     }
 }
 
+/// Writes pairs as a map, for `serialize_with`. The keys must be unique.
+pub(crate) fn as_map<S: Serializer>(
+    pairs: &[(String, impl Serialize)],
+    serializer: S,
+) -> Result<S::Ok, S::Error> {
+    serializer.collect_map(pairs.iter().map(|(key, value)| (key, value)))
+}
+
 /// Encodes a struct with one field.
 pub(crate) fn field(name: &str, value: &impl Serialize) -> Result<Bytes, CodecError> {
     msgpack::encode(&Field(name, value))

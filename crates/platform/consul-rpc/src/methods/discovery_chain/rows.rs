@@ -2,8 +2,6 @@
 //!
 //! Source: the recordings in `testdata/`, and the calls of Consul 1.8.7.
 
-use std::collections::BTreeMap;
-
 use serde::{Serialize, Serializer};
 use tribune_api::duration::GoDuration;
 use tribune_api::proxy;
@@ -12,7 +10,6 @@ use tribune_mesh_model::chain::{
 };
 use tribune_mesh_model::codec::{DurationForm, Field};
 use tribune_mesh_model::entry::{Balancing, StringMap};
-use tribune_ordering::CollectOrdered as _;
 
 #[derive(Serialize)]
 #[serde(rename_all = "PascalCase")]
@@ -26,8 +23,10 @@ pub(super) struct ChainRow {
     protocol: String,
     service_meta: StringMap,
     start_node: String,
-    nodes: BTreeMap<String, ChainNode>,
-    targets: BTreeMap<String, ChainTarget>,
+    #[serde(serialize_with = "crate::reply::as_map")]
+    nodes: Vec<(String, ChainNode)>,
+    #[serde(serialize_with = "crate::reply::as_map")]
+    targets: Vec<(String, ChainTarget)>,
     #[serde(rename = "AutoVirtualIPs")]
     auto_virtual_ips: Option<Vec<String>>,
     #[serde(rename = "ManualVirtualIPs")]
@@ -108,12 +107,8 @@ impl From<ApiChain> for ChainRow {
             protocol: chain.protocol.to_string(),
             service_meta: chain.service_meta,
             start_node: chain.start_node,
-            nodes: chain.nodes.into_iter().map(|(key, node)| (key, node.into())).collect_map(),
-            targets: chain
-                .targets
-                .into_iter()
-                .map(|(id, target)| (id, target.into()))
-                .collect_map(),
+            nodes: chain.nodes.into_iter().map(|(key, node)| (key, node.into())).collect(),
+            targets: chain.targets.into_iter().map(|(id, target)| (id, target.into())).collect(),
             auto_virtual_ips: chain.auto_virtual_ips.0,
             manual_virtual_ips: chain.manual_virtual_ips.0,
         }

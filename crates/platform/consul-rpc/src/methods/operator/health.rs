@@ -6,7 +6,7 @@ use hyper::Method;
 use serde::Serialize;
 use tribune_api::operator as wire;
 use tribune_api::time::GoTime;
-use tribune_ordering::{CollectOrdered as _, Order as _};
+use tribune_ordering::Order as _;
 
 use crate::route::RouteRequest;
 use crate::{Context, Reply, RpcError};
@@ -76,7 +76,8 @@ struct AutopilotState {
     healthy: bool,
     failure_tolerance: u64,
     /// By the ids of their nodes.
-    servers: BTreeMap<String, ServerState>,
+    #[serde(serialize_with = "crate::reply::as_map")]
+    servers: Vec<(String, ServerState)>,
     leader: String,
     voters: Vec<String>,
     /// For Consul Enterprise.
@@ -153,7 +154,7 @@ impl From<wire::ServerState> for ServerState {
 pub(super) async fn autopilot_state(context: Context, (): ()) -> Result<Reply, RpcError> {
     let wire::AutopilotState { healthy, failure_tolerance, servers, leader, voters, .. } =
         state(&context).await?;
-    let servers = servers.into_iter().map(|(id, server)| (id, server.into())).collect_map();
+    let servers = servers.into_iter().map(|(id, server)| (id, server.into())).collect();
     Reply::of(&AutopilotState { healthy, failure_tolerance, servers, leader, voters, ext: () })
 }
 
