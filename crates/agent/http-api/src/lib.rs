@@ -13,6 +13,7 @@ pub mod call;
 pub mod convert;
 pub mod dispatch;
 pub mod error;
+pub mod feed_request;
 pub mod filter;
 pub mod lookup;
 pub mod meta;
@@ -20,6 +21,7 @@ pub mod options;
 pub mod read_both;
 pub mod relay;
 pub mod route;
+pub mod silent_proxies;
 pub mod ui;
 
 pub use self::api::Api;

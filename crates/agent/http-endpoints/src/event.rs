@@ -268,25 +268,7 @@ fn pseudo_index(events: &[UserEvent]) -> u64 {
 
 #[cfg(test)]
 mod tests {
-    use tribune_http_api::api::events::{EVENTS_MAX, EventRing};
-
     use super::*;
-
-    fn event(name: &str) -> UserEvent {
-        let id = uuid::Uuid::new_v4().to_string();
-        UserEvent { id, name: name.into(), ..UserEvent::default() }
-    }
-
-    #[test]
-    fn the_ring_drops_the_oldest_events() {
-        let ring = EventRing::default();
-        ring.push(event("first"));
-        for _ in 0..EVENTS_MAX {
-            ring.push(event("a"));
-        }
-        assert_eq!(ring.list("").len(), EVENTS_MAX);
-        assert!(ring.list("first").is_empty());
-    }
 
     #[test]
     fn the_index_of_a_list_is_derived_from_its_newest_id() {

@@ -15,6 +15,7 @@ use tribune_api::{messages, txn as wire};
 use tribune_cluster::{Consistency, Read, Write};
 use tribune_http_api::access::with_txn_reason;
 use tribune_http_api::audit_sessions::EndingSessions;
+use tribune_http_api::convert::kv::RowJson;
 use tribune_http_api::meta::{INDEX, KNOWN_LEADER, flag, mark_filtered};
 use tribune_http_api::options::Options;
 use tribune_http_api::{Api, Call, HttpError, options};
@@ -27,7 +28,6 @@ use tribune_state::session::EndCause;
 use tribune_state::txn::{KvOp, TxnCommand, TxnOp, TxnOutcome, TxnResult, Verb};
 use tribune_state::{Command, Outcome, query};
 
-use crate::kv::RowJson;
 use crate::kv::audited_keys::ChangedKeys;
 
 pub async fn run(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {

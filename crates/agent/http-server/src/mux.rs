@@ -171,6 +171,24 @@ mod tests {
         }
     }
 
+    #[test]
+    fn keys_are_cleaned_like_paths_but_keep_a_final_slash() {
+        for (sent, expected) in [
+            ("a/b", "a/b"),
+            ("", ""),
+            ("web/", "web/"),
+            ("a//b", "a/b"),
+            ("a/./b", "a/b"),
+            ("a/../b", "b"),
+            ("a//", "a/"),
+            ("/a", "/a"),
+            ("/", "/"),
+        ] {
+            assert_eq!(clean(sent.as_bytes()), expected.as_bytes(), "{sent}");
+        }
+        assert_eq!(*clean(b"a\xff"), *b"a\xff");
+    }
+
     proptest! {
         #[test]
         fn no_path_makes_matching_panic(path in "\\PC*") {

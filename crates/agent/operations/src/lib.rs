@@ -1,4 +1,4 @@
-//! The operations that an agent offers by more than one protocol, by noun. Each takes typed
+//! The operations of an agent that do not depend on a protocol, by noun. Each takes typed
 //! arguments, checks them, and returns a typed result. The HTTP API and Consul's RPC decode the
 //! request before it, and encode the result after it.
 //!
@@ -9,6 +9,8 @@
 
 pub mod catalog;
 pub mod coordinate;
+pub mod join;
+pub mod keyring;
 pub mod mesh;
 pub mod prepared_query;
 pub mod session;

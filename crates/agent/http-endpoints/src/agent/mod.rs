@@ -1,7 +1,6 @@
 //! `/v1/agent/`: this agent and its gossip pool. Its own services and checks are in local.rs.
 //! Invariant: secrets never appear; settings of the operator replace the defaults.
 
-mod content_hash;
 pub mod control;
 mod debug_config;
 pub mod metrics;

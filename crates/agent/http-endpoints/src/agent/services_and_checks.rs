@@ -19,6 +19,7 @@ use tribune_api::messages;
 use tribune_dns::names;
 use tribune_http_api::audit_notes::AuditNotes;
 use tribune_http_api::audit_sessions::EndingSessions;
+use tribune_http_api::convert::content_hash::content_hash;
 use tribune_http_api::filter::{filter, filter_of_checks, matching};
 use tribune_http_api::meta::mark_filtered;
 use tribune_http_api::options::wait_time;
@@ -33,7 +34,6 @@ use tribune_state::filter::NODE_SERVICE;
 use tribune_state::ids::ServiceId;
 use tribune_state::session::EndCause;
 
-use super::content_hash::content_hash;
 use crate::mesh::proxy;
 
 /// A service with its checks is a few KiB; scripts and proxy settings may make it more.

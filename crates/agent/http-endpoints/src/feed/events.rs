@@ -13,12 +13,11 @@ use tribune_api::json::{Layout, to_json};
 use tribune_cluster::Contact;
 use tribune_http_api::api::fragments::health;
 use tribune_http_api::convert;
+use tribune_http_api::convert::kv::RowJson;
 use tribune_http_api::error::HttpError;
+use tribune_http_api::feed_request::{Filters, Values, id};
 use tribune_state::feed::{Batch, Change, Position, ResetCause, Row};
 use tribune_state::filter::{Budget, FilterError};
-
-use super::request::{Filters, Values, id};
-use crate::kv::RowJson;
 
 /// A part of a long batch ends after this size.
 pub const PART_BYTES: usize = 64 << 10;

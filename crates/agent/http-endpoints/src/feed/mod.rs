@@ -4,7 +4,6 @@
 //! batch and nothing else; if it falls behind the journal, it gets a reset.
 
 mod events;
-mod request;
 
 use std::sync::Arc;
 
@@ -16,6 +15,7 @@ use tribune_cluster::feed::{BOOKMARK_INTERVAL, FeedReader, ReaderStart};
 use tribune_cluster::shared_answer::Rows;
 use tribune_cluster::{Read, feed};
 use tribune_http_api::api::reports::{ListenerKey, Listening};
+use tribune_http_api::feed_request::{FeedRequest, Filters, Start, Values};
 use tribune_http_api::options::Options;
 use tribune_http_api::{Api, Call, HttpError};
 use tribune_http_server::Reply;
@@ -23,8 +23,6 @@ use tribune_http_server::memory::{Reservation, Transfer};
 use tribune_state::Caller;
 use tribune_state::catalog::translate_row;
 use tribune_state::feed::{Batch, FeedQuery, FeedTopic, Row};
-
-use self::request::{FeedRequest, Filters, Start, Values};
 
 const TYPE_EVENTS: HeaderValue = HeaderValue::from_static("text/event-stream");
 /// Tells nginx to pass each event on at once.

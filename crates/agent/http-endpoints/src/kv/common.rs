@@ -2,13 +2,10 @@
 
 use std::time::Duration;
 
-use bytes::Bytes;
 use hyper::StatusCode;
 use serde::Serialize;
 use tokio::time::{Instant, sleep};
 use tribune_api::duration::GoDuration;
-use tribune_api::json::Base64;
-use tribune_api::kv::KvPair;
 use tribune_api::push::Written;
 use tribune_base::clock::whole_ms;
 use tribune_base::task::boxed;
@@ -19,7 +16,6 @@ use tribune_http_server::Reply;
 use tribune_http_server::mux::clean;
 use tribune_state::codec::encoded_bytes;
 use tribune_state::history::{KeyDiff, KeyOrPrefix, Trial};
-use tribune_state::kv::KvRow;
 use tribune_state::{Command, Outcome, Refusal, query};
 
 const EARLIER_VERSION: &str = "a server runs an older version: upgrade all servers";
@@ -61,18 +57,6 @@ pub(super) fn duration(call: &Call, name: &str) -> Result<Option<u64>, HttpError
         time.map(|time| whole_ms(time.to_std())).ok_or_else(invalid)
     };
     call.params.find(name).map(parse).transpose()
-}
-
-pub(super) fn pair(row: &KvRow) -> KvPair {
-    KvPair {
-        lock_index: row.lock().lock_index,
-        key: String::from_utf8_lossy(row.key()).into_owned(),
-        flags: row.flags(),
-        value: Base64(Bytes::copy_from_slice(row.value())),
-        session: row.session().map(|id| id.to_string()).unwrap_or_default(),
-        create_index: row.create_index.0,
-        modify_index: row.modify_index.0,
-    }
 }
 
 /// JSON that may be long. `rows` are those that it shows.

@@ -11,6 +11,7 @@ use tribune_api::json::Base64;
 use tribune_api::time::GoTime;
 use tribune_cluster::ClusterError;
 use tribune_cluster::server_call::{CallOutcome, CopyCall, CopyOutcome, ServerCall};
+use tribune_http_api::convert::kv::pair;
 use tribune_http_api::options::Options;
 use tribune_http_api::{Api, Call, HttpError, options};
 use tribune_http_server::Reply;
@@ -23,7 +24,7 @@ use tribune_state::{Command, Index, Key, query};
 
 use super::audited_keys::ChangedKeys;
 use super::common;
-use super::common::{answer, duration, number, pair, target};
+use super::common::{answer, duration, number, target};
 use super::held::{self, WrittenAndHeld};
 
 const VERSIONS_DEFAULT: u64 = 100;

@@ -10,17 +10,16 @@ pub mod history;
 pub mod node;
 pub mod push;
 
-use std::borrow::Cow;
 use std::sync::Arc;
 
 use bytes::Bytes;
 use hyper::StatusCode;
 use hyper::header::{CONTENT_SECURITY_POLICY, HeaderName, HeaderValue, X_CONTENT_TYPE_OPTIONS};
-use serde::ser::{Serialize, SerializeStruct, Serializer};
-use tribune_api::json::{Layout, append_json};
+use tribune_api::json::Layout;
 use tribune_api::messages;
 use tribune_cluster::Write;
 use tribune_http_api::api::reports::ListenerKey;
+use tribune_http_api::convert::kv::rows_json;
 use tribune_http_api::options::{Options, parse_u64};
 use tribune_http_api::route::OWN_READS;
 use tribune_http_api::{Api, Call, HttpError, options};
@@ -242,130 +241,3 @@ fn refuse_conflicts(call: &Call, names: &[&str]) -> Result<(), HttpError> {
 
 /// Source: transcripts/kv/names.txt.
 const WARNING: HeaderName = HeaderName::from_static("x-consul-kv-warning");
-
-/// Enough for the JSON of most rows.
-const JSON_BYTES_USUAL: usize = 512;
-
-/// The compact JSON of a list of [`RowJson`]. This writes the names of the fields itself: serde
-/// would search each for characters to escape, which takes longer than encoding a short value.
-fn rows_json(rows: &[Arc<KvRow>]) -> serde_json::Result<Vec<u8>> {
-    let mut json = Vec::with_capacity(JSON_BYTES_USUAL);
-    json.push(b'[');
-    for (position, row) in rows.iter().enumerate() {
-        if position > 0 {
-            json.push(b',');
-        }
-        let lock = row.lock();
-        json.extend_from_slice(br#"{"LockIndex":"#);
-        append_json(&mut json, &lock.lock_index)?;
-        json.extend_from_slice(br#","Key":"#);
-        append_json(&mut json, &*String::from_utf8_lossy(row.key()))?;
-        json.extend_from_slice(br#","Flags":"#);
-        append_json(&mut json, &row.flags())?;
-        json.extend_from_slice(br#","Value":"#);
-        append_json(&mut json, &BytesJson(row.value()))?;
-        if let Some(session) = lock.session {
-            json.extend_from_slice(br#","Session":"#);
-            append_json(&mut json, session.to_string().as_str())?;
-        }
-        json.extend_from_slice(br#","CreateIndex":"#);
-        append_json(&mut json, &row.create_index.0)?;
-        json.extend_from_slice(br#","ModifyIndex":"#);
-        append_json(&mut json, &row.modify_index.0)?;
-        json.push(b'}');
-    }
-    json.push(b']');
-    Ok(json)
-}
-
-/// A row as JSON, without copying its value.
-pub struct RowJson<'a>(pub &'a KvRow);
-
-impl Serialize for RowJson<'_> {
-    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        let row = self.0;
-        let key: Cow<'_, str> = String::from_utf8_lossy(row.key());
-        let mut fields = serializer.serialize_struct("KvPair", 7)?;
-        fields.serialize_field("LockIndex", &row.lock().lock_index)?;
-        fields.serialize_field("Key", &key)?;
-        fields.serialize_field("Flags", &row.flags())?;
-        fields.serialize_field("Value", &BytesJson(row.value()))?;
-        if let Some(session) = row.session() {
-            fields.serialize_field("Session", &session.to_string())?;
-        }
-        fields.serialize_field("CreateIndex", &row.create_index.0)?;
-        fields.serialize_field("ModifyIndex", &row.modify_index.0)?;
-        fields.end()
-    }
-}
-
-/// Bytes that `to_json` writes as base64 without scanning them for escapes.
-struct BytesJson<'a>(&'a [u8]);
-
-impl Serialize for BytesJson<'_> {
-    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        serializer.serialize_bytes(self.0)
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use hyper::Method;
-    use tribune_api::json::to_json;
-    use tribune_state::kv::Lock;
-    use tribune_state::{SessionId, Tenancy};
-
-    use super::*;
-    use crate::tests::memory::{api, send};
-
-    fn row(key: &[u8], value: &[u8]) -> KvRow {
-        KvRow::new(Tenancy::default(), key, value, 7, Lock::default(), Index(3))
-    }
-
-    #[test]
-    fn keys_are_cleaned_like_paths_but_keep_a_final_slash() {
-        for (sent, expected) in [
-            ("a/b", "a/b"),
-            ("", ""),
-            ("web/", "web/"),
-            ("a//b", "a/b"),
-            ("a/./b", "a/b"),
-            ("a/../b", "b"),
-            ("a//", "a/"),
-            ("/a", "/a"),
-            ("/", "/"),
-        ] {
-            assert_eq!(clean(sent.as_bytes()), expected.as_bytes(), "{sent}");
-        }
-        assert_eq!(*clean(b"a\xff"), *b"a\xff");
-    }
-
-    #[tokio::test]
-    async fn invalid_keys_are_refused_or_accepted_with_a_warning() {
-        for (setting, status) in [("false", 500), ("true", 200)] {
-            let api = api(&format!("disable_kv_key_validation = {setting}"));
-            for key in ["%20lead", "trail%20", "a/..%2Fb"] {
-                let reply = send(&api, Method::PUT, &format!("/v1/kv/{key}"), b"").await;
-                assert_eq!(reply.status, status, "{key}");
-                let text = "KV key validation bypassed: invalid key name";
-                let warning = reply.headers.get(WARNING).map(|value| value.to_str().unwrap());
-                assert_eq!(warning.is_some_and(|warning| warning.starts_with(text)), status == 200);
-            }
-            let reply = send(&api, Method::PUT, "/v1/kv/in%20ner", b"").await;
-            assert_eq!((reply.status.as_u16(), reply.headers.get(WARNING)), (200, None));
-        }
-    }
-
-    #[test]
-    fn a_row_has_the_json_of_the_api_type() {
-        let lock = Lock { session: Some(SessionId(uuid::Uuid::nil())), lock_index: 4 };
-        let locked = KvRow::new(Tenancy::default(), "café".as_bytes(), b"1", 7, lock, Index(3));
-        let rows = [row(b"a<\xff", b""), locked].map(Arc::new);
-        let pairs = rows.each_ref().map(|row| common::pair(row));
-        assert_eq!(rows_json(&rows).unwrap(), to_json(&pairs, Layout::Compact));
-        for (row, pair) in rows.iter().zip(pairs) {
-            let printed = to_json(&RowJson(row), Layout::Pretty);
-            assert_eq!(printed, to_json(&pair, Layout::Pretty));
-        }
-    }
-}

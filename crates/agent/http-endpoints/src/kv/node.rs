@@ -10,6 +10,7 @@ use tribune_api::push::{NodeKeys, NodeKeysWithOrigin, SyncStatus};
 use tribune_cluster::{ClusterError, Consistency, REPORT_INTERVAL, Read, Wait};
 use tribune_gossip::Members;
 use tribune_http_api::api::reports::PROGRAMS_MAX;
+use tribune_http_api::convert::kv::pair;
 use tribune_http_api::options::Options;
 use tribune_http_api::{Api, Call, HttpError, access, json_body};
 use tribune_http_server::Reply;
@@ -19,7 +20,7 @@ use tribune_state::push::NodeSteps;
 use tribune_state::{Index, Key, query};
 
 use super::common;
-use super::common::{answer, duration, number, pair};
+use super::common::{answer, duration, number};
 
 /// The pause of a wait whose read has failed, and the wait for keys that a rollout has written.
 const PAUSE: Duration = Duration::from_secs(2);

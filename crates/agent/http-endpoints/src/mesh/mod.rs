@@ -9,7 +9,6 @@ pub mod gateway;
 pub mod intention;
 mod neighbourhood;
 pub mod proxy;
-pub mod reporting;
 pub mod resource;
 pub mod topology;
 pub mod traffic;

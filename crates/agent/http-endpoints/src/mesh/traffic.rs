@@ -9,6 +9,7 @@ use tribune_api::time::GoTime;
 use tribune_cluster::{ClusterError, Read, Signal, SignalOutcome};
 use tribune_http_api::meta::mark_filtered;
 use tribune_http_api::options::Options;
+use tribune_http_api::silent_proxies::Announcements;
 use tribune_http_api::{Api, Call, HttpError, access};
 use tribune_http_server::Reply;
 use tribune_mesh_model::intention::Verdict;
@@ -31,7 +32,6 @@ use tribune_state::{Caller, ServiceName};
 use super::Entries;
 use super::declared::{Declarations, PAIR_BYTES, Pair, needed_for};
 use super::neighbourhood::CatalogPart;
-use super::reporting::Announcements;
 use crate::folded_health::FoldedHealth;
 
 /// The memory of a point of a history in all its forms, without its JSON.

@@ -358,3 +358,20 @@ async fn cached_queries_have_the_cache_headers() {
         assert_eq!(reply.headers["x-consul-knownleader"], "false");
     }
 }
+
+#[tokio::test]
+async fn invalid_keys_are_refused_or_accepted_with_a_warning() {
+    const WARNING: &str = "x-consul-kv-warning";
+    for (setting, status) in [("false", 500), ("true", 200)] {
+        let api = api(&format!("disable_kv_key_validation = {setting}"));
+        for key in ["%20lead", "trail%20", "a/..%2Fb"] {
+            let reply = send(&api, Method::PUT, &format!("/v1/kv/{key}"), b"").await;
+            assert_eq!(reply.status, status, "{key}");
+            let text = "KV key validation bypassed: invalid key name";
+            let warning = reply.headers.get(WARNING).map(|value| value.to_str().unwrap());
+            assert_eq!(warning.is_some_and(|warning| warning.starts_with(text)), status == 200);
+        }
+        let reply = send(&api, Method::PUT, "/v1/kv/in%20ner", b"").await;
+        assert_eq!((reply.status.as_u16(), reply.headers.get(WARNING)), (200, None));
+    }
+}

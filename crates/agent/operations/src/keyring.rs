@@ -5,7 +5,7 @@ use tribune_gossip::{KeyAction, KeyError};
 use tribune_gossip_driver::keys::PoolReport;
 
 /// The answer of the agents of one pool, or why there is none.
-pub(super) struct PoolOutcome {
+pub struct PoolOutcome {
     pub datacenter: String,
     pub report: Result<PoolReport, String>,
 }
@@ -61,7 +61,7 @@ impl PoolOutcome {
     }
 }
 
-pub(super) fn pool_name(is_wan: bool, datacenter: &str) -> String {
+pub fn pool_name(is_wan: bool, datacenter: &str) -> String {
     if is_wan { "WAN".to_owned() } else { format!("{datacenter} (LAN)") }
 }
 

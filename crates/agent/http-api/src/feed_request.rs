@@ -1,12 +1,13 @@
 //! The parameters of `/v1/feed`, and the ids of its events.
 
-use tribune_http_api::filter::filter;
-use tribune_http_api::options::parse_u64;
-use tribune_http_api::{Api, Call, HttpError, access};
 use tribune_ordering::Order as _;
 use tribune_state::feed::{EncodedPosition, EncodedScope, FeedTopic, Position};
 use tribune_state::filter::{CHECK, Filter, INSTANCE, NODE};
 use tribune_state::{Index, NodeName, ServiceName};
+
+use crate::filter::filter;
+use crate::options::parse_u64;
+use crate::{Api, Call, HttpError, access};
 
 /// The most topics of one stream. Each change is compared with all of them.
 const TOPICS_MAX: usize = 64;

@@ -5,8 +5,6 @@
 //! One that misses the change cannot talk to the others.
 //! Source: recordings status/basic, status/paths, and recordings of Consul 1.8.7.
 
-mod outcome;
-
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -25,11 +23,10 @@ use tribune_http_api::{Api, Call, HttpError, json_body};
 use tribune_http_server::Reply;
 use tribune_http_server::body::BODY_BYTES_FREE;
 use tribune_http_server::params::Params;
+use tribune_operations::keyring::{PoolOutcome, pool_name};
 use tribune_ordering::CollectOrdered as _;
 use tribune_state::acl::Resource;
 use tribune_state::{Caller, Secret};
-
-use self::outcome::{PoolOutcome, pool_name};
 
 const UNCHANGED: &str = "Nothing was changed.";
 const WAY_OUT: &str = "Every datacenter must be able to follow. If one is gone for good, remove it \

@@ -1,6 +1,9 @@
 //! Conversions between rows of the state and JSON types that depend on the endpoint. All others are
 //! in `core/state/src/catalog/api.rs`.
 
+pub mod content_hash;
+pub mod kv;
+
 use tribune_api::catalog::{NodeService, TextMap};
 use tribune_api::connect as wire_connect;
 use tribune_api::duration::GoDuration;
