@@ -2,7 +2,9 @@
 //! row in `routes.rs`.
 //!
 //! A handler decides nothing about replicated data: it makes a command or a query, and prints the
-//! answer.
+//! answer. So its tests send requests, and are in `tests/requests/`. This crate has no unit tests,
+//! which would compile every handler again: a rule that needs them belongs in `http-api` or
+//! `operations`.
 
 #![deny(clippy::indexing_slicing, clippy::string_slice)]
 
@@ -24,8 +26,6 @@ pub mod prepared_query;
 mod routes;
 pub mod session;
 pub mod status;
-#[cfg(test)]
-mod tests;
 pub mod txn;
 pub mod unsupported;
 

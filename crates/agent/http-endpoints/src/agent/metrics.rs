@@ -70,24 +70,3 @@ fn accepts_prometheus(headers: &HeaderMap) -> bool {
         }
     })
 }
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn the_accept_header_selects_the_prometheus_format() {
-        for (accept, expected) in [
-            ("application/openmetrics-text", true),
-            ("application/openmetrics-text;version=1.0.0,text/plain;q=0.5", true),
-            ("text/plain;version=0.4.0,*/*;q=0.1", true),
-            ("text/plain; version=0.0.4", true),
-            ("text/plain", false),
-            ("application/json", false),
-            ("*/*", false),
-        ] {
-            let headers = HeaderMap::from_iter([(ACCEPT, HeaderValue::from_static(accept))]);
-            assert_eq!(accepts_prometheus(&headers), expected, "{accept}");
-        }
-    }
-}

@@ -350,23 +350,3 @@ fn print<T: Serialize>(api: &Api, call: &Call, status: Result<&str, String>, fou
     reply.status = code;
     reply.with_text(REASON, reason)
 }
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn maintenance_is_the_worst_status_and_a_warning_returns_429() {
-        let check = |id: &str, status: &str| CheckRow {
-            id: id.into(),
-            status: status.into(),
-            ..CheckRow::default()
-        };
-        assert_eq!(status_of(&check("_service_maintenance:a", "critical")), STATUS_MAINTENANCE);
-        assert_eq!(status_of(&check("a", "critical")), STATUS_CRITICAL);
-        for (status, code) in [("passing", 200), ("warning", 429), ("critical", 503)] {
-            assert_eq!(status_code(status).as_u16(), code);
-        }
-        assert!(severity(STATUS_MAINTENANCE) > severity(STATUS_CRITICAL));
-    }
-}

@@ -291,36 +291,3 @@ fn history(CallHistory { total, points }: CallHistory) -> PairHistory {
         points.into_iter().map(|(time_s, calls)| CallPoint { time_s, figures: calls.into() });
     PairHistory { hour: total.into(), points: points.collect() }
 }
-
-#[cfg(test)]
-mod tests {
-    use tribune_state::connect::{Failing, FailureCause};
-
-    use super::*;
-
-    #[test]
-    fn the_failures_of_an_earlier_proxy_get_their_true_cause() {
-        use FailureCause::{ApplicationDown, Broken, ErrorResponses};
-        for (reported, p50_us, verdict, expected) in [
-            (ErrorResponses, None, Verdict::Allow, Some(ApplicationDown)),
-            (ErrorResponses, Some(100), Verdict::Allow, Some(ErrorResponses)),
-            (Broken, None, Verdict::Allow, Some(Broken)),
-            (Broken, None, Verdict::Deny, None),
-        ] {
-            let calls = PairCalls {
-                minute: CallSummary { p50_us, ..CallSummary::default() },
-                failing: Some(Failing { since_ms: 1, cause: reported }),
-                ..PairCalls::default()
-            };
-            let (source, destination) = ("web".to_owned(), "db".to_owned());
-            let pair = Pair { source, destination, datacenter: String::new() };
-            let mut pairs = SortedMap::new();
-            pairs.insert(pair, Evidence { calls, ..Evidence::default() });
-            let entries = EntryTables::default();
-            mark_tcp(&mut pairs, &entries, &[]);
-            let failure = judged(pairs, &entries, verdict).remove(0).failure;
-            let cause = failure.as_ref().map(|failure| failure.cause.as_str());
-            assert_eq!(cause, expected.map(FailureCause::text));
-        }
-    }
-}

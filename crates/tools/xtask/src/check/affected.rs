@@ -128,7 +128,7 @@ const READERS: &[(&str, &str, &str)] = &[
     ("docs/compat.md", "tribune-http-endpoints", "routes::"),
     ("docs/compat.md", "tribune", "tests::the_table_in_the_docs"),
     ("crates/", "tribune-config", "tests::used::"),
-    ("crates/core/api/src/schema/tests/", "tribune-http-endpoints", "tests::fields::"),
+    ("crates/core/api/src/schema/tests/", "tribune-http-endpoints", "fields::"),
     ("crates/tribune/tests/compat/", "tribune-dns", ALL),
 ];
 

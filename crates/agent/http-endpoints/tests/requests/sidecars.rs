@@ -9,6 +9,7 @@ use tribune_cluster::{ClusterError, Contact};
 use tribune_fixtures::{MemoryCluster, config};
 use tribune_http_api::Api;
 use tribune_http_api::meta::INDEX;
+use tribune_http_endpoints::ROUTES;
 use tribune_state::catalog::{Catalog, CatalogQuery};
 use tribune_state::{Index, Query};
 
@@ -44,7 +45,7 @@ async fn mesh() -> Arc<Api> {
 
 async fn mesh_in(cluster: MemoryCluster) -> Arc<Api> {
     let config = config(r#"default_intention_policy = "deny""#);
-    let api = Arc::new(Api::new(crate::ROUTES, config, Arc::new(cluster), None, parts()));
+    let api = Arc::new(Api::new(ROUTES, config, Arc::new(cluster), None, parts()));
     let second = json!({
         "ID": "db-2", "Service": "db", "Meta": { "version": "2" },
         "Weights": { "Passing": 7, "Warning": 1 }, "Locality": { "Region": "eu", "Zone": "a" },

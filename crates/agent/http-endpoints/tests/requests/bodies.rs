@@ -10,11 +10,11 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
 use tribune_config::rules::HEADER_BYTES_DEFAULT;
+use tribune_http_api::Api;
 use tribune_http_server::server::CONNECTIONS_MAX;
 use tribune_http_server::{Listener, Server, ServerLimits};
 
 use super::memory::{api, ask};
-use super::*;
 
 fn limits() -> ServerLimits {
     let connections = Arc::new(Semaphore::new(CONNECTIONS_MAX));

@@ -7,6 +7,7 @@ use serde_json::json;
 use tribune_api::acl as wire;
 use tribune_api::acl::insight::Explanation;
 use tribune_http_api::Api;
+use tribune_http_endpoints::ROUTES;
 use tribune_state::Caller;
 use tribune_state::acl::templates::{REPLICATION, TEMPLATES};
 use tribune_state::acl::{NamedRules, Resolver, Resource, TokenRules};
@@ -23,7 +24,7 @@ fn api(allows_by_default: bool) -> Arc<Api> {
     let mut cluster = MemoryCluster::new();
     cluster.rights = Resolver::default().compile(&Caller::Anonymous, rules);
     let config = config("acl { enabled = true }");
-    Arc::new(Api::new(crate::ROUTES, config, Arc::new(cluster), None, parts()))
+    Arc::new(Api::new(ROUTES, config, Arc::new(cluster), None, parts()))
 }
 
 async fn answer(api: &Arc<Api>, request: &str, body: &str) -> String {

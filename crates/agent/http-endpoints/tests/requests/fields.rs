@@ -359,7 +359,7 @@ async fn small_agent() -> Agent {
         ["agent/service", "agent/check", "catalog/", "coordinate/", "health/node", "txn"];
     static ROUTES: LazyLock<Vec<Route>> = LazyLock::new(|| {
         let is_used = |route: &&Route| USED.iter().any(|part| route.pattern.contains(part));
-        let used = crate::ROUTES.iter().filter(is_used);
+        let used = tribune_http_endpoints::ROUTES.iter().filter(is_used);
         used.map(|route| Route { cost: Cost::Quick, ..*route }).collect()
     });
     Agent::serving(&ROUTES, memory::parts()).await

@@ -4,8 +4,7 @@ use hyper::header::{CONTENT_SECURITY_POLICY, CONTENT_TYPE, X_CONTENT_TYPE_OPTION
 use hyper::{Method, StatusCode as S};
 use serde_json::{Value, json};
 
-use super::memory::{api, ask, send};
-use super::script;
+use super::memory::{api, ask, script, send};
 
 #[tokio::test]
 async fn pages_and_files_have_a_strict_policy() {

@@ -1,15 +1,28 @@
 //! The rules of all routes, and a short test of each noun, with a cluster in memory. The recordings
 //! check the exact answers.
 
+#![allow(
+    clippy::expect_used,
+    clippy::panic,
+    clippy::unwrap_used,
+    reason = "helpers of tests count as tests"
+)]
+
 mod acl;
+mod agent;
 mod bodies;
+mod events;
 mod feed;
 mod fields;
 mod logged;
-pub mod memory;
+mod memory;
+mod problems;
 mod reads;
+mod routes;
+mod scripted;
 mod sessions;
 mod sidecars;
+mod traffic;
 mod ui;
 mod walk;
 
@@ -17,7 +30,6 @@ use hyper::header::{ALLOW, HeaderValue, LOCATION};
 use hyper::{Method, StatusCode as S};
 use tribune_api::messages as m;
 use tribune_http_api::dispatch::DEFAULT_POLICY;
-use tribune_http_api::*;
 
 use self::memory::{Agent, api, ask, script, send};
 

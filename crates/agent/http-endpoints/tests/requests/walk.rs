@@ -13,9 +13,9 @@ use tokio::task::JoinSet;
 use tribune_http_api::api::lifecycle::ReloadRequest;
 use tribune_http_api::api::parts::AgentParts;
 use tribune_http_api::route::Route;
+use tribune_http_endpoints::ROUTES;
 
 use super::memory::{Agent, ask, parts_of, send};
-use crate::ROUTES;
 
 /// The parameters of all routes.
 const NAMES: [&str; 41] = [

@@ -10,12 +10,14 @@ use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 use tribune_agent_core::{ProbeOutcome, ProbeRequest, Settings};
+use tribune_cluster::Cluster;
 use tribune_config::RuntimeConfig;
 pub use tribune_fixtures::{MemoryCluster, config};
 use tribune_http_api::api::lifecycle::{Lifecycle, LongWork, ReloadRequest};
 use tribune_http_api::api::parts::{AgentParts, Membership, Monitoring, Security};
 use tribune_http_api::route::Route;
 use tribune_http_api::{Api, Call};
+use tribune_http_endpoints::ROUTES;
 use tribune_http_server::Reply;
 use tribune_local_services::{CatalogAccess, Local, Prober};
 use tribune_log::Log;
@@ -26,7 +28,7 @@ use tribune_state::catalog::{CheckStatus, NodeRow};
 use tribune_telemetry::Telemetry;
 
 /// Loaded once, because some tests start thousands of agents.
-static DEFAULT_CONFIG: LazyLock<Arc<RuntimeConfig>> = LazyLock::new(|| config(""));
+pub static DEFAULT_CONFIG: LazyLock<Arc<RuntimeConfig>> = LazyLock::new(|| config(""));
 static POOL_CONFIG: LazyLock<Arc<RuntimeConfig>> =
     LazyLock::new(|| config("ports { serf_lan = -1 }"));
 
@@ -59,7 +61,11 @@ pub fn pool() -> Arc<LanPool> {
 }
 
 pub fn api(hcl: &str) -> Arc<Api> {
-    Arc::new(Api::new(crate::ROUTES, config(hcl), Arc::new(MemoryCluster::new()), None, parts()))
+    api_of(config(hcl), Arc::new(MemoryCluster::new()))
+}
+
+pub fn api_of(config: Arc<RuntimeConfig>, cluster: Arc<dyn Cluster>) -> Arc<Api> {
+    Arc::new(Api::new(ROUTES, config, cluster, None, parts()))
 }
 
 /// An agent with an API, a cluster in memory, and a TTL check `t`. All its probes pass.
@@ -75,7 +81,7 @@ impl Agent {
     }
 
     pub async fn start_with(parts: AgentParts) -> Agent {
-        Agent::serving(crate::ROUTES, parts).await
+        Agent::serving(ROUTES, parts).await
     }
 
     pub async fn serving(routes: &'static [Route], parts: AgentParts) -> Agent {

@@ -10,6 +10,7 @@ use hyper::{Method, StatusCode as S};
 use serde_json::Value;
 use tribune_api::messages as m;
 use tribune_http_api::{Api, Call, HttpError};
+use tribune_http_endpoints::ROUTES;
 use tribune_http_server::Reply;
 use tribune_http_server::body::RequestBody;
 use tribune_http_server::memory::{MemoryBudget, SPEED_TIME_MIN, Transfer};
@@ -17,7 +18,6 @@ use tribune_http_server::params::Params;
 use tribune_http_server::reply::ANSWERS_BYTES_MAX;
 
 use super::memory::{Agent, api, ask, parts, script, send};
-use crate::ROUTES;
 
 /// Three nodes with an instance of `web` each. n3 is nearer to n1 than n2 is.
 async fn world() -> Arc<Api> {

@@ -7,13 +7,14 @@ use hyper::Method;
 use tokio::time::advance;
 use tribune_cluster::feed::BOOKMARK_INTERVAL;
 use tribune_http_api::Api;
+use tribune_http_endpoints::ROUTES;
 
 use super::memory::{MemoryCluster, config, parts, send};
 
 #[tokio::test(start_paused = true)]
 async fn a_bookmark_does_not_end_the_read_of_a_reader_that_catches_up() {
     let cluster = Arc::new(MemoryCluster::new());
-    let api = Arc::new(Api::new(crate::ROUTES, config(""), cluster.clone(), None, parts()));
+    let api = Arc::new(Api::new(ROUTES, config(""), cluster.clone(), None, parts()));
     let put = async |key: &str| {
         send(&api, Method::PUT, &format!("/v1/kv/{key}"), b"1").await;
         for _ in 0..5 {

@@ -1,0 +1,82 @@
+//! A cluster in memory whose servers answer as a test says.
+
+use std::sync::{Arc, Mutex};
+
+use tribune_cluster::server_call::{CallOutcome, ServerCall};
+use tribune_cluster::shared_answer::SharedAnswer;
+use tribune_cluster::{
+    Cluster, ClusterError, ClusterStatus, Consistency, Memory, Pending, Read, Signal,
+    SignalOutcome, Status, Upkeep, Write,
+};
+use tribune_fixtures::MemoryCluster;
+use tribune_state::{Caller, Command, Outcome, Query, Rights};
+
+type CallScript = Box<dyn Fn(&Caller) -> Result<CallOutcome, ClusterError> + Send + Sync>;
+
+pub struct ScriptedCluster {
+    pub inner: MemoryCluster,
+    /// The outcome of every call to a server.
+    pub on_call: CallScript,
+    /// The outcome of every signal to the leader.
+    pub on_signal: SignalOutcome,
+    /// The commands so far, including those that the state has refused.
+    pub proposed: Mutex<Vec<Command>>,
+}
+
+impl Default for ScriptedCluster {
+    fn default() -> Self {
+        ScriptedCluster {
+            inner: MemoryCluster::new(),
+            on_call: Box::new(|_| Err(ClusterError::UnknownRequest)),
+            on_signal: SignalOutcome::Done,
+            proposed: Mutex::default(),
+        }
+    }
+}
+
+impl Cluster for ScriptedCluster {
+    fn propose(
+        &self,
+        command: Command,
+        write: Write,
+    ) -> Pending<'_, Result<Outcome, ClusterError>> {
+        self.proposed.lock().unwrap().push(command.clone());
+        self.inner.propose(command, write)
+    }
+
+    fn ask(
+        &self,
+        query: Query,
+        read: Read,
+    ) -> Pending<'_, Result<Arc<SharedAnswer>, ClusterError>> {
+        self.inner.ask(query, read)
+    }
+
+    fn memory(&self, caller: &Caller) -> Arc<dyn Memory> {
+        self.inner.memory(caller)
+    }
+
+    fn signal(&self, _: Signal, _: Caller) -> Pending<'_, Result<SignalOutcome, ClusterError>> {
+        Box::pin(async move { Ok(self.on_signal.clone()) })
+    }
+
+    fn rights(&self, _: Caller, _: Consistency) -> Pending<'_, Result<Rights, ClusterError>> {
+        Box::pin(async { Ok(Rights::All) })
+    }
+
+    fn call(
+        &self,
+        _: ServerCall,
+        caller: Caller,
+    ) -> Pending<'_, Result<CallOutcome, ClusterError>> {
+        Box::pin(async move { (self.on_call)(&caller) })
+    }
+}
+
+impl ClusterStatus for ScriptedCluster {
+    fn status(&self) -> Status {
+        self.inner.status()
+    }
+}
+
+impl Upkeep for ScriptedCluster {}
