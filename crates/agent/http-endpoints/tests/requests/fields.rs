@@ -11,6 +11,7 @@ use serde_json::{Value, json};
 use tribune_api::agent::{CheckRegistration, CheckUpdate, ServiceDefinition};
 use tribune_api::catalog::{CatalogDeregistration, CatalogRegistration};
 use tribune_api::coordinate::CoordinateEntry;
+use tribune_api::json::{Layout, to_json};
 use tribune_api::messages;
 use tribune_api::schema::Type;
 use tribune_api::txn::TxnOp;
@@ -247,23 +248,23 @@ fn wrong(kind: &Type) -> Vec<Value> {
 
 /// Odd values of the right type, each with its text in the answer.
 fn odd(kind: &Type) -> Vec<(Value, String)> {
-    let text = |value: String| {
-        let shown = String::from_utf8(tribune_api::json::to_json(
-            &value,
-            tribune_api::json::Layout::Compact,
-        ));
-        (json!(value), shown.unwrap())
-    };
+    static TEXTS: LazyLock<Vec<(Value, String)>> = LazyLock::new(|| {
+        let text = |value: &str| {
+            let shown = String::from_utf8(to_json(value, Layout::Compact)).unwrap();
+            (json!(value), shown)
+        };
+        vec![
+            text("o\u{202e}\u{0}\u{fffd}d😀 <&>\"\\\u{1b}[31m é"),
+            text("../%2f?x=1#"),
+            text(&"long".repeat(20_000)),
+        ]
+    });
     match kind {
         Type::Whole(..) => [424_242, -424_242]
             .into_iter()
             .map(|number: i64| (json!(number), number.to_string()))
             .collect(),
-        Type::Text => vec![
-            text("o\u{202e}\u{0}\u{fffd}d😀 <&>\"\\\u{1b}[31m é".into()),
-            text("../%2f?x=1#".into()),
-            text("long".repeat(20_000)),
-        ],
+        Type::Text => TEXTS.clone(),
         _ => Vec::new(),
     }
 }
@@ -354,7 +355,7 @@ async fn wrong_types_are_refused(endpoints: Vec<Endpoint>) {
 }
 
 /// Each value gets a new agent, whose start would spend most of its time on the other routes.
-async fn small_agent() -> Agent {
+async fn small_agent(endpoint: &Endpoint) -> Agent {
     const USED: [&str; 6] =
         ["agent/service", "agent/check", "catalog/", "coordinate/", "health/node", "txn"];
     static ROUTES: LazyLock<Vec<Route>> = LazyLock::new(|| {
@@ -362,6 +363,10 @@ async fn small_agent() -> Agent {
         let used = tribune_http_endpoints::ROUTES.iter().filter(is_used);
         used.map(|route| Route { cost: Cost::Quick, ..*route }).collect()
     });
+    // These requests are about other nodes, and never reach the agent's own services and checks.
+    if endpoint.reads == CATALOG {
+        return Agent::without_registrations(&ROUTES);
+    }
     Agent::serving(&ROUTES, memory::parts()).await
 }
 
@@ -370,7 +375,7 @@ async fn odd_values_are_refused_or_kept(endpoints: Vec<Endpoint>) {
     for endpoint in endpoints {
         for part in &endpoint.parts {
             for (value, shown) in odd(&part.kind) {
-                let agent = small_agent().await;
+                let agent = small_agent(&endpoint).await;
                 let body = endpoint.modified(part, &value);
                 let (status, text) = ask(&agent.api, endpoint.request, &body).await;
                 let about = format!("{} {:.300}: {status} {text:.300}", endpoint.request, body);
@@ -397,7 +402,7 @@ async fn odd_values_are_refused_or_kept(endpoints: Vec<Endpoint>) {
 async fn null_equals_an_absent_field(endpoints: Vec<Endpoint>) {
     for endpoint in endpoints {
         for part in &endpoint.parts {
-            let agent = small_agent().await;
+            let agent = small_agent(&endpoint).await;
             let body = endpoint.modified(part, &Value::Null);
             let (status, text) = ask(&agent.api, endpoint.request, &body).await;
             let about = format!("{} {body}: {status} {text}", endpoint.request);

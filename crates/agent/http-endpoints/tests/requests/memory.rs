@@ -111,6 +111,13 @@ impl Agent {
         agent
     }
 
+    /// An agent that keeps no services and checks of its own, and is not in the catalog.
+    pub fn without_registrations(routes: &'static [Route]) -> Agent {
+        let cluster = Arc::new(MemoryCluster::new());
+        let api = Api::new(routes, DEFAULT_CONFIG.clone(), cluster, None, parts());
+        Agent { api: Arc::new(api), shutdown: CancellationToken::new(), tasks: JoinSet::new() }
+    }
+
     pub async fn stop(mut self) {
         self.shutdown.cancel();
         while let Some(ended) = self.tasks.join_next().await {

@@ -72,10 +72,13 @@ pub fn put(body: &mut Value, way: &[Way], value: Value, spelling: usize) {
         }
         Way::Entry => entry(body, "key"),
         Way::Field(name, others) => {
-            let spelt = |name: &str| [name.to_owned(), name.to_lowercase(), name.to_uppercase()];
-            let all = std::iter::once(name).chain(others).flat_map(|name| spelt(name));
-            let chosen = all.cycle().nth(spelling).unwrap_or_default();
-            entry(body, &chosen)
+            let names = std::iter::once(name).chain(others);
+            let name = *names.cycle().nth(spelling / 3).unwrap();
+            match spelling % 3 {
+                0 => entry(body, name),
+                1 => entry(body, &name.to_lowercase()),
+                _ => entry(body, &name.to_uppercase()),
+            }
         }
     };
     put(inner, rest, value, spelling);
