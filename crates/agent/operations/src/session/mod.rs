@@ -45,7 +45,7 @@ pub fn refused(why: &Refusal) -> HttpError {
 ///
 /// # Errors
 /// Without a node, or for an invalid behavior or TTL.
-pub fn to_command(request: SessionRequest, ttl_min: Duration) -> Result<SessionCommand, HttpError> {
+fn to_command(request: SessionRequest, ttl_min: Duration) -> Result<SessionCommand, HttpError> {
     if request.node.is_empty() {
         return Err(HttpError::internal(messages::SESSION_MUST_PROVIDE_NODE));
     }
