@@ -50,10 +50,15 @@ pub fn caller(params: &Params, headers: &HeaderMap) -> Caller {
 ///
 /// # Errors
 /// If its token is unknown, or no server can say.
-pub async fn rights(api: &Api, caller: &Caller) -> Result<Rights, HttpError> {
-    match api.security.access.recovery_rights(caller, &api.config.node.name) {
-        Some(rights) => Ok(rights),
-        None => Ok(api.cluster.rights(caller.clone(), Consistency::Stale).await?),
+pub fn rights(
+    api: &Api,
+    caller: &Caller,
+) -> impl Future<Output = Result<Rights, HttpError>> + Send {
+    async move {
+        match api.security.access.recovery_rights(caller, &api.config.node.name) {
+            Some(rights) => Ok(rights),
+            None => Ok(api.cluster.rights(caller.clone(), Consistency::Stale).await?),
+        }
     }
 }
 

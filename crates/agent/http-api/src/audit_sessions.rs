@@ -65,12 +65,14 @@ impl EndingSessions {
     }
 
     /// To be called after the write.
-    pub async fn name_keys(self, api: &Api) {
-        let Some(ending) = self.0 else { return };
-        let Ending { notes, read, since, cause } = *ending;
-        let deletions = api.cluster.read(query::session_deletions(since, cause), read);
-        if let Ok(Ok(deletions)) = Box::pin(timeout(READ_TIME_MAX, deletions)).await {
-            deletions.iter().for_each(|deletion| name(&notes, deletion));
+    pub fn name_keys(self, api: &Api) -> impl Future<Output = ()> + Send {
+        async move {
+            let Some(ending) = self.0 else { return };
+            let Ending { notes, read, since, cause } = *ending;
+            let deletions = api.cluster.read(query::session_deletions(since, cause), read);
+            if let Ok(Ok(deletions)) = Box::pin(timeout(READ_TIME_MAX, deletions)).await {
+                deletions.iter().for_each(|deletion| name(&notes, deletion));
+            }
         }
     }
 }

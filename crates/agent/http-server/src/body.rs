@@ -114,25 +114,27 @@ impl RequestBody {
     /// # Errors
     /// If it is too long, with the text that `too_large` makes of its length and the limit; if it
     /// is too slow, or there is no memory for it.
-    pub async fn read(
+    pub fn read(
         self,
         bytes_max: usize,
         too_large: fn(usize, usize) -> String,
-    ) -> Result<Bytes, BodyError> {
-        let check = |bytes: usize| match bytes > bytes_max {
-            true => Err(BodyError::TooLarge(too_large(bytes, bytes_max))),
-            false => Ok(bytes),
-        };
-        match self {
-            RequestBody::Whole(bytes) => check(bytes.len()).map(|_| bytes),
-            RequestBody::Incoming(incoming) => incoming.read(bytes_max, check).await,
-            RequestBody::Parts(mut parts) => {
-                let mut read = BytesMut::new();
-                while let Some(part) = parts.recv().await {
-                    read.extend_from_slice(&part.map_err(|_| BodyError::EndedEarly)?);
-                    check(read.len())?;
+    ) -> impl Future<Output = Result<Bytes, BodyError>> + Send {
+        async move {
+            let check = |bytes: usize| match bytes > bytes_max {
+                true => Err(BodyError::TooLarge(too_large(bytes, bytes_max))),
+                false => Ok(bytes),
+            };
+            match self {
+                RequestBody::Whole(bytes) => check(bytes.len()).map(|_| bytes),
+                RequestBody::Incoming(incoming) => incoming.read(bytes_max, check).await,
+                RequestBody::Parts(mut parts) => {
+                    let mut read = BytesMut::new();
+                    while let Some(part) = parts.recv().await {
+                        read.extend_from_slice(&part.map_err(|_| BodyError::EndedEarly)?);
+                        check(read.len())?;
+                    }
+                    Ok(read.freeze())
                 }
-                Ok(read.freeze())
             }
         }
     }

@@ -5,6 +5,7 @@
 //! limits.
 
 #![deny(clippy::indexing_slicing, clippy::string_slice)]
+#![allow(clippy::manual_async_fn, reason = "a declared `Send` is proved only once: ADR 42")]
 
 pub mod body;
 pub mod clients;

@@ -43,19 +43,21 @@ impl Budgets {
     ///
     /// # Errors
     /// 429 if no memory becomes free in time.
-    pub async fn reserve_answer(
+    pub fn reserve_answer(
         &self,
         transfer: &Arc<Transfer>,
         bytes: usize,
-    ) -> Result<Option<Reservation>, HttpError> {
-        if bytes <= ANSWER_BYTES_FREE {
-            return Ok(None);
+    ) -> impl Future<Output = Result<Option<Reservation>, HttpError>> + Send {
+        async move {
+            if bytes <= ANSWER_BYTES_FREE {
+                return Ok(None);
+            }
+            let mut reservation = self.answer_reservation(transfer);
+            if reservation.grow_to_within(bytes, ANSWER_ROOM_TIME_MAX).await {
+                return Ok(Some(reservation));
+            }
+            Err(HttpError::busy(ANSWERS_BUSY))
         }
-        let mut reservation = self.answer_reservation(transfer);
-        if reservation.grow_to_within(bytes, ANSWER_ROOM_TIME_MAX).await {
-            return Ok(Some(reservation));
-        }
-        Err(HttpError::busy(ANSWERS_BUSY))
     }
 
     /// A reservation for an answer that the server is about to make. Until the answer is ready, the

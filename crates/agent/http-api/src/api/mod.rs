@@ -217,23 +217,29 @@ impl Api {
         Ok(Rows::of(self.ask(typed.query.into(), options).await?, typed.rows)?)
     }
 
-    pub async fn ask(
+    pub fn ask(
         &self,
         query: Query,
         options: &Options,
-    ) -> Result<Arc<SharedAnswer>, HttpError> {
-        let Some(most) = options.stale_max else {
-            return self.checked(self.cluster.ask(query, options.read.clone()).await?);
-        };
-        let answer = self.checked(self.cluster.ask(query.clone(), options.read.clone()).await?)?;
-        let contact = answer.contact().unwrap_or_else(|| self.cluster.contact());
-        let age_ms = u128::from(contact.last_contact_ms);
-        if age_ms <= most.as_millis() {
-            return Ok(answer);
+    ) -> impl Future<Output = Result<Arc<SharedAnswer>, HttpError>> + Send {
+        async move {
+            let Some(most) = options.stale_max else {
+                return self.checked(self.cluster.ask(query, options.read.clone()).await?);
+            };
+            let answer =
+                self.checked(self.cluster.ask(query.clone(), options.read.clone()).await?)?;
+            let contact = answer.contact().unwrap_or_else(|| self.cluster.contact());
+            let age_ms = u128::from(contact.last_contact_ms);
+            if age_ms <= most.as_millis() {
+                return Ok(answer);
+            }
+            let read = Read {
+                consistency: Consistency::Default,
+                is_cached: false,
+                ..options.read.clone()
+            };
+            self.checked(self.cluster.ask(query, read).await?)
         }
-        let read =
-            Read { consistency: Consistency::Default, is_cached: false, ..options.read.clone() };
-        self.checked(self.cluster.ask(query, read).await?)
     }
 
     /// Refuses an answer whose filter would take too long, and applies `translate_wan_addrs`.
