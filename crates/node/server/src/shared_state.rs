@@ -1,10 +1,10 @@
 //! What the threads of a server share: its newest state, its role, and the waiting queries.
 
 use std::sync::atomic::AtomicUsize;
-use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+use std::sync::{Arc, Mutex, OnceLock, PoisonError, RwLock};
 use std::time::Duration;
 
-use arc_swap::{ArcSwap, ArcSwapOption};
+use arc_swap::ArcSwapOption;
 use tokio::sync::{oneshot, watch};
 use tokio_util::sync::CancellationToken;
 use tribune_base::clock::Clock;
@@ -28,7 +28,8 @@ pub(crate) struct Shared {
     acl: Arc<Resolver>,
     pub authenticator: OnceLock<Box<dyn Authenticator>>,
     pub leader_wait: Duration,
-    view: ArcSwap<View>,
+    /// Each write replaces it. An `ArcSwap` would then have to visit the slots of every thread.
+    view: RwLock<Arc<View>>,
     pub role: watch::Sender<Role>,
     pub cluster: watch::Sender<ClusterTag>,
     pub disk: watch::Sender<DiskHealth>,
@@ -60,7 +61,7 @@ impl Shared {
             acl,
             authenticator: OnceLock::new(),
             leader_wait,
-            view: ArcSwap::from_pointee(view),
+            view: RwLock::new(Arc::new(view)),
             role: watch::Sender::default(),
             cluster: watch::Sender::default(),
             disk: watch::Sender::default(),
@@ -138,11 +139,16 @@ impl ServerAccess for Shared {
     }
 
     fn view(&self) -> Arc<View> {
-        self.view.load_full()
+        Arc::clone(&self.view.read().unwrap_or_else(PoisonError::into_inner))
     }
 
     fn set_view(&self, view: View) {
-        self.view.store(Arc::new(view));
+        let view = Arc::new(view);
+        let mut current = self.view.write().unwrap_or_else(PoisonError::into_inner);
+        let previous = std::mem::replace(&mut *current, view);
+        // To free a state may take long, so release the lock first.
+        drop(current);
+        drop(previous);
     }
 
     fn with_answers<T>(&self, access: impl FnOnce(&mut AnswerCache<SharedAnswer>) -> T) -> T {
