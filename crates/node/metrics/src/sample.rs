@@ -59,10 +59,14 @@ pub(super) fn quantiles(slots: &[Slot; 2]) -> Option<[f64; 3]> {
 pub(super) fn numbers(slot: &Slot) -> Vec<(f64, u64)> {
     let Aggregate { min, max, .. } = slot.aggregate();
     let buckets = slot.buckets.get().into_iter().flatten().enumerate();
-    let numbers = buckets.map(|(at, count)| {
-        (middle_of(at).clamp(min, min.max(max)), count.load(Ordering::Relaxed).into())
-    });
-    numbers.filter(|(_, count)| *count > 0).collect()
+    let mut numbers = Vec::new();
+    for (at, count) in buckets {
+        let count = count.load(Ordering::Relaxed);
+        if count > 0 {
+            numbers.push((middle_of(at).clamp(min, min.max(max)), count.into()));
+        }
+    }
+    numbers
 }
 
 /// The bucket of a number: its power of two and the first three digits after it.
