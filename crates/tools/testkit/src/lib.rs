@@ -25,14 +25,24 @@ pub use self::process::{Ended, Process, command};
 pub fn wait_until(what: &str, mut look: impl FnMut() -> Result<()>) -> Result<Duration> {
     let started = Instant::now();
     loop {
+        let look_started = Instant::now();
         let Err(error) = look() else { return Ok(started.elapsed()) };
         if error.is::<Ended>() || started.elapsed() > WAIT_MAX {
             return Err(error.context(format!("{what}: not within {:?}", started.elapsed())));
         }
-        // Short intervals at first, to measure a start of 25 ms, and longer ones later, to save
-        // processor time.
-        thread::sleep((started.elapsed() / 16).clamp(POLL_MIN, POLL_MAX));
+        thread::sleep(poll_pause(started.elapsed(), look_started.elapsed()));
     }
+}
+
+/// The pause before the next poll. It is short at first, to measure a start of 25 ms, and grows
+/// with the wait.
+///
+/// A slow poll gets a longer pause. It may start a process or ask a debug build on a busy machine,
+/// and would otherwise take the processor from the agents that it waits for.
+fn poll_pause(waited: Duration, poll_time: Duration) -> Duration {
+    let for_wait = (waited / 16).clamp(POLL_MIN, POLL_MAX);
+    let for_cost = (poll_time * SLOW_POLL_FACTOR).min(SLOW_POLL_MAX);
+    for_wait.max(for_cost)
 }
 
 /// Waits until `look` finds a value, as [`wait_until`] does.
@@ -69,3 +79,7 @@ pub fn uninterrupted<T>(mut read: impl FnMut() -> io::Result<T>) -> io::Result<T
 pub const WAIT_MAX: Duration = Duration::from_secs(60);
 const POLL_MIN: Duration = Duration::from_millis(1);
 const POLL_MAX: Duration = Duration::from_millis(20);
+/// Polls take about a tenth of a wait, unless they are very slow.
+const SLOW_POLL_FACTOR: u32 = 10;
+/// A poll may also be slow because an agent holds it, and the next one must not come much too late.
+const SLOW_POLL_MAX: Duration = Duration::from_millis(100);
