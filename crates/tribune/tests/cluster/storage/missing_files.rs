@@ -8,6 +8,7 @@ use tempfile::TempDir;
 use tribune_testkit::Agent;
 use tribune_testkit::http::Answer;
 
+use crate::support::cases::in_parallel;
 use crate::{is_good, program, server, start, stop, temp_dir};
 
 /// A directory of a server that was stopped or killed.
@@ -49,7 +50,7 @@ fn get(agent: &Agent, path: &str) -> (u16, String) {
 
 #[test]
 fn accept_missing_restores_the_identity_of_a_server_from_the_log() {
-    for is_killed in [false, true] {
+    in_parallel(&[false, true], |is_killed| {
         let dir = used(is_killed);
         let dir = dir.path();
         std::fs::remove_file(dir.join("identity.json")).expect("removed");
@@ -61,12 +62,12 @@ fn accept_missing_restores_the_identity_of_a_server_from_the_log() {
         assert!(services.contains("service-19"), "{services}");
         agent.process.kill();
         start(&server(dir));
-    }
+    });
 }
 
 #[test]
 fn a_server_reports_a_missing_log_or_missing_registrations() {
-    for is_killed in [false, true] {
+    in_parallel(&[false, true], |is_killed| {
         let dir = used(is_killed);
         let dir = dir.path();
         let aside = dir.with_extension("aside");
@@ -90,7 +91,7 @@ fn a_server_reports_a_missing_log_or_missing_registrations() {
         assert_eq!(get(&agent, "/v1/kv/k1").0, 404);
         let (_, services) = get(&agent, "/v1/agent/services");
         assert!(services.contains("service-19"), "{services}");
-    }
+    });
 }
 
 #[test]

@@ -11,6 +11,7 @@ use tribune_testkit::http::{Answer, request};
 use tribune_testkit::{Agent, Signal, wait_until, wait_until_equal};
 
 use crate::commands::output;
+use crate::support::cases::in_parallel;
 use crate::{server, start, stop, temp_dir};
 
 /// The formats, each with a directory that a program of that format has made. It has a snapshot,
@@ -37,7 +38,7 @@ const PATIENT: &str = r#"gossip_lan { suspicion_mult = 10000 }
 
 #[test]
 fn a_directory_of_every_format_opens_and_becomes_a_cluster() {
-    for format in FORMATS {
+    in_parallel(FORMATS, |format| {
         let copy = temp_dir();
         copy_tree(&sample(format), copy.path());
         let first = server(copy.path()).config(PATIENT);
@@ -68,7 +69,7 @@ fn a_directory_of_every_format_opens_and_becomes_a_cluster() {
             check(other, format);
             assert_eq!(rows(other), before, "{format}");
         }
-    }
+    });
 }
 
 #[test]
