@@ -282,10 +282,13 @@ mod tests {
             TelemetryConfig { dogstatsd_addr, dogstatsd_tags, ..config() },
             TelemetryConfig { statsite_address, ..config() },
         ];
-        for config in configs {
+        let tasks = configs.map(|config| {
             let (telemetry, shutdown, task) = start(&config);
             shutdown.cancel();
             telemetry.registry().rotate();
+            task
+        });
+        for task in tasks {
             task.await.unwrap();
         }
         let mut bytes = [0; 100];
