@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use tribune_fixtures::log::TestLog;
 use tribune_fixtures::pool::{config, tags};
-use tribune_gossip::MemberStatus;
+use tribune_gossip::{MemberStatus, Timing};
 use tribune_testkit::free_port;
 
 use super::*;
@@ -18,7 +18,16 @@ pub const TIME_MAX: Duration = Duration::from_secs(60);
 fn start(name: &str) -> (Gossip, String) {
     let sockets = GossipSockets::bind(SocketAddr::from(([127, 0, 0, 1], free_port()))).unwrap();
     let address = sockets.address().unwrap();
-    (Gossip::start(sockets, config(name, address), None).unwrap(), address.to_string())
+    // With the defaults, a leave and a failure take four seconds together.
+    let timing = Timing {
+        probe_interval: Duration::from_millis(200),
+        probe_timeout: Duration::from_millis(100),
+        gossip_interval: Duration::from_millis(50),
+        leave_propagate_delay: Duration::from_millis(250),
+        ..Timing::default()
+    };
+    let config = PoolConfig { timing, ..config(name, address) };
+    (Gossip::start(sockets, config, None).unwrap(), address.to_string())
 }
 
 /// Waits until a member has a status; none if it is not listed.
