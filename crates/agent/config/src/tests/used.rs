@@ -136,7 +136,7 @@ fn every_used_key_has_a_reader_outside_of_this_crate() {
         "core/agent-core/src/settings.rs",
     ];
     for used in others {
-        sources.push(fs::read_to_string(crates.join(used)).unwrap());
+        sources.push(Source::new(fs::read_to_string(crates.join(used)).unwrap()));
     }
     let mut unread = BTreeMap::new();
     let mut baselines = BTreeMap::new();
@@ -194,7 +194,7 @@ fn is_read_in_finds_readers_of_a_field() {
         ("config.raft.trailing_logs()", false),
         ("let raft: RaftConfig = Default::default();", false),
     ] {
-        assert_eq!(raft.is_read_in(source), expected, "{source}");
+        assert_eq!(raft.is_read_in(&Source::new(source.to_owned())), expected, "{source}");
     }
 }
 
@@ -213,25 +213,44 @@ impl Field {
     }
 
     /// Whether a file that knows the struct reads a field of this name.
-    fn is_read_in(&self, source: &str) -> bool {
-        has_word(source, &format!(".{}", self.name), &['('])
-            && (has_word(source, &format!(".{}", self.parent), &[])
-                || has_word(source, &self.parent_type, &[]))
+    fn is_read_in(&self, source: &Source) -> bool {
+        source.fields.contains(&self.name)
+            && (source.has_word(&format!(".{}", self.parent)) || source.has_word(&self.parent_type))
     }
 }
 
-/// True if the source has the whole word, not followed by one of these characters.
-fn has_word(source: &str, word: &str, not_before: &[char]) -> bool {
-    let goes_on = |symbol: char| {
-        symbol.is_ascii_alphanumeric() || symbol == '_' || not_before.contains(&symbol)
-    };
-    source.match_indices(word).any(|(at, _)| {
-        let behind = source.get(at + word.len()..).unwrap_or_default();
-        !behind.starts_with(goes_on)
-    })
+/// A file of Rust code.
+struct Source {
+    text: String,
+    /// The names that follow a dot and are not called. They are collected once, because searching
+    /// all files for each key takes seconds.
+    fields: BTreeSet<String>,
 }
 
-fn agent_sources() -> Vec<String> {
+impl Source {
+    fn new(text: String) -> Source {
+        let mut fields = BTreeSet::new();
+        for after_dot in text.split('.').skip(1) {
+            let rest = after_dot.trim_start_matches(is_in_word);
+            if !rest.starts_with('(') {
+                fields.insert(after_dot[..after_dot.len() - rest.len()].to_owned());
+            }
+        }
+        Source { text, fields }
+    }
+
+    /// True if the file contains the word, and not just as the start of a longer one.
+    fn has_word(&self, word: &str) -> bool {
+        let mut matches = self.text.match_indices(word);
+        matches.any(|(at, _)| !self.text[at + word.len()..].starts_with(is_in_word))
+    }
+}
+
+fn is_in_word(symbol: char) -> bool {
+    symbol.is_ascii_alphanumeric() || symbol == '_'
+}
+
+fn agent_sources() -> Vec<Source> {
     let crates = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
     let parts = [
         "agent/agent",
@@ -251,13 +270,8 @@ fn agent_sources() -> Vec<String> {
 }
 
 /// The fields that differ between the two.
-fn difference(
-    base: &BTreeMap<Vec<Field>, String>,
-    other: &BTreeMap<Vec<Field>, String>,
-) -> BTreeSet<Field> {
-    let paths = base.keys().chain(other.keys());
-    let differing = paths.filter(|path| base.get(*path) != other.get(*path));
-    let fields = differing.filter_map(|path| path.last().cloned());
+fn difference(base: &FieldValues, other: &FieldValues) -> BTreeSet<Field> {
+    let fields = base.symmetric_difference(other).filter_map(|(path, _)| path.last().cloned());
     // The agent shows all settings, which is no effect.
     fields.filter(|field| field.name != "settings").collect()
 }
@@ -299,13 +313,16 @@ fn copied_prefixes_are_whole_and_apart() {
     }
 }
 
-/// Every field of a durable server's configuration, by its path, with its value as it is shown.
-fn fields(hcl: &str) -> BTreeMap<Vec<Field>, String> {
+/// The path of each field, with its value as it is shown.
+type FieldValues = BTreeSet<(Vec<Field>, String)>;
+
+/// Every field of a durable server's configuration.
+fn fields(hcl: &str) -> FieldValues {
     try_fields(hcl).unwrap_or_else(|| panic!("refused: {hcl}"))
 }
 
 /// The same; none if the configuration is refused.
-fn try_fields(hcl: &str) -> Option<BTreeMap<Vec<Field>, String>> {
+fn try_fields(hcl: &str) -> Option<FieldValues> {
     let fixed = "server = true data_dir = \"data\" bootstrap_expect = 1";
     let loaded = agent(&["-hcl", fixed, "-hcl", hcl], &[]).ok()?;
     let shown = format!("{:#?}", loaded.config);
@@ -338,13 +355,13 @@ fn try_fields(hcl: &str) -> Option<BTreeMap<Vec<Field>, String>> {
         fields.insert(path.clone(), value.to_owned());
         value_of = Some((depth, path));
     }
-    Some(fields)
+    Some(fields.into_iter().collect())
 }
 
 const SHOWN_INDENT: usize = 4;
 
 /// The files below a folder, without tests.
-fn sources(folder: &Path) -> Vec<String> {
+fn sources(folder: &Path) -> Vec<Source> {
     let mut found = Vec::new();
     for entry in fs::read_dir(folder).unwrap() {
         let path = entry.unwrap().path();
@@ -352,7 +369,7 @@ fn sources(folder: &Path) -> Vec<String> {
         match name.as_str() {
             "tests" | "tests.rs" => {}
             _ if path.is_dir() => found.extend(sources(&path)),
-            _ => found.push(fs::read_to_string(&path).unwrap()),
+            _ => found.push(Source::new(fs::read_to_string(&path).unwrap())),
         }
     }
     found
