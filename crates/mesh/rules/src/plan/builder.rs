@@ -150,7 +150,10 @@ impl<'a> Builder<'a> {
     /// A gateway may listen at other addresses than its registered one, as in Nomad.
     fn add_gateway_bindings(&mut self) {
         let bindings = self.config.gateway_bindings.clone();
-        let keeps_default = bindings.is_empty() || !self.config.gateway_no_default_bind;
+        if bindings.is_empty() {
+            return;
+        }
+        let keeps_default = !self.config.gateway_no_default_bind;
         for listener in std::mem::take(&mut self.plan.listeners) {
             let own_port = listener.address.rsplit(':').next().and_then(|port| port.parse().ok());
             let mut addresses = BTreeSet::new();
