@@ -148,11 +148,16 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
+    use crate::tests::strings_like;
 
     proptest! {
         #[test]
         fn it_reads_and_is_encoded_as_a_map(
-            map in prop::collection::btree_map("[aBé😀]{0,4}", "[ -~é]{0,32}", 0..40),
+            map in prop::collection::btree_map(
+                strings_like("[aBé😀]{0,4}"),
+                strings_like("[ -~é]{0,32}"),
+                0..40,
+            ),
             key in "[aBé😀]{0,4}",
         ) {
             let compact = TextMap::from(map.clone());

@@ -7,6 +7,7 @@ use bytes::Bytes;
 use proptest::collection::vec;
 use proptest::option;
 use proptest::prelude::*;
+use proptest::string::{RegexGeneratorStrategy, string_regex};
 use tribune_api::catalog::rules::KIND_CONNECT_PROXY;
 
 use crate::catalog::{
@@ -33,6 +34,12 @@ use crate::{
 const KEYS: [&str; 5] = ["", "a", "a/b", "a/c", "b"];
 const NODES: [&str; 3] = ["n1", "N2", "n2"];
 const SERVICES: [&str; 2] = ["web", "db"];
+
+/// Strings that match a regular expression. A plain `&str` strategy generates the same strings, but
+/// compiles the expression again for each of them.
+pub(crate) fn strings_like(regex: &str) -> RegexGeneratorStrategy<String> {
+    string_regex(regex).unwrap()
+}
 
 fn key() -> impl Strategy<Value = Key> {
     (0..KEYS.len()).prop_map(|n| Key::from(KEYS[n]))

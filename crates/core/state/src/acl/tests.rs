@@ -3,11 +3,12 @@
 use proptest::prelude::*;
 
 use super::*;
+use crate::tests::strings_like;
 
 fn rule() -> impl Strategy<Value = Rule> {
     let access = prop::sample::select(&[Access::Read, Access::List, Access::Write, Access::Deny]);
     let resource = prop::sample::select(&[Resource::Key, Resource::Node]);
-    (resource, any::<bool>(), "[ab]{0,3}", access)
+    (resource, any::<bool>(), strings_like("[ab]{0,3}"), access)
         .prop_map(|(resource, is_prefix, name, access)| Rule { resource, is_prefix, name, access })
 }
 

@@ -73,6 +73,7 @@ mod tests {
     use super::*;
     use crate::OtherFields;
     use crate::catalog::CatalogTables;
+    use crate::tests::strings_like;
 
     fn sidecar(id: &str, service: &str, upstreams: &[String]) -> ServiceRow {
         let upstreams = upstreams.iter().map(|name| json!({ "DestinationName": name }));
@@ -86,12 +87,17 @@ mod tests {
         }
     }
 
+    /// The id of a sidecar, and its new service and upstreams unless it is removed.
+    fn step() -> impl Strategy<Value = (String, Option<(String, Vec<String>)>)> {
+        let upstreams = prop::collection::vec(strings_like("[aAb]"), 0..3);
+        (strings_like("[1-4]"), prop::option::of((strings_like("[xXy]"), upstreams)))
+    }
+
     proptest! {
         #[test]
-        fn the_callers_are_those_of_the_current_sidecars(steps in prop::collection::vec(
-            ("[1-4]", prop::option::of(("[xXy]", prop::collection::vec("[aAb]", 0..3)))),
-            0..12,
-        )) {
+        fn the_callers_are_those_of_the_current_sidecars(
+            steps in prop::collection::vec(step(), 0..12),
+        ) {
             let (mut tables, mut model) = (CatalogTables::default(), BTreeMap::new());
             for (id, new) in steps {
                 tables.unload_service(&"".into(), &id.as_str().into());

@@ -86,18 +86,19 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
+    use crate::tests::strings_like;
 
     const TAG: &str = "[ab]{0,2}|a tag of more than 15 bytes";
 
     fn address() -> impl Strategy<Value = Address> {
-        ("[0-9.]{0,20}", any::<i64>())
+        (strings_like("[0-9.]{0,20}"), any::<i64>())
             .prop_map(|(address, port)| Address { address: address.into(), port })
     }
 
     proptest! {
         #[test]
         fn it_reads_changes_and_is_encoded_as_a_map(
-            old in btree_map(TAG, address(), 0..4),
+            old in btree_map(strings_like(TAG), address(), 0..4),
             tag in TAG,
             added in address(),
         ) {

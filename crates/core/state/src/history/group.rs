@@ -162,6 +162,7 @@ mod tests {
     use crate::history::{HistoryTables, KeyOrPrefix, Limits};
     use crate::ids::{Key, Tenancy};
     use crate::kv::{KeyChanges, KvTables, Lock, Tombstone};
+    use crate::tests::strings_like;
 
     /// Writes and deletes keys. The value 0 deletes.
     fn write(kv: &mut KvTables, index: Index, writes: &[(String, u8)]) -> KeyChanges {
@@ -210,13 +211,17 @@ mod tests {
         assert_eq!(alive(), 0);
     }
 
+    fn writes() -> impl Strategy<Value = Vec<(String, u8)>> {
+        prop::collection::vec((strings_like("[ab]{1,3}"), 0..3_u8), 1..4)
+    }
+
     proptest! {
         /// Servers of earlier versions have only lists, as does a history that sees no rows.
         #[test]
-        fn notes_in_rows_are_kept_and_dropped_like_lists(entries in prop::collection::vec(
-            (prop::collection::vec(("[ab]{1,3}", 0..3_u8), 1..4), 0..3000_u64, 0..20_u32),
-            20,
-        ), is_by_index: bool) {
+        fn notes_in_rows_are_kept_and_dropped_like_lists(
+            entries in prop::collection::vec((writes(), 0..3000_u64, 0..20_u32), 20),
+            is_by_index: bool,
+        ) {
             let (mut kv, no_rows) = (KvTables::default(), KvTables::default());
             let mut both = [(); 2].map(|()| HistoryTables::default().emptied(Index(0)));
             let mut empty = HistoryTables::default();

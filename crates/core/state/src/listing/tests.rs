@@ -10,6 +10,7 @@ use crate::catalog::{
 };
 use crate::filter::{CHECK, INSTANCE};
 use crate::kv::{KvRow, Lock};
+use crate::tests::strings_like;
 use crate::{Body, Command, Entry, LogIndex, Query, Rights, Stamp, Store, Tenancy};
 
 const STATES: [(&str, Health); 3] =
@@ -42,7 +43,11 @@ fn ask(store: &Store, query: ListQuery) -> Listed {
 proptest! {
     #[test]
     fn pages_of_services_agree_with_a_model(
-        checks in prop::collection::btree_map(("[mN]", "[aB]{0,2}"), 0..3_usize, 0..12),
+        checks in prop::collection::btree_map(
+            (strings_like("[mN]"), strings_like("[aB]{0,2}")),
+            0..3_usize,
+            0..12,
+        ),
         search in "[Ab]?",
         (offset, limit) in (0..4_usize, 0..6_usize),
     ) {
@@ -72,8 +77,8 @@ proptest! {
     #[test]
     fn the_rows_of_a_node_or_a_state_are_those_of_the_whole_list(
         instances in prop::collection::btree_map(
-            ("[mN]{1,2}", "[xY]{1,2}"),
-            ("[aAbB]", "passing|Passing|warning|critical|odd"),
+            (strings_like("[mN]{1,2}"), strings_like("[xY]{1,2}")),
+            (strings_like("[aAbB]"), strings_like("passing|Passing|warning|critical|odd")),
             0..24,
         ),
         node in "[mMnN]{1,2}",
@@ -118,8 +123,8 @@ proptest! {
     #[test]
     fn shortcuts_find_what_a_walk_through_all_rows_finds(
         instances in prop::collection::btree_map(
-            ("[aB]{1,2}", "[xY]{1,2}"),
-            ("[aAbB]", "passing|warning|critical|odd"),
+            (strings_like("[aB]{1,2}"), strings_like("[xY]{1,2}")),
+            (strings_like("[aAbB]"), strings_like("passing|warning|critical|odd")),
             0..12,
         ),
         text in "(@ == [aAbB] (or|or|and) ){0,2}(@ == [aB]|@ != a|not @ == a|# == x)",
@@ -159,7 +164,11 @@ proptest! {
 
     #[test]
     fn pages_of_keys_agree_with_a_model(
-        values in prop::collection::btree_map("p/[ab/]{0,4}", "[aBc]{0,3}", 0..20),
+        values in prop::collection::btree_map(
+            strings_like("p/[ab/]{0,4}"),
+            strings_like("[aBc]{0,3}"),
+            0..20,
+        ),
         search in "[Ab]{0,2}",
         (offset, limit) in (0..4_usize, 0..6_usize),
     ) {
