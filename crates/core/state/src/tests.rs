@@ -11,15 +11,15 @@ use proptest::string::{RegexGeneratorStrategy, string_regex};
 use tribune_api::catalog::rules::KIND_CONNECT_PROXY;
 
 use crate::catalog::{
-    Catalog, CatalogCommand, CatalogQuery, CheckRow, Deregister, NodeRow, Register, ServiceRead,
-    ServiceRow,
+    Catalog, CatalogBody, CatalogCommand, CatalogQuery, CheckRow, Deregister, NodeRow, Register,
+    ServiceRead, ServiceRow,
 };
 use crate::codec::{decode_entry, encode_entry};
 use crate::coordinate::{Coordinate, CoordinateQuery, CoordinateRow};
 use crate::event::Event;
 use crate::filter::{self, Filter};
 use crate::ids::{Index, Key, LogIndex, NodeName, ServiceName, SessionId};
-use crate::kv::{KvCommand, KvQuery, KvSet};
+use crate::kv::{KvBody, KvCommand, KvQuery, KvSet};
 use crate::level::{LEVEL_MAX, Level};
 use crate::session::{Behavior, SessionCommand, SessionCreate, SessionQuery};
 use crate::store::RECOVERY_GAP;
@@ -27,8 +27,8 @@ use crate::system::{AutopilotSet, AutopilotSettings, LeaveReason, ServerRow, Sys
 use crate::txn::{KvOp, TxnCommand, TxnOp, Verb};
 use crate::watch::{Topic, touched};
 use crate::{
-    Command, Entry, Origin, Outcome, Query, Refusal, Restore, RestoreError, Rights, Stamp, Store,
-    TextMap, View,
+    Body, Command, Entry, Origin, Outcome, Query, Refusal, Restore, RestoreError, Rights, Stamp,
+    Store, TextMap, View,
 };
 
 const KEYS: [&str; 5] = ["", "a", "a/b", "a/c", "b"];
@@ -338,12 +338,25 @@ pub(crate) fn fresh() -> Store {
     store
 }
 
-fn answer(view: &View, query: &Query) -> (Index, String) {
-    let answer = view.answer(query, &Rights::All);
-    (answer.index, format!("{:?}", answer.body))
+/// A [`Body`] that can be compared. Formatting is slow, so the large kinds keep their rows.
+#[derive(Debug, PartialEq)]
+enum ComparableBody {
+    Kv(KvBody),
+    Catalog(CatalogBody),
+    Formatted(String),
 }
 
-fn answers(view: &View, queries: &[Query]) -> Vec<(Index, String)> {
+fn answer(view: &View, query: &Query) -> (Index, ComparableBody) {
+    let answer = view.answer(query, &Rights::All);
+    let body = match answer.body {
+        Body::Kv(rows) => ComparableBody::Kv(rows),
+        Body::Catalog(rows) => ComparableBody::Catalog(rows),
+        other => ComparableBody::Formatted(format!("{other:?}")),
+    };
+    (answer.index, body)
+}
+
+fn answers(view: &View, queries: &[Query]) -> Vec<(Index, ComparableBody)> {
     queries.iter().map(|query| answer(view, query)).collect()
 }
 

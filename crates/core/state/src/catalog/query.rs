@@ -104,6 +104,7 @@ impl ServiceRead {
 
 /// One service instance with its node and every check that concerns it.
 #[derive(Clone, Debug, Serialize, Deserialize)]
+#[cfg_attr(test, derive(PartialEq))]
 #[serde(rename_all = "PascalCase")]
 pub struct Instance {
     /// Where it runs.
@@ -128,6 +129,7 @@ impl Instance {
 
 /// One service instance with its node and its status.
 #[derive(Clone, Debug, Serialize, Deserialize)]
+#[cfg_attr(test, derive(PartialEq))]
 #[serde(rename_all = "PascalCase")]
 pub struct InstanceStatus {
     /// Where it runs.
@@ -139,6 +141,7 @@ pub struct InstanceStatus {
 
 /// A node with its services and all its checks.
 #[derive(Clone, Debug, Serialize, Deserialize)]
+#[cfg_attr(test, derive(PartialEq))]
 #[serde(rename_all = "PascalCase")]
 pub struct NodeInfo {
     pub node: Arc<NodeRow>,
@@ -150,6 +153,7 @@ pub struct NodeInfo {
 
 /// The answer to a read of the catalog.
 #[derive(Clone, Debug, Serialize, Deserialize)]
+#[cfg_attr(test, derive(PartialEq))]
 pub enum CatalogBody {
     /// Nodes by name.
     Nodes(Vec<Arc<NodeRow>>),
