@@ -1,5 +1,7 @@
 //! Restores, with a restart after each entry.
 
+use std::sync::LazyLock;
+
 use proptest::prelude::*;
 
 use super::*;
@@ -167,11 +169,16 @@ fn inconsistent_rows_change_nothing() {
     }
 }
 
+static STORE_WITH_LOCK: LazyLock<Store> = LazyLock::new(|| {
+    let mut store = cluster("1", &[("a", "1")]);
+    lock(&mut store, "b", 1);
+    store
+});
+
 proptest! {
     #[test]
     fn a_damaged_byte_gives_a_refusal_or_a_state_that_starts(at: prop::sample::Index, byte: u8) {
-        let mut store = cluster("1", &[("a", "1")]);
-        lock(&mut store, "b", 1);
+        let mut store = STORE_WITH_LOCK.clone();
         let (before, mut all) = (rows_of(&store), Vec::new());
         before.iter().for_each(|row| row.put(&mut all));
         *at.get_mut(&mut all) = byte;

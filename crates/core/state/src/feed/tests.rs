@@ -67,26 +67,41 @@ fn reader(topic: FeedTopic) -> Reader {
     Reader { topic, rows: TopicRows::default(), index: Index(0), position: None }
 }
 
+/// One reader for each topic, with the queries that its rows can answer.
+fn readers_with_queries() -> Vec<(Reader, Vec<Query>)> {
+    let mut readers: Vec<(Reader, Vec<Query>)> = Vec::new();
+    for query in queries() {
+        let Some(topic) = FeedTopic::of(&query) else { continue };
+        match readers.iter().position(|(known, _)| known.topic == topic) {
+            Some(at) => readers[at].1.push(query),
+            None => readers.push((reader(topic), vec![query])),
+        }
+    }
+    readers
+}
+
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(64))]
 
     #[test]
     fn a_view_has_the_answers_and_indexes_of_the_state(steps in vec((command(), 0..8_u8), 0..40)) {
         let mut store = with_cluster();
-        let with_reader = |query| Some((reader(FeedTopic::of(&query)?), query));
-        let mut all = Vec::from_iter(queries().into_iter().filter_map(with_reader));
+        let mut readers = readers_with_queries();
         for (command, step) in steps {
             apply(&mut store, command);
             if step == 0 {
                 store = restored(&store);
             }
             let view = store.view();
-            for (reader, query) in all.iter_mut().filter(|_| step < 5) {
+            for (reader, queries) in readers.iter_mut().filter(|_| step < 5) {
                 reader.follow(&view, true);
-                let answer = view.answer(query, &Rights::All);
-                prop_assert_eq!(bytes(&reader.rows.answer(query).unwrap()), bytes(&answer.body));
-                let indexes = [answer.index, answer.index_without_wait];
-                prop_assert_eq!([reader.index; 2], indexes, "{:?}", query);
+                for query in queries.iter() {
+                    let answer = view.answer(query, &Rights::All);
+                    let body = reader.rows.answer(query).unwrap();
+                    prop_assert_eq!(bytes(&body), bytes(&answer.body));
+                    let indexes = [answer.index, answer.index_without_wait];
+                    prop_assert_eq!([reader.index; 2], indexes, "{:?}", query);
+                }
             }
         }
     }
