@@ -4,7 +4,7 @@
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 
-use serde::de::value::Error;
+use serde::de::value::{Error, U32Deserializer};
 use serde::de::{self, DeserializeSeed, Deserializer, Visitor};
 use serde::forward_to_deserialize_any;
 
@@ -82,9 +82,19 @@ impl Types {
             parts.push(text);
         }
     }
+
+    /// Each read of an enum takes its next variant, so those of nested enums change more slowly.
+    fn next_variant(&self, name: &'static str, variant_count: usize) -> usize {
+        let mut reads = self.reads.borrow_mut();
+        let read_before = reads.entry(name).or_default();
+        let at = *read_before % variant_count;
+        *read_before += 1;
+        at
+    }
 }
 
-/// A deserializer that returns small values and records the requested types.
+/// A deserializer that returns small values and records the requested types. Its generic methods
+/// are compiled for hundreds of types, so they leave the recording to ordinary ones.
 #[derive(Clone, Copy)]
 struct Walk<'w> {
     types: &'w Types,
@@ -95,7 +105,7 @@ struct Walk<'w> {
 macro_rules! plain_types {
     ($($method:ident $visit:ident $value:expr, $name:expr;)*) => {$(
         fn $method<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
-            *self.found.borrow_mut() = $name.to_owned();
+            self.record($name);
             visitor.$visit($value)
         }
     )*};
@@ -133,9 +143,9 @@ impl<'de> Deserializer<'de> for Walk<'_> {
     }
 
     fn deserialize_option<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
-        let read = visitor.visit_some(self)?;
-        self.found.borrow_mut().insert(0, '?');
-        Ok(read)
+        let read = visitor.visit_some(self);
+        self.prepend("?");
+        read
     }
 
     fn deserialize_newtype_struct<V: Visitor<'de>>(
@@ -143,23 +153,25 @@ impl<'de> Deserializer<'de> for Walk<'_> {
         name: &'static str,
         visitor: V,
     ) -> Result<V::Value, Error> {
-        let read = visitor.visit_newtype_struct(self)?;
+        let read = visitor.visit_newtype_struct(self);
         if name == SECRET {
-            self.found.borrow_mut().insert_str(0, "Secret ");
+            self.prepend("Secret ");
         }
-        Ok(read)
+        read
     }
 
     fn deserialize_seq<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
-        let (read, parts) = self.parts(1, |parts| visitor.visit_seq(parts))?;
-        *self.found.borrow_mut() = format!("[{}]", parts.join(", "));
-        Ok(read)
+        let mut parts = Parts::new(self.types, 1);
+        let read = visitor.visit_seq(&mut parts);
+        self.record_parts("[", ", ", "]", &parts);
+        read
     }
 
     fn deserialize_map<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
-        let (read, parts) = self.parts(2, |parts| visitor.visit_map(parts))?;
-        *self.found.borrow_mut() = format!("{{{}}}", parts.join(": "));
-        Ok(read)
+        let mut parts = Parts::new(self.types, 2);
+        let read = visitor.visit_map(&mut parts);
+        self.record_parts("{", ": ", "}", &parts);
+        read
     }
 
     fn deserialize_tuple<V: Visitor<'de>>(
@@ -167,9 +179,10 @@ impl<'de> Deserializer<'de> for Walk<'_> {
         length: usize,
         visitor: V,
     ) -> Result<V::Value, Error> {
-        let (read, parts) = self.parts(length, |parts| visitor.visit_seq(parts))?;
-        *self.found.borrow_mut() = format!("({})", parts.join(", "));
-        Ok(read)
+        let mut parts = Parts::new(self.types, length);
+        let read = visitor.visit_seq(&mut parts);
+        self.record_parts("(", ", ", ")", &parts);
+        read
     }
 
     fn deserialize_tuple_struct<V: Visitor<'de>>(
@@ -187,12 +200,10 @@ impl<'de> Deserializer<'de> for Walk<'_> {
         fields: &'static [&'static str],
         visitor: V,
     ) -> Result<V::Value, Error> {
-        let (read, parts) = self.parts(fields.len(), |parts| visitor.visit_seq(parts))?;
-        for (at, (field, part)) in fields.iter().zip(parts).enumerate() {
-            self.types.part(name, at, format!("{field} {part}"));
-        }
-        name.clone_into(&mut self.found.borrow_mut());
-        Ok(read)
+        let mut parts = Parts::new(self.types, fields.len());
+        let read = visitor.visit_seq(&mut parts);
+        self.record_struct(name, fields, &parts);
+        read
     }
 
     fn deserialize_enum<V: Visitor<'de>>(
@@ -201,50 +212,77 @@ impl<'de> Deserializer<'de> for Walk<'_> {
         variants: &'static [&'static str],
         visitor: V,
     ) -> Result<V::Value, Error> {
-        // The next variant: the variants of nested enums change more slowly.
-        let mut reads = self.types.reads.borrow_mut();
-        let read_before = reads.entry(name).or_default();
-        let at = *read_before % variants.len();
-        *read_before += 1;
-        drop(reads);
-        let inner = RefCell::default();
-        let read = visitor.visit_enum(Variant { at, walk: Walk { found: &inner, ..self } })?;
-        self.types.part(name, at, format!("{}{}", variants[at], inner.take()));
-        name.clone_into(&mut self.found.borrow_mut());
-        Ok(read)
+        let at = self.types.next_variant(name, variants.len());
+        let read = visitor.visit_enum(Variant { at, walk: self });
+        self.record_enum(name, variants, at);
+        read
     }
 }
 
-impl<'w> Walk<'w> {
-    /// Reads a value of several parts, and returns the types of the parts.
-    fn parts<T>(
-        self,
-        length: usize,
-        read: impl FnOnce(&mut Parts<'w>) -> Result<T, Error>,
-    ) -> Result<(T, Vec<String>), Error> {
-        let mut parts = Parts { types: self.types, left: length, found: Vec::new() };
-        let value = read(&mut parts)?;
-        Ok((value, parts.found))
+impl Walk<'_> {
+    fn record(self, type_name: &str) {
+        type_name.clone_into(&mut self.found.borrow_mut());
+    }
+
+    fn prepend(self, text: &str) {
+        self.found.borrow_mut().insert_str(0, text);
+    }
+
+    fn record_parts(self, open: &str, separator: &str, close: &str, parts: &Parts<'_>) {
+        self.record(&format!("{open}{}{close}", parts.type_names().join(separator)));
+    }
+
+    fn record_struct(self, name: &'static str, fields: &[&str], parts: &Parts<'_>) {
+        for (at, field) in parts.with_names(fields).into_iter().enumerate() {
+            self.types.part(name, at, field);
+        }
+        self.record(name);
+    }
+
+    /// The variant has recorded its content just before.
+    fn record_enum(self, name: &'static str, variants: &[&str], at: usize) {
+        self.types.part(name, at, format!("{}{}", variants[at], self.found.take()));
+        self.record(name);
+    }
+
+    fn record_struct_variant(self, fields: &[&str], parts: &Parts<'_>) {
+        self.record(&format!(" {{{}}}", parts.with_names(fields).join(", ")));
     }
 }
 
 /// The parts of a value.
 struct Parts<'w> {
     types: &'w Types,
-    left: usize,
-    found: Vec<String>,
+    /// The type of each part.
+    found: Vec<RefCell<String>>,
+    read_count: usize,
 }
 
-impl Parts<'_> {
+impl<'w> Parts<'w> {
+    fn new(types: &'w Types, length: usize) -> Parts<'w> {
+        Parts { types, found: vec![RefCell::default(); length], read_count: 0 }
+    }
+
+    fn next_walk(&mut self) -> Option<Walk<'_>> {
+        let found = self.found.get(self.read_count)?;
+        self.read_count += 1;
+        Some(Walk { types: self.types, found })
+    }
+
     fn next<'de, S: DeserializeSeed<'de>>(&mut self, seed: S) -> Result<Option<S::Value>, Error> {
-        if self.left == 0 {
-            return Ok(None);
+        match self.next_walk() {
+            Some(walk) => seed.deserialize(walk).map(Some),
+            None => Ok(None),
         }
-        self.left -= 1;
-        let found = RefCell::default();
-        let value = seed.deserialize(Walk { types: self.types, found: &found })?;
-        self.found.push(found.take());
-        Ok(Some(value))
+    }
+
+    fn type_names(&self) -> Vec<String> {
+        self.found[..self.read_count].iter().map(|found| found.borrow().clone()).collect()
+    }
+
+    fn with_names(&self, fields: &[&str]) -> Vec<String> {
+        let pairs = fields.iter().zip(self.type_names());
+        pairs.map(|(field, type_name)| format!("{field} {type_name}")).collect()
     }
 }
 
@@ -280,13 +318,18 @@ struct Variant<'w> {
     walk: Walk<'w>,
 }
 
+impl Variant<'_> {
+    fn number(&self) -> U32Deserializer<Error> {
+        U32Deserializer::new(u32::try_from(self.at).unwrap())
+    }
+}
+
 impl<'de> de::EnumAccess<'de> for Variant<'_> {
     type Error = Error;
     type Variant = Self;
 
     fn variant_seed<V: DeserializeSeed<'de>>(self, seed: V) -> Result<(V::Value, Self), Error> {
-        let at = u32::try_from(self.at).map_err(de::Error::custom)?;
-        Ok((seed.deserialize(de::value::U32Deserializer::new(at))?, self))
+        Ok((seed.deserialize(self.number())?, self))
     }
 }
 
@@ -298,9 +341,9 @@ impl<'de> de::VariantAccess<'de> for Variant<'_> {
     }
 
     fn newtype_variant_seed<T: DeserializeSeed<'de>>(self, seed: T) -> Result<T::Value, Error> {
-        let value = seed.deserialize(self.walk)?;
-        self.walk.found.borrow_mut().insert(0, ' ');
-        Ok(value)
+        let value = seed.deserialize(self.walk);
+        self.walk.prepend(" ");
+        value
     }
 
     fn tuple_variant<V: Visitor<'de>>(self, length: usize, visitor: V) -> Result<V::Value, Error> {
@@ -312,10 +355,9 @@ impl<'de> de::VariantAccess<'de> for Variant<'_> {
         fields: &'static [&'static str],
         visitor: V,
     ) -> Result<V::Value, Error> {
-        let (value, parts) = self.walk.parts(fields.len(), |parts| visitor.visit_seq(parts))?;
-        let parts = fields.iter().zip(parts).map(|(field, part)| format!("{field} {part}"));
-        let parts: Vec<String> = parts.collect();
-        *self.walk.found.borrow_mut() = format!(" {{{}}}", parts.join(", "));
-        Ok(value)
+        let mut parts = Parts::new(self.walk.types, fields.len());
+        let read = visitor.visit_seq(&mut parts);
+        self.walk.record_struct_variant(fields, &parts);
+        read
     }
 }
