@@ -24,6 +24,7 @@ use crate::filter::Budget;
 use crate::ids::{Index, NodeName, ServiceName};
 use crate::query::ReadIndexes;
 use crate::store::Tables;
+use crate::table::section;
 
 /// The answer to a read, without its indexes.
 pub(crate) fn body(tables: &Tables, query: &CatalogQuery, rights: &RowFilter<'_>) -> CatalogBody {
@@ -348,11 +349,11 @@ impl Reading<'_> {
         let includes_passing =
             state == STATE_ANY || state.eq_ignore_ascii_case(CheckStatus::Passing.as_str());
         let (tables, nodes) = (self.tables, self.nodes_of_filter());
-        let rows: Box<dyn Iterator<Item = _>> = match (&nodes, includes_passing) {
-            (Some(nodes), true) => Box::new(nodes.iter().flat_map(|node| tables.checks_on(node))),
-            (Some(nodes), false) => Box::new(nodes.iter().flat_map(|node| tables.failing_on(node))),
-            (None, true) => Box::new(tables.all_checks()),
-            (None, false) => Box::new(tables.failing_checks().map(|(_, row)| row)),
+        let rows = match (&nodes, includes_passing) {
+            (Some(nodes), true) => section(nodes.iter().flat_map(|node| tables.checks_on(node))),
+            (Some(nodes), false) => section(nodes.iter().flat_map(|node| tables.failing_on(node))),
+            (None, true) => section(tables.all_checks()),
+            (None, false) => section(tables.failing_checks().map(|(_, row)| row)),
         };
         self.checks(rows.filter(is_wanted))
     }

@@ -2,23 +2,21 @@
 
 use super::{CopiedRow, CopyScope, RowId};
 use crate::store::Tables;
+use crate::table::{Section, section};
 
-pub(crate) fn find_rows<'a>(
-    tables: &'a Tables,
-    scope: &'a CopyScope,
-) -> Box<dyn Iterator<Item = CopiedRow> + 'a> {
+pub(crate) fn find_rows<'a>(tables: &'a Tables, scope: &'a CopyScope) -> Section<'a, CopiedRow> {
     match scope {
         CopyScope::Access | CopyScope::Policies => {
             let global = tables.acl.all().filter(|row| row.is_global());
             let has_tokens = *scope == CopyScope::Access;
             let wanted = global.filter(move |row| has_tokens || row.token().is_none());
-            Box::new(wanted.cloned().map(CopiedRow::Acl))
+            section(wanted.cloned().map(CopiedRow::Acl))
         }
         CopyScope::Entries => {
             let entries = tables.connect.mesh.entries.list("");
-            Box::new(entries.into_iter().cloned().map(CopiedRow::Entry))
+            section(entries.into_iter().cloned().map(CopiedRow::Entry))
         }
-        CopyScope::Keys(prefix) => Box::new(tables.kv.under(prefix).cloned().map(CopiedRow::Key)),
+        CopyScope::Keys(prefix) => section(tables.kv.under(prefix).cloned().map(CopiedRow::Key)),
     }
 }
 

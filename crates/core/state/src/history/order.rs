@@ -7,7 +7,7 @@ use std::marker::PhantomData;
 use std::sync::Arc;
 
 use crate::ids::Index;
-use crate::table::{Order, RowSet};
+use crate::table::{Order, RowSet, section};
 
 /// The sort key of a key's history: the date and index of its oldest change, and its name. A
 /// smaller value is older.
@@ -80,11 +80,10 @@ impl<T: HasAge> OldestFirst<T> {
     }
 
     pub fn iter(&self) -> impl Iterator<Item = &Arc<T>> {
-        let (by_date, by_index) = match self {
-            OldestFirst::ByDate(rows) => (Some(rows.iter()), None),
-            OldestFirst::ByIndex(rows) => (None, Some(rows.iter())),
-        };
-        by_date.into_iter().flatten().chain(by_index.into_iter().flatten())
+        match self {
+            OldestFirst::ByDate(rows) => section(rows.iter()),
+            OldestFirst::ByIndex(rows) => section(rows.iter()),
+        }
     }
 }
 

@@ -12,7 +12,7 @@ use crate::age::RowAges;
 use crate::authorship::{Authorship, Creation};
 use crate::ids::{Index, Key};
 use crate::kv::{KeyChanges, KvRow, KvTables};
-use crate::table::{Tree, compare_by_key};
+use crate::table::{Tree, compare_by_key, section};
 
 /// Each write compares its key with all rules.
 pub(super) const RULES_MAX: usize = 64;
@@ -416,7 +416,14 @@ impl HistoryTables {
             .iter()
             .flat_map(Group::created)
             .filter_map(|row| Some(HistoryRow::Change(row.key_owned(), first_change(row)?)));
-        rules.chain(gaps).chain(restores).chain(changes).chain(created)
+        let sections = vec![
+            section(rules),
+            section(gaps),
+            section(restores),
+            section(changes),
+            section(created),
+        ];
+        sections.into_iter().flatten()
     }
 
     /// Adds a row, after all keys; false if it is out of order or beyond a limit.

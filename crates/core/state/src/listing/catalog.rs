@@ -24,6 +24,7 @@ use crate::feed::{Row, TopicRows};
 use crate::filter::Budget;
 use crate::ids::{NodeName, ServiceName};
 use crate::table::seconds_of;
+use crate::table::{Section, section};
 
 /// The tags of a row, and the instances of a service from which they are taken.
 const TAGS_MAX: usize = 8;
@@ -284,10 +285,10 @@ impl<'a> Listing<'a> {
         };
         let wants_flapping = self.query.status == Some(StatusSelection::Flapping);
         let skips_passing = nodes.is_none() && self.only_counts_passing();
-        let rows: Box<dyn Iterator<Item = &Arc<CheckRow>> + '_> = match &nodes {
-            Some(nodes) => Box::new(nodes.iter().flat_map(|node| self.tables.checks_on(node))),
-            None if skips_passing => Box::new(self.tables.failing_checks().map(|(_, row)| row)),
-            None => Box::new(self.tables.checks.iter()),
+        let rows = match &nodes {
+            Some(nodes) => section(nodes.iter().flat_map(|node| self.tables.checks_on(node))),
+            None if skips_passing => section(self.tables.failing_checks().map(|(_, row)| row)),
+            None => section(self.tables.checks.iter()),
         };
         let rows = rows.filter(|row| {
             of_service(row)
@@ -352,9 +353,9 @@ impl<'a> Listing<'a> {
         matches: impl Fn(&ServiceRow) -> bool,
     ) -> impl Iterator<Item = &'a Arc<ServiceRow>> {
         let node = self.query.node.as_ref();
-        let rows: Box<dyn Iterator<Item = &'a Arc<ServiceRow>> + 'a> = match (service, node) {
-            (Some(service), _) => Box::new(self.tables.instances(service)),
-            (None, Some(node)) => Box::new(self.instances_on(node).into_iter()),
+        let rows: Section<'a, &'a Arc<ServiceRow>> = match (service, node) {
+            (Some(service), _) => section(self.tables.instances(service)),
+            (None, Some(node)) => section(self.instances_on(node)),
             (None, None) => self.candidates(),
         };
         let node = node.map(|node| Folded(node.as_str()));
@@ -367,14 +368,14 @@ impl<'a> Listing<'a> {
     }
 
     /// The instances to visit. If the filter requires certain services, all others are skipped.
-    fn candidates(&self) -> Box<dyn Iterator<Item = &'a Arc<ServiceRow>> + 'a> {
+    fn candidates(&self) -> Section<'a, &'a Arc<ServiceRow>> {
         let (tables, filter) = (self.tables, self.query.filter.as_ref().filter(|_| self.shows_all));
         let Some(names) = filter.and_then(|filter| filter.possible_values(&["Service", "Service"]))
         else {
-            return Box::new(tables.all_instances());
+            return section(tables.all_instances());
         };
         let names = names.into_iter().map(|name| ServiceName::from(name).folded());
-        Box::new(names.collect_set().into_iter().flat_map(|name| tables.instances(&name)))
+        section(names.collect_set().into_iter().flat_map(|name| tables.instances(&name)))
     }
 
     /// The instances on a node, by service and id.

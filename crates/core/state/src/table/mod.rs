@@ -23,7 +23,7 @@ use equivalent::{Comparable, Equivalent};
 pub(crate) use self::map::Table;
 pub(crate) use self::queue::Queue;
 pub(crate) use self::read_ahead::read_ahead;
-pub(crate) use self::section::section;
+pub(crate) use self::section::{Section, section};
 pub(crate) use self::set::Set;
 pub(crate) use self::tree::Tree;
 

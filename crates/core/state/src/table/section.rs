@@ -1,13 +1,21 @@
-//! Lazy lists of the rows of many tables, for snapshots and backups.
+//! Lazy lists of the rows of many tables, for snapshots, backups and listings.
 //!
 //! A long series of calls to `chain` compiles each adapter again for each link. A vector of boxed
 //! sections, flattened, gives the same items with one set of adapters.
 
+use std::iter::{self, FromFn};
+
+/// A boxed iterator. A `Box<dyn Iterator>` would also compile `size_hint`, `nth` and `advance_by`
+/// for each iterator that is put into it.
+pub(crate) type Section<'a, T> = FromFn<Box<dyn FnMut() -> Option<T> + 'a>>;
+
 /// The rows of one table, within a list of many.
-pub(crate) fn section<'a, I>(rows: I) -> Box<dyn Iterator<Item = I::Item> + 'a>
+pub(crate) fn section<'a, I>(rows: I) -> Section<'a, I::Item>
 where
     I: IntoIterator,
     I::IntoIter: 'a,
 {
-    Box::new(rows.into_iter())
+    let mut rows = rows.into_iter();
+    let next: Box<dyn FnMut() -> Option<I::Item> + 'a> = Box::new(move || rows.next());
+    iter::from_fn(next)
 }
