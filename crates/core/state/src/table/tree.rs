@@ -92,7 +92,7 @@ impl<T: Clone + Ord> Tree<T> {
         self.len += usize::from(old.is_none());
         if self.root.items().len() > NODE_ITEMS_MAX {
             let children = regrouped(slice::from_ref(&self.root)).into_boxed_slice();
-            let firsts = firsts_of(&children).collect();
+            let firsts = firsts_of(&children).into();
             self.root = Node::Branch(Arc::new(Branch { firsts, children }));
         }
         old
@@ -173,6 +173,17 @@ enum Node<T> {
 }
 
 impl<T> Node<T> {
+    /// A leaf if there are no children.
+    fn new(items: &[T], children: &[Node<T>]) -> Node<T>
+    where
+        T: Clone,
+    {
+        if children.is_empty() {
+            return Node::Leaf(items.into());
+        }
+        Node::Branch(Arc::new(Branch { firsts: items.into(), children: children.into() }))
+    }
+
     /// The items of a leaf, or the first item of each child.
     fn items(&self) -> &[T] {
         match self {
@@ -201,7 +212,7 @@ impl<T: Clone + Ord> Node<T> {
                 Arc::make_mut(items).get_mut(at).map(|old| mem::replace(old, item))
             }
             (Node::Leaf(items), Err(at)) => {
-                *items = spliced(items, at..at, [item]);
+                *items = spliced(items, at..at, Some(item));
                 None
             }
         }
@@ -215,7 +226,7 @@ impl<T: Clone + Ord> Node<T> {
             }
             (Node::Leaf(items), Ok(at)) => {
                 let old = items.get(at).cloned();
-                *items = spliced(items, at..at + 1, []);
+                *items = spliced(items, at..at + 1, None);
                 old
             }
             (Node::Leaf(_), Err(_)) => None,
@@ -258,39 +269,52 @@ impl<T: Clone> Branch<T> {
 
     fn regroup(&mut self, children: Range<usize>) {
         let new = regrouped(self.children.get(children.clone()).unwrap_or_default());
-        self.firsts = spliced(&self.firsts, children.clone(), firsts_of(&new));
-        self.children = spliced(&self.children, children, new);
+        self.firsts = replaced(&self.firsts, children.clone(), &firsts_of(&new)).into();
+        self.children = replaced(&self.children, children, &new).into_boxed_slice();
     }
 }
 
 /// The content of neighbouring nodes as one node, or as two halves if it is too much for one.
 fn regrouped<T: Clone>(nodes: &[Node<T>]) -> Vec<Node<T>> {
-    let items = Vec::from_iter(nodes.iter().flat_map(Node::items).cloned());
-    let children = Vec::from_iter(nodes.iter().flat_map(Node::children).cloned());
-    let size = if items.len() > NODE_ITEMS_MAX { items.len().div_ceil(2) } else { NODE_ITEMS_MAX };
-    let mut children = children.chunks(size);
-    let node = |items: &[T]| match children.next() {
-        Some(children) => {
-            Node::Branch(Arc::new(Branch { firsts: items.into(), children: children.into() }))
+    let (mut items, mut children) = (Vec::new(), Vec::new());
+    for node in nodes {
+        items.extend_from_slice(node.items());
+        children.extend_from_slice(node.children());
+    }
+    if items.len() <= NODE_ITEMS_MAX {
+        return vec![Node::new(&items, &children)];
+    }
+    let (left_items, right_items) = items.split_at(items.len().div_ceil(2));
+    let (left_children, right_children) = children.split_at(children.len().div_ceil(2));
+    vec![Node::new(left_items, left_children), Node::new(right_items, right_children)]
+}
+
+fn firsts_of<T: Clone>(nodes: &[Node<T>]) -> Vec<T> {
+    let mut firsts = Vec::with_capacity(nodes.len());
+    for node in nodes {
+        if let Some(first) = node.items().first() {
+            firsts.push(first.clone());
         }
-        None => Node::Leaf(items.into()),
-    };
-    items.chunks(size).map(node).collect()
+    }
+    firsts
 }
 
-fn firsts_of<T: Clone>(nodes: &[Node<T>]) -> impl Iterator<Item = T> {
-    nodes.iter().filter_map(|node| node.items().first()).cloned()
-}
-
-/// A copy of `all` with `new` in place of a range.
-fn spliced<T: Clone, C: FromIterator<T>>(
-    all: &[T],
-    range: Range<usize>,
-    new: impl IntoIterator<Item = T>,
-) -> C {
+/// A copy of a leaf with `new` in place of a range. Most writes need one, so it allocates once.
+fn spliced<T: Clone>(all: &[T], range: Range<usize>, new: Option<T>) -> Arc<[T]> {
     let before = all.get(..range.start).unwrap_or_default();
     let after = all.get(range.end..).unwrap_or_default();
     before.iter().cloned().chain(new).chain(after.iter().cloned()).collect()
+}
+
+/// A copy of a list of a branch with `new` in place of a range.
+fn replaced<T: Clone>(all: &[T], range: Range<usize>, new: &[T]) -> Vec<T> {
+    let before = all.get(..range.start).unwrap_or_default();
+    let after = all.get(range.end..).unwrap_or_default();
+    let mut copy = Vec::with_capacity(before.len() + new.len() + after.len());
+    copy.extend_from_slice(before);
+    copy.extend_from_slice(new);
+    copy.extend_from_slice(after);
+    copy
 }
 
 /// As `binary_search_by`, which makes more comparisons to avoid jumps. Here each one reads a row.
