@@ -14,7 +14,6 @@ use crate::ids::{Index, Key};
 use crate::kv::{self, KvRow, KvTables};
 use crate::level::{LEVEL_EXPIRY, LEVEL_MESH};
 use crate::store::{Tables, Writer};
-use crate::table::seconds_of;
 use crate::{push, session};
 
 /// Replaces the tables of users. Later indexes are above `highest`, and above all earlier ones.
@@ -32,7 +31,7 @@ pub(super) fn all(writer: &mut Writer<'_>, staged: Tables, highest: Index) {
     // A lock that its holder loses has its lock delay.
     for row in tables.sessions.iter() {
         let is_lost = |key: &&Key| staged.kv.lock(key).session != Some(row.id);
-        let released = seconds_of(&tables.kv.held, row.id).filter(is_lost).cloned().collect();
+        let released = tables.kv.held.seconds_of(row.id).filter(is_lost).cloned().collect();
         events.push(session::ended(row, released));
     }
     events.extend(staged.sessions.iter().map(|row| session::begun(row.id)));

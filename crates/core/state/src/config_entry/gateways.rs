@@ -1,6 +1,6 @@
 //! How entries change reads of the catalog: a gateway's instances stand in for its services.
 
-use std::collections::BTreeSet;
+use tribune_sorted::SortedSet;
 
 use super::{EntryRow, WILDCARD, kind};
 use crate::catalog::{Catalog, CatalogQuery};
@@ -72,7 +72,7 @@ pub(crate) fn topics(tables: &Tables, query: &CatalogQuery) -> Vec<Topic> {
     let mut topics = query.topics(&tables.catalog);
     if let Some(names) = dependencies(tables, query) {
         topics.push(Topic::Gateways);
-        let mut known: BTreeSet<Topic> = topics.iter().cloned().collect();
+        let mut known: SortedSet<Topic> = topics.iter().cloned().collect();
         for topic in names.into_iter().map(Topic::Service) {
             if known.insert(topic.clone()) {
                 topics.push(topic);

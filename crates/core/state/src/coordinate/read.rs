@@ -1,10 +1,10 @@
 //! What reads coordinates; every answer carries the index of the whole table.
 
 use std::cmp::Ordering;
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
+use tribune_ordering::Order;
 
 use super::rows::{CoordinateRow, CoordinateTables};
 use crate::ids::{Index, NodeName};
@@ -45,15 +45,31 @@ pub fn sort_near<T>(
     if origins.is_empty() {
         return;
     }
-    let mut known: BTreeMap<NodeName, f64> = BTreeMap::new();
-    for row in rows.iter() {
-        let node = node_of(row).folded();
-        let there = node.clone();
-        known.entry(node).or_insert_with(|| distance_s(tables, &origins, &there));
-    }
-    let far = |row: &T| known.get(&node_of(row).folded()).copied().unwrap_or(f64::INFINITY);
-    rows.sort_by(|a, b| far(a).partial_cmp(&far(b)).unwrap_or(Ordering::Equal));
+    rows.order_by_cached_key(|row| Distance(distance_s(tables, &origins, node_of(row))));
 }
+
+/// A number of seconds, as a sort key.
+struct Distance(f64);
+
+impl Ord for Distance {
+    fn cmp(&self, other: &Self) -> Ordering {
+        self.0.partial_cmp(&other.0).unwrap_or(Ordering::Equal)
+    }
+}
+
+impl PartialOrd for Distance {
+    fn partial_cmp(&self, other: &Self) -> Option<Ordering> {
+        Some(self.cmp(other))
+    }
+}
+
+impl PartialEq for Distance {
+    fn eq(&self, other: &Self) -> bool {
+        self.cmp(other).is_eq()
+    }
+}
+
+impl Eq for Distance {}
 
 /// The distance within a segment that both are in; infinite if there is none.
 fn distance_s(tables: &CoordinateTables, from: &[&Arc<CoordinateRow>], to: &NodeName) -> f64 {

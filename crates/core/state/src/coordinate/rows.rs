@@ -5,7 +5,7 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use crate::ids::{Index, NodeName};
-use crate::table::{HotTable, rows_of};
+use crate::table::Table;
 
 /// How many dimensions a coordinate has.
 pub const DIMENSIONS: usize = 8;
@@ -73,7 +73,7 @@ pub struct CoordinateRow {
 /// The coordinates by node and segment.
 #[derive(Clone, Debug, Default)]
 pub struct CoordinateTables {
-    rows: HotTable<(NodeName, String), Arc<CoordinateRow>>,
+    rows: Table<(NodeName, String), Arc<CoordinateRow>>,
     /// The index of the last change.
     pub(crate) index: Index,
 }
@@ -81,12 +81,14 @@ pub struct CoordinateTables {
 impl CoordinateTables {
     /// Every coordinate, by node.
     pub fn iter(&self) -> impl Iterator<Item = &Arc<CoordinateRow>> {
-        self.rows.iter().map(|(_, row)| row)
+        self.rows.values()
     }
 
     /// The coordinates of a node, by segment.
     pub fn of(&self, node: &NodeName) -> impl Iterator<Item = &Arc<CoordinateRow>> + use<'_> {
-        rows_of(&self.rows, node.folded())
+        let start = (node.folded(), String::new());
+        let rows = self.rows.starting_at(&start);
+        rows.map_while(move |((name, _), row)| (*name == start.0).then_some(row))
     }
 
     /// Puts a row in place.

@@ -5,10 +5,10 @@
 //! epoch and an index name one write, everywhere.
 //! Source: Preguiça et al., "Dotted Version Vectors" (2010).
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
-use tribune_ordering::CollectOrdered;
+use tribune_sorted::SortedSet;
 
 use super::{CopyScope, RowFamily, RowId};
 use crate::Index;
@@ -115,7 +115,8 @@ impl Lineage {
 
     /// True if both have seen writes of the same era: they belong to one federation.
     pub fn is_related_to(&self, other: &Lineage) -> bool {
-        !self.eras().is_disjoint(&other.eras())
+        let other_eras = other.eras();
+        self.eras().iter().any(|era| other_eras.contains(era))
     }
 
     /// True if it has seen all writes that the other has, of whichever rows.
@@ -166,7 +167,7 @@ impl Lineage {
         self.0.iter()
     }
 
-    fn eras(&self) -> BTreeSet<Era> {
-        self.0.values().flat_map(Knowledge::ends).map(EpochIndex::era).collect_set()
+    fn eras(&self) -> SortedSet<Era> {
+        self.0.values().flat_map(Knowledge::ends).map(EpochIndex::era).collect()
     }
 }

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
-use tribune_ordering::CollectOrdered;
+use tribune_sorted::SortedSet;
 
 use super::{
     CopiedRow, CopyScope, CopyTables, EpochIndex, IntentionId, Lineage, Ownership, RowChange,
@@ -298,7 +298,7 @@ fn adopt(writer: &mut Writer<'_>, rows: &[CopiedRow], ids: &[RowId]) -> Result<(
     }
     ids.iter().for_each(|id| delete(writer, id));
     // A row that comes later gives its name up, so two can swap theirs.
-    let mut later = rows.iter().map(CopiedRow::id).collect_set();
+    let mut later: SortedSet<RowId> = rows.iter().map(CopiedRow::id).collect();
     for row in rows {
         later.remove(&row.id());
         if let CopiedRow::Acl(row) = row

@@ -10,7 +10,7 @@ use uuid::Uuid;
 use crate::authorship::CreationSlot;
 use crate::backup::BackupBytes;
 use crate::ids::{Index, Key, SessionId, Tenancy};
-use crate::table::{HotSet, HotTable, Tree, compare_by_key, read_ahead};
+use crate::table::{HotSet, HotTable, Set, Tree, compare_by_key, read_ahead};
 
 /// One key with its value.
 ///
@@ -233,7 +233,7 @@ pub struct KvTables {
     /// The same by index, to find the oldest.
     tombstones_by_index: HotSet<(Index, Key)>,
     /// The locks of each session.
-    pub(crate) held: HotSet<(SessionId, Key)>,
+    pub(crate) held: Set<(SessionId, Key)>,
     /// The index of the newest change of the whole table, deletions included.
     pub(crate) index: Index,
     /// The smallest index of any prefix: it rises when tombstones are reaped and at a restore.

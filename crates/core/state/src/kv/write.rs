@@ -14,7 +14,6 @@ use crate::event::Event;
 use crate::ids::{Index, Key, SessionId, Tenancy};
 use crate::outcome::{Outcome, Refusal};
 use crate::store::Writer;
-use crate::table::seconds_of;
 
 /// The value and flags of a write.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -194,7 +193,7 @@ fn put(writer: &mut Writer<'_>, key: &Key, mut row: KvRow) {
 
 /// Releases or deletes every key that a session holds, and returns those keys.
 pub(crate) fn release_all(writer: &mut Writer<'_>, session: SessionId, delete: bool) -> Vec<Key> {
-    let keys: Vec<Key> = seconds_of(&writer.tables.kv.held, session).cloned().collect();
+    let keys: Vec<Key> = writer.tables.kv.held.seconds_of(session).cloned().collect();
     for key in &keys {
         if delete {
             self::delete(writer, key, None);
