@@ -10,12 +10,14 @@ use serde::{Deserialize, Serialize};
 #[derive(
     Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
 )]
+#[serde(transparent)]
 pub struct LogIndex(pub u64);
 
 /// The index that clients see: the log position plus the replicated `index_base`, below 2^53.
 #[derive(
     Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
 )]
+#[serde(transparent)]
 pub struct Index(pub u64);
 
 /// A namespace and partition, interned; only the default exists today. Its place in stored data and
@@ -23,6 +25,7 @@ pub struct Index(pub u64);
 #[derive(
     Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
 )]
+#[serde(transparent)]
 pub struct Tenancy(pub u32);
 
 /// A KV key or prefix: bytes, since real keys are not always UTF-8.
@@ -39,6 +42,7 @@ pub struct Tenancy(pub u32);
     derive_more::AsRef,
     derive_more::Display,
 )]
+#[serde(transparent)]
 #[as_ref([u8])]
 // Keys print as text, with bytes that are not UTF-8 replaced.
 #[derive(derive_more::Debug)]
@@ -87,12 +91,14 @@ impl From<&str> for Key {
     Deserialize,
     derive_more::Display,
 )]
+#[serde(transparent)]
 pub struct SessionId(pub uuid::Uuid);
 
 macro_rules! name_type {
     ($(#[$doc:meta])* $name:ident) => {
         $(#[$doc])*
         #[derive(Clone, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+        #[serde(transparent)]
         pub struct $name(EcoString);
 
         impl $name {

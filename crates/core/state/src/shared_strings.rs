@@ -22,6 +22,7 @@ pub type Tags = Arc<[String]>;
 /// The registered fields that the state does not use, as a JSON object with the names of the API.
 /// Empty if all of them have their defaults.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(transparent)]
 pub struct OtherFields(pub Arc<str>);
 
 impl OtherFields {

@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 
 /// The number of calls in each bucket that has any, the fastest first.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(transparent)]
 pub struct Latencies(Vec<(u8, u32)>);
 
 impl Latencies {

@@ -21,6 +21,7 @@ pub const UNKNOWN_EPOCH: u64 = 0;
 
 /// The epochs in which a datacenter has written, each with its first index, oldest first.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(transparent)]
 pub struct Epochs(pub(super) Vec<EpochIndex>);
 
 impl Epochs {

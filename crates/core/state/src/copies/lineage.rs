@@ -62,6 +62,7 @@ pub struct RowVersion {
 
 /// The last index of each epoch whose writes are known.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(transparent)]
 pub struct Knowledge(pub BTreeMap<u64, Index>);
 
 impl Knowledge {
@@ -95,6 +96,7 @@ impl Knowledge {
 
 /// The writes that a datacenter has seen, for each set of rows.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(transparent)]
 pub struct Lineage(BTreeMap<CopyScope, Knowledge>);
 
 impl Lineage {

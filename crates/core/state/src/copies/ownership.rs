@@ -40,6 +40,7 @@ pub struct Claim {
 
 /// Proves that the author of a claim knows the secret of a token, without showing the secret.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(transparent)]
 pub struct Voucher([u8; 32]);
 
 impl Claim {
