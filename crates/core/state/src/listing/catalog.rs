@@ -23,8 +23,7 @@ use crate::catalog::{
 use crate::feed::{Row, TopicRows};
 use crate::filter::Budget;
 use crate::ids::{NodeName, ServiceName};
-use crate::table::seconds_of;
-use crate::table::{Section, section};
+use crate::table::{Section, seconds_of, section};
 
 /// The tags of a row, and the instances of a service from which they are taken.
 const TAGS_MAX: usize = 8;
