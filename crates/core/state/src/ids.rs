@@ -124,7 +124,7 @@ macro_rules! name_type {
             /// The name in lower case, the form in which rows are found.
             #[must_use]
             pub fn folded(&self) -> $name {
-                if self.0.chars().any(char::is_uppercase) {
+                if has_upper_case(&self.0) {
                     $name(self.as_str().to_lowercase().into())
                 } else {
                     self.clone()
@@ -192,6 +192,18 @@ impl ServiceId {
     pub(crate) fn as_service_name(&self) -> ServiceName {
         ServiceName(self.0.clone())
     }
+}
+
+/// Nearly all names are ASCII, and these need no decoding.
+fn has_upper_case(name: &str) -> bool {
+    for byte in name.as_bytes() {
+        match byte {
+            b'A'..=b'Z' => return true,
+            0x80.. => return name.chars().any(char::is_uppercase),
+            _ => {}
+        }
+    }
+    false
 }
 
 /// Datacenters are the same in any case: an agent keeps the name of its own in lower case, and

@@ -27,13 +27,16 @@ fn candidates<'a>(tables: &'a Tables, kind: &str, service: &ServiceName) -> Vec<
 /// mesh at an ingress gateway, and for all others at a terminating one.
 pub(crate) fn of(tables: &Tables, query: &CatalogQuery) -> Vec<(&'static str, ServiceName)> {
     let Some((kind, service)) = subject(query) else { return Vec::new() };
+    let rows = candidates(tables, kind, service);
+    if rows.is_empty() {
+        return Vec::new();
+    }
     let is_in_mesh = tables.catalog.endpoints(service).next().is_some();
     let fits_wildcard = match kind {
         kind::INGRESS => is_in_mesh,
         _ => !is_in_mesh && tables.catalog.instances(service).any(|row| row.kind.is_empty()),
     };
-    let rows = candidates(tables, kind, service).into_iter();
-    let rows = rows.filter(|row| fits_wildcard || row.links_to(service.as_str()));
+    let rows = rows.into_iter().filter(|row| fits_wildcard || row.links_to(service.as_str()));
     rows.map(|row| (kind, row.name.as_str().into())).collect()
 }
 
