@@ -233,7 +233,7 @@ impl Source {
         for after_dot in text.split('.').skip(1) {
             let rest = after_dot.trim_start_matches(is_in_word);
             if !rest.starts_with('(') {
-                fields.insert(after_dot[..after_dot.len() - rest.len()].to_owned());
+                fields.extend(after_dot.strip_suffix(rest).map(str::to_owned));
             }
         }
         Source { text, fields }
@@ -241,8 +241,7 @@ impl Source {
 
     /// True if the file contains the word, and not just as the start of a longer one.
     fn has_word(&self, word: &str) -> bool {
-        let mut matches = self.text.match_indices(word);
-        matches.any(|(at, _)| !self.text[at + word.len()..].starts_with(is_in_word))
+        self.text.split(word).skip(1).any(|after| !after.starts_with(is_in_word))
     }
 }
 

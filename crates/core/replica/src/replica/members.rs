@@ -284,18 +284,8 @@ fn change_members(
     effects: &mut Vec<Effect>,
 ) {
     let view = replica.log.view().clone();
-    let mut rows: Vec<ServerRow> = Vec::new();
+    let mut rows = changed_rows(replica, members, &view);
     let mut refused = Vec::new();
-    let own_row = replica.membership.hello().map(|hello| &hello.server);
-    rows.extend(own_row.filter(|row| view.server(row.raft_id) != Some(row)).cloned());
-    for hello in replica.membership.introduced() {
-        let row = &hello.server;
-        let is_new =
-            view.server(row.raft_id) != Some(row) || view.left_server(row.raft_id).is_some();
-        if members.contains(row.raft_id) && is_new && may_join(&view, hello) {
-            rows.push(row.clone());
-        }
-    }
     if !replica.log.consensus.is_changing_members() {
         let (mut changes, mut added) = (autopilot::promotions(replica, members, now), Vec::new());
         let level = autopilot::level(replica);
@@ -358,6 +348,22 @@ fn change_members(
     for (hello, why) in refused {
         refuse(replica, &hello, why, effects);
     }
+}
+
+/// The rows with which members have introduced themselves, if the state has other ones.
+fn changed_rows(replica: &ReplicaState, members: &Members, view: &View) -> Vec<ServerRow> {
+    let mut rows: Vec<ServerRow> = Vec::new();
+    let own_row = replica.membership.hello().map(|hello| &hello.server);
+    rows.extend(own_row.filter(|row| view.server(row.raft_id) != Some(row)).cloned());
+    for hello in replica.membership.introduced() {
+        let row = &hello.server;
+        let is_new =
+            view.server(row.raft_id) != Some(row) || view.left_server(row.raft_id).is_some();
+        if members.contains(row.raft_id) && is_new && may_join(view, hello) {
+            rows.push(row.clone());
+        }
+    }
+    rows
 }
 
 /// The leader reports members that do not answer any more, and that answer again.
