@@ -383,7 +383,7 @@ const PORT_NAMES: [&str; 8] =
 /// does.
 const PORT_FROM: u16 = 20_000;
 const PORTS: u16 = 12_000;
-/// Ten tests at a time need more than the 256 with which a shell on a Mac starts.
+/// Tests that run side by side need more than the 256 with which a shell on a Mac starts.
 const OPEN_FILES_MIN: u64 = 4096;
 /// More ports than most tests use.
 const PROCESS_STRIDE: u32 = 211;
