@@ -189,16 +189,17 @@ export class Agent {
     ]);
   }
 
-  addKeys = (count) =>
-    this.transact(
-      range(count).map((n) => ({
-        KV: {
-          Verb: 'set',
-          Key: `app/team-${n % 200}/key-${n}`,
-          Value: btoa(`{"number": "n${n}n"}`),
-        },
-      })),
-    );
+  /** Keys in 200 folders. A push for each folder costs less than the many small transactions. */
+  async addKeys(count) {
+    const folders = range(Math.min(count, 200)).map(() => []);
+    for (const n of range(count))
+      folders[n % 200].push({
+        Key: `app/team-${n % 200}/key-${n}`,
+        Value: btoa(`{"number": "n${n}n"}`),
+      });
+    for (const [team, edits] of folders.entries())
+      await this.put(`kv-push/app/team-${team}/`, edits);
+  }
 
   /** The secret of a new token with these rules. */
   async tokenWith(name, Rules) {
