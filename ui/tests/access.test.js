@@ -81,6 +81,7 @@ test('a token stays in the tab, and a refusal names the missing right', async ()
   await page.sees('operator:read');
   await page.press('Log out', 'header');
   assert.equal(await page.evaluate(() => sessionStorage.length), 0);
+  await page.release();
 });
 
 test('a list that hides keys or queries names the missing right', async () => {
@@ -98,7 +99,7 @@ test('a list that hides keys or queries names the missing right', async () => {
     assert.equal(await page.getByText(/^\s*No .* yet/).count(), 0);
     await assertSound(page);
   }
-  await page.context().close();
+  await page.release();
 });
 
 test('a new policy, role and token show in "who may write this key"', async () => {
@@ -150,7 +151,7 @@ test('the list of tokens is searched by accessor, and without secrets', async ()
     await page.locator('main').getByLabel('Search').fill(search);
     await until(`${count} tokens are listed`, async () => (await rows.count()) === count);
   }
-  await page.context().close();
+  await page.release();
 });
 
 test('the search box finds a token by its accessor, without listing all tokens', async () => {
@@ -167,7 +168,7 @@ test('the search box finds a token by its accessor, without listing all tokens',
   assert(!paths.includes('/v1/acl/tokens'), paths.join());
   await box.fill('00000000-0000-0000-0000-00000000abcd');
   await page.getByText('Nothing matches.').waitFor();
-  await page.context().close();
+  await page.release();
 });
 
 /** A real OpenID provider, at which Ada logs in without a form. Only userinfo has her groups. */
@@ -236,7 +237,7 @@ for (const way of ['client_secret_basic', 'client_secret_post'])
     await page.route(/session\/end/, (route) => route.fulfill({ body: '' }));
     await Promise.all([page.waitForResponse(/acl\/logout/), page.press('Log out', 'header')]);
     await assert.rejects(agent.get('acl/token/self', token), /403/);
-    await page.close();
+    await page.release();
   });
 
 test('an auth method shows its rules but no secret, and an author its description', async () => {
@@ -253,7 +254,7 @@ test('an auth method shows its rules but no secret, and an author its descriptio
   await agent.call('PUT', 'kv/deployed', '1', SecretID);
   await page.visit('dc1/kv/deployed/edit?mode=history');
   await page.sees('Deploy <b>job</b>');
-  await page.close();
+  await page.release();
 });
 
 test('tokens show their variables and dates, under the path of a proxy', async (context) => {
@@ -283,7 +284,7 @@ test('tokens show their variables and dates, under the path of a proxy', async (
   await page.follow('till');
   await page.locator('dt', { hasText: 'created' }).waitFor();
   assert.deepEqual(page.faults, []);
-  await page.close();
+  await page.release();
   assert.equal((await fetch(`${url}/ui/`, { method: 'HEAD' })).status, 200);
   const foreign = await fetch(`${agent.url}/ui/`, {
     headers: { 'x-forwarded-prefix': '//elsewhere' },

@@ -68,7 +68,7 @@ for (const [locale, themes] of Object.entries(THEMES)) {
         const found = await faultsOf(page, themes, visit.menu);
         faults.push(...found.map((fault) => `${name}, ${fault}`));
       }
-      await page.context().close();
+      await page.release();
     }
     assert.deepEqual(faults, []);
     const visited = new Set(tabs.filter((tab) => tab.isCurrent).map((tab) => tab.name));

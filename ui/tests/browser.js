@@ -3,40 +3,73 @@ import assert from 'node:assert/strict';
 import { existsSync, readFileSync } from 'node:fs';
 import { createRequire } from 'node:module';
 import { delimiter, join } from 'node:path';
-
-import { chromium } from 'playwright-core';
+import { isDeepStrictEqual } from 'node:util';
 
 import { until } from './agents.js';
 import { layoutFaults } from './layout.js';
 
-/** Each page load compiles axe again, so the smaller file saves time. */
-const AXE_SOURCE = readFileSync(
-  createRequire(import.meta.url).resolve('axe-core/axe.min.js'),
-  'utf8',
-);
+const require = createRequire(import.meta.url);
+// With `import`, Node would first scan megabytes of Playwright for the names of its exports.
+const { chromium } = require('playwright-core');
 
-/** A tab of a test closes before V8's optimising compilers have paid for themselves. The larger
- * young generation has room for the short-lived objects of axe. */
-const SHORT_LIVED_TABS = '--js-flags=--max-opt=1 --no-flush-bytecode --min-semi-space-size=16';
+/** Each page load evaluates axe again, so the smaller file saves time. */
+const AXE_SOURCE = readFileSync(require.resolve('axe-core/axe.min.js'), 'utf8');
 
-/** With `isBenchmark`, scripts run as they do in a user's browser. */
-export function launch({ isBenchmark = false } = {}) {
+/** Flags that save processor time, and change neither the layout nor what scripts do. */
+const TEST_FLAGS = [
+  // A tab closes before V8's slowest compiler has paid for itself. The larger young generation has
+  // room for the short-lived objects of axe.
+  '--js-flags=--max-opt=2 --no-flush-bytecode --min-semi-space-size=16',
+  // All tabs of a context share one renderer, which keeps its fonts and compiled scripts.
+  '--renderer-process-limit=1',
+  '--disable-site-isolation-trials',
+  // No test reads pixels. Without memory for tiles, Chromium does not rasterise them.
+  '--force-gpu-mem-available-mb=0',
+];
+
+/** With `isLikeUsers`, pages run and are drawn as in a user's browser. Benchmarks and screenshots
+ * need that. */
+export function launch({ isLikeUsers = false } = {}) {
   const places = process.env.PATH.split(delimiter).map((folder) => join(folder, 'chromium'));
   const executablePath = process.env.CHROMIUM ?? places.find(existsSync);
   assert(executablePath, 'install chromium, or set CHROMIUM to its path');
   const args = ['--disable-gpu', '--disable-quic', '--no-proxy-server'];
-  if (!isBenchmark) args.push(SHORT_LIVED_TABS);
+  if (!isLikeUsers) args.push(...TEST_FLAGS);
   return chromium.launch({ executablePath, args });
 }
 
-/** A tab at a path below /ui/. `page.faults` has its errors, and its requests to other hosts. */
-export async function open(browser, agent, path = '', { token, context, ...options } = {}) {
-  context ??= await browser.newContext({
-    viewport: { width: 1400, height: 900 },
-    locale: 'en-US',
-    ...options,
-  });
+/** Blank tabs, each alone in a context that an earlier test has released. */
+const spareTabs = [];
+
+/** A blank tab, alone in a context with these options. A new context needs a new renderer, which is
+ * slow at first, so this prefers a spare tab. */
+async function blankTab(browser, options) {
+  const at = spareTabs.findIndex((spare) => isDeepStrictEqual(spare.options, options));
+  if (at >= 0) return spareTabs.splice(at, 1)[0].page;
+  return (await browser.newContext(options)).newPage();
+}
+
+/** Closes the tabs of a context, deletes what they have stored, and leaves a spare tab in it. */
+async function release(context, options, origin) {
+  const usedTabs = context.pages();
+  // The renderer would exit with its last tab, so the spare one opens first.
   const page = await context.newPage();
+  await Promise.all(usedTabs.map((tab) => tab.close()));
+  const session = await context.newCDPSession(page);
+  await session.send('Storage.clearDataForOrigin', { origin, storageTypes: 'local_storage' });
+  await Promise.all([session.detach(), context.clearCookies()]);
+  spareTabs.push({ options, page });
+}
+
+/** A tab at a path below /ui/. `page.faults` has its errors, and its requests to other hosts. End
+ * with `page.release()`, so that a later test can use its context. */
+export async function open(browser, agent, path = '', settings = {}) {
+  const { token, context, viewport, colorScheme, ...more } = settings;
+  const options = { viewport: { width: 1400, height: 900 }, locale: 'en-US', ...more };
+  const page = await (context?.newPage() ?? blankTab(browser, options));
+  if (viewport) await page.setViewportSize(viewport);
+  if (colorScheme) await page.emulateMedia({ colorScheme });
+  page.release = () => release(page.context(), options, new URL(agent.url).origin);
   page.setDefaultTimeout(Number(process.env.DEADLINE_MS ?? 45_000));
   page.faults = [];
   page.on('pageerror', (error) => page.faults.push(error.stack));

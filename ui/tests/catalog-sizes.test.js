@@ -64,7 +64,7 @@ for (const hasAcl of [false, true]) {
         await page.sees(text);
         await assertSound(page);
       }
-      await page.context().close();
+      await page.release();
     }
     const anonymous = await open(browser, agent);
     for (const path of hasAcl
@@ -74,6 +74,6 @@ for (const hasAcl of [false, true]) {
       await anonymous.sees('Log in to see more');
       await assertSound(anonymous);
     }
-    await anonymous.context().close();
+    await anonymous.release();
   });
 }

@@ -10,7 +10,7 @@ after(() => browser.close());
 
 async function tab(t, path) {
   const page = await open(browser, east, path, { token: east.token });
-  t.after(() => page.context().close());
+  t.after(() => page.release());
   page.row = (name) => page.getByRole('row').filter({ has: page.getByText(name, { exact: true }) });
   page.confirm = async (name) => {
     await page.press(name, 'dialog');

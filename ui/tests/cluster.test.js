@@ -45,7 +45,7 @@ const answers = async () =>
 
 async function tab(t, path) {
   const page = await open(browser, c1, path, { token: ROOT_TOKEN });
-  t.after(() => page.context().close());
+  t.after(() => page.release());
   return page;
 }
 
@@ -127,7 +127,7 @@ test('the load balancer says why an instance gets no requests, since when, and u
   });
   const other = await open(browser, servers[0], 'dc1/balancers?node=c1', { token: ROOT_TOKEN });
   await other.sees('web-2');
-  await other.context().close();
+  await other.release();
 });
 
 test('the page says why the leader changed', async (t) => {

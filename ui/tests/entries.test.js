@@ -12,7 +12,7 @@ await east.put('config', { Kind: 'proxy-defaults', Name: 'global', Config: { pro
 
 async function tab(t, path, { at = east, token = at.token } = {}) {
   const page = await open(browser, at, path, { token });
-  t.after(() => page.context().close());
+  t.after(() => page.release());
   page.confirm = async (name) => {
     await page.press(name, 'dialog');
     await page.getByRole('dialog').waitFor({ state: 'hidden' });

@@ -15,7 +15,7 @@ after(() => browser.close());
 
 async function tab(t, path, options, at = agent) {
   const page = await open(browser, at, path, options);
-  t.after(() => page.context().close());
+  t.after(() => page.release());
   return page;
 }
 

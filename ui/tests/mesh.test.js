@@ -19,7 +19,7 @@ after(() => browser.close());
 
 async function tab(t, path, { at = agent, token = at.token } = {}) {
   const page = await open(browser, at, `dc1/${path}`, { token });
-  t.after(() => page.context().close());
+  t.after(() => page.release());
   page.confirm = async (name) => {
     await page.press(name, 'dialog');
     await page.getByRole('dialog').waitFor({ state: 'hidden' });

@@ -80,7 +80,7 @@ test('texts of users stay text, and break no layout', async (t) => {
   );
   const plain = await open(browser, agent, '', { javaScriptEnabled: false });
   assert.match(await plain.locator('body').innerText(), /onerror=alert[^]*critical answers/);
-  await Promise.all([page, plain].map((it) => it.context().close()));
+  await Promise.all([page, plain].map((it) => it.release()));
 });
 
 test('Chinese, links of Consul, dashboards, and the setting that hides writes', async (t) => {
@@ -123,7 +123,7 @@ test('Chinese, links of Consul, dashboards, and the setting that hides writes', 
   await page.follow('当前');
   await page.sees('一切正常');
   await assertSound(page);
-  await page.context().close();
+  await page.release();
 });
 
 test('the page of load balancers names the built-in one, and only while it runs', async (t) => {
@@ -145,7 +145,7 @@ test('the page of load balancers names the built-in one, and only while it runs'
   const other = await open(browser, await closed.ready(), 'dc1/balancers');
   await other.sees('This agent runs none.');
   assert.equal(await other.getByText('Built-in').count(), 0);
-  await Promise.all([page, other].map((it) => it.context().close()));
+  await Promise.all([page, other].map((it) => it.release()));
 });
 
 test('the routes of a front door show their origins and warnings, and can be searched', async (t) => {
@@ -153,7 +153,7 @@ test('the routes of a front door show their origins and warnings, and can be sea
   const agent = await (await Agent.start('dev', { hcl })).ready();
   t.after(() => agent.kill());
   const page = await open(browser, agent, 'dc1/balancers');
-  t.after(() => page.context().close());
+  t.after(() => page.release());
   await page.follow('routes');
   await page.sees('No service has a routing tag yet');
   const Tags = ['urlprefix-shop.example.org/', 'urlprefix-shop.example.org/admin auth=staff'];
@@ -170,7 +170,7 @@ test('the script of a rare page is loaded by its first visit', async (t) => {
   const agent = await (await Agent.start('a1')).ready();
   t.after(() => agent.kill());
   const page = await open(browser, agent, 'dc1/nodes');
-  t.after(() => page.context().close());
+  t.after(() => page.release());
   await page.sees('a1');
   for (const [section, script, title] of [
     ['acls', 'pages/access.js', 'Access'],
@@ -188,7 +188,7 @@ test('a page whose script does not load says so, and the others still work', asy
   const agent = await (await Agent.start('a1')).ready();
   t.after(() => agent.kill());
   const page = await open(browser, agent, 'dc1/nodes');
-  t.after(() => page.context().close());
+  t.after(() => page.release());
   await page.route('**/src/pages/access.js', (route) => route.abort());
   await page.follow('Access');
   await page.sees('This page could not be loaded');

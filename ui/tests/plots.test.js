@@ -14,7 +14,7 @@ after(() => browser.close());
 
 async function tab(t, path, options = {}) {
   const page = await open(browser, client, path, { token: ROOT_TOKEN, ...options });
-  t.after(() => page.context().close());
+  t.after(() => page.release());
   page.plot = (name) => page.getByRole('slider', { name });
   page.reads = (name, value) =>
     until(`${name} is ${value}`, async () =>

@@ -13,7 +13,7 @@ after(() => browser.close());
 
 async function tab(t, path) {
   const page = await open(browser, agent, `dc1/${path}`, { token: agent.token });
-  t.after(() => page.context().close());
+  t.after(() => page.release());
   return page;
 }
 

@@ -24,7 +24,7 @@ await Promise.all([east, local].map((agent) => agent.put('config', HTTP)));
 
 async function tab(t, agent, path, options = {}) {
   const page = await open(browser, agent, path, { token: agent.token, ...options });
-  t.after(() => page.context().close());
+  t.after(() => page.release());
   /** The text of each element, without the white space of its layout. */
   page.lines = async (selector) =>
     (await page.locator(selector).allInnerTexts()).map((text) => text.replace(/\s+/g, ' ').trim());

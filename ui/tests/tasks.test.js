@@ -12,7 +12,7 @@ after(() => browser.close());
 
 async function tab(t, path) {
   const page = await open(browser, agent, path);
-  t.after(() => page.context().close());
+  t.after(() => page.release());
   await page.sees('Updated');
   return page;
 }

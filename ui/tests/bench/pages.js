@@ -96,7 +96,7 @@ await sleep(REPORT_MS);
 const { Pairs } = await agent.get('connect/traffic');
 console.log(`${SERVICES} services, ${Pairs.length} pairs of callers, ${ROUNDS} loads of each page`);
 
-const browser = await launch({ isBenchmark: true });
+const browser = await launch({ isLikeUsers: true });
 const page = await open(browser, agent, 'dc1/login', { token: agent.token });
 for (const [path, selectors] of Object.entries(PAGES)) {
   const times = [];

@@ -26,7 +26,7 @@ const cpuSeconds = () =>
     .reduce((sum, ticks) => sum + ticks / 100, 0);
 const memoryMb = () => proc('status').match(/VmRSS:\s*(\d+)/)[1] / 1000;
 
-const browser = await launch({ isBenchmark: true });
+const browser = await launch({ isLikeUsers: true });
 const page = await open(browser, agent, '', { token: agent.token });
 const times = [];
 while (times.length < 15) {

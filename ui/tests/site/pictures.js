@@ -8,7 +8,10 @@ import { EMPTY_VISITS, HOSTILE_NAMES, PLAIN_NAMES, show, startSite, visitsOf } f
 
 const [folder, pattern = ''] = process.argv.slice(2);
 const names = process.env.HOSTILE ? HOSTILE_NAMES : PLAIN_NAMES;
-const [browser, { agent, empty }] = await Promise.all([launch(), startSite(names)]);
+const [browser, { agent, empty }] = await Promise.all([
+  launch({ isLikeUsers: true }),
+  startSite(names),
+]);
 
 async function takePictures(server, datacenter, visits, locale) {
   const page = await open(browser, server, '', { token: server.token, locale });
