@@ -14,7 +14,6 @@ use std::time::Duration;
 use tribune_ordering::CollectOrdered;
 use tribune_sorted::SortedMap;
 use tribune_state::View;
-use tribune_state::system::ServerRow;
 use uuid::Uuid;
 
 use self::met::MetServers;
@@ -273,40 +272,39 @@ impl Membership {
     ) -> Option<Vec<(u64, String)>> {
         let own_row = &self.own.as_ref()?.server;
         let mut wanted = self.addresses(now, view, members);
-        wanted.retain(|(id, address)| *id != own_row.raft_id || *address != own_row.address);
+        wanted.retain(|id, address| *id != own_row.raft_id || *address != own_row.address);
         if self.published.is_connected_to(&wanted) {
             return None;
         }
         let wanted: Vec<_> =
-            wanted.iter().map(|(id, address)| (*id, (*address).to_owned())).collect();
+            wanted.into_iter().map(|(id, address)| (id, address.to_owned())).collect();
         self.published.connected = wanted.clone();
         Some(wanted)
     }
 
-    /// The address of each known server, in the order of their Raft ids.
+    /// The address of each known server, by its Raft id.
     fn addresses<'a>(
         &'a self,
         now: Duration,
         view: &'a View,
         members: &Members,
-    ) -> Vec<(u64, &'a str)> {
-        let mut addresses = Vec::new();
+    ) -> SortedMap<u64, &'a str> {
+        let mut addresses: SortedMap<u64, &'a str> = SortedMap::new();
         for row in view.servers() {
             if members.contains(row.raft_id) {
-                addresses.push((row.raft_id, row.address.as_str()));
+                addresses.insert(row.raft_id, row.address.as_str());
             }
         }
         // A server that was removed must learn that.
         for left in view.left_servers() {
             if self.is_alive(left.server.raft_id, now) {
-                set_address(&mut addresses, &left.server);
+                addresses.insert(left.server.raft_id, left.server.address.as_str());
             }
         }
         for hello in self.introduced() {
             let id = hello.server.raft_id;
-            let is_listed = addresses.iter().any(|(listed, _)| *listed == id);
-            if !(is_listed && self.tries_former_address(id, now)) {
-                set_address(&mut addresses, &hello.server);
+            if !(addresses.contains_key(&id) && self.tries_former_address(id, now)) {
+                addresses.insert(id, hello.server.address.as_str());
             }
         }
         addresses
@@ -321,16 +319,9 @@ impl Membership {
     }
 }
 
-/// Adds or replaces the address of a server, in a list that is ordered by Raft id.
-fn set_address<'a>(addresses: &mut Vec<(u64, &'a str)>, server: &'a ServerRow) {
-    addresses.retain(|(id, _)| *id != server.raft_id);
-    let position = addresses.partition_point(|(id, _)| *id < server.raft_id);
-    addresses.insert(position, (server.raft_id, server.address.as_str()));
-}
-
 #[cfg(test)]
 mod tests {
-    use tribune_state::system::SystemCommand;
+    use tribune_state::system::{ServerRow, SystemCommand};
     use tribune_state::{Command, Entry, LogIndex, Stamp, Store};
 
     use super::*;

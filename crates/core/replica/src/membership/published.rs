@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use tribune_ordering::Order;
+use tribune_sorted::SortedMap;
 use tribune_state::View;
 use tribune_state::system::ServerRow;
 
@@ -34,9 +35,9 @@ pub(crate) struct DriverState {
 
 impl DriverState {
     /// True if the driver keeps connections to exactly these servers.
-    pub(super) fn is_connected_to(&self, servers: &[(u64, &str)]) -> bool {
+    pub(super) fn is_connected_to(&self, servers: &SortedMap<u64, &str>) -> bool {
         let connected = self.connected.iter().map(|(id, address)| (*id, address.as_str()));
-        connected.eq(servers.iter().copied())
+        connected.eq(servers.iter().map(|(id, address)| (*id, *address)))
     }
 
     /// The cluster of this server, if the driver does not know it yet.
@@ -68,6 +69,7 @@ impl DriverState {
         if members.is_changing() {
             return None;
         }
+        // Each tick calls this function, so the usual case builds no lists.
         if have_names(view, &members.voters, &self.names.voters)
             && have_names(view, &members.learners, &self.names.learners)
         {
