@@ -203,7 +203,8 @@ fn report_setting(site: Site<'_>) -> Option<Command> {
 
 /// The `primary_datacenter` of most servers, if it has not been obeyed yet.
 fn new_setting(site: Site<'_>) -> Option<&str> {
-    let (mut counts, obeyed) = (SortedMap::<&str, usize>::new(), site.ownership().configured);
+    let obeyed = site.ownership().configured;
+    let mut counts = SortedMap::<&str, usize>::new();
     for server in site.view.current_servers() {
         if let Some(primary) = site.view.copies().configured(server.raft_id) {
             *counts.entry(primary).or_default() += 1;

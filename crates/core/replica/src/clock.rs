@@ -23,7 +23,7 @@ const STEADY_MS_MIN: u64 = 10_000;
 #[derive(Debug)]
 pub(crate) struct Clock {
     tick: Duration,
-    /// Of a longer time between two steps, only this much is counted.
+    /// The clock advances by at most this much between two steps.
     gap_max: Duration,
     /// The driver's time at the last call of [`Clock::advance`].
     stepped_at: Duration,

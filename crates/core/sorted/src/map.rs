@@ -233,7 +233,7 @@ impl<K, V> SortedMap<K, V> {
         at
     }
 
-    /// Leaves `at` just after the entries that preceded the removed one, even if they have moved.
+    /// Removes an entry. If that merges chunks, `at` is updated so that a scan can continue there.
     fn remove_at(&mut self, at: &mut Position) -> (K, V) {
         self.len -= 1;
         let chunk = self.chunk_mut(*at);

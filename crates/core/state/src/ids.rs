@@ -194,7 +194,7 @@ impl ServiceId {
     }
 }
 
-/// Nearly all names are ASCII, and these need no decoding.
+/// True if a name has an upper-case letter. Only the rare names beyond ASCII are decoded.
 fn has_upper_case(name: &str) -> bool {
     for byte in name.as_bytes() {
         match byte {

@@ -445,7 +445,8 @@ fn check_changes_and_indexes(
         let view_before = std::mem::replace(&mut view, store.view());
         let before = std::mem::replace(&mut newest, answers(&view, queries));
         for ((query, (index, body)), new) in queries.iter().zip(before).zip(&newest) {
-            let (new_index, new_body) = (new.0, &new.1);
+            let new_index = new.0;
+            let new_body = &new.1;
             prop_assert!(new_index >= index, "{query:?} fell after {command:?}");
             if *new_body != body {
                 let topics = view_before.topics(query);

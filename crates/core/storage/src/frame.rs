@@ -125,6 +125,7 @@ pub(crate) fn encode(
     let body_crc = crc32c::crc32c_append(seed, out.get(body_start..)?);
 
     let (covered, header_crc) = out.get_mut(start..body_start)?.split_last_chunk_mut()?;
+    // Each `put` advances `header`, while `covered` still spans all bytes before the checksum.
     let mut header = &mut *covered;
     header.put_slice(&MARKER);
     header.put_u8(FRAME_VERSION);

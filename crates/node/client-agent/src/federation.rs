@@ -140,27 +140,31 @@ impl Federation {
     fn current_list(&self) -> BoxFuture<'_, DatacenterList> {
         Box::pin(async move {
             let mut list = self.list.lock().await;
-            if self.config.is_server || list.asked_at.is_none_or(|at| at.elapsed() >= LIST_AGE_MAX)
-            {
-                let ask =
-                    |call| timeout(LIST_WAIT_MAX, self.config.home.call(call, Caller::Anonymous));
-                let (datacenters, conflicts) =
-                    tokio::join!(ask(ServerCall::Datacenters), ask(ServerCall::NameConflicts));
-                match conflicts {
-                    Ok(Ok(CallOutcome::NameConflicts(all))) => list.conflicts = all.into(),
-                    Ok(Err(ClusterError::UnknownRequest)) => list.conflicts = Arc::default(),
-                    _ => {}
-                }
-                (list.datacenters, list.is_current) = match datacenters {
-                    Ok(Ok(CallOutcome::Datacenters(all))) => (all.into(), true),
-                    // The server has an earlier version.
-                    Ok(Err(ClusterError::UnknownRequest)) => (Arc::default(), true),
-                    _ => (list.datacenters.clone(), false),
-                };
-                list.asked_at = Some(Instant::now());
+            let is_outdated = list.asked_at.is_none_or(|at| at.elapsed() >= LIST_AGE_MAX);
+            if self.config.is_server || is_outdated {
+                self.refresh_list(&mut list).await;
             }
             list.clone()
         })
+    }
+
+    /// Asks a server of this datacenter for the list. Without an answer, the old entries stay.
+    async fn refresh_list(&self, list: &mut DatacenterList) {
+        let ask = |call| timeout(LIST_WAIT_MAX, self.config.home.call(call, Caller::Anonymous));
+        let (datacenters, conflicts) =
+            tokio::join!(ask(ServerCall::Datacenters), ask(ServerCall::NameConflicts));
+        match conflicts {
+            Ok(Ok(CallOutcome::NameConflicts(all))) => list.conflicts = all.into(),
+            Ok(Err(ClusterError::UnknownRequest)) => list.conflicts = Arc::default(),
+            _ => {}
+        }
+        (list.datacenters, list.is_current) = match datacenters {
+            Ok(Ok(CallOutcome::Datacenters(all))) => (all.into(), true),
+            // The server has an earlier version.
+            Ok(Err(ClusterError::UnknownRequest)) => (Arc::default(), true),
+            _ => (list.datacenters.clone(), false),
+        };
+        list.asked_at = Some(Instant::now());
     }
 
     fn open(self: &Arc<Self>, name: String) -> Link {

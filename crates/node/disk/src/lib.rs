@@ -316,7 +316,7 @@ impl Disk for FileDisk {
 
 /// A page that a file system can neither compress nor share with another one.
 ///
-/// The bytes are no secret, so only the seed comes from the kernel. Drawing a whole ballast from
+/// The bytes are not secret, so only the seed comes from the kernel. Drawing a whole ballast from
 /// there would take a fifth of the processor time of a server's first start.
 fn incompressible_page() -> [u8; PREFILL_BYTES] {
     let mut state = u128::from_le_bytes(random_bytes());

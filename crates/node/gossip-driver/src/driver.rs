@@ -155,7 +155,8 @@ impl Driver {
     fn accept(&mut self, request: Request) {
         match request {
             Request::Join(addresses, answer) => {
-                let id = JoinId(self.joins.keys().last().map_or(1, |last| last.0 + 1));
+                let highest = self.joins.keys().last().map_or(0, |id| id.0);
+                let id = JoinId(highest + 1);
                 self.joins.insert(id, answer);
                 self.step(Input::Join(id, addresses));
             }

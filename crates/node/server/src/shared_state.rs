@@ -28,7 +28,8 @@ pub(crate) struct Shared {
     acl: Arc<Resolver>,
     pub authenticator: OnceLock<Box<dyn Authenticator>>,
     pub leader_wait: Duration,
-    /// Each write replaces it. An `ArcSwap` would then have to visit the slots of every thread.
+    /// The newest state. Each write replaces it, which is slow with an `ArcSwap`, because that
+    /// visits a slot of every thread. The lock is held only to copy or replace the pointer.
     view: RwLock<Arc<View>>,
     pub role: watch::Sender<Role>,
     pub cluster: watch::Sender<ClusterTag>,
@@ -146,7 +147,7 @@ impl ServerAccess for Shared {
         let view = Arc::new(view);
         let mut current = self.view.write().unwrap_or_else(PoisonError::into_inner);
         let previous = std::mem::replace(&mut *current, view);
-        // To free a state may take long, so release the lock first.
+        // Freeing a state may take a long time, so release the lock first.
         drop(current);
         drop(previous);
     }

@@ -141,6 +141,7 @@ impl Changes {
             return;
         }
         if self.events.is_empty() {
+            // Most batches have a single entry, whose events then need no second allocation.
             self.events = events;
         } else {
             self.events.extend(events);

@@ -57,6 +57,7 @@ impl Members {
 
     /// True for a server that belongs to no cluster yet.
     pub fn is_empty(&self) -> bool {
+        // The first condition is cheaper, and decides nearly every call.
         self.voters.is_empty() && *self == Members::default()
     }
 

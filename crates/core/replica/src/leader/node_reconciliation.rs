@@ -151,12 +151,12 @@ impl PoolNodes {
 
     /// The disk of a server, as it says in its tags.
     pub fn disk(&self, server: &ServerRow) -> DiskHealth {
-        let member = self.members.get(&server.name.folded());
-        let troubled = member.filter(|member| member.disk != DiskHealth::Good);
-        match troubled {
-            Some(member) if member.node_id == server.node_id.to_string() => member.disk,
-            _ => DiskHealth::Good,
+        let Some(member) = self.members.get(&server.name.folded()) else { return DiskHealth::Good };
+        // Formatting the id allocates, so the ids are compared only if the result depends on it.
+        if member.disk != DiskHealth::Good && member.node_id == server.node_id.to_string() {
+            return member.disk;
         }
+        DiskHealth::Good
     }
 
     /// True if a server answers gossip, and does not say that it has no data.

@@ -24,7 +24,7 @@ use crate::leader::disk_space::DiskSpace;
 use crate::leader::proposals::{ENTRY_BYTES_MAX, Proposals, UNSYNCED_BYTES_MAX};
 use crate::request_types::{ClusterError, Priority, RequestId, Write};
 
-/// The number of answers for which memory is kept between steps. Most steps have fewer.
+/// The queue of answers keeps this capacity between steps. Most steps have fewer answers.
 const ANSWERS_KEPT: usize = 64;
 
 /// A command for the leader to write.

@@ -194,8 +194,9 @@ pub(super) fn commands(replica: &mut ReplicaState) -> Vec<Command> {
     let now_ms = view.system().running_ms();
     for left in view.left_servers() {
         if left.since_ms + LEFT_KEPT_MS < now_ms {
-            let (raft_id, reason) = (left.server.raft_id, LeaveReason::Pruned);
-            commands.push(Command::System(SystemCommand::Leave { raft_id, reason }));
+            let raft_id = left.server.raft_id;
+            let prune = SystemCommand::Leave { raft_id, reason: LeaveReason::Pruned };
+            commands.push(Command::System(prune));
         }
     }
     let settings = &replica.config.acl.settings;

@@ -38,6 +38,7 @@ pub(super) fn wanted(replica: &ReplicaState, members: &Members) -> WantedCluster
         return forming.wanted_cluster();
     }
     let own_cluster = replica.log.view().system().cluster_id;
+    // A server with data stays in the cluster that its state names.
     if !own_cluster.is_nil() {
         return WantedCluster { id: Some(own_cluster), is_joining: false };
     }

@@ -350,7 +350,7 @@ fn change_members(
     }
 }
 
-/// The rows with which members have introduced themselves, if the state has other ones.
+/// The rows from the introductions of members that differ from their rows in the state.
 fn changed_rows(replica: &ReplicaState, members: &Members, view: &View) -> Vec<ServerRow> {
     let mut rows: Vec<ServerRow> = Vec::new();
     let own_row = replica.membership.hello().map(|hello| &hello.server);

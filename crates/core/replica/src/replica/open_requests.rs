@@ -68,7 +68,7 @@ impl OpenRequests {
     }
 }
 
-/// Adds an effect for each answer.
+/// Adds an effect for each answer. Most steps have none, and the check is cheaper than `extend`.
 pub(super) fn answer_clients(answers: Vec<ClientAnswer>, effects: &mut Vec<Effect>) {
     if !answers.is_empty() {
         effects.extend(answers.into_iter().map(client_effect));

@@ -18,12 +18,12 @@ pub(super) fn publish(replica: &mut ReplicaState, effects: &mut Vec<Effect>) {
     let ReplicaState {
         log: ReplicatedLog { apply, consensus, .. }, leadership, role: before, ..
     } = &*replica;
-    let last = consensus.last_index();
+    let last_index = consensus.last_index();
     // The state before the start had nothing outside of the log, nor what a leader replaced.
-    let recovered_index = apply.recovered_index.min(last);
+    let recovered_index = apply.recovered_index.min(last_index);
     let is_registered = apply.at() >= registered_through(replica);
-    let has_caught_up =
-        || replica.log.applied_own_term() && apply.at() >= recovered_index && is_registered;
+    let caught_up = before.caught_up
+        || (replica.log.applied_own_term() && apply.at() >= recovered_index && is_registered);
     let is_pending = consensus.is_elected() && !before.is_leader;
     let snapshot = consensus.tail().snapshot.as_ref();
     let role = Role {
@@ -31,11 +31,11 @@ pub(super) fn publish(replica: &mut ReplicaState, effects: &mut Vec<Effect>) {
         heard_at: before.heard_at,
         is_leader: before.is_leader,
         is_member: consensus.members().contains(replica.config.id),
-        caught_up: before.caught_up || has_caught_up(),
+        caught_up,
         term: consensus.term(),
         lease_until: if is_registered { leadership.lease.until() } else { Duration::ZERO },
         committed: consensus.committed(),
-        last,
+        last: last_index,
         snapshot_index: snapshot.map_or(0, |snapshot| snapshot.index),
         snapshot_term: snapshot.map_or(0, |snapshot| snapshot.term),
         disk: replica.log.disk.health(),

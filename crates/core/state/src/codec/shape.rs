@@ -239,7 +239,7 @@ impl Walk<'_> {
         self.record(name);
     }
 
-    /// The variant has recorded its content just before.
+    /// Call this after reading the variant, which leaves the type of its content in `found`.
     fn record_enum(self, name: &'static str, variants: &[&str], at: usize) {
         self.types.part(name, at, format!("{}{}", variants[at], self.found.take()));
         self.record(name);

@@ -92,7 +92,8 @@ fn is_present(writer: &Writer<'_>, id: &IntentionId) -> bool {
 }
 
 fn intentions(writer: &Writer<'_>, keys: &[EntryKey]) -> SortedSet<IntentionId> {
-    let (entries, mut ids) = (&writer.tables.connect.mesh.entries, SortedSet::new());
+    let entries = &writer.tables.connect.mesh.entries;
+    let mut ids = SortedSet::new();
     for row in keys.iter().filter_map(|key| entries.get(&key.kind, &key.name)) {
         let fields: Value =
             serde_json::from_slice(row.json.expose().as_bytes()).unwrap_or_default();

@@ -33,7 +33,8 @@ impl<'a> Groups<'a> {
         let source = source_of(expression)?;
         let regex =
             compile(&source, FILTER_REGEX_BYTES_MAX).map_err(|why| refused(expression, &why))?;
-        let (mut openings, mut batches) = (Vec::new(), SortedMap::new());
+        let mut openings = Vec::new();
+        let mut batches = SortedMap::new();
         // The whole match counts as a group.
         if regex.captures_len() <= BATCH_GROUPS + 1 {
             batches.insert(0, captures(&regex, text));

@@ -11,7 +11,7 @@ pub(super) struct Scanner<'a> {
     text: &'a str,
     at: usize,
     farthest: usize,
-    /// Without duplicates, so the grammar limits its length.
+    /// The terminals expected at `farthest`. Each is listed once, so the grammar limits the length.
     wanted: Vec<ExpectedPart>,
     complaints: Vec<String>,
 }

@@ -64,7 +64,8 @@ impl<'a> Search<'a> {
             return None;
         }
         let position = Position::at(self.after);
-        let (mut found, mut oldest) = (SortedMap::new(), now);
+        let mut found = SortedMap::new();
+        let mut oldest = now;
         for change in journal.after(position, &[FeedTopic::Prefix(self.target.key.clone())]) {
             if found.len() >= self.limit && change.index < oldest {
                 return Some(found.into_values().collect());

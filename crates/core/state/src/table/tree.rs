@@ -173,7 +173,7 @@ enum Node<T> {
 }
 
 impl<T> Node<T> {
-    /// A leaf if there are no children.
+    /// Builds a branch, or a leaf if there are no children.
     fn new(items: &[T], children: &[Node<T>]) -> Node<T>
     where
         T: Clone,
@@ -276,7 +276,8 @@ impl<T: Clone> Branch<T> {
 
 /// The content of neighbouring nodes as one node, or as two halves if it is too much for one.
 fn regrouped<T: Clone>(nodes: &[Node<T>]) -> Vec<Node<T>> {
-    let (mut items, mut children) = (Vec::new(), Vec::new());
+    let mut items = Vec::new();
+    let mut children = Vec::new();
     for node in nodes {
         items.extend_from_slice(node.items());
         children.extend_from_slice(node.children());
@@ -299,14 +300,14 @@ fn firsts_of<T: Clone>(nodes: &[Node<T>]) -> Vec<T> {
     firsts
 }
 
-/// A copy of a leaf with `new` in place of a range. Most writes need one, so it allocates once.
+/// Copies a leaf with `new` in place of a range. Most writes call this, so it allocates only once.
 fn spliced<T: Clone>(all: &[T], range: Range<usize>, new: Option<T>) -> Arc<[T]> {
     let before = all.get(..range.start).unwrap_or_default();
     let after = all.get(range.end..).unwrap_or_default();
     before.iter().cloned().chain(new).chain(after.iter().cloned()).collect()
 }
 
-/// A copy of a list of a branch with `new` in place of a range.
+/// Copies the `firsts` or the `children` of a branch with `new` in place of a range.
 fn replaced<T: Clone>(all: &[T], range: Range<usize>, new: &[T]) -> Vec<T> {
     let before = all.get(..range.start).unwrap_or_default();
     let after = all.get(range.end..).unwrap_or_default();

@@ -305,7 +305,8 @@ impl<D: Disk> Wal<D> {
         let made = segments.make_room(&mut self.disk, &self.options, needed_bytes, is_low);
         made.map_err(|error| self.failed(&error))?;
         let active = self.state.segments.active();
-        let (name, offset) = (active.name().to_owned(), active.end_offset);
+        let name = active.name().to_owned();
+        let offset = active.end_offset;
         let meta = FrameMeta {
             flags: new.flags,
             number: self.state.frames + 1,

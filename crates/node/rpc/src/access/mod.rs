@@ -237,7 +237,8 @@ impl PortAccess {
         purpose: u8,
     ) -> BoxFuture<'a, io::Result<OpenConnection>> {
         Box::pin(async move {
-            let (address, needs_tls) = (socket.peer_addr()?, tls.settings.verifies_outgoing);
+            let address = socket.peer_addr()?;
+            let needs_tls = tls.settings.verifies_outgoing;
             let open = async |mut stream| {
                 let is_proven = self.prove(tls, &mut stream, purpose).await?;
                 let mut session = Session::new(&stream, changes.clone(), None);

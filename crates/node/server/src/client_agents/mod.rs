@@ -145,9 +145,12 @@ pub(super) async fn serve_agent(
         frames,
         stopping: stopping.clone(),
     };
-    let (tasks, running) = (JoinSet::new(), HashMap::default());
     let agent = Arc::new(agent);
-    let mut connection = AgentConnection { agent: agent.clone(), tasks, running };
+    let mut connection = AgentConnection {
+        agent: agent.clone(),
+        tasks: JoinSet::new(),
+        running: HashMap::default(),
+    };
     tokio::select! {
         received = connection.receive(reader) => received,
         sent = agent.frames.write(outgoing) => sent,

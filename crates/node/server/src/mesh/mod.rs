@@ -214,9 +214,10 @@ fn store<'a>(
                 return Ok(MeshOutcome::NotNow);
             };
             let keys = changed_keys(&command);
-            let command = match keys.is_empty() {
-                true => absent_deletion(&write, &command).filter(|_| server.is_source()),
-                false => Some(Command::Entries(command.into())),
+            let command = if keys.is_empty() {
+                absent_deletion(&write, &command).filter(|_| server.is_source())
+            } else {
+                Some(Command::Entries(command.into()))
             };
             let Some(command) = command else { return Ok(MeshOutcome::Written(keys)) };
             if propose(server, command).await? {

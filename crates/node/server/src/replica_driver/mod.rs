@@ -76,8 +76,11 @@ impl Requests {
     fn answer_writes(&mut self, runtime: &Handle) {
         if self.answers.len() > 1 {
             let answers = std::mem::take(&mut self.answers);
-            let send = || answers.into_iter().for_each(|(client, result)| _ = client.send(result));
-            drop(runtime.spawn(boxed(async { send() })));
+            runtime.spawn(boxed(async move {
+                for (client, result) in answers {
+                    let _ = client.send(result);
+                }
+            }));
         } else if let Some((client, result)) = self.answers.pop() {
             // The client may have disconnected.
             let _ = client.send(result);

@@ -58,6 +58,7 @@ pub(super) struct Round {
     pub basis: Basis,
     pub facts: Facts,
     pub history: Arc<History>,
+    /// Callers with the same rights and audience share an answer.
     pub answers: Mutex<SortedMap<(RightsId, Audience), Bytes>>,
 }
 
