@@ -24,7 +24,7 @@ def pytest_collection_modifyitems(items: list[pytest.Function]) -> None:
     No agent can make those pass on a busy machine, so only they get further attempts.
     """
     for item in items:
-        if re.search(r'asyncio\.sleep\(|"\d+ms"', inspect.getsource(item.function)):
+        if re.search(r'asyncio\.sleep\(|Check\.ttl\("\d+ms"', inspect.getsource(item.function)):
             item.add_marker(pytest.mark.timeout(30))
             item.add_marker(pytest.mark.flaky(reruns=3))
 
