@@ -3,13 +3,12 @@
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
+use tribune_testkit::WAIT_MAX;
+
 use super::page::{self, Complaint, Expected, Run, Step, What};
 use super::shell::{Ended, Shell};
 use super::stage::Stage;
 use super::targets::Targets;
-
-/// The time limit for `eventually` steps.
-const PATIENCE: Duration = Duration::from_secs(20);
 
 /// The pause between two attempts.
 const PAUSE: Duration = Duration::from_millis(100);
@@ -84,7 +83,7 @@ impl Player {
     }
 
     fn run(&mut self, step: &Step, run: &Run) -> Result<(), Complaint> {
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + WAIT_MAX;
         let text = self.stage.on_stage(&step.text);
         let mut pause = Duration::ZERO;
         loop {
