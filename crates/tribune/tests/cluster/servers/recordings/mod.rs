@@ -16,9 +16,13 @@ use tribune_testkit::{Agent, AgentCommand, wait_until, wait_until_equal};
 
 use crate::program_path;
 
-/// Requests wait for a leader for a short time, since the recordings have many without one. It
+/// For a recording with many requests that find no leader. They wait for one only briefly, which
 /// suffices for the fastest elections.
-const CONFIG: &str = "performance { raft_multiplier = 1  rpc_hold_timeout = \"1500ms\" }";
+const SHORT_TIMEOUTS: &str = r#"performance { raft_multiplier = 1 rpc_hold_timeout = "1500ms" }"#;
+
+/// For a recording that always has a quorum. Its writes are sent once, so they must outlast an
+/// election on a busy machine. A transfer of leadership fails after three election timeouts.
+const LONG_TIMEOUTS: &str = r#"performance { raft_multiplier = 3 rpc_hold_timeout = "20s" }"#;
 
 /// What Tribune answers instead of a recorded text, given as an expression.
 const DIFFERENCES: &[(&str, &str)] = &[
@@ -34,13 +38,13 @@ const DIFFERENCES: &[(&str, &str)] = &[
 #[test]
 #[ignore = "a long wait: needs most of a minute, and loopback addresses besides 127.0.0.1"]
 fn client_agents_and_leaders_fail_as_recorded() {
-    Player::start(0, 3, 2).play(include_str!("basic.txt"));
+    Player::start(0, 3, 2, SHORT_TIMEOUTS).play(include_str!("basic.txt"));
 }
 
 #[test]
 #[cfg_attr(tribune_portable, ignore = "needs loopback addresses besides 127.0.0.1")]
 fn servers_leave_as_recorded() {
-    Player::start(1, 5, 0).play(include_str!("leave.txt"));
+    Player::start(1, 5, 0, LONG_TIMEOUTS).play(include_str!("leave.txt"));
 }
 
 /// A cluster that plays a recording.
@@ -59,14 +63,14 @@ struct Player {
 impl Player {
     /// Starts servers `s1`, `s2` and so on, and client agents `c1`, `c2` and so on. The last byte
     /// of the address counts all of them. Each cluster of this process has another `number`.
-    fn start(number: u32, servers: usize, clients: usize) -> Player {
+    fn start(number: u32, servers: usize, clients: usize, config: &str) -> Player {
         let data = tempfile::tempdir().expect("a directory");
         // Other processes may play at the same time.
         let [.., high, low] = (std::process::id() * 2 + number).to_be_bytes();
         let subnet = format!("127.{}.{low}.", high | 128);
         let place = |command: AgentCommand, at: usize| {
             let address: Ipv4Addr = format!("{subnet}{at}").parse().expect("an address");
-            command.on_address(address).config(CONFIG)
+            command.on_address(address).config(config)
         };
         let path = |name: &str| data.path().join(name);
         let server = |at: usize| {
