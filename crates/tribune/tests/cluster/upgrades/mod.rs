@@ -56,13 +56,17 @@ fn a_directory_of_every_format_opens_and_becomes_a_cluster() {
         let configure = || agent.put("/v1/operator/autopilot/configuration", settings).map(drop);
         wait_until("the level has risen", configure).expect("in time");
         let data = temp_dir();
-        let others = ["node2", "node3"].map(|name| {
+        let mut others = ["node2", "node3"].map(|name| {
             let other =
                 server(&data.path().join(name)).arg(format!("-node={name}")).config(PATIENT);
             other.arg("-bootstrap-expect=0").join(&first).spawn().expect("the agent starts")
         });
         agent.process.wait_for_log("voters=\"node1, node2, node3\"").expect("all are voters");
-        others.iter().for_each(|other| check(other, format));
+        for other in &mut others {
+            // A server can get its vote before it opens its HTTP port.
+            other.wait_until_ready().expect("ready");
+            check(other, format);
+        }
         let before = rows(&agent);
         drop(agent);
         for other in &others {
