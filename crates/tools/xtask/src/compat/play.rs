@@ -29,7 +29,7 @@ pub fn play(program: &Path, transcript: &Transcript) -> Vec<Outcome> {
         title: exchange.request.title(),
         differences,
     };
-    let player = match Player::start(program, transcript) {
+    let mut player = match Player::start(program, transcript) {
         Ok(player) => player,
         Err(error) => {
             let failed = |exchange| outcome(exchange, vec![format!("{error:#}")]);
@@ -46,6 +46,13 @@ pub fn play(program: &Path, transcript: &Transcript) -> Vec<Outcome> {
         let mut differences = compare(exchange, &answer, &mut bindings);
         if !differences.is_empty() && !unknown.is_empty() {
             differences.push(format!("sent without a value for {}", unknown.join(", ")));
+        }
+        // The next exchanges expect closed ports, which may take longer than the recorded pause.
+        if stops_agent(exchange)
+            && differences.is_empty()
+            && let Err(error) = player.agent.process.wait()
+        {
+            differences.push(format!("{error:#}"));
         }
         outcomes.push(outcome(exchange, differences));
     }
@@ -67,7 +74,7 @@ const OWN_NODE_SETTLES_AFTER: Duration = Duration::from_secs(1);
 /// A new agent. Its folder has its log, the program under the name `consul`, and `work`: the
 /// transcript's files, among which the command line runs.
 struct Player {
-    _agent: Agent,
+    agent: Agent,
     ports: BTreeMap<&'static str, u16>,
     client: Client,
 }
@@ -105,8 +112,12 @@ impl Player {
         }
         let (http, dns, folder) = (command.http(), command.dns(), folder.join("work"));
         let client = Client { http, dns, program: consul, folder };
-        Ok(Self { _agent: agent, ports: command.ports, client })
+        Ok(Self { agent, ports: command.ports, client })
     }
+}
+
+fn stops_agent(exchange: &Exchange) -> bool {
+    exchange.request.title() == "CLI leave"
 }
 
 fn reads_shape_of_metrics(exchange: &Exchange) -> bool {
