@@ -5,6 +5,9 @@
 //! [`Replica::step`] takes inputs and the time since the node started, and returns the effects to
 //! carry out, in order. [`requests`] handles the part of a request before and after that.
 //! Invariant: a batch is published before any of its writes is answered.
+//!
+//! Most steps have nothing to do, and their cost dominates idle servers and the simulator. So many
+//! functions check for an empty list first, although the result would be the same without that.
 
 #![forbid(unsafe_code)]
 #![deny(clippy::indexing_slicing, clippy::string_slice)]

@@ -124,7 +124,7 @@ pub(crate) fn encode(
     let seed = crc_seed(location);
     let body_crc = crc32c::crc32c_append(seed, out.get(body_start..)?);
 
-    let (covered, header_crc) = out.get_mut(start..body_start)?.split_last_chunk_mut()?;
+    let (covered, header_crc) = out.get_mut(start..body_start)?.split_last_chunk_mut::<4>()?;
     // Each `put` advances `header`, while `covered` still spans all bytes before the checksum.
     let mut header = &mut *covered;
     header.put_slice(&MARKER);

@@ -79,7 +79,7 @@ pub fn uninterrupted<T>(mut read: impl FnMut() -> io::Result<T>) -> io::Result<T
 pub const WAIT_MAX: Duration = Duration::from_secs(60);
 const POLL_MIN: Duration = Duration::from_millis(1);
 const POLL_MAX: Duration = Duration::from_millis(20);
-/// Polls take about a tenth of a wait, unless they are very slow.
+/// The pause after a slow poll is this many times as long as the poll.
 const SLOW_POLL_FACTOR: u32 = 10;
-/// A poll may also be slow because an agent holds it, and the next one must not come much too late.
+/// The limit of that pause. A blocking query is slow too, but takes no processor time.
 const SLOW_POLL_MAX: Duration = Duration::from_millis(100);

@@ -25,7 +25,7 @@ use crate::leader::proposals::{ENTRY_BYTES_MAX, Proposals, UNSYNCED_BYTES_MAX};
 use crate::request_types::{ClusterError, Priority, RequestId, Write};
 
 /// The queue of answers keeps this capacity between steps. Most steps have fewer answers.
-const ANSWERS_KEPT: usize = 64;
+const ANSWERS_IDLE_CAPACITY: usize = 64;
 
 /// A command for the leader to write.
 #[derive(Debug)]
@@ -116,7 +116,7 @@ impl Writes {
     pub fn next_answer(&mut self) -> Option<WriteAnswer> {
         let answer = self.answers.pop_front()?;
         if self.answers.is_empty() {
-            self.answers.shrink_to(ANSWERS_KEPT);
+            self.answers.shrink_to(ANSWERS_IDLE_CAPACITY);
         }
         Some(answer)
     }

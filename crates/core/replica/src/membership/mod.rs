@@ -198,6 +198,7 @@ impl Membership {
             system.cluster_id
         };
         let is_member = !members.is_empty();
+        // This compares the same five fields that are assigned below.
         let is_unchanged = own_hello.cluster_id == cluster_id
             && own_hello.recoveries == system.recoveries
             && own_hello.has_leader == has_leader

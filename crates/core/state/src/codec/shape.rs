@@ -83,7 +83,8 @@ impl Types {
         }
     }
 
-    /// Each read of an enum takes its next variant, so those of nested enums change more slowly.
+    /// Cycles through the variants of an enum. A nested enum advances only when the variant that
+    /// contains it is chosen.
     fn next_variant(&self, name: &'static str, variant_count: usize) -> usize {
         let mut reads = self.reads.borrow_mut();
         let read_before = reads.entry(name).or_default();

@@ -5,11 +5,11 @@
 
 use std::iter::{self, FromFn};
 
-/// A boxed iterator. A `Box<dyn Iterator>` would also compile `size_hint`, `nth` and `advance_by`
-/// for each iterator that is put into it.
+/// A list of rows, or a part of one, as a boxed iterator. A `Box<dyn Iterator>` would also compile
+/// `size_hint`, `nth` and `advance_by` for each iterator that is put into it.
 pub(crate) type Section<'a, T> = FromFn<Box<dyn FnMut() -> Option<T> + 'a>>;
 
-/// The rows of one table, within a list of many.
+/// Boxes any rows, so that they have the same type as the rows from another table or branch.
 pub(crate) fn section<'a, I>(rows: I) -> Section<'a, I::Item>
 where
     I: IntoIterator,

@@ -212,7 +212,7 @@ impl<T: Clone + Ord> Node<T> {
                 Arc::make_mut(items).get_mut(at).map(|old| mem::replace(old, item))
             }
             (Node::Leaf(items), Err(at)) => {
-                *items = spliced(items, at..at, Some(item));
+                *items = leaf_with(items, at..at, Some(item));
                 None
             }
         }
@@ -226,7 +226,7 @@ impl<T: Clone + Ord> Node<T> {
             }
             (Node::Leaf(items), Ok(at)) => {
                 let old = items.get(at).cloned();
-                *items = spliced(items, at..at + 1, None);
+                *items = leaf_with(items, at..at + 1, None);
                 old
             }
             (Node::Leaf(_), Err(_)) => None,
@@ -269,8 +269,8 @@ impl<T: Clone> Branch<T> {
 
     fn regroup(&mut self, children: Range<usize>) {
         let new = regrouped(self.children.get(children.clone()).unwrap_or_default());
-        self.firsts = replaced(&self.firsts, children.clone(), &firsts_of(&new)).into();
-        self.children = replaced(&self.children, children, &new).into_boxed_slice();
+        self.firsts = branch_list_with(&self.firsts, children.clone(), &firsts_of(&new)).into();
+        self.children = branch_list_with(&self.children, children, &new).into_boxed_slice();
     }
 }
 
@@ -301,14 +301,14 @@ fn firsts_of<T: Clone>(nodes: &[Node<T>]) -> Vec<T> {
 }
 
 /// Copies a leaf with `new` in place of a range. Most writes call this, so it allocates only once.
-fn spliced<T: Clone>(all: &[T], range: Range<usize>, new: Option<T>) -> Arc<[T]> {
+fn leaf_with<T: Clone>(all: &[T], range: Range<usize>, new: Option<T>) -> Arc<[T]> {
     let before = all.get(..range.start).unwrap_or_default();
     let after = all.get(range.end..).unwrap_or_default();
     before.iter().cloned().chain(new).chain(after.iter().cloned()).collect()
 }
 
 /// Copies the `firsts` or the `children` of a branch with `new` in place of a range.
-fn replaced<T: Clone>(all: &[T], range: Range<usize>, new: &[T]) -> Vec<T> {
+fn branch_list_with<T: Clone>(all: &[T], range: Range<usize>, new: &[T]) -> Vec<T> {
     let before = all.get(..range.start).unwrap_or_default();
     let after = all.get(range.end..).unwrap_or_default();
     let mut copy = Vec::with_capacity(before.len() + new.len() + after.len());

@@ -126,6 +126,7 @@ static BANNED: LazyLock<Vec<Banned>> = LazyLock::new(|| {
             DEAD_CODE,
         ),
         banned(
+            // The marks are cut short or split, so that this file does not break its own rule.
             &["TOD", "FIXM", "XX"],
             r"//.*\b(?:TO[D]O|FIXM[E]|XX[X])\b",
             |_, _| true,

@@ -2,8 +2,8 @@
 
 /// Checks each case on a thread of its own, and fails if any of them fails.
 ///
-/// It is for long tests whose names come last. They start last, so their waits would otherwise add
-/// up while no other test is left to use the processors.
+/// Tests start in alphabetical order. Use this for a slow one near the end, whose cases would
+/// otherwise wait one after the other on an idle machine.
 pub fn in_parallel<T: Copy + Send>(cases: &[T], check: fn(T)) {
     std::thread::scope(|scope| {
         for &case in cases {

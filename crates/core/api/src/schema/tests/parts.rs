@@ -73,8 +73,10 @@ pub fn put(body: &mut Value, way: &[Way], value: Value, spelling: usize) {
         Way::Entry => entry(body, "key"),
         Way::Field(name, others) => {
             let names = std::iter::once(name).chain(others);
-            let name = *names.cycle().nth(spelling / 3).unwrap();
-            match spelling % 3 {
+            let alias = spelling / 3;
+            let letter_case = spelling % 3;
+            let name = *names.cycle().nth(alias).unwrap();
+            match letter_case {
                 0 => entry(body, name),
                 1 => entry(body, &name.to_lowercase()),
                 _ => entry(body, &name.to_uppercase()),
