@@ -7,7 +7,6 @@
 //! `operations`.
 
 #![deny(clippy::indexing_slicing, clippy::string_slice)]
-#![allow(clippy::manual_async_fn, reason = "a declared `Send` is proved only once: ADR 42")]
 
 pub mod acl;
 pub mod agent;

@@ -80,50 +80,42 @@ pub async fn known_services(api: Arc<Api>, call: Call) -> Result<Reply, HttpErro
     Ok(Reply::json(&found, api.layout(&call.params)))
 }
 
-fn page(
-    api: &Api,
-    call: &Call,
-    list: List,
-) -> impl Future<Output = Result<Reply, HttpError>> + Send {
-    async move {
-        let same_data = match list {
-            List::Services | List::FoldedServices | List::Instances => "/v1/health/service/",
-            List::Nodes => "/v1/catalog/nodes",
-            List::Checks => "/v1/health/state/",
-            List::Keys(_) | List::Folder(_) => "/v1/kv/",
-        };
-        access::refuse_blocked(api, same_data)?;
-        let (options, wanted) = (Options::parse(call, &api.config)?, parse(call, list)?);
-        let newest = api.read(query::list_index(wanted.source()), &options).await?;
-        let at_once = Options { read: Read { wait: None, ..options.read.clone() }, ..options };
-        let slot = api.caches.summaries.lists.slot(&wanted, &at_once);
-        let mut shared = slot.lock().await;
-        let seen = options.read.wait.map_or(Index(0), |wait| wait.index);
-        let listed = match shared.take() {
-            Some((_, listed)) if listed.shared().answer().index >= *newest => {
-                (Instant::now(), listed)
-            }
-            // An older answer must still be news to a reader who waited.
-            Some((at, listed))
-                if at.elapsed() < SHARED_TIME && listed.shared().answer().index > seen =>
-            {
-                (at, listed)
-            }
-            _ => (Instant::now(), api.read(query::list(wanted), &at_once).await?),
-        };
-        let (answer, layout) = (listed.1.shared(), api.layout(&call.params));
-        let reply = match &*listed.1 {
-            Listed::Services(page) => encode(answer, VIEW, layout, || page),
-            Listed::FoldedServices(page) => encode(answer, VIEW, layout, || with_sidecars(page)),
-            Listed::Instances(page) => encode(answer, VIEW, layout, || page),
-            Listed::Nodes(page) => encode(answer, VIEW, layout, || page),
-            Listed::Checks(page) => encode(answer, VIEW, layout, || page),
-            Listed::Keys(page) => encode(answer, VIEW, layout, || page),
-        };
-        let (index, is_filtered) = (answer.answer().index.0, answer.answer().is_filtered);
-        *shared = (reply.body.len() <= SHARED_BYTES_MAX).then_some(listed);
-        Ok(Meta { index, is_filtered, ..api.meta(newest.shared(), &at_once) }.put(reply))
-    }
+async fn page(api: &Api, call: &Call, list: List) -> Result<Reply, HttpError> {
+    let same_data = match list {
+        List::Services | List::FoldedServices | List::Instances => "/v1/health/service/",
+        List::Nodes => "/v1/catalog/nodes",
+        List::Checks => "/v1/health/state/",
+        List::Keys(_) | List::Folder(_) => "/v1/kv/",
+    };
+    access::refuse_blocked(api, same_data)?;
+    let (options, wanted) = (Options::parse(call, &api.config)?, parse(call, list)?);
+    let newest = api.read(query::list_index(wanted.source()), &options).await?;
+    let at_once = Options { read: Read { wait: None, ..options.read.clone() }, ..options };
+    let slot = api.caches.summaries.lists.slot(&wanted, &at_once);
+    let mut shared = slot.lock().await;
+    let seen = options.read.wait.map_or(Index(0), |wait| wait.index);
+    let listed = match shared.take() {
+        Some((_, listed)) if listed.shared().answer().index >= *newest => (Instant::now(), listed),
+        // An older answer must still be news to a reader who waited.
+        Some((at, listed))
+            if at.elapsed() < SHARED_TIME && listed.shared().answer().index > seen =>
+        {
+            (at, listed)
+        }
+        _ => (Instant::now(), api.read(query::list(wanted), &at_once).await?),
+    };
+    let (answer, layout) = (listed.1.shared(), api.layout(&call.params));
+    let reply = match &*listed.1 {
+        Listed::Services(page) => encode(answer, VIEW, layout, || page),
+        Listed::FoldedServices(page) => encode(answer, VIEW, layout, || with_sidecars(page)),
+        Listed::Instances(page) => encode(answer, VIEW, layout, || page),
+        Listed::Nodes(page) => encode(answer, VIEW, layout, || page),
+        Listed::Checks(page) => encode(answer, VIEW, layout, || page),
+        Listed::Keys(page) => encode(answer, VIEW, layout, || page),
+    };
+    let (index, is_filtered) = (answer.answer().index.0, answer.answer().is_filtered);
+    *shared = (reply.body.len() <= SHARED_BYTES_MAX).then_some(listed);
+    Ok(Meta { index, is_filtered, ..api.meta(newest.shared(), &at_once) }.put(reply))
 }
 
 #[derive(Serialize)]

@@ -120,9 +120,11 @@ impl RequestBody {
         too_large: fn(usize, usize) -> String,
     ) -> impl Future<Output = Result<Bytes, BodyError>> + Send {
         async move {
-            let check = |bytes: usize| match bytes > bytes_max {
-                true => Err(BodyError::TooLarge(too_large(bytes, bytes_max))),
-                false => Ok(bytes),
+            let check = |bytes: usize| {
+                if bytes > bytes_max {
+                    return Err(BodyError::TooLarge(too_large(bytes, bytes_max)));
+                }
+                Ok(bytes)
             };
             match self {
                 RequestBody::Whole(bytes) => check(bytes.len()).map(|_| bytes),

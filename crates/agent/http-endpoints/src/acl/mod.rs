@@ -123,15 +123,9 @@ fn merged(mut first: Value, second: Value) -> Value {
 }
 
 /// The rows of the newest state, without expired tokens.
-fn rows(
-    api: &Api,
-    caller: &Caller,
-    which: AclQuery,
-) -> impl Future<Output = Result<Vec<AclRow>, HttpError>> + Send {
-    async move {
-        let rows = api.cluster.read(query::acl(which), Read::of(caller)).await?;
-        Ok(read::unexpired(&rows).cloned().collect())
-    }
+async fn rows(api: &Api, caller: &Caller, which: AclQuery) -> Result<Vec<AclRow>, HttpError> {
+    let rows = api.cluster.read(query::acl(which), Read::of(caller)).await?;
+    Ok(read::unexpired(&rows).cloned().collect())
 }
 
 async fn find(

@@ -136,28 +136,25 @@ pub async fn register_service(api: Arc<Api>, call: Call) -> Result<Reply, HttpEr
 }
 
 /// Carries out the request, and answers without a body.
-fn change(
+async fn change(
     api: &Api,
     (caller, notes): (&Caller, &AuditNotes),
     local: &Local,
     request: Request,
-) -> impl Future<Output = Result<Reply, HttpError>> + Send {
-    async move {
-        let rights = access::rights(api, caller).await?;
-        let may_end_sessions = match &request {
-            Request::UpdateTtl(update) => update.status == CheckStatus::Critical,
-            Request::Maintain { .. } => false,
-            _ => true,
-        };
-        let cause = || {
-            may_end_sessions.then(|| EndCause::Nodes(vec![api.config.node.name.as_str().into()]))
-        };
-        let ending = EndingSessions::before(api, notes, caller, cause).await;
-        let changed = local.request_with(request, rights).await;
-        ending.name_keys(api).await;
-        changed?;
-        Ok(Reply::done())
-    }
+) -> Result<Reply, HttpError> {
+    let rights = access::rights(api, caller).await?;
+    let may_end_sessions = match &request {
+        Request::UpdateTtl(update) => update.status == CheckStatus::Critical,
+        Request::Maintain { .. } => false,
+        _ => true,
+    };
+    let cause =
+        || may_end_sessions.then(|| EndCause::Nodes(vec![api.config.node.name.as_str().into()]));
+    let ending = EndingSessions::before(api, notes, caller, cause).await;
+    let changed = local.request_with(request, rights).await;
+    ending.name_keys(api).await;
+    changed?;
+    Ok(Reply::done())
 }
 
 /// The token that writes a registration to the catalog. The default one is not kept: it may change.

@@ -303,31 +303,29 @@ impl<'a, T: Default> Read<'a, T> {
     }
 }
 
-fn ask(
+async fn ask(
     api: &Api,
     query: &CatalogQuery,
     options: &Options,
-) -> impl Future<Output = Result<Arc<SharedAnswer>, HttpError>> + Send {
-    async move {
-        let mut error = match api.ask(Query::Catalog(query.clone()), options).await {
-            Ok(answer) => return Ok(answer),
-            Err(error) => error.with_meta(),
+) -> Result<Arc<SharedAnswer>, HttpError> {
+    let mut error = match api.ask(Query::Catalog(query.clone()), options).await {
+        Ok(answer) => return Ok(answer),
+        Err(error) => error.with_meta(),
+    };
+    let accepts_copy = options.read.is_cached || options.read.consistency == Consistency::Stale;
+    let topic = FeedTopic::of(&Query::Catalog(query.clone()));
+    let is_of_service = matches!(topic, Some(FeedTopic::Service(_)));
+    let has_copies = !api.config.role.server && !api.membership.is_remote;
+    if error.lacks_leader && accepts_copy && is_of_service && has_copies {
+        // It is explained here.
+        error.lacks_leader = false;
+        let causes = match api.why_no_leader().await {
+            Some(cause) => format!("{cause}. Also, {NO_COPY}"),
+            None => NO_COPY.to_owned(),
         };
-        let accepts_copy = options.read.is_cached || options.read.consistency == Consistency::Stale;
-        let topic = FeedTopic::of(&Query::Catalog(query.clone()));
-        let is_of_service = matches!(topic, Some(FeedTopic::Service(_)));
-        let has_copies = !api.config.role.server && !api.membership.is_remote;
-        if error.lacks_leader && accepts_copy && is_of_service && has_copies {
-            // It is explained here.
-            error.lacks_leader = false;
-            let causes = match api.why_no_leader().await {
-                Some(cause) => format!("{cause}. Also, {NO_COPY}"),
-                None => NO_COPY.to_owned(),
-            };
-            error.text = messages::no_leader(&causes).into();
-        }
-        Err(error)
+        error.text = messages::no_leader(&causes).into();
     }
+    Err(error)
 }
 
 /// An answer that is shown as a list.
