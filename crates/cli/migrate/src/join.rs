@@ -23,7 +23,10 @@ pub(crate) async fn join_all<F: Future>(futures: impl Iterator<Item = F>) -> Vec
 
 #[cfg(test)]
 mod tests {
+    use std::time::Duration;
+
     use tokio::sync::Barrier;
+    use tokio::time::timeout;
 
     use super::*;
 
@@ -35,6 +38,7 @@ mod tests {
             barrier.wait().await;
             number
         });
-        assert_eq!(join_all(waits).await, [3, 1, 2]);
+        let results = timeout(Duration::from_secs(10), join_all(waits)).await;
+        assert_eq!(results.unwrap(), [3, 1, 2]);
     }
 }

@@ -4,6 +4,7 @@ use bytes::Bytes;
 use hyper::Method;
 use hyper::header::{ACCEPT, HeaderValue};
 use serde_json::{Value, json};
+use tribune_api::messages;
 use tribune_config::table::{Row, find, rows};
 use tribune_http_api::{Call, answer};
 
@@ -35,7 +36,7 @@ async fn maintenance_is_the_worst_status_and_a_warning_returns_429() {
 #[tokio::test]
 async fn the_accept_header_selects_the_prometheus_format() {
     let api = api("");
-    for (accept, expected) in [
+    for (accept, is_prometheus) in [
         ("application/openmetrics-text", true),
         ("application/openmetrics-text;version=1.0.0,text/plain;q=0.5", true),
         ("text/plain;version=0.4.0,*/*;q=0.1", true),
@@ -48,8 +49,12 @@ async fn the_accept_header_selects_the_prometheus_format() {
         call.headers.insert(ACCEPT, HeaderValue::from_static(accept));
         let reply = answer(&api, "/v1/agent/metrics", call).await;
         assert_eq!(reply.status, 200, "{accept}");
-        let is_json = serde_json::from_slice::<Value>(&reply.body).is_ok();
-        assert_eq!(!is_json, expected, "{accept}");
+        if is_prometheus {
+            // The format is off by default, which the agent says only to those who ask for it.
+            assert_eq!(reply.headers["x-consul-reason"], messages::PROMETHEUS_OFF, "{accept}");
+        } else {
+            assert!(serde_json::from_slice::<Value>(&reply.body).is_ok(), "{accept}");
+        }
     }
 }
 
