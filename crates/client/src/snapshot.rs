@@ -121,7 +121,7 @@ impl Snapshots<'_> {
     }
 }
 
-/// Not part of the generic `upload`, so that its callers share one decoder.
+/// This function is separate from the generic `upload`, so that all callers share one decoder.
 fn restore_report(reply: &Reply) -> Result<RestoreReport, Error> {
     if reply.body.is_empty() { Ok(RestoreReport::default()) } else { reply.json() }
 }

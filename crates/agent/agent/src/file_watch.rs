@@ -147,8 +147,8 @@ impl FileStamps {
     /// The first file that differs between the two.
     fn difference<'a>(&'a self, other: &'a FileStamps) -> Option<&'a Path> {
         let mut paths = self.0.keys().chain(other.0.keys());
+        // A file that is not listed counts as a file that is gone.
         let stamp = |stamps: &FileStamps, path| stamps.0.get(path).copied().flatten();
-        // A folder without this file is as one with a file that is gone.
         let path = paths.find(|path| stamp(self, *path) != stamp(other, *path));
         path.map(PathBuf::as_path)
     }

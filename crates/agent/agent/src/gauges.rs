@@ -112,7 +112,7 @@ fn of_certificates(put: &mut Put<'_>, tls: &AgentTls) {
     if let Some(ends) = own.map(|used| used.info.not_after_s).min() {
         put.plain("agent.tls.cert.expiry", seconds_until(ends));
     }
-    // A file may have several certificates with one name.
+    // A file may have several certificates with one name. The one that ends first counts.
     let mut ends = SortedMap::new();
     for used in all {
         let warns = used.warning_days(tribune_base::clock::now_s()).is_some();

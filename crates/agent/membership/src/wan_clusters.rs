@@ -123,12 +123,14 @@ async fn warn_of_conflicts(gossip: &Gossip) {
 async fn is_confirmed(pool: &PoolHandle, conflict: &NameConflict) -> bool {
     let mut running = 0;
     for servers in &conflict.clusters {
-        let answered = join_all(servers.iter().map(|(_, address)| answers(*address))).await;
+        let answered = join_all(servers.iter().map(|(_, address)| is_open(*address))).await;
         running += usize::from(answered.contains(&true));
     }
     running > 1 && pool.name_conflicts().contains(conflict)
 }
 
-async fn answers(address: SocketAddr) -> bool {
-    timeout(CONNECT_TIME_MAX, TcpStream::connect(address)).await.is_ok_and(|open| open.is_ok())
+/// True if the port accepts a connection in time.
+async fn is_open(address: SocketAddr) -> bool {
+    let attempt = timeout(CONNECT_TIME_MAX, TcpStream::connect(address)).await;
+    matches!(attempt, Ok(Ok(_)))
 }

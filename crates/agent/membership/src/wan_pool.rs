@@ -159,7 +159,8 @@ impl WanPool {
         let rejoin = async {
             // The file of an earlier version has only addresses.
             let earlier = use_disk(self.data_dir.clone(), |dir| known_agents::read(dir, WAN)).await;
-            let (earlier, mut pause) = (earlier.unwrap_or_default(), FIRST_PAUSE);
+            let earlier = earlier.unwrap_or_default();
+            let mut pause = FIRST_PAUSE;
             while !has_other(&gossip.watch().borrow()) {
                 let known = KnownServer::outside(&gossip.watch().borrow(), datacenter);
                 let addresses = known.iter().map(|server| &server.address).chain(&earlier);

@@ -28,9 +28,10 @@ pub enum ReachError {
 /// # Errors
 /// If the name has no address, or none of them accepts a connection in time.
 pub async fn reach(name: &str, port: u16) -> Result<SocketAddr, ReachError> {
-    let with_port = match name.parse::<SocketAddr>().is_ok() || has_port(name) {
-        true => name.to_owned(),
-        false => format!("{name}:{port}"),
+    let with_port = if name.parse::<SocketAddr>().is_ok() || has_port(name) {
+        name.to_owned()
+    } else {
+        format!("{name}:{port}")
     };
     let host = with_port.rsplit_once(':').map_or("", |(host, _)| host);
     let unresolved = || ReachError::Unresolved { name: name.to_owned(), host: host.to_owned() };

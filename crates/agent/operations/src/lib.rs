@@ -2,7 +2,7 @@
 //! arguments, checks them, and returns a typed result. The HTTP API and Consul's RPC decode the
 //! request before it, and encode the result after it.
 //!
-//! An error is an `HttpError` in every protocol, because its status says what kind of error it is.
+//! Most errors are an `HttpError` in every protocol, because its status says what kind it is.
 //! Invariant: no function here reads a request or writes a response.
 
 #![deny(clippy::indexing_slicing, clippy::string_slice)]

@@ -136,7 +136,7 @@ impl Telemetry {
         while shutdown.run_until_cancelled(next_end()).await.is_some() {
             self.registry.rotate();
         }
-        // Collectors wait for the rest, and the end of the agent for them.
+        // The collectors send the metrics of the unfinished interval before the agent exits.
         self.registry.rotate();
         let _ = timeout(END_TIME_MAX, async { while sending.join_next().await.is_some() {} }).await;
     }

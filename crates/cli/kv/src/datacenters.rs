@@ -143,8 +143,13 @@ fn wait_for_one(
 
 /// Locks are not copied, and the copy keeps its own locks.
 fn first_difference<'a>(copy: &'a [KvPair], source: &'a [KvPair]) -> Option<&'a KvPair> {
-    let mut pairs = SortedMap::from_iter(copy.iter().map(|pair| (&pair.key, (Some(pair), None))));
-    source.iter().for_each(|pair| pairs.entry(&pair.key).or_default().1 = Some(pair));
+    let mut pairs = SortedMap::<&str, (Option<&KvPair>, Option<&KvPair>)>::new();
+    for pair in copy {
+        pairs.entry(&pair.key).or_default().0 = Some(pair);
+    }
+    for pair in source {
+        pairs.entry(&pair.key).or_default().1 = Some(pair);
+    }
     pairs.into_values().find_map(|(old, new)| {
         let content = |pair: &'a KvPair| (&pair.value, pair.flags);
         let is_lock = new.or(old).is_some_and(|pair| !pair.session.is_empty());

@@ -67,9 +67,15 @@ Runs Envoy, which gets its configuration from the agent's gRPC port. With
     ..Command::FOR_AGENT
 };
 
-/// The field that an agent adds to a service when it shows it.
+/// A service as its agent shows it.
+struct LocalService {
+    service: NodeService,
+    datacenter: String,
+}
+
+/// The field that an agent adds to a [`NodeService`] in its response.
 #[derive(Deserialize)]
-struct Placement {
+struct DatacenterField {
     #[serde(default, rename = "Datacenter")]
     datacenter: String,
 }
@@ -81,7 +87,7 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     let agent = Agent::new(console, flags)?;
     let link = link::find(console, &agent, flags)?;
     let id = identify(console, &agent, flags)?;
-    let (service, Placement { datacenter }) =
+    let LocalService { service, datacenter } =
         read_service(&agent, &id).map_err(failed("Error reading the proxy's registration"))?;
     let mut proxy = Registration::try_from(service.clone()).map_err(|_| match &*service.kind {
         "" => Failure::text(format!("{id:?} is not a proxy: use -sidecar-for for its sidecar")),
@@ -123,9 +129,11 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
 
 /// Decodes the response twice, because `#[serde(flatten)]` would compile a second decoder for
 /// every type in a service.
-fn read_service(agent: &Agent, id: &str) -> Result<(NodeService, Placement), RequestError> {
+fn read_service(agent: &Agent, id: &str) -> Result<LocalService, RequestError> {
     let response = agent.read("/v1/agent/service/", id, &[registration::CURRENT_PERMISSIONS])?;
-    Ok((decode::answer(&response)?, decode::answer(&response)?))
+    let service: NodeService = decode::answer(&response)?;
+    let DatacenterField { datacenter } = decode::answer(&response)?;
+    Ok(LocalService { service, datacenter })
 }
 
 /// The id of the proxy's registration.

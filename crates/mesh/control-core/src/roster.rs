@@ -411,8 +411,12 @@ impl Member {
 
 impl Connection {
     fn index_keys(&self, id: ConnectionId) -> IndexKeys {
-        let Connection { confirmed_version, .. } = *self;
-        IndexKeys { id, sent_version: self.status.version, confirmed_version, due_s: self.due_s() }
+        IndexKeys {
+            id,
+            sent_version: self.status.version,
+            confirmed_version: self.confirmed_version,
+            due_s: self.due_s(),
+        }
     }
 
     fn due_s(&self) -> Option<u64> {

@@ -86,7 +86,9 @@ async fn settle_all(
         });
         for result in join_all(batch).await {
             match result {
-                Ok(done) => settled.extend([done]),
+                Ok((name, difference)) => {
+                    settled.insert(name, difference);
+                }
                 Err(error) => outcome = Err(error),
             }
         }
@@ -109,7 +111,11 @@ fn drop_expired(shared: &Shared, wanted: &BTreeSet<String>) {
     }
 }
 
-fn differences(shared: &Shared, snapshot: &Snapshot, wanted: &BTreeSet<String>) -> Settled {
+fn differences(
+    shared: &Shared,
+    snapshot: &Snapshot,
+    wanted: &BTreeSet<String>,
+) -> SortedMap<String, Difference> {
     let now_ms = wall_ms();
     let unrecorded = wanted.iter().filter(|name| !snapshot.names.contains_key(*name));
     let difference = |name: &String| {

@@ -27,7 +27,8 @@ const STEPS_AT_ONCE_MAX: usize = 4;
 pub(crate) async fn run(shared: Arc<Shared>) {
     let (mut snapshots, mut names) = (shared.snapshot.subscribe(), shared.names.subscribe());
     let mut holdings = shared.presence.holding();
-    let (mut running, mut busy) = (TaskSet::default(), BTreeSet::<String>::new());
+    let mut running = TaskSet::default();
+    let mut busy = BTreeSet::<String>::new();
     let clock = Clock::start();
     let mut observations =
         Observations { ports: shared.config.ports.clone(), ..Observations::default() };

@@ -231,9 +231,10 @@ impl Source {
     fn new(text: String) -> Source {
         let mut fields = BTreeSet::new();
         for after_dot in text.split('.').skip(1) {
-            let rest = after_dot.trim_start_matches(is_in_word);
+            let name_bytes = after_dot.find(|symbol| !is_in_word(symbol));
+            let (name, rest) = after_dot.split_at(name_bytes.unwrap_or(after_dot.len()));
             if !rest.starts_with('(') {
-                fields.extend(after_dot.strip_suffix(rest).map(str::to_owned));
+                fields.insert(name.to_owned());
             }
         }
         Source { text, fields }

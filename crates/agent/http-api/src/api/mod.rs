@@ -158,9 +158,15 @@ impl Api {
         // Its servers say what a caller may do, whatever this agent's own setting is.
         config.security.acl_enabled = true;
         let membership = Membership { is_remote: true, ..self.membership.clone() };
-        let (config, local, caches, reports) =
-            (config.into(), None, Arc::default(), Arc::default());
-        Ok(Some(Api { config, cluster, local, membership, caches, reports, ..self.clone() }))
+        Ok(Some(Api {
+            config: config.into(),
+            cluster,
+            local: None,
+            membership,
+            caches: Arc::default(),
+            reports: Arc::default(),
+            ..self.clone()
+        }))
     }
 
     /// The handle for the certificates and the proxies of this agent's services.

@@ -110,11 +110,13 @@ impl Reports {
         let keys = state.listeners.keys().map(|listener| listener.key.as_bytes().len());
         state.listeners_bytes = keys.map(|bytes| LISTENER_BYTES + bytes).sum();
         let programs = state.programs.values().map(|(status, _)| status);
-        let listeners =
-            state.listeners.keys().map(|ListenerKey { key, address, recurse, feed }| {
-                let (node, address, key) = (node.to_owned(), address.to_string(), key.to_string());
-                Listener { node, address, key, recurse: *recurse, feed: *feed }
-            });
+        let listeners = state.listeners.keys().map(|listener| Listener {
+            node: node.to_owned(),
+            address: listener.address.to_string(),
+            key: listener.key.to_string(),
+            recurse: listener.recurse,
+            feed: listener.feed,
+        });
         let syncs = state.blocks.values().chain(programs).cloned().collect();
         NodeReport { node: node.into(), syncs, listeners: listeners.collect() }
     }

@@ -71,9 +71,8 @@ impl Declarations<'_> {
         for proxy in self.sidecars(selection.as_ref()).chain(self.gateways(selection.as_ref())) {
             // Most sidecars of a service have the same upstreams, and each plan takes time.
             let upstreams = proxy.proxy.upstreams.clone();
-            if last_upstreams.insert((proxy.kind, proxy.service.clone()), upstreams).as_ref()
-                == Some(&proxy.proxy.upstreams)
-            {
+            let earlier = last_upstreams.insert((proxy.kind, proxy.service.clone()), upstreams);
+            if earlier.as_ref() == Some(&proxy.proxy.upstreams) {
                 continue;
             }
             let proxy = Registration { port: 0, ..proxy };

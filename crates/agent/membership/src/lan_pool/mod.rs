@@ -171,12 +171,13 @@ impl LanPool {
     }
 
     async fn join_until_given_up(&self, config: &JoinConfig, datacenter: &str) -> Failure {
-        let (agents, interval, retry_max) =
-            (&config.agents, config.retry_interval, config.retry_max);
+        let agents = &config.agents;
+        let interval = config.retry_interval;
+        let retry_max = config.retry_max;
         let Some(gossip) = &self.gossip else { return pending().await };
         let has_server = |members: &Members| agents::has_server(members, datacenter, &self.name);
         let loss = format!("no other server of datacenter {datacenter:?} answers");
-        // Those that have not led to this agent itself.
+        // The addresses that have not turned out to be this agent itself.
         let others = &Mutex::new(agents.iter().map(String::as_str).collect::<SortedSet<&str>>());
         let join = |agent| {
             let answered = move |names: Vec<NodeName>| {

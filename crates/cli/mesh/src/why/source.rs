@@ -182,9 +182,8 @@ impl Caller {
             let why = format!("{name} is a query: see /v1/query/{name}/execute?connect=true");
             return Err(Stop::Unknown(Failure::text(why)));
         }
-        let names = SortedSet::from_iter(
-            targets().map(|target| (&target.server_name, target_name(target))),
-        );
+        let names: SortedSet<_> =
+            targets().map(|target| (&target.server_name, target_name(target))).collect();
         let names = Vec::from_iter(names.into_iter().map(|(_, name)| name));
         if self.way.choices.iter().any(Vec::is_empty) {
             return Err(Stop::Broken(

@@ -60,13 +60,13 @@ pub(super) async fn find(
 
 /// For a run that continues in the gap, where the wait for a healthy cluster is an outage.
 pub(super) async fn warning_of_absent(new_servers: &Servers) -> Option<String> {
-    let mut probed = servers::probe(new_servers, &[]).await;
-    probed.retain(|_, liveness| *liveness != Liveness::Running);
-    (!probed.is_empty()).then(|| {
+    let mut absent = servers::probe(new_servers, &[]).await;
+    absent.retain(|_, liveness| *liveness != Liveness::Running);
+    (!absent.is_empty()).then(|| {
         format!(
             "Warning: these Consul servers do not run: {}. Writes may fail until they do. Start \
              them, or stop this command and run it with -undo",
-            listed(probed.keys())
+            listed(absent.keys())
         )
     })
 }

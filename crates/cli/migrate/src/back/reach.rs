@@ -32,16 +32,16 @@ pub(super) async fn raft_servers(consul: &Client) -> Result<Servers, Failure> {
 pub(super) async fn check_from_here(consul: &Client, port: u16) -> Result<(), Failure> {
     let mut addresses = raft_servers(consul).await?;
     addresses.values_mut().for_each(|address| address.set_port(port));
-    let mut probed = servers::probe(&addresses, &[]).await;
-    probed.retain(|_, liveness| *liveness != Liveness::Running);
-    if probed.is_empty() {
+    let mut closed = servers::probe(&addresses, &[]).await;
+    closed.retain(|_, liveness| *liveness != Liveness::Running);
+    if closed.is_empty() {
         return Ok(());
     }
     Err(Failure::text(format!(
         "Cannot connect to port {port} of {}. Let all agents reach it, by TCP and UDP. If they \
          can, and only this machine cannot, add -force. If they cannot, -force causes an outage, \
          in which sessions can expire",
-        listed(probed.keys())
+        listed(closed.keys())
     )))
 }
 

@@ -122,8 +122,8 @@ impl Session {
     fn note_unused_clusters(&mut self, snapshot: &Snapshot, now: Duration) {
         let is_settled = snapshot.is_whole() && self.has_current_routes(snapshot);
         let Some(clusters) = self.subscriptions.get(&Clusters) else { return };
-        let is_gone = |name: &&String| !snapshot.of(Clusters).contains_key(*name);
-        self.unused_clusters.retain(|name, _| is_gone(&name) && clusters.held.contains_key(name));
+        let is_gone = |name: &str| !snapshot.of(Clusters).contains_key(name);
+        self.unused_clusters.retain(|name, _| is_gone(name) && clusters.held.contains_key(name));
         // gRPC asks for clusters by name, and keeps each for as long as a call uses it.
         let delay =
             if clusters.names.contains(WILDCARD) { CLUSTER_REMOVAL_DELAY } else { Duration::ZERO };
@@ -250,7 +250,8 @@ impl Session {
         let cannot_wait = self.protocol.lists_all(kind) && !subscription.has_responded;
         // gRPC learns the names of its clusters from its routes.
         let asks_by_name = kind == Routes && !self.wants_all(Clusters);
-        let (mut due, mut is_complete) = (Resources::new(), true);
+        let mut due = Resources::new();
+        let mut is_complete = true;
         for (name, resource) in subscription.lacking(snapshot.of(kind)) {
             let is_new = subscription.held.get(name).is_none_or(|held| held.resource.is_none());
             if cannot_wait

@@ -15,7 +15,8 @@ pub(super) fn warnings<'a>(routes: impl Iterator<Item = &'a Route>) -> Vec<Warni
     }));
     // A route without a host meets all others, so it must be known before them.
     sticky.order_by_key(|(route, _)| route.condition.is_bound_to_hosts());
-    let (mut owners, mut warnings) = (SortedMap::<_, &Route>::new(), Vec::new());
+    let mut owners = SortedMap::<_, &Route>::new();
+    let mut warnings = Vec::new();
     for (route, cookie) in sticky {
         let hosts = match &cookie.domain {
             Some(domain) => vec![domain.as_str()],

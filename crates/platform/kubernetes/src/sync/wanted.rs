@@ -57,6 +57,7 @@ impl<'a> Wanted<'a> {
             let name = (&*slice.metadata.namespace, &*slice.metadata.labels.service_name);
             by_service.entry(name).or_default().push(slice);
         }
+        // The order of the names decides between instances with the same id.
         for (name, service) in services {
             let slices = by_service.remove(&(&*name.namespace, &*name.name)).unwrap_or_default();
             let mut remarks = Vec::new();

@@ -44,7 +44,8 @@ pub enum UsersError {
 impl Users {
     /// With the users that are left out. Of two with one name, the first counts.
     pub fn of(listed: &[User]) -> (Users, Vec<UsersError>) {
-        let (mut users, mut problems) = (SortedMap::new(), Vec::new());
+        let mut users = SortedMap::new();
+        let mut problems = Vec::new();
         for User { name, hash } in listed {
             // A comment may follow the hash.
             match PasswordHash::parse(hash.expose().split(':').next().unwrap_or_default()) {

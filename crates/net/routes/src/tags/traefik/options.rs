@@ -82,6 +82,7 @@ impl<'a> Options<'a> {
     pub fn into_named(mut self) -> SortedMap<String, Options<'a>> {
         self.entries.order_by_key(|entry| entry.key);
         let mut groups = SortedMap::new();
+        // The keys of `groups` are in lower case, and each value keeps the first spelling.
         for Entry { key, value } in std::mem::take(&mut self.entries) {
             let (name, key) = key.split_once('.').unwrap_or((key, ""));
             let (_, group) = groups.entry(name.to_ascii_lowercase()).or_insert_with(|| {
