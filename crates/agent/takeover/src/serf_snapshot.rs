@@ -90,7 +90,6 @@ impl SerfSnapshot {
 #[cfg(test)]
 mod tests {
     use proptest::prelude::*;
-    use proptest::test_runner::RngSeed;
 
     use super::*;
 
@@ -111,8 +110,6 @@ mod tests {
     }
 
     proptest! {
-        #![proptest_config(ProptestConfig { rng_seed: RngSeed::Fixed(1), ..Default::default() })]
-
         #[test]
         fn damage_does_not_hide_later_agents(damage: Vec<u8>) {
             let bytes = [&damage[..], b"\nalive: a 10.0.0.2:8301\n"].concat();

@@ -7,7 +7,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use proptest::prelude::*;
-use proptest::test_runner::RngSeed;
 use tempfile::TempDir;
 use tribune_agent_core::{
     AgentCore, Change, Effect, Input, Note, REGISTRATIONS_FILE, Request, RequestId, Settings,
@@ -320,8 +319,6 @@ fn only_a_client_takes_over_and_only_from_a_client() {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { rng_seed: RngSeed::Fixed(1), ..Default::default() })]
-
     #[test]
     fn a_damaged_service_is_refused_or_has_an_id(at: prop::sample::Index, byte: u8) {
         let mut bytes =

@@ -340,11 +340,6 @@ mod tests {
     }
 
     proptest! {
-        #![proptest_config(ProptestConfig {
-            rng_seed: proptest::test_runner::RngSeed::Fixed(1),
-            ..ProptestConfig::default()
-        })]
-
         #[test]
         fn a_quoted_secret_is_read_and_never_shown(secret in r#"[a-zé "\\=]{1,12}"#) {
             let start = "provider=azure tag_name=a tag_value=b secret_access_key";

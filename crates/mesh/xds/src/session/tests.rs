@@ -184,11 +184,6 @@ fn too_many_or_too_long_names_are_refused() {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig {
-        rng_seed: proptest::test_runner::RngSeed::Fixed(1),
-        ..ProptestConfig::default()
-    })]
-
     #[test]
     fn requests_are_read_whatever_parts_they_arrive_in(
         nonces in proptest::collection::vec("[ -~é]{0,150}", 0..8),

@@ -1,7 +1,6 @@
 //! The codec against recorded bytes, and against any bytes.
 
 use proptest::prelude::*;
-use proptest::test_runner::RngSeed;
 use serde::Deserialize;
 use serde_json::{Value, json};
 use tribune_api::acl::Variables;
@@ -111,8 +110,6 @@ fn packed_arguments_have_their_options_in_the_last_value() {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { rng_seed: RngSeed::Fixed(64), ..Default::default() })]
-
     #[test]
     fn any_bytes_give_a_value_or_an_error(bytes: Vec<u8>) {
         properties::check(&bytes);
