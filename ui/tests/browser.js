@@ -67,6 +67,7 @@ export async function open(browser, agent, path = '', settings = {}) {
   const { token, context, viewport, colorScheme, ...more } = settings;
   const options = { viewport: { width: 1400, height: 900 }, locale: 'en-US', ...more };
   const page = await (context?.newPage() ?? blankTab(browser, options));
+  // These two are set for each tab, so that tests with other values can share a context.
   if (viewport) await page.setViewportSize(viewport);
   if (colorScheme) await page.emulateMedia({ colorScheme });
   page.release = () => release(page.context(), options, new URL(agent.url).origin);

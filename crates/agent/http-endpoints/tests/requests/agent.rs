@@ -19,6 +19,7 @@ async fn maintenance_is_the_worst_status_and_a_warning_returns_429() {
     let agent = Agent::start().await;
     let service = r#"{"Name":"a","Check":{"CheckID":"c","TTL":"10m"}}"#;
     assert_eq!(ask(&agent.api, "PUT /v1/agent/service/register", service).await.0, 200);
+    // The agent starts with the check `t`, which would count too.
     assert_eq!(ask(&agent.api, "PUT /v1/agent/check/deregister/t", "").await.0, 200);
     for (change, code, status) in [
         ("check/pass/c", 200, "passing"),

@@ -364,7 +364,8 @@ async fn small_agent(endpoint: &Endpoint) -> Agent {
         used.map(|route| Route { cost: Cost::Quick, ..*route }).collect()
     });
     // These requests are about other nodes, and never reach the agent's own services and checks.
-    if endpoint.reads == CATALOG {
+    let is_catalog_request = endpoint.reads == CATALOG;
+    if is_catalog_request {
         return Agent::without_registrations(&ROUTES);
     }
     Agent::serving(&ROUTES, memory::parts()).await

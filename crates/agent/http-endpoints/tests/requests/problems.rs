@@ -30,7 +30,7 @@ async fn ask_client_agent(error: ClusterError) -> (u16, String) {
 #[tokio::test]
 async fn a_connection_that_breaks_during_the_call_is_a_diagnosis() {
     let (_, text) = ask_client_agent(ClusterError::LeadershipLost).await;
-    let diagnosis: Diagnosis = serde_json::from_str(&text).unwrap();
+    let diagnosis: Diagnosis = serde_json::from_slice(text.as_bytes()).unwrap();
     assert_eq!(diagnosis.problems[0].kind, ProblemKind::NoServers);
     let refusal = ask_client_agent(ClusterError::Overloaded).await;
     assert_eq!(refusal, (429, ClusterError::Overloaded.to_string()));
@@ -52,7 +52,7 @@ async fn with_an_old_server_the_failing_services_and_nodes_are_still_listed() {
         assert_eq!(ask(&api, "PUT /v1/catalog/register", &body.to_string()).await.0, 200);
     }
     let (_, text) = ask(&api, "GET /v1/status/problems", "").await;
-    let diagnosis: Diagnosis = serde_json::from_str(&text).unwrap();
+    let diagnosis: Diagnosis = serde_json::from_slice(text.as_bytes()).unwrap();
     let ids = Vec::from_iter(diagnosis.problems.iter().map(|problem| problem.id.as_str()));
     let critical = ["node-lost/n2", "service-failing/api-sidecar-proxy", "service-failing/web"];
     assert_eq!(ids, [&critical[..], &["service-failing/api"]].concat());
