@@ -9,21 +9,22 @@ use tribune_http_api::Api;
 use tribune_state::coordinate::{CoordinateQuery, CoordinateRow};
 use tribune_state::{NodeName, query};
 
-/// How often the agent checks its coordinate, in a small pool.
+/// A shorter `sync_coordinate_interval_min` counts as this, so that zero does not busy the agent.
+const PERIOD_MIN: Duration = Duration::from_millis(100);
+/// The agents of a large pool check less often: so many in each second.
 ///
 /// Source: Consul 2.1 documentation, "Agent configuration reference",
-/// `sync_coordinate_interval_min` and `sync_coordinate_rate_target`.
-const PERIOD_MIN: Duration = Duration::from_secs(15);
-/// The agents of a large pool check less often: so many in each second.
+/// `sync_coordinate_rate_target`.
 const CHECKS_PER_S: u64 = 64;
 
 /// Never returns.
 pub async fn report(api: Arc<Api>) {
     let (cluster, access, pool) = (&api.cluster, &api.security.access, &api.membership.lan);
     let node = NodeName::from(api.config.node.name.as_str());
+    let period = api.config.role.coordinate_interval_min.max(PERIOD_MIN);
     loop {
         let agents = pool.watch().borrow().len() as u64;
-        tokio::time::sleep(PERIOD_MIN.max(Duration::from_secs(agents / CHECKS_PER_S))).await;
+        tokio::time::sleep(period.max(Duration::from_secs(agents / CHECKS_PER_S))).await;
         let coordinate = match pool.handle() {
             Some(pool) => pool.coordinate().await.unwrap_or_default(),
             None => Default::default(),

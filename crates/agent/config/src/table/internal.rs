@@ -12,8 +12,6 @@ pub const INTERNAL: &[Row] = keys! {
     "dev_mode" Bool "false" : "ignored: the flag -dev decides";
     "check_reap_interval" Duration "30s" : "how often critical services are checked for removal";
     "sync_coordinate_rate_target" Float "64" : "coordinates sent to the servers per second";
-    "sync_coordinate_interval_min" Duration "15s"
-        : "minimum interval between a node's coordinate updates";
     "consul.coordinate.update_batch_size" Int "128" : "coordinates written at once";
     "consul.coordinate.update_max_batches" Int "5" : "batches of coordinates written at a time";
     "consul.coordinate.update_period" Duration "5s" dev("100ms")

@@ -56,6 +56,8 @@ settings! { RoleConfig "What the agent is in its cluster, and how it starts and 
     "disable_anonymous_signature" Bool "false" dev("true") : "has no effect";
     disable_coordinates "disable_coordinates" Bool "false"
         : "do not measure distances to other nodes";
+    coordinate_interval_min "sync_coordinate_interval_min" Duration "15s"
+        : "minimum interval between a node's coordinate updates";
     "cloud.resource_id" Text "" : "only in HashiCorp Cloud";
     "cloud.client_id" Text "" : "only in HashiCorp Cloud";
     "cloud.client_secret" Secret "" : "only in HashiCorp Cloud";

@@ -67,6 +67,9 @@ const RECORDED_MINIMUM: &str = r#"-hcl=check_deregister_interval_min = "1m""#;
 /// one second have run before their status is read.
 const LATE_FIRST_RUNS: &str = r#"-hcl=check_first_run_delay = "1m""#;
 
+/// The recordings ended before the agent had written its own coordinate.
+const LATE_COORDINATE: &str = r#"-hcl=sync_coordinate_interval_min = "1h""#;
+
 /// A new server adds a tag, and then repairs its own node in the catalog. That changes nothing that
 /// one could wait for, unless random requests have overwritten the node by then.
 const OWN_NODE_SETTLES_AFTER: Duration = Duration::from_secs(1);
@@ -96,7 +99,8 @@ impl Player {
         let command = command
             .config(&transcript.config.join("\n"))
             .arg(RECORDED_MINIMUM)
-            .arg(LATE_FIRST_RUNS);
+            .arg(LATE_FIRST_RUNS)
+            .arg(LATE_COORDINATE);
         let command =
             transcript.args.iter().fold(command, |command, argument| command.arg(argument));
         let agent = command.start()?;

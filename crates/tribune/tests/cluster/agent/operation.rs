@@ -401,3 +401,22 @@ fn a_blocking_query_of_an_empty_prefix_ends_with_a_change_outside_it() {
     let later = answered.recv_timeout(WAIT_MAX).expect("in time").expect("an answer");
     assert!(later.status == 404 && later.index() > index, "{later:?}");
 }
+
+#[test]
+fn a_setting_decides_when_the_agent_writes_its_coordinate() {
+    let with_interval = |interval: &str| {
+        let setting = format!(r#"-hcl=sync_coordinate_interval_min = "{interval}""#);
+        start(&AgentCommand::dev(program_path()).arg(setting))
+    };
+    let slow = with_interval("1h");
+    let quick = with_interval("0s");
+
+    wait_until("the quick agent has a coordinate", || {
+        let nodes = quick.get("/v1/coordinate/nodes")?;
+        anyhow::ensure!(nodes.contains("Vec"), "the coordinates are {nodes}");
+        Ok(())
+    })
+    .unwrap();
+
+    assert_eq!(slow.get("/v1/coordinate/nodes").unwrap().trim(), "[]");
+}
