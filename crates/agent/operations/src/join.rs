@@ -8,7 +8,7 @@ use tokio::time::{Instant, timeout, timeout_at};
 use tribune_api::messages;
 use tribune_http_api::options::parse_u64;
 
-/// The same timeout as in Consul.
+/// How long a join waits for an address, as in Consul.
 const REACH_TIME_MAX: Duration = Duration::from_secs(10);
 
 /// Why an agent to join cannot be reached.

@@ -50,7 +50,7 @@ struct Test {
 }
 
 impl Test {
-    /// Its name without the modules.
+    /// The name of the test without its modules.
     fn function(&self) -> &str {
         self.name.rsplit("::").next().unwrap_or_default()
     }

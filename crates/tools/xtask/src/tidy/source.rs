@@ -92,7 +92,7 @@ fn head_and_length(source: &Source) -> Vec<Complaint> {
 struct Banned {
     /// Every match contains one of these. Expressions are slow in a debug build.
     clues: &'static [&'static str],
-    /// It sees a line without its indentation.
+    /// The expression is matched against a line without its indentation.
     text: Regex,
     /// Whether it is forbidden in this file, or in its tests.
     holds: fn(&Source, is_test: bool) -> bool,
