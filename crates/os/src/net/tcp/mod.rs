@@ -12,7 +12,7 @@ use std::io;
 use std::os::fd::{AsFd, AsRawFd as _, BorrowedFd, RawFd};
 use std::time::Duration;
 
-use rustix::net::sockopt;
+use socket2::{SockRef, TcpKeepalive};
 
 #[cfg(linux_forms)]
 use self::info::Gauge;
@@ -49,7 +49,7 @@ impl Observer {
     /// Makes the peer see an error instead of the usual end.
     pub fn reset_on_close(&self) {
         // Systems differ in the unit of this time, but not in what zero means.
-        let _ = sockopt::set_socket_linger(self.socket(), Some(Duration::ZERO));
+        let _ = SockRef::from(&self.socket()).set_linger(Some(Duration::ZERO));
     }
 
     #[expect(unsafe_code, reason = "hyper hides the socket of a connection that it has upgraded")]
@@ -109,11 +109,17 @@ impl Keepalive {
     /// # Errors
     /// If a value is out of range. On macOS also if the peer has reset the connection.
     pub fn enable(self, socket: &impl AsFd) -> io::Result<()> {
-        sockopt::set_socket_keepalive(socket, true)?;
-        sockopt::set_tcp_keepidle(socket, self.idle)?;
-        sockopt::set_tcp_keepintvl(socket, self.interval)?;
-        Ok(sockopt::set_tcp_keepcnt(socket, self.probes)?)
+        let keepalive = TcpKeepalive::new()
+            .with_time(whole_seconds(self.idle))
+            .with_interval(whole_seconds(self.interval))
+            .with_retries(self.probes);
+        SockRef::from(socket).set_tcp_keepalive(&keepalive)
     }
+}
+
+/// Rounds up. socket2 would round down, and the system refuses zero.
+fn whole_seconds(time: Duration) -> Duration {
+    Duration::from_secs(time.as_secs().saturating_add(u64::from(time.subsec_nanos() > 0)))
 }
 
 /// Listens on a bound socket, with more room for waiting connections than the standard library asks
@@ -122,7 +128,7 @@ impl Keepalive {
 /// # Errors
 /// If the socket cannot listen.
 pub fn lengthen_backlog(socket: &impl AsFd) -> io::Result<()> {
-    Ok(rustix::net::listen(socket, BACKLOG)?)
+    SockRef::from(socket).listen(BACKLOG)
 }
 
 /// True if `accept` has failed only because that client has left, so the next call may follow at
@@ -147,21 +153,33 @@ const ROUND_TRIP_MAX: Duration = Duration::from_secs(1);
 
 #[cfg(test)]
 mod tests {
+    use socket2::{Domain, Socket, Type};
+
     use super::*;
 
     #[test]
     fn a_client_that_has_left_differs_from_a_fault_of_the_listener() {
         use rustix::io::Errno;
-        use rustix::net::{AddressFamily, SocketType, socket};
 
         assert!(is_client_gone(&Errno::CONNABORTED.into()));
         assert!(is_client_gone(&io::ErrorKind::InvalidInput.into()));
         assert!(!is_client_gone(&Errno::MFILE.into()));
         assert!(!is_client_gone(&Errno::AGAIN.into()));
-        let not_listening = socket(AddressFamily::INET, SocketType::STREAM, None).unwrap();
+        let not_listening = Socket::new(Domain::IPV4, Type::STREAM, None).unwrap();
         let error = std::net::TcpListener::from(not_listening).accept().unwrap_err();
         assert_eq!(error.kind(), io::ErrorKind::InvalidInput);
         assert!(!is_client_gone(&error));
+    }
+
+    #[test]
+    fn keepalive_rounds_its_times_up_to_seconds() {
+        let socket = Socket::new(Domain::IPV4, Type::STREAM, None).unwrap();
+        let (idle, interval) = (Duration::from_millis(2500), Duration::from_millis(1));
+        Keepalive { idle, interval, probes: 4 }.enable(&socket).unwrap();
+        assert!(socket.keepalive().unwrap());
+        assert_eq!(socket.tcp_keepalive_time().unwrap(), Duration::from_secs(3));
+        assert_eq!(socket.tcp_keepalive_interval().unwrap(), Duration::from_secs(1));
+        assert_eq!(socket.tcp_keepalive_retries().unwrap(), 4);
     }
 
     #[test]

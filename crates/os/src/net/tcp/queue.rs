@@ -111,7 +111,7 @@ mod system {
         let mut bytes: libc::c_int = 0;
         // SAFETY: the socket is open, and the system writes one `int`.
         unsafe {
-            rustix::net::getpeername(BorrowedFd::borrow_raw(fd)).ok()?;
+            socket2::SockRef::from(&BorrowedFd::borrow_raw(fd)).peer_addr().ok()?;
             libc::ioctl(fd, libc::TIOCOUTQ, &raw mut bytes);
         }
         usize::try_from(bytes).ok()
