@@ -20,7 +20,7 @@ use protobuf::Message as _;
 use raft::eraftpb::{ConfChangeV2, Entry, HardState as RaftHardState};
 use raft::{ProgressState, RawNode, SnapshotStatus, StateRole};
 use rand_chacha::ChaCha12Rng;
-use rand_chacha::rand_core::SeedableRng;
+use rand_chacha::rand_core::{RngCore, SeedableRng};
 use tribune_storage::{Batch, HardState, LogEntry};
 
 use self::election::ElectionTimeout;
@@ -310,7 +310,7 @@ impl Consensus {
             applied_index: index,
             applied_term: term,
             entries: Vec::new(),
-            entropy: ChaCha12Rng::from_rng(&mut self.entropy),
+            entropy: fork_entropy(&mut self.entropy),
         })?;
         // Its lease relies on this server.
         next.node.raft.leader_id = self.leader();
@@ -494,4 +494,11 @@ fn failed(error: raft::Error) -> Fatal {
 /// counts on the members before the last change, and some of these may be gone.
 pub(crate) fn persist_commit(consensus: &mut Consensus) {
     consensus.pending.hard_state = Some(consensus.node.store().durable_hard_state());
+}
+
+/// A new generator whose seed comes from `entropy`.
+pub(crate) fn fork_entropy(entropy: &mut ChaCha12Rng) -> ChaCha12Rng {
+    let mut seed = [0; 32];
+    entropy.fill_bytes(&mut seed);
+    ChaCha12Rng::from_seed(seed)
 }

@@ -7,7 +7,6 @@
 use std::time::Duration;
 
 use rand_chacha::ChaCha12Rng;
-use rand_chacha::rand_core::SeedableRng;
 use tribune_state::age::AgeClock;
 use tribune_state::codec::{DataFormat, decode_entry};
 use tribune_state::{Event, Origin, Outcome, View};
@@ -22,7 +21,7 @@ use crate::config::ReplicaConfig;
 use crate::consensus::entry::{KIND_COMMAND, KIND_MEMBERS};
 use crate::consensus::members::Members;
 use crate::consensus::tail::SnapshotSource;
-use crate::consensus::{Consensus, ConsensusOutput, ConsensusStart, persist_commit};
+use crate::consensus::{Consensus, ConsensusOutput, ConsensusStart, persist_commit, fork_entropy};
 use crate::disk_health::DiskWatch;
 use crate::fatal::Fatal;
 use crate::input::RestoredState;
@@ -79,7 +78,7 @@ impl ReplicatedLog {
             applied_index: store.at().0,
             applied_term: term,
             entries,
-            entropy: ChaCha12Rng::from_rng(entropy),
+            entropy: fork_entropy(entropy),
         })?;
         for change in changes {
             consensus.apply_members(&change)?;
