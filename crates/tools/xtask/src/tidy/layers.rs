@@ -237,6 +237,8 @@ const CORE_LIBRARIES: &[(&str, &[&str])] = &[
     ("mesh/control-core", &["serde", "thiserror"]),
     ("core/diagnosis", &["serde", "serde_json"]),
     ("core/federation", &["serde", "thiserror"]),
+    ("core/positional", &["serde"]),
+    ("core/positional-derive", &["proc-macro2", "quote", "syn"]),
     ("mesh/xds", &["bytes", "prost", "regex-syntax", "serde", "serde_json", "sha2", "thiserror"]),
     ("core/storage", &["rand_chacha", "crc32c", "thiserror", "bytes", "serde", "postcard"]),
     (

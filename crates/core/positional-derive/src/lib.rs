@@ -1,0 +1,166 @@
+//! The derive macro of `tribune-positional`. That crate explains its purpose, and tests it.
+
+#![forbid(unsafe_code)]
+#![deny(clippy::indexing_slicing, clippy::string_slice)]
+
+use proc_macro2::TokenStream;
+use quote::quote;
+use syn::ext::IdentExt as _;
+use syn::{Attribute, Data, DataEnum, DeriveInput, Error, Fields, Ident, parse_macro_input};
+
+/// Implements `serde::Deserialize` for formats without names, such as postcard.
+#[proc_macro_derive(DeserializePositional)]
+pub fn derive_deserialize_positional(input: proc_macro::TokenStream) -> proc_macro::TokenStream {
+    let input = parse_macro_input!(input as DeriveInput);
+    expand(&input).unwrap_or_else(Error::into_compile_error).into()
+}
+
+fn expand(input: &DeriveInput) -> syn::Result<TokenStream> {
+    let name = &input.ident;
+    if !input.generics.params.is_empty() || has_serde_attribute(input) {
+        let why = "a type with generics or `#[serde(…)]` needs serde's own `Deserialize`";
+        return Err(Error::new_spanned(name, why));
+    }
+    match &input.data {
+        Data::Struct(data) if matches!(data.fields, Fields::Named(_)) => {
+            Ok(expand_struct(name, &data.fields))
+        }
+        Data::Enum(data) => Ok(expand_enum(name, data)),
+        _ => Err(Error::new_spanned(name, "expected an enum, or a struct with named fields")),
+    }
+}
+
+/// `Serialize` would obey such an attribute, and write bytes that this macro reads wrongly.
+fn has_serde_attribute(input: &DeriveInput) -> bool {
+    let in_list = |list: &[Attribute]| list.iter().any(|item| item.path().is_ident("serde"));
+    let in_fields = |fields: &Fields| fields.iter().any(|field| in_list(&field.attrs));
+    let in_parts = match &input.data {
+        Data::Struct(data) => in_fields(&data.fields),
+        Data::Enum(data) => data
+            .variants
+            .iter()
+            .any(|variant| in_list(&variant.attrs) || in_fields(&variant.fields)),
+        Data::Union(_) => false,
+    };
+    in_list(&input.attrs) || in_parts
+}
+
+fn expand_struct(name: &Ident, fields: &Fields) -> TokenStream {
+    let (type_name, field_names) = (text_of(name), names_of(fields));
+    let visitor = quote!(::tribune_positional::FieldsVisitor::OF_STRUCT);
+    let call = quote!(deserialize_struct(#type_name, #field_names, #visitor));
+    let values = read_fields(fields);
+    TokenStream::from_iter([
+        impl_deserialize(name, &call),
+        impl_from_fields(name, &quote!(Ok(Self #values))),
+    ])
+}
+
+fn expand_enum(name: &Ident, data: &DataEnum) -> TokenStream {
+    let mut content_arms = Vec::new();
+    let mut field_arms = Vec::new();
+    for (position, variant) in (0_u32..).zip(&data.variants) {
+        let (label, fields) = (&variant.ident, &variant.fields);
+        let read = match fields {
+            Fields::Unit => quote!(content.unit_variant().and(Ok(Self::#label))),
+            Fields::Unnamed(_) if fields.len() == 1 => {
+                quote!(Ok(Self::#label(content.newtype_variant()?)))
+            }
+            _ => {
+                let values = read_fields(fields);
+                field_arms.push(quote!(#position => Ok(Self::#label #values),));
+                visit_fields_of_variant(position, fields)
+            }
+        };
+        content_arms.push(quote!(#position => #read,));
+    }
+
+    let type_name = text_of(name);
+    let variant_names = data.variants.iter().map(|variant| text_of(&variant.ident));
+    let visitor = quote!(::tribune_positional::EnumVisitor::NEW);
+    let call = quote!(deserialize_enum(#type_name, &[#(#variant_names),*], #visitor));
+    let mut code = impl_deserialize(name, &call);
+    code.extend(impl_from_variant(name, &match_position(&content_arms)));
+    if !field_arms.is_empty() {
+        code.extend(impl_from_fields(name, &match_position(&field_arms)));
+    }
+    code
+}
+
+/// Asks the format for the fields of a variant. It then calls `from_fields` with that position.
+fn visit_fields_of_variant(position: u32, fields: &Fields) -> TokenStream {
+    let visitor = quote!(::tribune_positional::FieldsVisitor::of_variant(#position));
+    if let Fields::Named(_) = fields {
+        let field_names = names_of(fields);
+        quote!(content.struct_variant(#field_names, #visitor))
+    } else {
+        let count = fields.len();
+        quote!(content.tuple_variant(#count, #visitor))
+    }
+}
+
+/// `{ a: next_field(…)?, … }`. The fields of a tuple variant are named by their numbers.
+fn read_fields(fields: &Fields) -> TokenStream {
+    let members = fields.members();
+    quote!({ #(#members: ::tribune_positional::next_field(&mut fields)?),* })
+}
+
+fn match_position(arms: &[TokenStream]) -> TokenStream {
+    quote! {
+        match position {
+            #(#arms)*
+            _ => Err(::tribune_positional::unknown_variant(position)),
+        }
+    }
+}
+
+fn impl_deserialize(name: &Ident, call: &TokenStream) -> TokenStream {
+    quote! {
+        #[automatically_derived]
+        impl<'de> ::serde::Deserialize<'de> for #name {
+            fn deserialize<D: ::serde::Deserializer<'de>>(
+                deserializer: D,
+            ) -> ::std::result::Result<Self, D::Error> {
+                deserializer.#call
+            }
+        }
+    }
+}
+
+fn impl_from_fields(name: &Ident, body: &TokenStream) -> TokenStream {
+    quote! {
+        #[automatically_derived]
+        impl ::tribune_positional::FromFields for #name {
+            fn from_fields<'de, A: ::serde::de::SeqAccess<'de>>(
+                position: u32,
+                mut fields: A,
+            ) -> ::std::result::Result<Self, A::Error> {
+                #body
+            }
+        }
+    }
+}
+
+fn impl_from_variant(name: &Ident, body: &TokenStream) -> TokenStream {
+    quote! {
+        #[automatically_derived]
+        impl ::tribune_positional::FromVariant for #name {
+            fn from_variant<'de, A: ::serde::de::VariantAccess<'de>>(
+                position: u32,
+                content: A,
+            ) -> ::std::result::Result<Self, A::Error> {
+                #body
+            }
+        }
+    }
+}
+
+/// The list of field names. Postcard uses only its length.
+fn names_of(fields: &Fields) -> TokenStream {
+    let names = fields.iter().filter_map(|field| field.ident.as_ref()).map(text_of);
+    quote!(&[#(#names),*])
+}
+
+fn text_of(name: &Ident) -> String {
+    name.unraw().to_string()
+}

@@ -1,0 +1,105 @@
+//! A smaller `#[derive(Deserialize)]` for types that only postcard reads.
+//!
+//! Postcard writes no names: fields follow each other in order, and a variant is its position in
+//! the enum. Serde's own derive also generates the code that reads fields and variants by name,
+//! which is most of its output and takes long to compile. [`DeserializePositional`] implements
+//! [`serde::Deserialize`] without that part, and reads the same bytes.
+//!
+//! Use serde's derive for a type that is also read from JSON, has a `#[serde(…)]` attribute, is
+//! generic or is a tuple struct. The other items of this crate serve only the generated code.
+
+#![forbid(unsafe_code)]
+#![deny(clippy::indexing_slicing, clippy::string_slice)]
+
+// The generated code names this crate, also in its own tests.
+#[cfg(test)]
+extern crate self as tribune_positional;
+
+#[cfg(test)]
+mod tests;
+
+use std::fmt;
+use std::marker::PhantomData;
+
+use serde::de::{self, Deserialize, EnumAccess, SeqAccess, VariantAccess, Visitor};
+pub use tribune_positional_derive::DeserializePositional;
+
+/// A struct, or an enum of which some variants have a list of fields.
+pub trait FromFields: Sized {
+    /// Reads the fields of the variant at `position`. A struct ignores the position.
+    fn from_fields<'de, A: SeqAccess<'de>>(position: u32, fields: A) -> Result<Self, A::Error>;
+}
+
+/// An enum.
+pub trait FromVariant: Sized {
+    /// Reads the content of the variant at `position`.
+    fn from_variant<'de, A: VariantAccess<'de>>(
+        position: u32,
+        content: A,
+    ) -> Result<Self, A::Error>;
+}
+
+/// Hands a list of fields to [`FromFields`].
+pub struct FieldsVisitor<T> {
+    position: u32,
+    result: PhantomData<T>,
+}
+
+impl<T> FieldsVisitor<T> {
+    /// For the fields of a struct.
+    pub const OF_STRUCT: Self = Self::of_variant(0);
+
+    /// For the fields of the variant at `position`.
+    pub const fn of_variant(position: u32) -> Self {
+        FieldsVisitor { position, result: PhantomData }
+    }
+}
+
+impl<'de, T: FromFields> Visitor<'de> for FieldsVisitor<T> {
+    type Value = T;
+
+    fn expecting(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        out.write_str("fields without names, as `DeserializePositional` reads them")
+    }
+
+    fn visit_seq<A: SeqAccess<'de>>(self, fields: A) -> Result<T, A::Error> {
+        T::from_fields(self.position, fields)
+    }
+}
+
+/// Hands a variant to [`FromVariant`].
+pub struct EnumVisitor<T>(PhantomData<T>);
+
+impl<T> EnumVisitor<T> {
+    /// The only value of this type.
+    pub const NEW: Self = EnumVisitor(PhantomData);
+}
+
+impl<'de, T: FromVariant> Visitor<'de> for EnumVisitor<T> {
+    type Value = T;
+
+    fn expecting(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        out.write_str("a numbered variant, as `DeserializePositional` reads it")
+    }
+
+    fn visit_enum<A: EnumAccess<'de>>(self, variant: A) -> Result<T, A::Error> {
+        let (position, content) = variant.variant()?;
+        T::from_variant(position, content)
+    }
+}
+
+/// Reads the next field, which must be there.
+pub fn next_field<'de, T: Deserialize<'de>, A: SeqAccess<'de>>(
+    fields: &mut A,
+) -> Result<T, A::Error> {
+    match fields.next_element_seed(PhantomData) {
+        Ok(Some(value)) => Ok(value),
+        Ok(None) => Err(de::Error::custom("a field is missing")),
+        Err(error) => Err(error),
+    }
+}
+
+/// The error for a position at which the enum has no such variant.
+pub fn unknown_variant<E: de::Error>(position: u32) -> E {
+    E::custom(format_args!("there is no variant {position}"))
+}
