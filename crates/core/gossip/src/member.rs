@@ -2,29 +2,50 @@
 
 use std::borrow::Borrow;
 use std::collections::BTreeMap;
+use std::fmt;
 use std::net::SocketAddr;
+use std::ops::Deref;
 use std::sync::Arc;
 
 use crate::tags::Tags;
 use crate::wire::message::Versions;
 
 /// The name of a node. It is unique in its pool.
-#[derive(
-    Clone,
-    PartialEq,
-    Eq,
-    PartialOrd,
-    Ord,
-    Hash,
-    derive_more::From,
-    derive_more::Deref,
-    derive_more::Display,
-    derive_more::Debug,
-)]
-#[from(&str)]
-#[deref(forward)]
-#[debug("{_0:?}")]
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct NodeName(Arc<str>);
+
+impl From<&str> for NodeName {
+    fn from(name: &str) -> NodeName {
+        NodeName(name.into())
+    }
+}
+
+impl Deref for NodeName {
+    type Target = str;
+
+    #[inline]
+    fn deref(&self) -> &str {
+        &self.0
+    }
+}
+
+impl Borrow<str> for NodeName {
+    fn borrow(&self) -> &str {
+        &self.0
+    }
+}
+
+impl fmt::Display for NodeName {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        fmt::Display::fmt(&self.0, f)
+    }
+}
+
+impl fmt::Debug for NodeName {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        fmt::Debug::fmt(&self.0, f)
+    }
+}
 
 /// What a node says about itself.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -36,12 +57,20 @@ pub struct NodeDescription {
 }
 
 /// A member of the pool, also after its end until it is reaped.
-#[derive(Clone, Debug, PartialEq, Eq, derive_more::Deref)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Member {
     /// Shared by all records about the node, since a large pool has many.
-    #[deref]
     pub description: Arc<NodeDescription>,
     pub status: MemberStatus,
+}
+
+impl Deref for Member {
+    type Target = Arc<NodeDescription>;
+
+    #[inline]
+    fn deref(&self) -> &Arc<NodeDescription> {
+        &self.description
+    }
 }
 
 /// Members by their names, also those that have ended.
@@ -68,10 +97,4 @@ pub enum MemberEvent {
     Left,
     /// It is no longer listed.
     Reaped,
-}
-
-impl Borrow<str> for NodeName {
-    fn borrow(&self) -> &str {
-        &self.0
-    }
 }

@@ -15,9 +15,8 @@ use tribune_state::{Answer, Body};
 use crate::{ClusterError, Contact};
 
 /// An answer with the encodings made of it so far.
-#[derive(Debug, derive_more::AsRef)]
+#[derive(Debug)]
 pub struct SharedAnswer {
-    #[as_ref]
     answer: CountedAnswer,
     encodings: [OnceLock<Bytes>; FORMS],
     for_agents: OnceLock<EncodedForAgents>,
@@ -57,6 +56,13 @@ impl From<CountedAnswer> for SharedAnswer {
             named: RwLock::default(),
             encoder: Mutex::default(),
         }
+    }
+}
+
+impl AsRef<CountedAnswer> for SharedAnswer {
+    #[inline]
+    fn as_ref(&self) -> &CountedAnswer {
+        &self.answer
     }
 }
 

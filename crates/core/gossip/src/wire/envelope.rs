@@ -5,6 +5,7 @@
 //! Invariant: bytes of another pool, or of a sender without the key, are refused as a whole.
 
 use std::borrow::Cow;
+use std::fmt;
 use std::sync::Arc;
 
 use ring::aead::{AES_128_GCM, AES_256_GCM, Aad, LessSafeKey, Nonce, UnboundKey};
@@ -16,11 +17,17 @@ use super::{WireError, tag};
 use crate::keyring::Keyring;
 
 /// A key that all members share. It encrypts and authenticates messages.
-#[derive(Clone, derive_more::Debug)]
-#[debug("GossipKey")]
+#[derive(Clone)]
 pub struct GossipKey {
     cipher: Arc<LessSafeKey>,
     bytes: Arc<[u8]>,
+}
+
+/// Leaves out the bytes, which are a secret.
+impl fmt::Debug for GossipKey {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("GossipKey")
+    }
 }
 
 /// The label and the keys of a pool.

@@ -1,5 +1,6 @@
 //! Serf's queries and their responses. Only those about keys are understood.
 
+use std::fmt;
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
@@ -39,23 +40,33 @@ pub struct QueryResponse<'a> {
     pub payload: &'a [u8],
 }
 
-#[derive(Clone, PartialEq, Eq, derive_more::Debug)]
-// Without the key.
-#[debug("{action:?}")]
+#[derive(Clone, PartialEq, Eq)]
 pub struct KeyRequest {
     pub action: KeyAction,
     /// Empty for a list.
     pub key: Vec<u8>,
 }
 
+/// Leaves out the key, which is a secret.
+impl fmt::Debug for KeyRequest {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        fmt::Debug::fmt(&self.action, f)
+    }
+}
+
 /// The keys are in base64.
-#[derive(Clone, Default, PartialEq, Eq, derive_more::Debug)]
-// Without the keys.
-#[debug("{failure:?}")]
+#[derive(Clone, Default, PartialEq, Eq)]
 pub struct KeyAnswer {
     pub failure: Option<String>,
     pub keys: Vec<String>,
     pub primary_key: String,
+}
+
+/// Leaves out the keys, which are secrets.
+impl fmt::Debug for KeyAnswer {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        fmt::Debug::fmt(&self.failure, f)
+    }
 }
 
 impl<'a> QueryMessage<'a> {
