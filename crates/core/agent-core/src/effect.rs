@@ -3,7 +3,6 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use serde::{Deserialize, Serialize};
 use tribune_state::catalog::{CheckRow, CheckStatus, ServiceRow};
 use tribune_state::ids::{CheckId, NodeName, ServiceId};
 use tribune_state::{Command, ServiceName};
@@ -14,7 +13,7 @@ use crate::input::{RequestId, SeenIndexes};
 use crate::registration_file::Save;
 
 /// One action for the driver.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq)]
 pub enum Effect {
     /// Publish these changes to readers. Comes before the replies of the same step.
     Publish(Vec<Change>),
@@ -35,7 +34,7 @@ pub enum Effect {
 }
 
 /// A node to read for an alias check.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Follow {
     pub check: CheckId,
     /// The number of the check's registration.
@@ -46,14 +45,14 @@ pub struct Follow {
 }
 
 /// A changed row for readers; none if it was removed.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq)]
 pub enum Change {
     Service(ServiceId, Option<Arc<ServiceRow>>),
     Check(CheckId, Option<Arc<CheckRow>>),
 }
 
 /// A fact for the log.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Note {
     /// A check has another status, or its first result gives the reason for its status.
     CheckChanged {

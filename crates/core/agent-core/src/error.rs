@@ -1,11 +1,10 @@
 //! The errors of requests. The text is the body of the HTTP response; the variant decides its
 //! status.
 
-use serde::{Deserialize, Serialize};
 use tribune_api::visible;
 
 /// Why a request failed. The HTTP API answers with the status 400, 404, 500, 503 or 403.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum RequestError {
     #[error("{0}")]
     Invalid(String),

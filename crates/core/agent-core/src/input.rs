@@ -4,18 +4,18 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use serde::{Deserialize, Serialize};
+use serde::Deserialize;
 use tribune_api::agent::{CheckRegistration, ServiceDefinition};
 use tribune_state::TextMap;
 use tribune_state::catalog::{CheckRow, CheckStatus, NodeRow, ServiceRow};
 use tribune_state::ids::{CheckId, Index, ServiceId};
 
 /// The request that an [`Effect::Reply`](crate::Effect::Reply) answers. The driver numbers them.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct RequestId(pub u64);
 
 /// One input.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq)]
 pub enum Input {
     /// Time has passed: a timer may be due.
     Tick,
@@ -42,7 +42,7 @@ pub enum Input {
 }
 
 /// The result of a write to the catalog.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum WriteResult {
     /// The change is in the catalog, and readable on this server.
     Written,
@@ -53,7 +53,7 @@ pub enum WriteResult {
 }
 
 /// The result of a probe, for the core.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ProbeResult {
     pub check: CheckId,
     /// The number of the check's registration.
@@ -69,7 +69,7 @@ pub struct ProbeResult {
 }
 
 /// The result of [`Effect::Follow`](crate::Effect).
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq)]
 pub struct FollowResult {
     /// The alias check.
     pub check: CheckId,
@@ -80,7 +80,7 @@ pub struct FollowResult {
 }
 
 /// The rows of a node that an alias check follows.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq)]
 pub struct FollowedNode {
     /// The indexes of this read.
     pub at: SeenIndexes,
@@ -90,7 +90,7 @@ pub struct FollowedNode {
 }
 
 /// The indexes of a read of a node; zero if it was never read.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct SeenIndexes {
     /// The index of the node with its services.
     pub node: Index,
@@ -98,7 +98,7 @@ pub struct SeenIndexes {
 }
 
 /// A change that a caller of the agent requests.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq)]
 pub enum Request {
     /// Register a service and its checks.
     RegisterService {
@@ -125,7 +125,6 @@ pub enum Request {
         /// The reason for operators.
         reason: String,
         /// Writes the check to the catalog.
-        #[serde(skip)]
         token: tribune_state::Caller,
     },
     /// Compare the registrations with the catalog now.
@@ -141,7 +140,7 @@ pub enum Request {
 }
 
 /// What the mesh knows of running proxies, by the ids that they have or had.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ProxyFacts {
     /// No other sidecar gets one of these ports.
     pub ports: BTreeMap<ServiceId, u16>,
@@ -150,7 +149,7 @@ pub struct ProxyFacts {
 }
 
 /// The settings that may change while the agent runs.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ReloadedSettings {
     /// The metadata of the node.
     pub node_meta: Option<TextMap>,
@@ -159,7 +158,7 @@ pub struct ReloadedSettings {
 }
 
 /// The services and checks that the configuration files declare.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq)]
 pub struct Declarations {
     /// The services with their checks.
     pub services: Vec<DeclaredService>,
@@ -169,7 +168,7 @@ pub struct Declarations {
 
 /// A service of a configuration file. Checks outside services have no source, because their errors
 /// have the recorded text of Consul.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Deserialize)]
 #[serde(default)]
 pub struct DeclaredService {
     pub definition: ServiceDefinition,
@@ -178,7 +177,7 @@ pub struct DeclaredService {
 }
 
 /// An update of a TTL check.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TtlUpdate {
     pub check: CheckId,
     /// The new status.
@@ -188,7 +187,7 @@ pub struct TtlUpdate {
 }
 
 /// The rows of this node in the catalog.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq)]
 pub struct CatalogSnapshot {
     /// The node's row, if there is one.
     pub node: Option<Arc<NodeRow>>,

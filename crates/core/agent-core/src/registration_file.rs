@@ -4,7 +4,6 @@
 //!
 //! Invariant: after a crash the file is the old or the new one, and at most the last line is torn.
 
-use serde::{Deserialize, Serialize};
 use tribune_storage::{Disk, DiskError, read_file, replace_file};
 
 /// The file's name within the data directory.
@@ -35,7 +34,7 @@ pub fn read_registrations(disk: &mut dyn Disk) -> Result<Vec<u8>, DiskError> {
 }
 
 /// Bytes for the file of registrations.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Save {
     /// Append these bytes.
     Append(Vec<u8>),

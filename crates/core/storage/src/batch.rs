@@ -16,7 +16,7 @@ pub struct LogEntry {
 }
 
 /// The state that a Raft server must persist besides its entries.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct HardState {
     pub term: u64,
     /// The Raft id that got this server's vote in `term`; 0 if none did.
@@ -25,7 +25,7 @@ pub struct HardState {
 }
 
 /// The data of one `append`, which becomes durable completely or not at all.
-#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Batch {
     /// Drop all entries and continue after this index, which a durable snapshot contains. A
     /// follower needs this after it has saved a snapshot of the leader that its own log does not
@@ -46,7 +46,7 @@ impl Batch {
 }
 
 /// The metadata of a snapshot: its last entry, and data of the caller.
-#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct SnapshotMeta {
     pub index: u64,
     pub term: u64,

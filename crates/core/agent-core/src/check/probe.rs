@@ -4,12 +4,11 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use serde::{Deserialize, Serialize};
 use tribune_state::catalog::CheckStatus;
 use tribune_state::ids::CheckId;
 
 /// One probe to run, once.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ProbeRequest {
     pub check: CheckId,
     /// The check's registration. A result for an earlier one is dropped.
@@ -32,7 +31,7 @@ pub struct ProbeOutcome {
 }
 
 /// What a probe does.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ProbeSpec {
     /// An HTTP or HTTPS request.
     Http(HttpProbe),
@@ -76,7 +75,7 @@ impl ProbeSpec {
 }
 
 /// An HTTP request.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct HttpProbe {
     /// The URL from the definition.
     pub url: String,
@@ -92,7 +91,7 @@ pub struct HttpProbe {
 }
 
 /// A TCP connection.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TcpProbe {
     /// Host and port.
     pub address: String,
@@ -101,7 +100,7 @@ pub struct TcpProbe {
 }
 
 /// A health request to a gRPC server.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct GrpcProbe {
     /// Host and port.
     pub address: String,
@@ -112,7 +111,7 @@ pub struct GrpcProbe {
 }
 
 /// A program in a container, started by the Docker Engine.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DockerProbe {
     /// The container's id or name.
     pub container: String,
@@ -121,7 +120,7 @@ pub struct DockerProbe {
 }
 
 /// The TLS settings.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct TlsProbe {
     /// The server name to send and verify; empty for the host's name.
     pub server_name: String,

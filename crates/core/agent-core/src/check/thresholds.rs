@@ -3,7 +3,6 @@
 //!
 //! A warning counts as a success. The first result of a check takes effect at once.
 
-use serde::{Deserialize, Serialize};
 use tribune_state::catalog::CheckStatus;
 
 use crate::check::history::is_failure;
@@ -12,7 +11,7 @@ use crate::check::history::is_failure;
 ///
 /// Source: Consul 2.1 documentation, "Health checks", success and failures before passing,
 /// warning, critical.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Thresholds {
     /// Successes until passing or warning.
     pub success_before_passing: u32,

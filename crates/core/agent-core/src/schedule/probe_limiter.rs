@@ -6,12 +6,11 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use serde::{Deserialize, Serialize};
 use tribune_sorted::SortedMap;
 use tribune_state::ids::CheckId;
 
 /// The most probes that run at a time.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ProbesMax {
     /// Probes whose last run was quick: more than a thousand a second if each takes a second.
     pub quick: usize,
