@@ -28,7 +28,7 @@ impl FailedSeed {
 }
 
 /// The list of seeds.
-const SEEDS: &str = include_str!("../seeds.txt");
+pub const SEEDS: &str = include_str!("../seeds.txt");
 
 /// Parses the list. A line contains the kind of world, the seed, the minutes, the operations and
 /// the cause. The kind may be followed by a colon and the number of servers.
@@ -36,7 +36,8 @@ pub fn stories() -> Vec<FailedSeed> {
     SEEDS.lines().filter_map(parse).collect()
 }
 
-fn parse(line: &str) -> Option<FailedSeed> {
+/// Parses one line of the list. Returns `None` for a comment, and for an empty or malformed line.
+pub fn parse(line: &str) -> Option<FailedSeed> {
     let line = line.trim();
     if line.is_empty() || line.starts_with('#') {
         return None;
@@ -49,17 +50,4 @@ fn parse(line: &str) -> Option<FailedSeed> {
     let (seed, minutes, operations) = (number()?, number()?, number()?);
     let story = words.next().unwrap_or_default().to_owned();
     Some(FailedSeed { world, seed, minutes, operations, servers, story })
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn every_line_of_the_file_is_a_comment_or_a_story() {
-        for line in SEEDS.lines().map(str::trim) {
-            let told = parse(line).is_some_and(|story| !story.story.is_empty());
-            assert!(line.is_empty() || line.starts_with('#') || told, "{line}");
-        }
-    }
 }
