@@ -23,8 +23,6 @@ mod history;
 mod old_servers;
 pub mod report;
 mod servers;
-#[cfg(test)]
-mod tests;
 mod unchecked;
 mod upkeep;
 mod viewer;

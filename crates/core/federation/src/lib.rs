@@ -15,18 +15,16 @@ pub mod logins;
 mod parts;
 mod plan;
 pub mod promotion;
-mod rolling_upgrade;
+pub mod rolling_upgrade;
 pub mod route;
 pub mod settle;
 mod site;
 mod standing;
-#[cfg(test)]
-mod tests;
 pub mod token_lookup;
 mod verdict;
 
-pub use self::arranger::{ArrangeStep, Arranger};
+pub use self::arranger::{ArrangeStep, Arranger, with_setting};
 pub use self::follower::{CopyError, CopyStatus, FollowInput, FollowStep, Follower};
 pub use self::site::{Settings, Site};
-pub use self::standing::{Peer, Silence, Standing};
+pub use self::standing::{Peer, Silence, Standing, newer_claim};
 pub use crate::rolling_upgrade::EarlierRows;

@@ -68,7 +68,7 @@ struct Change {
 ///
 /// # Errors
 /// If they would replace rows that did not come from this source, or the secrets are missing.
-pub(crate) fn plan(
+pub fn plan(
     site: Site<'_>,
     scope: &CopyScope,
     source: &str,

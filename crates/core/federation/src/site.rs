@@ -126,7 +126,7 @@ impl<'a> Site<'a> {
     }
 
     /// The ownership in the state, or that of a datacenter that has never followed another.
-    pub(crate) fn ownership(self) -> Ownership {
+    pub fn ownership(self) -> Ownership {
         self.view.copies().ownership().cloned().unwrap_or_else(|| Ownership {
             primary: self.name().to_owned(),
             configured: self.name().to_owned(),
@@ -159,7 +159,8 @@ impl<'a> Site<'a> {
         Arrangement { checked_at: self.view.copies().arranged_at(), ownership, streams }
     }
 
-    pub(crate) fn arrange(self, ownership: Ownership) -> Command {
+    /// The command that stores this ownership and its streams.
+    pub fn arrange(self, ownership: Ownership) -> Command {
         command(CopyCommand::Arrange(self.arrangement(Some(ownership))))
     }
 }

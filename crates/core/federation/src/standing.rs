@@ -98,7 +98,7 @@ pub(crate) fn answered(peers: &[Peer]) -> impl Iterator<Item = (&str, &Standing)
 }
 
 /// The newest promotion that concerns this datacenter, if it has not heard of it.
-pub(crate) fn newer_claim<'a>(site: Site<'_>, peers: &'a [Peer]) -> Option<&'a Claim> {
+pub fn newer_claim<'a>(site: Site<'_>, peers: &'a [Peer]) -> Option<&'a Claim> {
     let claims = answered(peers).filter_map(|(name, standing)| {
         // A configuration that was changed since then has overridden the promotion.
         let claim = standing.claim.as_ref().filter(|claim| claim.primary == standing.primary)?;

@@ -5,6 +5,10 @@ use std::sync::Arc;
 use proptest::prelude::*;
 use tribune_api::operator::copies::{Settlement, Side};
 use tribune_api::push::PUSH_KEYS_MAX;
+use tribune_federation::rolling_upgrade::plan;
+use tribune_federation::settle::{self, SettleError};
+use tribune_federation::token_lookup::{Lookup, earlier_step};
+use tribune_federation::{CopyError, EarlierRows};
 use tribune_state::copies::{CopiedRow, RowId};
 use tribune_state::kv::{KvRow, Lock};
 use tribune_state::level::LEVEL_MESH;
@@ -12,10 +16,6 @@ use tribune_state::secret::HIDDEN;
 use tribune_state::{Index, Tenancy};
 
 use super::*;
-use crate::rolling_upgrade::plan;
-use crate::settle::{self, SettleError};
-use crate::token_lookup::{Lookup, earlier_step};
-use crate::{CopyError, EarlierRows};
 
 fn old_pair() -> (Datacenter, Datacenter) {
     (Datacenter::at_level("east", 1, LEVEL_MESH), Datacenter::at_level("west", 2, LEVEL_MESH))
@@ -218,7 +218,8 @@ fn a_promotion_during_an_upgrade_says_so() {
     east.write(Command::System(SystemCommand::Level(LEVEL_MAX)));
     follow_claim_of(&mut east, &west);
     east.copy(&west);
-    let summary = crate::differences::summary(&east.view, &CopyScope::Access, true).unwrap();
+    let summary =
+        tribune_federation::differences::summary(&east.view, &CopyScope::Access, true).unwrap();
     assert!(summary.contains("promoted before this one was upgraded"), "{summary}");
     let all = Settlement { keep: Side::Copy, names: Vec::new() };
     let refusal = settle::choose(east.site(), &Rights::All, &all);

@@ -1,5 +1,7 @@
 //! A datacenter whose state is written by hand, and whose other facts are set by hand.
 
+#![allow(clippy::unwrap_used, reason = "helpers of tests count as tests")]
+
 mod balancers;
 mod catalog;
 mod clocks;
@@ -11,6 +13,14 @@ mod roots;
 use std::sync::Arc;
 
 use tribune_api::catalog::rules::KIND_CONNECT_PROXY;
+use tribune_diagnosis::facts::{
+    ConsulFacts, Decision, DeniedCalls, Facts, FailingCalls, FederationFacts, LeaderFacts,
+    RunningAgent, TroubledCalls,
+};
+use tribune_diagnosis::report::{Diagnosis, Problem};
+use tribune_diagnosis::{
+    Audience, Handover, History, Terms, Viewer, diagnose, failed_rollouts, notable_checks,
+};
 use tribune_mesh_model::intention;
 use tribune_state::acl::{Access, AclSettings, NamedRules, Resolver, Resource, Rule, TokenRules};
 use tribune_state::catalog::{CatalogCommand, CheckRow, NodeRow, Register, ServiceRow};
@@ -18,15 +28,6 @@ use tribune_state::connect::FailureCause;
 use tribune_state::level::LEVEL_MAX;
 use tribune_state::system::SystemCommand;
 use tribune_state::{Caller, Command, Entry, LogIndex, Outcome, Rights, Stamp, Store};
-
-use crate::facts::{
-    ConsulFacts, Decision, DeniedCalls, Facts, FailingCalls, FederationFacts, LeaderFacts,
-    RunningAgent, TroubledCalls,
-};
-use crate::report::{Diagnosis, Problem};
-use crate::{
-    Audience, Handover, History, Terms, Viewer, diagnose, failed_rollouts, notable_checks,
-};
 
 /// 2026-01-01, at midnight.
 const START_MS: u64 = 1_767_225_600_000;

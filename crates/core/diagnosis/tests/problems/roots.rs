@@ -1,9 +1,9 @@
 //! Old roots of the built-in CA that are kept for another datacenter.
 
+use tribune_diagnosis::facts::{OtherDatacenter, Probe, ProbeOutcome};
 use tribune_state::acl::Resource;
 
 use super::World;
-use crate::facts::{OtherDatacenter, Probe, ProbeOutcome};
 
 const KEPT: &str = "warning: An old root of the built-in CA stays trusted for west.";
 

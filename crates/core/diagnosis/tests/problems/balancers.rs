@@ -1,12 +1,12 @@
 //! The reports of load balancers about their certificates and routes.
 
+use tribune_diagnosis::balancers::{CertificateTrouble, REPORT_PREFIX, RoutingReport};
 use tribune_state::acl::Resource;
 use tribune_state::kv::{KvCommand, KvSet};
 use tribune_state::session::{SessionCommand, SessionCreate};
 use tribune_state::{Command, SessionId};
 
 use super::World;
-use crate::balancers::{CertificateTrouble, REPORT_PREFIX, RoutingReport};
 
 /// The report of a balancer on a node whose name is one digit.
 fn report(world: &mut World, node: &str, json: &str) -> SessionId {

@@ -1,5 +1,9 @@
 //! Servers, datacenters, configuration, certificates, backups and releases.
 
+use tribune_diagnosis::facts::{
+    CopyState, DiskFault, OtherDatacenter, Probe, ProbeOutcome, ServerHealth,
+};
+use tribune_diagnosis::report::{UncheckedReason, Verdict};
 use tribune_state::backup::{BackupCommand, Schedule};
 use tribune_state::connect::{CaRoot, ConnectCommand};
 use tribune_state::kv::{KvCommand, KvRow, KvSet, Lock};
@@ -9,8 +13,6 @@ use tribune_state::push::{
 use tribune_state::{Index, Secret, Tenancy};
 
 use super::*;
-use crate::facts::{CopyState, DiskFault, OtherDatacenter, Probe, ProbeOutcome, ServerHealth};
-use crate::report::{UncheckedReason, Verdict};
 
 const DAY_MS: u64 = 24 * 3_600_000;
 

@@ -1,5 +1,12 @@
 //! Datacenters whose logs are always committed, driven by hand.
 
+#![allow(
+    clippy::expect_used,
+    clippy::panic,
+    clippy::unwrap_used,
+    reason = "helpers of tests count as tests"
+)]
+
 mod access;
 mod earlier;
 mod expiry;
@@ -14,6 +21,9 @@ mod writes;
 
 use std::time::Duration;
 
+use tribune_federation::{
+    FollowInput, FollowStep, Follower, Peer, Settings, Site, Standing, promotion,
+};
 use tribune_state::acl::{
     AclCommand, AclKind, AclRow, AclSettings, AclTables, Details, Grant, TokenDetails,
 };
@@ -28,8 +38,6 @@ use tribune_state::{
     Body, Command, Entry, LogIndex, Origin, Outcome, Query, Rights, Stamp, Store, View,
 };
 use uuid::Uuid;
-
-use crate::{FollowInput, FollowStep, Follower, Peer, Settings, Site, Standing, promotion};
 
 #[derive(Clone)]
 struct Datacenter {

@@ -6,7 +6,6 @@ use tribune_state::copies::{CopyCommand, CopyDetail, IntentionId, RowId};
 use tribune_state::history::{HistoryCommand, KeyOrPrefix};
 
 use super::*;
-use crate::site::command;
 
 /// The number of changed rows and of revoked tokens that a datacenter remembers.
 const ROWS_MAX: u128 = 10_000;
@@ -44,7 +43,8 @@ fn a_source_forgets_the_oldest_deleted_intentions() {
         peer: String::new(),
     };
     for number in 0..=INTENTIONS_MAX {
-        east.write_all(vec![command(CopyCommand::DeleteIntention(intention(number)))]);
+        let delete = CopyCommand::DeleteIntention(intention(number));
+        east.write_all(vec![Command::Copies(Box::new(delete))]);
     }
     assert!(!east.view.copies().has_deleted(&intention(0)));
     assert!(east.view.copies().has_deleted(&intention(1)));

@@ -1,5 +1,6 @@
 //! Elections in a source, and sources whose servers return to older copies of their disks.
 
+use tribune_federation::settle;
 use tribune_mesh_model::kind;
 use tribune_mesh_rules::write::{EntryWrite, plan};
 use tribune_state::Secret;
@@ -8,7 +9,6 @@ use tribune_state::copies::{CopyDetail, LEADER_EPOCHS_MAX, RowId, begin_epoch};
 use tribune_state::level::LEVEL_ADDRESSES;
 
 use super::*;
-use crate::settle;
 
 /// Applies the empty entry of an election. The leader has not begun its epoch yet.
 fn win_election(datacenter: &mut Datacenter) {

@@ -1,11 +1,11 @@
 //! Services, nodes, proxies and calls, and how their causes are folded.
 
 use tribune_api::time::GoTime;
+use tribune_diagnosis::report::{ProblemKind, Severity, UncheckedReason, Verdict};
+use tribune_diagnosis::{FailingRows, PROBLEMS_OF_KIND_MAX, of_old_servers, without_servers};
 use tribune_state::catalog::Deregister;
 
 use super::*;
-use crate::report::{ProblemKind, Severity, UncheckedReason, Verdict};
-use crate::{FailingRows, PROBLEMS_OF_KIND_MAX, of_old_servers, without_servers};
 
 #[test]
 fn a_service_is_one_problem_with_its_cause_time_and_command() {

@@ -1,9 +1,9 @@
 //! Replication tokens that are refused, too weak, or gone.
 
+use tribune_federation::CopyError;
 use tribune_state::acl::templates::{MANAGEMENT_ID, READ_ONLY_ID};
 
 use super::*;
-use crate::CopyError;
 
 /// The secondary copies with this token.
 fn pair_with(token: AclRow) -> (Datacenter, Datacenter) {

@@ -1,11 +1,11 @@
 //! Servers whose clocks differ.
 
 use tribune_api::time::GoTime;
+use tribune_diagnosis::facts::RunningAgent;
+use tribune_diagnosis::next_clock_offset_s;
 use tribune_state::acl::Resource;
 
 use super::World;
-use crate::facts::RunningAgent;
-use crate::next_clock_offset_s;
 
 /// The first server leads.
 fn world_with(offsets_s: &[i64]) -> World {

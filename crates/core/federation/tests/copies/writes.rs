@@ -1,7 +1,8 @@
 //! Writes that meet a move of the primary.
 
+use tribune_federation::route::{earlier_outcome, may_send_on};
+
 use super::*;
-use crate::route::{earlier_outcome, may_send_on};
 
 #[test]
 fn a_write_visits_three_datacenters_at_most_and_never_its_own() {
@@ -29,6 +30,9 @@ fn a_former_primary_refuses_a_bootstrap_without_blaming_its_settings() {
     promote(&mut west);
     follow_claim_of(&mut east, &west);
     let mut bootstrap = Command::Acl(AclCommand::Bootstrap { accessor: id(3), secret: "s".into() });
-    let route = crate::route::route(east.site(), &mut bootstrap, &Default::default(), &|_| false);
+    let route =
+        tribune_federation::route::route(east.site(), &mut bootstrap, &Default::default(), &|_| {
+            false
+        });
     assert!(format!("{route:?}").contains("west has become the primary"), "{route:?}");
 }

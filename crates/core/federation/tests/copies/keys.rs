@@ -6,8 +6,6 @@ use tribune_state::copies::RowId;
 use tribune_state::history::{HistoryCommand, KeyOrPrefix, Limits};
 
 use super::*;
-use crate::parts;
-use crate::plan::CopyPlan;
 
 fn copier() -> Datacenter {
     let mut west = Datacenter::new("west", 2);
@@ -71,12 +69,15 @@ fn the_parts_of_a_plan_take_effect_together_and_only_once() {
         east.set(key, &"x".repeat(200 << 10));
     }
     west.obey("east");
-    let answer = east.answer(promotion::query(west.site(), &scope, "east"));
-    let plan = CopyPlan::new(west.site(), &scope, "east", &answer).unwrap();
-    let (changes, progress) = plan.finish(&answer.head);
-    let mut parts = parts::Parts::new(west.site(), &scope);
-    parts.add(changes, tribune_state::copies::PartEnd::Finish(progress));
-    let [first, last] = <[Command; 2]>::try_from(parts.commands).unwrap();
+    let mut follower = Follower::new(scope, "east", Duration::ZERO);
+    let FollowStep::Ask(query, None) = follower.step(west.site(), FollowInput::Woken) else {
+        panic!("the follower does not ask for the rows");
+    };
+    let changes = FollowInput::Changes(Some(east.answer(query)));
+    let FollowStep::Store(parts) = follower.step(west.site(), changes) else {
+        panic!("the follower does not store the rows");
+    };
+    let [first, last] = <[Command; 2]>::try_from(parts).unwrap();
     let has_key = |it: &Datacenter| it.view.copied_row(&RowId::Key("app/a".into())).is_some();
     for (part, is_stored, is_visible) in
         [(&last, false, false), (&first, true, false), (&last, true, true), (&first, false, true)]

@@ -1,6 +1,9 @@
 //! The global tokens of auth methods. Every datacenter calls its method `jobs`.
 
 use tribune_api::operator::copies::{Settlement, Side};
+use tribune_federation::logins::{RemainingTokens, remaining_tokens};
+use tribune_federation::settle::SettleError;
+use tribune_federation::{differences, settle};
 use tribune_state::acl::MethodDetails;
 use tribune_state::copies::ConflictKind::{OnlyHere, OnlyThere, Replaced};
 use tribune_state::copies::{DELETED_METHODS_MAX, RowId, method_was_deleted_here};
@@ -8,9 +11,6 @@ use tribune_state::level::LEVEL_ADDRESSES;
 use tribune_state::{Refusal, Restore};
 
 use super::*;
-use crate::logins::{RemainingTokens, remaining_tokens};
-use crate::settle::SettleError;
-use crate::{differences, settle};
 
 fn create_method(datacenter: &mut Datacenter, name: &str) {
     let details = MethodDetails {

@@ -1,15 +1,12 @@
 //! Who believes a promotion, when a setting counts, and what stops a takeover.
 
+use tribune_federation::{ArrangeStep, Arranger, newer_claim, with_setting};
 use tribune_state::acl::templates::MANAGEMENT_ID;
 use tribune_state::copies::ConflictKind::Replaced;
 use tribune_state::copies::CopyCommand;
 use tribune_state::system::ServerRow;
 
 use super::*;
-use crate::arranger::with_setting;
-use crate::site::command;
-use crate::standing::newer_claim;
-use crate::{ArrangeStep, Arranger};
 
 /// The obstacle for a datacenter whose settings name itself.
 fn obstacle(datacenter: &mut Datacenter, peer: &Datacenter) -> Option<String> {
@@ -49,7 +46,8 @@ fn a_new_setting_counts_once_most_servers_have_it() {
         }))));
     }
     for (raft_id, expected) in [(2, "east"), (3, "west")] {
-        east.write(command(CopyCommand::Configured { raft_id, primary: "west".to_owned() }));
+        let configured = CopyCommand::Configured { raft_id, primary: "west".to_owned() };
+        east.write(Command::Copies(Box::new(configured)));
         if let ArrangeStep::Write(write) = Arranger::default().step(east.site(), None, false) {
             east.write(write);
         }

@@ -1,13 +1,13 @@
 //! The verdicts about tokens and roles.
 
 use tribune_api::operator::copies::{Settlement, Side};
+use tribune_federation::settle::{self, SettleError};
+use tribune_federation::token_lookup::{self, Lookup};
 use tribune_state::copies::ConflictKind::{Differs, OnlyHere, OnlyThere, Replaced};
 use tribune_state::copies::{CopyDetail, RowId};
 use tribune_state::{Refusal, Restore};
 
 use super::*;
-use crate::settle::{self, SettleError};
-use crate::token_lookup::{self, Lookup};
 
 fn look_up(copy: &mut Datacenter, source: &Datacenter, number: u8) {
     let query = CopyQuery { scope: CopyScope::Access, after: None, detail: CopyDetail::Position };
@@ -29,7 +29,8 @@ fn a_source_sends_only_its_changes_and_the_copy_refuses_writes() {
     let (mut east, mut west) = pair();
     east.revoke(1);
     east.create(token(3));
-    let answer = east.answer(crate::promotion::query(west.site(), &CopyScope::Access, "east"));
+    let answer =
+        east.answer(tribune_federation::promotion::query(west.site(), &CopyScope::Access, "east"));
     assert_eq!((answer.is_complete, answer.rows.len(), answer.deleted.len()), (false, 1, 1));
     west.copy(&east);
     assert_eq!((west.has_token(1), west.has_token(3), west.conflicts()), (false, true, vec![]));
@@ -194,7 +195,7 @@ fn a_row_that_both_have_renamed_is_settled_by_the_name_in_the_list() {
     east.describe(role(2, "east-ops"), "");
     west.describe(role(2, "west-ops"), "");
     east.copy(&west);
-    let listed = crate::differences::list(&east.view, &Rights::All, &|_| true).rows;
+    let listed = tribune_federation::differences::list(&east.view, &Rights::All, &|_| true).rows;
     let settlement = Settlement { keep: Side::Copy, names: vec![listed[0].name.clone()] };
     assert_eq!(settle::choose(east.site(), &Rights::All, &settlement).unwrap().len(), 1);
 }

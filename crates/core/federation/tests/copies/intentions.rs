@@ -1,13 +1,13 @@
 //! The merges of an entry of intentions. "+a" allows caller a, "-a" denies it, and "a" deletes it.
 
 use serde_json::json;
+use tribune_federation::route::{EntryRoute, entry_route};
 use tribune_mesh_model::entry::{ServiceIntentions, read_row};
 use tribune_mesh_model::kind;
 use tribune_mesh_rules::write::{EntryWrite, IntentionWrite, plan};
 use tribune_state::copies::ConflictKind::Differs;
 
 use super::*;
-use crate::route::{EntryRoute, entry_route};
 
 fn write_of(change: &str) -> EntryWrite {
     let action = if change.starts_with('-') { "deny" } else { "allow" };
@@ -96,9 +96,11 @@ fn catching_up_leaves_an_entry_that_both_have_changed_for_the_other_to_name() {
     change(&mut east, "+c");
     change(&mut west, "a");
     east.obey("west");
-    let query = crate::promotion::query(east.site(), &CopyScope::Entries, "west");
+    let query = tribune_federation::promotion::query(east.site(), &CopyScope::Entries, "west");
     let answer = west.answer(query.clone());
-    east.write_all(crate::promotion::catch_up(east.site(), ("west", &query), &answer).unwrap());
+    east.write_all(
+        tribune_federation::promotion::catch_up(east.site(), ("west", &query), &answer).unwrap(),
+    );
     east.obey("east");
     west.copy(&east);
     assert_eq!(intentions(&east), "+a +b +c");
@@ -119,7 +121,7 @@ fn deleting_what_a_restore_has_removed_takes_the_allows_from_the_copies() {
         east.restore(&backup);
         west.copy(&east);
         let planned = plan(east.view.entries(), &Rights::All, "east", &write).unwrap().unwrap();
-        east.write_all(vec![crate::route::absent_deletion(&write, &planned).unwrap()]);
+        east.write_all(vec![tribune_federation::route::absent_deletion(&write, &planned).unwrap()]);
         west.copy(&east);
         assert_eq!(intentions(&west), expected);
     }
@@ -162,7 +164,9 @@ fn an_old_deletion_does_not_take_an_allow_that_was_written_again_and_kept() {
     change(&mut west, "+a");
     west.copy(&east);
     let nothing = tribune_state::config_entry::EntryCommand::default();
-    east.write_all(vec![crate::route::absent_deletion(&write_of("b"), &nothing).unwrap()]);
+    east.write_all(vec![
+        tribune_federation::route::absent_deletion(&write_of("b"), &nothing).unwrap(),
+    ]);
     west.copy(&east);
     assert_eq!(
         (intentions(&west).as_str(), west.conflicts()),
