@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
+use tribune_sorted::SortedMap;
 use tribune_storage::crash_disk::DiskStats;
 
 /// The name of a count.
@@ -64,8 +65,8 @@ impl Stats {
     }
 
     /// The number of operations in each group. Operations without a colon belong to none.
-    pub fn groups(&self) -> BTreeMap<&str, u64> {
-        let mut groups = BTreeMap::new();
+    pub fn groups(&self) -> SortedMap<&str, u64> {
+        let mut groups = SortedMap::new();
         for (name, count) in &self.operations {
             if let Some((group, _)) = name.split_once(':') {
                 *groups.entry(group).or_default() += count;

@@ -1,8 +1,9 @@
 //! The directory, the enabled faults, and how often each fault affected a call.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use tribune_ordering::CollectOrdered;
+use tribune_sorted::SortedMap;
 
 use super::TestRng;
 use super::file::{File, POWER_LOSSES, PowerLoss};
@@ -11,11 +12,11 @@ use crate::DiskError;
 /// The state of the disk.
 #[derive(Clone, Debug)]
 pub struct DiskState {
-    files: BTreeMap<u64, File>,
+    files: SortedMap<u64, File>,
     next: u64,
     /// The names as processes see them, and the durable names.
-    names: BTreeMap<String, u64>,
-    durable_names: BTreeMap<String, u64>,
+    names: SortedMap<String, u64>,
+    durable_names: SortedMap<String, u64>,
     unsynced_names: Vec<NameChange>,
     rng: TestRng,
     /// The enabled faults, set by the world.
@@ -134,10 +135,10 @@ impl DiskState {
     /// An empty disk.
     pub fn new(rng: TestRng) -> DiskState {
         DiskState {
-            files: BTreeMap::new(),
+            files: SortedMap::new(),
             next: 0,
-            names: BTreeMap::new(),
-            durable_names: BTreeMap::new(),
+            names: SortedMap::new(),
+            durable_names: SortedMap::new(),
             unsynced_names: Vec::new(),
             rng,
             faults: DiskFaults::default(),
@@ -407,7 +408,7 @@ impl DiskState {
 }
 
 impl NameChange {
-    fn apply(self, names: &mut BTreeMap<String, u64>) {
+    fn apply(self, names: &mut SortedMap<String, u64>) {
         match self {
             NameChange::Link { name, file } => {
                 names.insert(name, file);

@@ -16,11 +16,11 @@ use super::safety;
 use crate::violation::{RuleResult, hold};
 
 /// Keys with their values. A number stands for a value with its flags: see [`kv_set`].
-pub type Values = BTreeMap<Key, u64>;
+pub type Values = SortedMap<Key, u64>;
 /// The same with the modify index of each.
-pub type Keys = BTreeMap<Key, (u64, Index)>;
+pub type Keys = SortedMap<Key, (u64, Index)>;
 /// None deletes a key.
-type Edits = BTreeMap<Key, Option<u64>>;
+type Edits = SortedMap<Key, Option<u64>>;
 
 /// The parts of a push may be dropped after this time.
 const PAUSE_MS_MAX: u64 = 60_000;

@@ -1,7 +1,8 @@
 //! The state of the network: which links are cut, and how late messages are.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
+
+use tribune_sorted::{SortedMap, SortedSet};
 
 use crate::rng::{Rng, Stream};
 use crate::server::setup::{Machine, Setup};
@@ -16,9 +17,9 @@ pub struct Network {
     pub lost_per_mille: u32,
     pub repeated_per_mille: u32,
     /// The pairs of sender and receiver whose messages are lost.
-    pub cut: BTreeSet<(usize, usize)>,
+    pub cut: SortedSet<(usize, usize)>,
     /// The bytes of the messages that have not arrived, by sender and receiver.
-    pub on_way_bytes: BTreeMap<(usize, usize), usize>,
+    pub on_way_bytes: SortedMap<(usize, usize), usize>,
     /// The current fault, if it has had no effect yet.
     pub unseen: Option<&'static str>,
     /// The number of the current fault.
@@ -36,8 +37,8 @@ impl Network {
             usual_delay: setup.network_delay,
             lost_per_mille: 0,
             repeated_per_mille: 0,
-            cut: BTreeSet::new(),
-            on_way_bytes: BTreeMap::new(),
+            cut: SortedSet::new(),
+            on_way_bytes: SortedMap::new(),
             unseen: None,
             fault: 0,
             isolates_next_leader: false,

@@ -6,6 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use bytes::Bytes;
+use tribune_sorted::SortedMap;
 use tribune_state::codec::encode_entry;
 use tribune_state::kv::{KvCommand, KvSet};
 use tribune_state::session::SessionCommand;
@@ -26,7 +27,7 @@ pub struct Writes {
     /// The entries of the writes, each with the outcome.
     applied: BTreeMap<Identity, VecDeque<(u64, Expected)>>,
     /// The forwarded writes that were applied, by the process that forwarded them.
-    forwarded: BTreeMap<u64, Forwarded>,
+    forwarded: SortedMap<u64, Forwarded>,
 }
 
 /// The applied writes of one process.

@@ -26,7 +26,7 @@ const RULE: &str = "history is linearizable";
 pub struct History {
     contents: BTreeMap<(Key, Index), Row>,
     replaced: BTreeSet<(Key, Index)>,
-    newest: BTreeMap<Key, Index>,
+    newest: SortedMap<Key, Index>,
 }
 
 impl History {

@@ -2,8 +2,7 @@
 //! below the index that the client sent. Two different answers have different indexes, since a
 //! blocking query would otherwise miss the change.
 
-use std::collections::BTreeMap;
-
+use tribune_sorted::SortedMap;
 use tribune_state::{Answer, Index, LogIndex, Query, Rights, View};
 
 use super::{RuleResult, hold};
@@ -12,7 +11,7 @@ const RULE: &str = "an index never goes back";
 
 /// The last answer to each query.
 #[derive(Debug, Default)]
-pub struct Indexes(BTreeMap<Query, LastAnswer>);
+pub struct Indexes(SortedMap<Query, LastAnswer>);
 
 #[derive(Debug)]
 struct LastAnswer {

@@ -4,9 +4,10 @@
 //! The rule derives the affected queries from the changes of the model, not from the topics of the
 //! server.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::time::Duration;
 
+use tribune_sorted::SortedMap;
 use tribune_state::kv::KvQuery;
 use tribune_state::{Index, Key, Query, Rights, View};
 
@@ -17,7 +18,7 @@ use crate::server::model::Change;
 /// The waiting queries, and the changes since the last announcement.
 #[derive(Debug, Default)]
 pub struct Wakeups {
-    waiting: BTreeMap<u64, (Query, Index)>,
+    waiting: SortedMap<u64, (Query, Index)>,
     keys: BTreeSet<Key>,
     sessions: bool,
     /// The running time at which the first of these changes was published.

@@ -3,6 +3,7 @@
 
 use std::collections::BTreeMap;
 
+use tribune_sorted::SortedMap;
 use tribune_state::{Key, SessionId};
 
 use super::{Change, Keys, Row};
@@ -13,7 +14,7 @@ pub struct Past {
     /// The rows of each key with the index of the entry that wrote it; none for a deletion.
     keys: BTreeMap<Key, Vec<(u64, Option<Row>)>>,
     /// A restore gives a session another life.
-    sessions: BTreeMap<SessionId, Vec<Life>>,
+    sessions: SortedMap<SessionId, Vec<Life>>,
 }
 
 /// The entries that began and ended a session, and its TTL in milliseconds.

@@ -49,7 +49,7 @@ fn go_back(model: &mut Model, to: u64, changes: &mut Vec<Change>) {
     let (saved, all) = (model.past.at(to), Default::default());
     let rows = saved.under(&all).map(|(key, row)| (key.clone(), row.clone())).collect_map();
     let sessions = saved.sessions().map(|(id, _)| (id, model.restores.sessions[&id].clone()));
-    for (id, session) in replace(&mut model.sessions, sessions.collect()) {
+    for (id, session) in replace(&mut model.sessions, sessions.collect_map()) {
         let held = model.keys.rows.iter().filter(|(_, row)| row.session == Some(id));
         let lost = held.filter(|(key, _)| rows.get(*key).is_none_or(|row| row.session != Some(id)));
         let released = lost.map(|(key, _)| key.clone()).collect();
