@@ -337,7 +337,7 @@ mod tests {
     #[derive(Default)]
     struct World {
         store: Store,
-        waiters: Waiters<()>,
+        waiters: Waiters<&'static str>,
     }
 
     impl World {
@@ -359,7 +359,9 @@ mod tests {
             let view = self.store.view();
             let index = view.answer(&query, &Rights::All).index;
             let index = Index(index.0 + more);
-            self.waiters.register(&view, (query, Rights::All), index, ()).expect("there is room");
+            self.waiters
+                .register(&view, (query, Rights::All), index, "reader")
+                .expect("there is room");
         }
     }
 
@@ -408,7 +410,7 @@ mod tests {
             let digits = n.to_string();
             let name = "0".repeat(name_bytes - digits.len()) + &digits;
             let query = Query::Kv(KvQuery::Get(name.as_str().into()));
-            waiters.register(&view, (query, Rights::All), Index(1), ())
+            waiters.register(&view, (query, Rights::All), Index(1), "reader")
         };
         let tickets: Vec<_> = (0..).map_while(&mut register).collect();
         assert!((WAITING_BYTES_MAX / name_bytes).abs_diff(tickets.len()) < 10);

@@ -6,6 +6,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use tribune_agent_core::client_agent::{ConnectionId, SentRequest, ServerRequests};
+use tribune_replica::RequestId;
 use tribune_sorted::{SortedMap, SortedSet};
 
 use super::calls::{Call, Reply};
@@ -41,7 +42,7 @@ pub struct Link {
     pub from: usize,
     pub to: usize,
     /// A caller is the number of its call.
-    pub requests: ServerRequests<usize>,
+    pub requests: ServerRequests<RequestId>,
     pub open: SortedSet<ConnectionId>,
     pub wakes_at: Option<Duration>,
     pub paths: [Path; 2],

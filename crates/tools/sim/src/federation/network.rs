@@ -8,6 +8,7 @@ use bytes::{Buf as _, Bytes};
 use tribune_agent_core::client_agent::{
     AnsweredRequest, ConnectionId, Failure, ServerEffect, Ticket,
 };
+use tribune_replica::RequestId;
 use tribune_sorted::SortedMap;
 
 use super::calls::{Call, Reply, Sender};
@@ -84,8 +85,9 @@ pub fn call(
     let (began, link, network) = (world.now(), link_between(from, to), &mut world.network);
     let (number, call) = (network.next_number, Rc::new(call));
     network.next_number += 1;
-    let body = Bytes::copy_from_slice(&(number as u64).to_be_bytes());
-    let ticket = network.links[link].requests.begin(began, call.kind(), body, number);
+    let caller = RequestId(number as u64);
+    let body = Bytes::copy_from_slice(&caller.0.to_be_bytes());
+    let ticket = network.links[link].requests.begin(began, call.kind(), body, caller);
     network.open.insert(number, OpenCall { call, link, began, ticket, then: Box::new(then) });
     carry_out(world, link)
 }
@@ -137,7 +139,7 @@ fn carry_out(world: &mut World, link: usize) -> RuleResult {
                 send(world, link, connection, Packet::AskStatus(number))
             }
             ServerEffect::Cancel(..) => {}
-            ServerEffect::Fail(number, failure) => end(world, number, Err(failure))?,
+            ServerEffect::Fail(caller, failure) => end(world, number_of(caller), Err(failure))?,
         }
     }
     let now = world.now();
@@ -152,7 +154,11 @@ fn carry_out(world: &mut World, link: usize) -> RuleResult {
 }
 
 fn number_in(body: &Bytes) -> usize {
-    usize::try_from(body.clone().get_u64()).unwrap_or_default()
+    number_of(RequestId(body.clone().get_u64()))
+}
+
+fn number_of(caller: RequestId) -> usize {
+    usize::try_from(caller.0).unwrap_or_default()
 }
 
 fn tick(world: &mut World, link: usize) -> RuleResult {
@@ -189,10 +195,11 @@ fn arrive(world: &mut World, link: usize, connection: ConnectionId, packet: Pack
                 false => requests.answered(connection, number),
             };
             if let Some(AnsweredRequest { callers, is_uncertain }) = answered
-                && let Some(number) = callers.first()
+                && let Some(caller) = callers.first()
             {
                 let is_unknown = is_refusal && is_uncertain;
-                end(world, *number, if is_unknown { Err(Failure::Lost) } else { Ok(reply) })?;
+                let result = if is_unknown { Err(Failure::Lost) } else { Ok(reply) };
+                end(world, number_of(*caller), result)?;
             }
         }
     }

@@ -6,7 +6,7 @@ use std::time::Duration;
 use tribune_replica::requests::answer_cache::CountedAnswer;
 use tribune_replica::requests::local::LocalServer;
 use tribune_replica::requests::{self, Read, ReadRequest, ReadStep, ServerAccess as _, Wait};
-use tribune_replica::{Role, StateUpdate};
+use tribune_replica::{RequestId, Role, StateUpdate};
 use tribune_sorted::SortedMap;
 use tribune_state::feed::{Batch, FeedQuery, FeedTopic, Seal};
 use tribune_state::{Body, Caller, Entry, Index, LogIndex, Query, Store};
@@ -24,7 +24,7 @@ pub enum Message {
 pub struct Server {
     store: Store,
     /// A waker is the number of a stream.
-    access: LocalServer<u64>,
+    access: LocalServer<RequestId>,
     streams: SortedMap<u64, Stream>,
     /// The streams that are ahead of this server. They read again when it has applied more.
     paused: Vec<u64>,
@@ -41,7 +41,7 @@ struct Stream {
 }
 
 impl Stream {
-    fn seal(&self, access: &LocalServer<u64>) -> Option<Message> {
+    fn seal(&self, access: &LocalServer<RequestId>) -> Option<Message> {
         let [FeedTopic::Service(service)] = self.query.topics.as_slice() else { return None };
         let view = access.view();
         access.acl.rights(&view, &self.caller, || 0).ok().filter(|it| it.reads_catalog())?;
@@ -79,8 +79,8 @@ impl Server {
         requests::publish(&self.access, StateUpdate { view: self.store.view(), events });
         let paused = std::mem::take(&mut self.paused);
         let mut woken = Vec::new();
-        requests::announce(&self.access, |number, wakeup| woken.push((number, wakeup)));
-        for (number, wakeup) in woken {
+        requests::announce(&self.access, |waker, wakeup| woken.push((waker, wakeup)));
+        for (RequestId(number), wakeup) in woken {
             if let Some(stream) = self.streams.get_mut(&number) {
                 let step = stream.request.woken(&self.access, Some(wakeup));
                 self.go_on(number, step);
@@ -132,7 +132,7 @@ impl Server {
             let found = match step {
                 ReadStep::Wait(_) => return,
                 ReadStep::Park => {
-                    step = stream.request.park(&self.access, number, 0);
+                    step = stream.request.park(&self.access, RequestId(number), 0);
                     continue;
                 }
                 ReadStep::Done(Ok(answer)) => batch_of(&answer),

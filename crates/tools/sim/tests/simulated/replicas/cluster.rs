@@ -379,7 +379,7 @@ impl Cluster {
 
     fn answer_query(&mut self, at: usize, query: RemoteQuery) {
         let view = self.servers[at].replica.as_ref().expect("runs").view().clone();
-        let answer = requests::answer_query(&LocalServer::<()>::new(view), query);
+        let answer = requests::answer_query(&LocalServer::<RequestId>::new(view), query);
         self.network.push((self.now + Duration::from_millis(1), answer));
     }
 
