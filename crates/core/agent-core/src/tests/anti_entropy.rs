@@ -56,7 +56,7 @@ fn anti_entropy_continues_after_the_answer_to_a_catalog_read_is_lost() {
     world.faults.reads_take = Duration::from_secs(1 << 30);
     world.run_for(200.0);
     world.faults.reads_take = Duration::ZERO;
-    let body = serde_json::from_str(r#"{"Name":"two"}"#).unwrap();
+    let body = parse(r#"{"Name":"two"}"#);
     let request =
         Request::RegisterService { definition: Box::new(body), replace_existing_checks: false };
     world.step(Input::Request(RequestId(1 << 40), Box::new(request)));
@@ -150,7 +150,7 @@ fn many_changes_share_few_writes() {
     let before = world.proposals;
     for at in 0..1000 {
         let body = format!(r#"{{"ID":"s{at}","Name":"s","Check":{{"TTL":"1h"}}}}"#);
-        let definition = Box::new(serde_json::from_str(&body).unwrap());
+        let definition = Box::new(parse(&body));
         let request = Request::RegisterService { definition, replace_existing_checks: false };
         world.step(Input::Request(RequestId(5000 + at), Box::new(request)));
     }

@@ -22,7 +22,7 @@ fn first_runs_start_within_seconds_and_second_runs_spread_over_the_interval() {
     let mut world = World::new();
     for at in 0..200 {
         let body = format!(r#"{{"ID":"c{at}","Name":"n","TCP":"127.0.0.1:1","Interval":"10h"}}"#);
-        let check = Box::new(serde_json::from_str(&body).unwrap());
+        let check = Box::new(parse(&body));
         world.step(Input::Request(RequestId(1000 + at), Box::new(Request::RegisterCheck(check))));
     }
     // The numbers of next runs in equal parts of the time.

@@ -217,8 +217,7 @@ fn a_stop_saves_only_what_the_save_under_way_has_not_written() {
     let ids = |saved, ids: &[&str]| {
         let mut core = AgentCore::new(settings(1), b"").unwrap();
         for (number, id) in (1..).zip(ids) {
-            let definition =
-                Box::new(serde_json::from_str(&format!(r#"{{"Name":"{id}"}}"#)).unwrap());
+            let definition = Box::new(parse(&format!(r#"{{"Name":"{id}"}}"#)));
             let request = Request::RegisterService { definition, replace_existing_checks: false };
             core.step(Duration::ZERO, Input::Request(RequestId(number), Box::new(request)));
         }

@@ -20,6 +20,7 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
+use serde::de::DeserializeOwned;
 use tribune_api::agent::{AgentService, CheckRegistration, ServiceDefinition};
 use tribune_api::health::HealthCheck;
 use tribune_api::why::WhyRuns;
@@ -106,14 +107,19 @@ fn settings(seed: u8) -> Settings {
     Settings { persist: true, ..Settings::for_node(node(), [seed; 32]) }
 }
 
+/// Uses `from_slice`, whose decoders the crates below have already compiled.
+fn parse<T: DeserializeOwned>(json: &str) -> T {
+    serde_json::from_slice(json.as_bytes()).unwrap()
+}
+
 fn declared_service(body: &str) -> DeclaredService {
-    DeclaredService { definition: serde_json::from_str(body).unwrap(), source: String::new() }
+    DeclaredService { definition: parse(body), source: String::new() }
 }
 
 fn declared(services: &[&str], checks: &[&str]) -> Declarations {
     Declarations {
         services: services.iter().map(|body| declared_service(body)).collect(),
-        checks: checks.iter().map(|body| serde_json::from_str(body).unwrap()).collect(),
+        checks: checks.iter().map(|body| parse(body)).collect(),
     }
 }
 
@@ -350,13 +356,13 @@ impl World {
     }
 
     fn register_replacing(&mut self, body: &str, replace: bool) -> Result<(), RequestError> {
-        let definition: ServiceDefinition = serde_json::from_str(body).unwrap();
+        let definition: ServiceDefinition = parse(body);
         let definition = Box::new(definition);
         self.request(Request::RegisterService { definition, replace_existing_checks: replace })
     }
 
     fn register_check(&mut self, body: &str) -> Result<(), RequestError> {
-        let check: CheckRegistration = serde_json::from_str(body).unwrap();
+        let check: CheckRegistration = parse(body);
         self.request(Request::RegisterCheck(Box::new(check)))
     }
 

@@ -11,7 +11,7 @@ fn with_probes(settings: Settings, count: u32, fails_in: f64) -> World {
     world.target.fails_in = secs(fails_in);
     for at in 0..count {
         let body = format!(r#"{{"ID":"c{at}","Name":"n","TCP":"127.0.0.1:1","Interval":"10s"}}"#);
-        let check = Box::new(serde_json::from_str(&body).unwrap());
+        let check = Box::new(parse(&body));
         let request = RequestId(1000 + u64::from(at));
         world.step(Input::Request(request, Box::new(Request::RegisterCheck(check))));
     }

@@ -9,7 +9,7 @@ const PROXY: &str = "web-sidecar-proxy";
 fn sidecar(world: &mut World, service: &str) -> Arc<ServiceRow> {
     world.register(service).unwrap();
     world.run_for(5.0);
-    let name = serde_json::from_str::<serde_json::Value>(service).unwrap()["Name"].take();
+    let name = parse::<serde_json::Value>(service)["Name"].take();
     world.catalog_service(&format!("{}-sidecar-proxy", name.as_str().unwrap())).unwrap()
 }
 
