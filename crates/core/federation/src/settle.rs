@@ -7,7 +7,8 @@ use std::collections::BTreeSet;
 use tribune_api::operator::copies::{Settlement, Side};
 use tribune_mesh_model::EntryRow;
 use tribune_mesh_rules::write::check_graph;
-use tribune_ordering::{CollectOrdered, Order};
+use tribune_ordering::Order;
+use tribune_sorted::SortedSet;
 use tribune_state::acl::{Access, AclKind, Denial, Grant, Resource};
 use tribune_state::copies::{
     Conflict, ConflictKind, CopiedRow, CopyCommand, CopyScope, Era, PartEnd, RowChange, RowId,
@@ -82,7 +83,8 @@ pub fn choose(
 ) -> Result<BTreeSet<RowId>, SettleError> {
     rights.require(Resource::Operator.write(""))?;
     let (copies, names) = (site.view.copies(), &settlement.names);
-    let (mut chosen, mut unknown) = (BTreeSet::new(), names.iter().collect_set());
+    let mut chosen = BTreeSet::new();
+    let mut unknown: SortedSet<&String> = names.iter().collect();
     let is_for_all = unknown.remove(&ALL_ROWS.to_owned()) || names.is_empty();
     let takes_unnamed = settlement.keep == Side::Copy && names.is_empty();
     let mut skipped = None;
