@@ -5,6 +5,7 @@
 //! ever added. That also holds for the records that `schedule` defines.
 
 use std::collections::BTreeSet;
+use std::fmt;
 
 use ring::digest::{SHA256, digest};
 use serde::de::DeserializeOwned;
@@ -103,14 +104,21 @@ pub(crate) struct OpenChallenge {
     pub answer: String,
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, derive_more::Display)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ChallengeKind {
     #[serde(rename = "http-01")]
-    #[display("http-01")]
     Http01,
     #[serde(rename = "tls-alpn-01")]
-    #[display("tls-alpn-01")]
     TlsAlpn01,
+}
+
+impl fmt::Display for ChallengeKind {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            ChallengeKind::Http01 => "http-01",
+            ChallengeKind::TlsAlpn01 => "tls-alpn-01",
+        })
+    }
 }
 
 // The values with a private key have no `Debug`. All keys and chains are in PEM.

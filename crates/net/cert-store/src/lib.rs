@@ -13,6 +13,7 @@ mod layout;
 #[cfg(test)]
 mod tests;
 
+use std::fmt;
 use std::ops::Range;
 use std::sync::mpsc::{self, RecvTimeoutError};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, Weak};
@@ -34,8 +35,7 @@ pub use self::files::{FilePair, FileStatus, Files, LoadedFiles, StoreError};
 use self::index::{Index, Wanted};
 
 /// It starts without certificates, and lasts across reloads.
-#[derive(Default, derive_more::Debug)]
-#[debug("CertificateStore")]
+#[derive(Default)]
 pub struct CertificateStore {
     index: ArcSwap<Index>,
     issuer: OnceLock<Arc<dyn Issuer>>,
@@ -45,6 +45,12 @@ pub struct CertificateStore {
     changes: watch::Sender<()>,
     /// The thread that checks the files ends when this is dropped.
     watcher: Mutex<Option<mpsc::Sender<()>>>,
+}
+
+impl fmt::Debug for CertificateStore {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("CertificateStore")
+    }
 }
 
 /// Has certificates that come from a CA instead of from files. Names may be in any case.

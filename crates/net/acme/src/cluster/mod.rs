@@ -3,6 +3,7 @@
 mod held_key;
 mod secrets;
 
+use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -133,13 +134,21 @@ impl Cluster {
     }
 }
 
-#[derive(Clone, Copy, PartialEq, Eq, derive_more::Display)]
+#[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Consistency {
-    #[display("consistent")]
     Newest,
     /// Also without a leader.
-    #[display("stale")]
     Any,
+}
+
+/// Shows the parameter of the HTTP API.
+impl fmt::Display for Consistency {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Consistency::Newest => "consistent",
+            Consistency::Any => "stale",
+        })
+    }
 }
 
 /// Writes a key, and takes or keeps its lock.
