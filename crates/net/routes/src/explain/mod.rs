@@ -5,8 +5,6 @@ mod left_out;
 mod listing;
 mod question;
 mod rivals;
-#[cfg(test)]
-mod tests;
 
 use serde::{Deserialize, Serialize};
 use tribune_balancer_core::matcher::host;

@@ -308,20 +308,3 @@ pub fn is_token(text: &str) -> bool {
     let fits = |byte: u8| byte.is_ascii_alphanumeric() || b"!#$%&'*+-.^_`|~".contains(&byte);
     !text.is_empty() && text.bytes().all(fits)
 }
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_url_shows_no_part_of_its_password_or_query() {
-        for (url, shown) in [
-            ("http://ann:se#same@sso/a", "http://..."),
-            ("https://ann:se?same@sso/a", "https://..."),
-            ("http://sso/a?key=se@same", "http://..."),
-            ("http://ann:se/sa@me@sso/a?sesame", "http://sso/a"),
-        ] {
-            assert_eq!(AuthServer::Url(url.to_owned()).to_string(), shown);
-        }
-    }
-}

@@ -10,8 +10,6 @@ mod listeners;
 mod observation;
 mod routes;
 mod steps;
-#[cfg(test)]
-mod tests;
 
 use std::collections::BTreeMap;
 

@@ -59,9 +59,14 @@ impl Entry {
         self.state.get()?.downcast_ref()
     }
 
+    /// True if no healthy instance declares the route.
+    pub fn is_down(&self) -> bool {
+        self.standing.is_down
+    }
+
     /// The smallest wins. After the priority, a route for one protocol or some listeners comes
     /// before one for all, and the rest only makes the order the same on every balancer.
-    pub(crate) fn rank(&self) -> impl Ord {
+    pub fn rank(&self) -> impl Ord {
         let Route { origin, priority, listeners, transport, condition, .. } = &self.route;
         // It takes every connection, so routes that look at the server name come first.
         let is_last = *transport == Transport::Tcp && !matches!(origin, Origin::Settings { .. });
@@ -110,19 +115,4 @@ pub fn is_dns_name(name: &str) -> bool {
         && name.contains('.')
         && name.split('.').all(is_label)
         && name.parse::<IpAddr>().is_err()
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn only_whole_names_in_lower_case_are_dns_names() {
-        assert!(["a.example.org", "xn--bcher-kva.test"].into_iter().all(is_dns_name));
-        let malformed = ["", "a..test", "..", "a/b.test", "a?b.test", "-a.test", "a_b.test"];
-        let others = ["*.a.test", "10.0.0.1", "::1", "intranet", "A.test"];
-        for name in malformed.into_iter().chain(others) {
-            assert!(!is_dns_name(name), "{name}");
-        }
-    }
 }

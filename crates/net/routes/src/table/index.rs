@@ -14,7 +14,7 @@ use super::maps::FixedHashMap;
 use crate::model::{Condition, PathMatch};
 
 #[derive(Clone, Default)]
-pub(super) struct Index {
+pub struct Index {
     /// Inline, because each pointer on the way to a rarely used route misses the cache.
     hosts: ByHash<HostRoutes>,
     /// By the hash of a host and a path prefix that is not empty.
@@ -150,8 +150,7 @@ impl Index {
         }
     }
 
-    #[cfg(test)]
-    pub fn is_empty(&self) -> bool {
+    pub(super) fn is_empty(&self) -> bool {
         self.hosts.is_empty() && self.buckets.is_empty() && self.suffix_keys == 0
     }
 

@@ -2,6 +2,7 @@
 //! Traefik's do so only if they are one router with one service; otherwise they conflict.
 //! The route of a healthy instance comes before the others.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use tribune_ordering::CollectOrdered as _;
@@ -20,6 +21,14 @@ pub(super) struct MatchKey {
     transport: Transport,
     listeners: Vec<String>,
     condition: Condition,
+}
+
+/// The services that declare routes for exactly the same requests, and what has become of these.
+#[derive(Clone, Default)]
+pub(super) struct Group {
+    pub services: Arc<BTreeSet<String>>,
+    pub entry: Option<Arc<Entry>>,
+    pub warnings: Arc<SortedSet<Warning>>,
 }
 
 /// A route as one service declares it.

@@ -18,8 +18,6 @@ mod names;
 mod resolve;
 mod service;
 mod summary;
-#[cfg(test)]
-pub(crate) mod tests;
 mod usage;
 mod versions;
 mod yielding;
@@ -32,11 +30,11 @@ use tribune_balancer_core::matcher::{host, path};
 use tribune_sorted::{SortedMap, SortedSet};
 
 pub use self::entry::{Entry, RouteId, TlsHost, is_dns_name};
-use self::index::Index;
+pub use self::index::Index;
 pub use self::maps::FixedHashMap;
 use self::maps::{ArcMap, OrdMap};
 use self::memory::Demands;
-use self::merge::{Candidate, Choice, MatchKey};
+use self::merge::{Candidate, Choice, Group, MatchKey};
 use self::names::Names;
 use self::resolve::{Inputs, Resolved, WithdrawnVersions};
 pub use self::service::Registration;
@@ -62,14 +60,6 @@ pub struct Table {
     demands: Demands,
     summary: Arc<OnceLock<Summary>>,
     last_id: u64,
-}
-
-/// The services that declare routes for exactly the same requests, and what has become of these.
-#[derive(Clone, Default)]
-struct Group {
-    services: Arc<BTreeSet<String>>,
-    entry: Option<Arc<Entry>>,
-    warnings: Arc<SortedSet<Warning>>,
 }
 
 /// What one change of a table has done. A route that changes is removed and added.
@@ -261,6 +251,15 @@ impl Table {
         self.usage.tls_hosts()
     }
 
+    /// True if it has no route, and keeps nothing for earlier ones.
+    pub fn is_empty(&self) -> bool {
+        self.groups.is_empty() && self.http.is_empty() && self.tcp.is_empty()
+    }
+
+    pub fn http_index(&self) -> &Index {
+        &self.http
+    }
+
     /// In no particular order.
     pub fn entries(&self) -> impl Iterator<Item = &Arc<Entry>> {
         self.groups.values().filter_map(|group| group.entry.as_ref())
@@ -288,13 +287,11 @@ impl Table {
             return https.of_operator > 0 && !names_host();
         }
         let request = Request { path: "/", ..*request };
-        let is_healthy = |http: &Entry| !http.standing.is_down && http.route.matches(&request);
+        let is_healthy = |http: &Entry| !http.is_down() && http.route.matches(&request);
         https.of_operator > 0
             || self.usage.https_hosts.is_reserved_for_http(&tcp.route, request.listener, &name)
             || https.all > 0 && !names_host()
-            || https.all > 0
-                && tcp.standing.is_down
-                && self.http.find(&name, "/", is_healthy).is_some()
+            || https.all > 0 && tcp.is_down() && self.http.find(&name, "/", is_healthy).is_some()
     }
 
     fn read_service(

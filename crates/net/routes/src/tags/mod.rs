@@ -5,12 +5,10 @@
 
 mod fabio;
 mod reader;
-#[cfg(test)]
-mod tests;
 mod traefik;
 
-pub(crate) use self::reader::PatternRoom;
 use self::reader::Reader;
+pub use self::reader::{PatternRoom, ROUTING_TAG_BYTES_MAX, TAG_PATTERNS_MAX};
 use crate::model::{Declarations, Effect, Problem};
 use crate::settings::{Settings, TagSettings};
 
@@ -18,7 +16,7 @@ use crate::settings::{Settings, TagSettings};
 ///
 /// # Errors
 /// If their regular expressions do not fit into the room.
-pub(crate) fn read(
+pub fn read(
     service: &str,
     tags: &[String],
     settings: &Settings,
@@ -54,6 +52,6 @@ fn is_routing_tag(tag: &str, settings: &TagSettings) -> bool {
 }
 
 /// For one instance. It bounds the time that a change of one service takes.
-const ROUTING_TAGS_MAX: usize = 1024;
+pub const ROUTING_TAGS_MAX: usize = 1024;
 /// Each route and each warning has a copy of the name.
 const SERVICE_NAME_BYTES_MAX: usize = 1024;

@@ -20,7 +20,7 @@ pub(super) struct Reader<'a> {
 
 /// What the regular expressions of one instance may use.
 #[derive(Clone, Copy)]
-pub(crate) struct PatternRoom<'a> {
+pub struct PatternRoom<'a> {
     /// These are already compiled for other instances, and take no more memory.
     pub known: &'a BTreeSet<Pattern>,
     pub bytes_max: usize,
@@ -105,9 +105,9 @@ pub(super) fn is_of_host_name(letter: char) -> bool {
 }
 
 /// Enough for a hundred users with their hashes.
-pub(super) const ROUTING_TAG_BYTES_MAX: usize = 8 * 1024;
+pub const ROUTING_TAG_BYTES_MAX: usize = 8 * 1024;
 /// For one instance. Compiling them is the slowest part of reading tags.
-pub(super) const TAG_PATTERNS_MAX: usize = 64;
+pub const TAG_PATTERNS_MAX: usize = 64;
 /// Limits the warnings for one instance, since one tag can have thousands of unknown words. Beyond
 /// this limit, only a route that is left out gets a warning.
 const TAG_WARNINGS_MAX: usize = 1024;

@@ -5,11 +5,13 @@ mod recordings;
 use proptest::prelude::*;
 use proptest::sample::select;
 use serde_json::{Value, json};
-
-use super::reader::{ROUTING_TAG_BYTES_MAX, TAG_PATTERNS_MAX};
-use super::*;
-use crate::model::{
-    Action, Condition, DeclaredRoute, InstanceProtocol, Part, ProxyProtocol, Share, Step, Target,
+use tribune_routes::model::{
+    Action, Condition, Declarations, DeclaredRoute, Effect, InstanceProtocol, Part, ProxyProtocol,
+    Share, Step, Target,
+};
+use tribune_routes::settings::Settings;
+use tribune_routes::tags::{
+    PatternRoom, ROUTING_TAG_BYTES_MAX, ROUTING_TAGS_MAX, TAG_PATTERNS_MAX, read,
 };
 
 fn settings_with(mut block: Value) -> Settings {

@@ -1,11 +1,11 @@
 //! No tags take more memory than their service may have, and no service takes another's routes.
 
 use serde_json::json;
+use tribune_routes::explain::{LeftOutInstances, listing};
+use tribune_routes::model::Problem;
+use tribune_routes::table::Table;
 
 use super::{destination, register, request, strings, table};
-use crate::explain::{LeftOutInstances, listing};
-use crate::model::Problem;
-use crate::table::Table;
 
 /// A router whose expression needs about 30 MiB for a search, because it has so many groups.
 fn expensive(host: &str, number: usize) -> Vec<String> {

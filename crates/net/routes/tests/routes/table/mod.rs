@@ -12,10 +12,9 @@ mod scale;
 use std::sync::Arc;
 
 use serde_json::{Value, json};
-
-use super::{Changes, Registration, Table};
-use crate::model::{NoHeaders, Request};
-use crate::settings::Settings;
+use tribune_routes::model::{NoHeaders, Request};
+use tribune_routes::settings::Settings;
+use tribune_routes::table::{Changes, Registration, Table};
 
 /// With listeners for HTTP, HTTPS and TCP, and with routes from tags.
 fn settings(extra: Value) -> Arc<Settings> {

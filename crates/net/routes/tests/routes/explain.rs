@@ -1,9 +1,13 @@
 //! Asks about requests, as `tribune why url` does.
 
 use serde_json::json;
+use tribune_routes::explain::{
+    Explanation, LeftOutInstances, Listing, Outcome, Question, QuestionError, explain, listing,
+};
+use tribune_routes::model::{Problem, Warning};
+use tribune_routes::table::Table;
 
-use super::*;
-use crate::table::tests::{register, table};
+use crate::table::{register, table};
 
 fn example() -> Table {
     let mut table = table(json!({

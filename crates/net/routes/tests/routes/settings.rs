@@ -1,9 +1,10 @@
 //! Reads blocks as the parsers of HCL and JSON, and the flags of `tribune lb`, produce them.
 
-use serde_json::json;
+use serde_json::{Value, json};
+use tribune_routes::model::{Action, Route, Step, Subset, Transport};
+use tribune_routes::settings::{Claim, NO_SERVICE, Settings, SplitBlock, TagSettings};
 
-use super::*;
-use crate::model::{Action, Subset, Transport};
+use crate::table::table;
 
 fn read(block: &Value) -> Settings {
     Settings::split(block).unwrap().front_door.unwrap()
@@ -166,4 +167,33 @@ fn an_allowed_url_covers_only_what_is_below_it() {
     for url in ["http://sso.example", "http://sso:1", "http://sso@b", "https://b/auth/../x"] {
         assert!(!tags.allows_auth_url(url), "{url}");
     }
+}
+
+#[test]
+fn an_entry_that_no_request_reaches_gets_a_warning() {
+    let mut routes = [
+        json!({"path": "/admin/*"}),
+        json!({"host": "h.org/private"}),
+        json!({"host": "*.org", "path": "/api"}),
+        json!({"host": ["a.org", "b.org"], "path": "/api/v1", "methods": ["GET"]}),
+        json!({"host": ["a.org", "b.net"], "path": "/api/v1"}),
+        json!({"host": "a.org", "path": "/apis"}),
+        json!({"path": "/", "protocol": "http"}),
+        json!({"path": "/"}),
+        json!({"path": "/late"}),
+    ];
+    for route in &mut routes {
+        route.as_object_mut().unwrap().insert("service".to_owned(), "web".into());
+    }
+    let block = json!({"routes": routes, "service": "web", "allowed_hosts": ["a.org,b.org"]});
+    let shown = Vec::from_iter(table(block).warnings().iter().map(ToString::to_string));
+    let expected = [
+        "setting allowed_hosts: \"a.org,b.org\" matches no host",
+        "setting routes[0]: a * in a path",
+        "setting routes[1]: a host with a /",
+        "setting routes[3]: routes[2] comes first",
+        "setting routes[8]: routes[7] comes first",
+    ];
+    assert_eq!(shown.len(), expected.len(), "{shown:#?}");
+    assert!(shown.iter().zip(expected).all(|(text, start)| text.starts_with(start)), "{shown:#?}");
 }

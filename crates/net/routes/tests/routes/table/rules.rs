@@ -1,10 +1,10 @@
 //! Precedence, claims, conflicts and names, each by example.
 
 use serde_json::json;
+use tribune_routes::model::{Action, Connection, Effect, Problem, Step};
+use tribune_routes::table::{Table, TlsHost, is_dns_name};
 
 use super::{destination, register, request, settings, strings, table};
-use crate::model::{Action, Connection, Effect, Problem, Step};
-use crate::table::{Table, TlsHost};
 
 const ENABLE: &str = "traefik.enable=true";
 const RULE: &str = "traefik.http.routers.r.rule=Host(`a`)";
@@ -319,5 +319,15 @@ fn a_change_reports_a_name_that_it_makes_ambiguous() {
         let warnings = register(&mut table, service, &[&[ENABLE, &tag]]).warnings;
         let problem = Problem::AmbiguousName("m".into());
         assert_eq!(warnings.iter().filter(|warning| warning.problem == problem).count(), count);
+    }
+}
+
+#[test]
+fn only_whole_names_in_lower_case_are_dns_names() {
+    assert!(["a.example.org", "xn--bcher-kva.test"].into_iter().all(is_dns_name));
+    let malformed = ["", "a..test", "..", "a/b.test", "a?b.test", "-a.test", "a_b.test"];
+    let others = ["*.a.test", "10.0.0.1", "::1", "intranet", "A.test"];
+    for name in malformed.into_iter().chain(others) {
+        assert!(!is_dns_name(name), "{name}");
     }
 }

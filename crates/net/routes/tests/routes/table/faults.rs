@@ -1,10 +1,10 @@
 //! One instance with a bad tag is left out, and the other instances of its service keep serving.
 
 use serde_json::json;
+use tribune_routes::model::{Effect, Problem, Step};
+use tribune_routes::table::Table;
 
 use super::{destination, register, register_with_health, request, settings, strings, table};
-use crate::model::{Effect, Problem, Step};
-use crate::table::Table;
 
 const ENABLE: &str = "traefik.enable=true";
 const RULE: &str = "traefik.http.routers.web.rule=Host(`a`)";

@@ -1,11 +1,11 @@
 //! Rolling deployments and blue/green: whose tags count while some instances are not healthy.
 
 use serde_json::json;
+use tribune_routes::explain::{LeftOutInstances, Question, explain};
+use tribune_routes::model::{Connection, Effect, Step};
+use tribune_routes::table::Table;
 
 use super::{destination, register, register_with_health, request, table};
-use crate::explain::{LeftOutInstances, Question, explain};
-use crate::model::{Connection, Effect, Step};
-use crate::table::Table;
 
 const ENABLE: &str = "traefik.enable=true";
 const RULE: &str = "traefik.http.routers.r.rule=Host(`a`)";
@@ -20,7 +20,7 @@ fn outcome(table: &Table, host: &str, path: &str) -> String {
     if let Ok(found) = table.lookup(&request(host, path)) {
         let has_login = found.entry.route.steps.iter().any(Step::protects);
         text.extend(has_login.then_some(", guarded"));
-        text.extend(found.entry.standing.is_down.then_some(", down"));
+        text.extend(found.entry.is_down().then_some(", down"));
     }
     text
 }

@@ -4,11 +4,11 @@ use proptest::collection::vec;
 use proptest::prelude::*;
 use proptest::sample::select;
 use serde_json::json;
+use tribune_routes::explain::{LeftOutInstances, Question, explain};
+use tribune_routes::model::{Effect, Request, Route, Step, Transport, Warning};
+use tribune_routes::table::Table;
 
 use super::{destination, register_with_health, request, table};
-use crate::explain::{LeftOutInstances, Question, explain};
-use crate::model::{Effect, Request, Route, Step, Transport, Warning};
-use crate::table::Table;
 
 const ROOT: &str = "root.rule=Host(`a`)";
 const ADMIN: &str = "admin.rule=Host(`a`) && PathPrefix(`/admin`)";

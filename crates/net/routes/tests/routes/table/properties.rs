@@ -8,14 +8,14 @@ use proptest::prelude::*;
 use proptest::sample::select;
 use serde_json::json;
 use tribune_balancer_core::matcher::path;
-
-use super::{register_with_health, request, settings, table};
-use crate::explain::{LeftOutInstances, listing};
-use crate::model::{
+use tribune_routes::explain::{LeftOutInstances, listing};
+use tribune_routes::model::{
     Action, Condition, Origin, PathMatch, Pattern, Priority, Request, Route, TlsNeeds, Transport,
 };
-use crate::settings::Settings;
-use crate::table::{LookupError, Table};
+use tribune_routes::settings::Settings;
+use tribune_routes::table::{LookupError, Table};
+
+use super::{register_with_health, request, settings, table};
 
 fn condition() -> impl Strategy<Value = Condition> {
     let hosts = ["a.b", "A.b:80", "c.a.b", "*.b", "*.a.b", "c*.b", "*a.b", "a.*", "*", "a.b."];
@@ -93,7 +93,7 @@ proptest! {
             }
         }
         table.set_settings(with_routes(&[]));
-        prop_assert!(table.http.is_empty() && table.groups.is_empty());
+        prop_assert!(table.is_empty());
     }
 
     #[test]

@@ -5,12 +5,11 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use serde_json::json;
-
-use crate::model::{
+use tribune_routes::model::{
     Action, Connection, Forward, HeaderAction, HeaderEdit, HostHeader, InstanceProtocol, Redirect,
     Request, Rewrite, Route, Step, Transport,
 };
-use crate::table::{Registration, Table};
+use tribune_routes::table::{Registration, Table};
 
 #[derive(Default)]
 struct TagSet<'a> {

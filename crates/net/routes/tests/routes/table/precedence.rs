@@ -1,10 +1,10 @@
 //! Routes that meet on one host: with and without TLS, on other listeners, or with one cookie.
 
 use serde_json::json;
+use tribune_routes::model::{Connection, Origin, Problem, Request};
+use tribune_routes::table::Table;
 
 use super::{destination, register, request, table};
-use crate::model::{Connection, Origin, Problem, Request};
-use crate::table::Table;
 
 /// Each option is for a router, and the middleware `m` asks for a login.
 fn with_routers(options: &[&str]) -> Table {

@@ -3,9 +3,9 @@
 use std::cell::Cell;
 
 use serde_json::json;
+use tribune_routes::table::Table;
 
 use super::{register, register_with_health, request, table};
-use crate::table::Table;
 
 /// Half of the routes differ by host, and half by path.
 fn with_services(count: usize) -> Table {
@@ -22,7 +22,7 @@ fn a_request_tests_one_route_and_a_change_replaces_one() {
     let mut table = with_services(500);
     for (host, path) in [("h77.org", "/x"), ("all.org", "/p77/x")] {
         let tested = Cell::new(0);
-        let found = table.http.find(host, path, |entry| {
+        let found = table.http_index().find(host, path, |entry| {
             tested.set(tested.get() + 1);
             entry.route.matches(&request(host, path))
         });
