@@ -2,6 +2,7 @@
 
 use std::future::poll_fn;
 
+use futures_util::FutureExt as _;
 use proptest::prelude::*;
 use tokio::io::AsyncWriteExt as _;
 
@@ -29,10 +30,11 @@ async fn describe(
 #[tokio::main(flavor = "current_thread", start_paused = true)]
 async fn read(method: &str, response: &[u8], part_bytes: usize) -> String {
     let ((mut instance, stream), response) = (tokio::io::duplex(part_bytes), response.to_vec());
-    tokio::spawn(async move {
+    let send = async move {
         let _ = instance.write_all(&response).await;
         let _ = tokio::time::timeout(std::time::Duration::from_secs(1), instance.read_u8()).await;
-    });
+    };
+    tokio::spawn(send.boxed());
     describe(method, &mut Reader::new(stream, &Limits::default()))
         .await
         .unwrap_or_else(|error| error.to_string())
@@ -78,8 +80,9 @@ fn bytes_of(case: &str) -> Vec<u8> {
 #[test]
 fn a_response_ends_where_its_head_says() {
     for (case, expected) in CASES {
-        for part_bytes in 1..100 {
-            assert_eq!(read("GET", &bytes_of(case), part_bytes), *expected, "{case}, {part_bytes}");
+        let response = bytes_of(case);
+        for part_bytes in 1..=response.len() {
+            assert_eq!(read("GET", &response, part_bytes), *expected, "{case}, {part_bytes}");
         }
     }
     let head = bytes_of("1.1 200 OK|Content-Length: 2||");
