@@ -6,6 +6,7 @@ use tokio::io::{AsyncBufReadExt as _, BufReader, BufStream};
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 use tokio_rustls::TlsConnector;
+use tribune_base::task::{boxed, spawn};
 
 use super::instance::Speaks;
 use super::pki::{Ca, ask, is_refused, shake};
@@ -25,11 +26,11 @@ impl ProxiedInstance {
         let mut row = Echo::start("web-1").await.row("web", &[]);
         row.service.port = listener.local_addr().unwrap().port().into();
         let ((ends, ended), mut task) = (mpsc::unbounded_channel(), JoinSet::new());
-        task.spawn(async move {
+        task.spawn(boxed(async move {
             while let Ok((stream, _)) = listener.accept().await {
-                tokio::spawn(ProxiedInstance::serve(stream, ends.clone()));
+                spawn(boxed(ProxiedInstance::serve(stream, ends.clone())));
             }
-        });
+        }));
         ProxiedInstance { row, ended, _task: task }
     }
 

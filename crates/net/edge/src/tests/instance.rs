@@ -12,12 +12,13 @@ use hyper::body::Incoming;
 use hyper::server::conn::{http1, http2};
 use hyper::service::service_fn;
 use hyper::{Request, Response};
-use hyper_util::rt::{TokioExecutor, TokioIo};
+use hyper_util::rt::TokioIo;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpListener;
 use tokio::task::JoinSet;
 use tokio_rustls::TlsAcceptor;
 use tribune_api::health::CheckServiceNode;
+use tribune_base::task::{boxed, spawn};
 
 pub struct Echo {
     name: &'static str,
@@ -31,6 +32,16 @@ pub enum Speaks {
     Http1,
     Http2,
     Tls(TlsAcceptor),
+}
+
+/// Boxes hyper's tasks, so that they share their code with all others.
+#[derive(Clone)]
+pub struct BoxingExecutor;
+
+impl<F: Future + Send + 'static> hyper::rt::Executor<F> for BoxingExecutor {
+    fn execute(&self, task: F) {
+        spawn(boxed(async move { drop(task.await) }));
+    }
 }
 
 trait Stream: AsyncRead + AsyncWrite + Send + Unpin {}
@@ -47,13 +58,13 @@ impl Echo {
         let (address, connections) =
             (listener.local_addr().unwrap(), Arc::<AtomicUsize>::default());
         let (mut task, count) = (JoinSet::new(), connections.clone());
-        task.spawn(async move {
+        task.spawn(boxed(async move {
             let mut served = JoinSet::new();
             while let Ok((stream, _)) = listener.accept().await {
                 count.fetch_add(1, SeqCst);
-                served.spawn(serve(name, Box::new(stream), speaks.clone()));
+                served.spawn(boxed(serve(name, Box::new(stream), speaks.clone())));
             }
-        });
+        }));
         Echo { name, address, connections, task }
     }
 
@@ -83,7 +94,7 @@ async fn serve(name: &'static str, mut stream: Box<dyn Stream>, speaks: Speaks) 
     let (stream, service) = (TokioIo::new(stream), service_fn(move |request| echo(name, request)));
     drop(match speaks {
         Speaks::Http2 => {
-            http2::Builder::new(TokioExecutor::new()).serve_connection(stream, service).await
+            http2::Builder::new(BoxingExecutor).serve_connection(stream, service).await
         }
         _ => http1::Builder::new().serve_connection(stream, service).with_upgrades().await,
     });
@@ -93,10 +104,10 @@ async fn echo(name: &str, mut request: Request<Incoming>) -> hyper::Result<Respo
     let response = Response::builder().header("x-instance", name).header("server", "echo");
     if request.headers().contains_key("upgrade") {
         let upgrade = hyper::upgrade::on(&mut request);
-        tokio::spawn(async {
+        spawn(boxed(async {
             let (mut from, mut to) = tokio::io::split(TokioIo::new(upgrade.await.unwrap()));
-            tokio::io::copy(&mut from, &mut to).await
-        });
+            let _ = tokio::io::copy(&mut from, &mut to).await;
+        }));
         let response = response.status(101).header("connection", "upgrade");
         return Ok(response.header("upgrade", "websocket").body(Full::default()).unwrap());
     }

@@ -5,11 +5,12 @@ use std::sync::Arc;
 use bytes::Bytes;
 use http_body_util::Full;
 use hyper::Request;
-use hyper_util::rt::{TokioExecutor, TokioIo};
+use hyper_util::rt::TokioIo;
 use rustls::ServerConfig;
 use rustls::pki_types::PrivatePkcs8KeyDer;
+use tribune_base::task::{boxed, spawn};
 
-use super::instance::Speaks;
+use super::instance::{BoxingExecutor, Speaks};
 use super::*;
 
 #[tokio::test]
@@ -91,8 +92,8 @@ async fn grpc_and_h2c_reach_the_instance_with_http2() {
     assert_eq!(front.get("a/h2c", "").await.line(), format!("GET http://{}/h2c", web.address));
     let stream = TokioIo::new(TcpStream::connect(front.proxy.address()).await.unwrap());
     let (mut client, connection) =
-        hyper::client::conn::http2::handshake(TokioExecutor::new(), stream).await.unwrap();
-    tokio::spawn(connection);
+        hyper::client::conn::http2::handshake(BoxingExecutor, stream).await.unwrap();
+    spawn(boxed(async { drop(connection.await) }));
     for (body, status) in [("call", 200), ("too long", 413)] {
         let call =
             Request::post("http://a/Service/Method").header("content-type", "application/grpc");

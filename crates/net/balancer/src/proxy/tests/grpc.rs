@@ -6,21 +6,33 @@ use std::convert::Infallible;
 use std::io::{BufReader, Read, Write};
 
 use bytes::Bytes;
+use futures_util::future::BoxFuture;
 use http_body_util::{BodyExt, StreamBody};
 use hyper::body::{Frame, Incoming};
 use hyper::client::conn::http2;
 use hyper::header::HeaderMap;
 use hyper::service::service_fn;
 use hyper::{Request, Response, StatusCode, Version};
-use hyper_util::rt::{TokioExecutor, TokioIo};
+use hyper_util::rt::TokioIo;
 use tokio::sync::Semaphore;
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
-use tokio::task::{JoinSet, spawn_blocking};
+use tokio::task::JoinSet;
 use tokio::time::timeout;
 
+use super::peers::{shut_down, spawn};
 use super::*;
 
 type Channel = UnboundedReceiver<Result<Frame<Bytes>, Infallible>>;
+
+/// Boxes hyper's tasks, so that they share their code with all others.
+#[derive(Clone)]
+struct BoxingExecutor;
+
+impl<F: Future + Send + 'static> hyper::rt::Executor<F> for BoxingExecutor {
+    fn execute(&self, task: F) {
+        spawn(task);
+    }
+}
 
 /// Sends back each message as it arrives, and then trailers. Both have the metadata.
 async fn echo(request: Request<Incoming>) -> Result<Response<StreamBody<Frames>>, Infallible> {
@@ -28,7 +40,7 @@ async fn echo(request: Request<Incoming>) -> Result<Response<StreamBody<Frames>>
     let (sender, receiver) = unbounded_channel();
     let metadata = request.headers()["x-metadata"].clone();
     let answer = Response::builder().header("x-metadata", &metadata);
-    tokio::spawn(async move {
+    spawn(async move {
         let mut body = request.into_body();
         while let Some(Ok(frame)) = body.frame().await {
             // The last frame of a request may be empty. h2 allows only 100 others on a connection.
@@ -61,11 +73,11 @@ impl futures_util::Stream for Frames {
 async fn instance() -> SocketAddr {
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap();
-    tokio::spawn(async move {
+    spawn(async move {
         while let Ok((stream, _)) = listener.accept().await {
-            let mut server = hyper::server::conn::http2::Builder::new(TokioExecutor::new());
+            let mut server = hyper::server::conn::http2::Builder::new(BoxingExecutor);
             let server = server.max_header_list_size(1 << 20).clone();
-            tokio::spawn(server.serve_connection(TokioIo::new(stream), service_fn(echo)));
+            spawn(server.serve_connection(TokioIo::new(stream), service_fn(echo)));
         }
     });
     address
@@ -77,11 +89,11 @@ struct Client(http2::SendRequest<StreamBody<Frames>>);
 impl Client {
     async fn connect(world: &World) -> Client {
         let stream = tokio::net::TcpStream::connect(world.proxy.address()).await.unwrap();
-        let client = http2::Builder::new(TokioExecutor::new())
+        let client = http2::Builder::new(BoxingExecutor)
             .max_header_list_size(1 << 20)
             .handshake(TokioIo::new(stream));
         let (client, connection) = client.await.unwrap();
-        tokio::spawn(connection);
+        spawn(connection);
         Client(client)
     }
 
@@ -271,19 +283,20 @@ async fn an_instance_with_tls_sees_the_scheme_and_the_host() {
     let acceptor = tokio_rustls::TlsAcceptor::from(Arc::new(config));
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap();
-    let seen = tokio::spawn(async move {
+    let instance = spawn(async move {
         let stream = acceptor.accept(listener.accept().await.unwrap().0).await.unwrap();
         let mut connection = h2::server::handshake(stream).await.unwrap();
         let (request, mut answer) = connection.accept().await.unwrap().unwrap();
         answer.send_response(Response::new(()), true).unwrap();
-        tokio::spawn(async move { while connection.accept().await.is_some() {} });
-        (request.uri().to_string(), request.headers().contains_key("host"))
+        spawn(async move { while connection.accept().await.is_some() {} });
+        assert_eq!(request.uri().to_string(), "https://web/service/method");
+        assert!(!request.headers().contains_key("host"));
     });
     let instance_server_name = "web.test".to_owned();
     let settings = LoadBalancer { instance_server_name, ..LoadBalancer::default() };
     let world = World::with_tls(settings, &of_instances, vec![address]);
     assert_eq!(Client::connect(&world).await.status(GRPC).await, 200);
-    assert_eq!(seen.await.unwrap(), ("https://web/service/method".to_owned(), false));
+    instance.await.unwrap();
 }
 
 /// Calls again and again, until the balancer ends the connection.
@@ -340,7 +353,9 @@ async fn no_request_fails_while_the_rules_change_and_the_balancer_ends() {
         for _ in 0..4 {
             let (answered, address) = (answered.clone(), world.proxy.address());
             if is_grpc {
-                clients.spawn(call_until_end(Client::connect(&world).await, answered));
+                let client = Client::connect(&world).await;
+                let calls: BoxFuture<'static, ()> = Box::pin(call_until_end(client, answered));
+                clients.spawn(calls);
             } else {
                 clients.spawn_blocking(move || ask_until_end(address, &answered));
             }
@@ -355,7 +370,7 @@ async fn no_request_fails_while_the_rules_change_and_the_balancer_ends() {
             followed.push(change(&world, LoadBalancer { retries, ..LoadBalancer::default() }));
         }
         some_answers().await;
-        spawn_blocking(move || drop(world)).await.unwrap();
+        shut_down(world).await;
         while let Some(ended) = clients.join_next().await {
             ended.unwrap();
         }

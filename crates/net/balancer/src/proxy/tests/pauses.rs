@@ -172,7 +172,7 @@ async fn a_connection_is_not_idle_while_its_client_has_more_to_read() {
     // This one has nothing to read, and ends when the others would.
     let mut silent = client_with(&world, "PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n");
     silent.read_to_end(&mut Vec::new()).unwrap();
-    tokio::spawn(connection);
+    spawn(connection);
     assert_eq!(read_all(in_time(response).await.unwrap().into_body()).await.unwrap().0, 1_000_000);
     read_head(&mut old).unwrap();
     assert_eq!(std::io::copy(&mut old, &mut std::io::sink()).unwrap(), 1_000_000);

@@ -1,6 +1,7 @@
 //! Clients and instances that a test drives step by step.
 
 use bytes::Bytes;
+use futures_util::FutureExt as _;
 use h2::client::{ResponseFuture, SendRequest};
 use h2::server::SendResponse;
 use h2::{RecvStream, SendStream};
@@ -48,6 +49,16 @@ pub async fn in_time<T>(future: impl Future<Output = T>) -> T {
     tokio::time::timeout(WAIT_TIME_MAX, future).await.expect("it is stuck")
 }
 
+/// Boxes the task, because tokio's task is compiled again for each type of future.
+pub fn spawn(task: impl Future + Send + 'static) -> tokio::task::JoinHandle<()> {
+    tokio::spawn(async move { drop(task.await) }.boxed())
+}
+
+/// Ends a balancer on another thread, because it waits for clients that need this one.
+pub async fn shut_down(world: World) {
+    tokio::task::spawn_blocking(move || drop(world)).await.unwrap();
+}
+
 /// One call as an instance gets it.
 pub type Call = (Request<RecvStream>, SendResponse<Bytes>);
 
@@ -58,15 +69,15 @@ pub async fn http2_instance(
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     let (address, builder) = (listener.local_addr().unwrap(), builder.clone());
     let (sender, calls) = mpsc::unbounded_channel();
-    tokio::spawn(async move {
+    spawn(async move {
         while let Ok((stream, _)) = listener.accept().await {
             stream.set_nodelay(true).unwrap();
             let (handshake, sender) = (builder.handshake(stream), sender.clone());
-            tokio::spawn(async move {
+            spawn(async move {
                 let Ok(mut connection) = handshake.await else { return };
                 while let Some(Ok(call)) = connection.accept().await {
                     match call.0.uri().path() {
-                        "/ok" => drop(tokio::spawn(answer(call))),
+                        "/ok" => drop(spawn(answer(call))),
                         _ => drop(sender.send(call)),
                     }
                 }
@@ -112,7 +123,7 @@ impl Channel {
         builder.initial_connection_window_size(1 << 30).data_frame_budget(usize::MAX);
         let (sender, connection) =
             builder.max_concurrent_reset_streams(4096).handshake(stream).await.unwrap();
-        tokio::spawn(connection);
+        spawn(connection);
         Channel(sender)
     }
 

@@ -273,6 +273,6 @@ async fn a_timeout_is_blamed_on_the_instance_only_if_the_client_has_kept_up() {
         assert_eq!(Vec::from_iter(reported.into_iter().flatten()), expected);
         // The balancer waits for its clients, and that of HTTP/2 needs this thread to close.
         drop((http1, http2, channel));
-        tokio::task::spawn_blocking(move || drop(world)).await.unwrap();
+        shut_down(world).await;
     }
 }
