@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 use tribune_api::time::GoTime;
 use tribune_base::clock::now_s;
 use tribune_base::task::Task;
@@ -171,10 +171,8 @@ pub async fn warn_of_store(store: Arc<CertificateStore>, usage: &'static str) {
     };
     loop {
         check(&Vec::from_iter(store.files().into_iter().filter_map(ending)), &mut warned);
-        tokio::select! {
-            () = sleep(CHECK_INTERVAL) => {}
-            Ok(()) = changes.changed() => {}
-        }
+        // The store owns the sender, so the channel stays open.
+        let _ = timeout(CHECK_INTERVAL, changes.changed()).await;
     }
 }
 

@@ -14,7 +14,7 @@ use rustls::RootCertStore;
 use rustls::pki_types::{CertificateDer, UnixTime};
 use rustls::sign::CertifiedKey;
 use tokio::sync::watch;
-use tokio::time::{Instant, sleep_until};
+use tokio::time::{Instant, sleep_until, timeout_at};
 use tribune_balancer::proxy::router::Lifetime;
 use tribune_base::clock::now_s;
 use tribune_client::tls::chain::{self, Role};
@@ -54,17 +54,14 @@ impl Handshake<'_> {
 
         let retirement = async move {
             sleep_until(began + USE_TIME_MIN).await;
-            tokio::select! {
-                () = sleep_until(began + time_left / 2) => {}
-                () = renewal(own) => {}
-            }
+            let _ = timeout_at(began + time_left / 2, renewal(own)).await;
         };
         let peer_chain = self.peer_chain.to_vec();
         let trust = self.trust;
         let end = async move {
-            let why = tokio::select! {
-                () = sleep_until(began + time_left) => "a certificate of its handshake has expired",
-                () = loss_of_trust(trust, &peer_chain) => "its peer's root is no longer trusted",
+            let why = match timeout_at(began + time_left, loss_of_trust(trust, &peer_chain)).await {
+                Ok(()) => "its peer's root is no longer trusted",
+                Err(_) => "a certificate of its handshake has expired",
             };
             warn_of_end(&peer_chain, why);
         };
