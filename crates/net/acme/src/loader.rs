@@ -229,7 +229,7 @@ mod tests {
             let store = Store::attach(&Arc::default());
             store.begin_loading();
             let shared = Arc::new(Shared::start(Config::example(), store.clone(), cluster));
-            let names = [("a.test".to_owned(), Versioned::default())].into();
+            let names = [("a.test".to_owned(), Versioned::default())].into_iter().collect();
             shared.snapshot.send_replace(Some(Arc::new(Snapshot { names, ..Snapshot::default() })));
             let began = Instant::now();
             tokio::select! {

@@ -1,8 +1,7 @@
 //! What a balancer reads from the shared keys in `state/`.
 
-use std::collections::BTreeMap;
-
 use tribune_api::kv::KvPair;
+use tribune_sorted::SortedMap;
 
 use crate::records::{OpenChallenge, Presence, Versioned};
 use crate::schedule::{Ledger, NameRecord};
@@ -10,8 +9,8 @@ use crate::schedule::{Ledger, NameRecord};
 /// All of `state/` at one index.
 #[derive(Debug, Default)]
 pub(crate) struct Snapshot {
-    pub names: BTreeMap<String, Versioned<NameRecord>>,
-    pub orders: BTreeMap<String, OrderLock>,
+    pub names: SortedMap<String, Versioned<NameRecord>>,
+    pub orders: SortedMap<String, OrderLock>,
     pub balancers: Vec<Presence>,
     pub ledger: Ledger,
 }
@@ -87,7 +86,7 @@ mod tests {
     #[test]
     fn a_damaged_record_keeps_its_index_and_a_key_without_a_session_is_no_lock() {
         let snapshot = snapshot(&[("names/a.test", "", "{"), ("orders/a.test", "", "null")]);
-        let record = &snapshot.names["a.test"];
+        let record = snapshot.names.get("a.test").unwrap();
         assert_eq!((&record.value, record.index), (&NameRecord::default(), 7));
         assert!(snapshot.orders.is_empty());
     }

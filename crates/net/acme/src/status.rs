@@ -115,7 +115,7 @@ mod tests {
         let problem = |error: &str, obstacle: Option<AcmeError>, now_ms| {
             let certificate = Some(Issued::new(String::new(), 0..900, None, 0));
             let value = NameRecord { certificate, error: error.into(), ..NameRecord::default() };
-            let names = [("a".to_owned(), Versioned { value, index: 1 })].into();
+            let names = [("a".to_owned(), Versioned { value, index: 1 })].into_iter().collect();
             let snapshot = Snapshot { names, ..Snapshot::default() };
             of_name("a".to_owned(), &snapshot, obstacle.as_ref(), 1, now_ms).problem
         };

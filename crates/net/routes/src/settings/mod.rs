@@ -11,11 +11,10 @@ mod observation;
 mod routes;
 mod steps;
 
-use std::collections::BTreeMap;
-
 use ipnet::IpNet;
 use serde_json::{Map, Value};
 use tribune_api::suggestions::edit_distance;
+use tribune_sorted::SortedMap;
 
 pub use self::allowed_hosts::{AllowedHosts, Claim};
 use self::block::Block;
@@ -33,7 +32,7 @@ pub struct Settings {
     pub listeners: Vec<Listener>,
     /// The list `routes`, and last the route for `service`.
     pub routes: Vec<Route>,
-    pub middlewares: BTreeMap<String, Vec<Step>>,
+    pub middlewares: SortedMap<String, Vec<Step>>,
     pub routes_from_tags: bool,
     pub tags: TagSettings,
     pub tls: TlsSettings,

@@ -1,10 +1,10 @@
 //! Reads the steps of a route or of a named middleware. Their order is fixed, whatever the order of
 //! the keys: addresses, the redirect, limits, authentication, rewrites, and headers.
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 use serde_json::Value;
+use tribune_sorted::SortedMap;
 
 use super::block::{Block, Setting, SettingsError};
 use crate::model::{
@@ -18,8 +18,8 @@ struct HeaderName(String);
 pub(super) fn read_named(
     top: &mut Block<'_>,
     https_port: Option<u16>,
-) -> Result<BTreeMap<String, Vec<Step>>, SettingsError> {
-    let mut named = BTreeMap::new();
+) -> Result<SortedMap<String, Vec<Step>>, SettingsError> {
+    let mut named = SortedMap::new();
     let Some(mut all) = top.block("middlewares")? else { return Ok(named) };
     for name in all.keys() {
         let mut block = all.block(name)?.ok_or_else(|| all.error(name, "must be a block"))?;
