@@ -205,7 +205,8 @@ fn store<'a>(
     write: Arc<EntryWrite>,
 ) -> BoxFuture<'a, Result<MeshOutcome, MeshError>> {
     Box::pin(async move {
-        // Its own check does not count as waiting, however long a busy machine needs for it.
+        // The deadline limits only the wait for other writes. A write that has its turn is always
+        // checked and proposed once, however long a busy machine needs for that.
         let until = Instant::now() + TURN_WAIT_MAX;
         let turn = timeout_at(until, server.mesh().writing.lock()).await;
         let _turn = turn.or(Err(ClusterError::Overloaded))?;
@@ -214,10 +215,12 @@ fn store<'a>(
                 return Ok(MeshOutcome::NotNow);
             };
             let keys = changed_keys(&command);
-            let command = if keys.is_empty() {
-                absent_deletion(&write, &command).filter(|_| server.is_source())
-            } else {
+            let command = if !keys.is_empty() {
                 Some(Command::Entries(command.into()))
+            } else if server.is_source() {
+                absent_deletion(&write, &command)
+            } else {
+                None
             };
             let Some(command) = command else { return Ok(MeshOutcome::Written(keys)) };
             if propose(server, command).await? {
