@@ -7,11 +7,12 @@
 
 mod consul;
 mod proof;
+mod reported;
 mod session;
 #[cfg(test)]
 mod tests;
 
-use std::collections::{BTreeSet, HashMap};
+use std::collections::BTreeSet;
 use std::io::{self, ErrorKind};
 use std::net::{IpAddr, Ipv4Addr, UdpSocket};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
@@ -31,6 +32,7 @@ use tribune_state::View;
 
 pub use self::consul::{ConsulConnection, ConsulProtocol, consul_node_at};
 use self::proof::{Claim, NUMBER_BYTES};
+pub use self::reported::ReportedAddresses;
 pub use self::session::Session;
 use super::frame;
 use super::stream::{Stream, set_options};
@@ -53,10 +55,6 @@ const PROOFS: u8 = 5;
 const REFUSED: &[u8; NUMBER_BYTES - 1] = b"the server refuses this agent: ";
 /// The pool is read again after this time. In a large pool, members change all the time.
 const POOL_AGE_MAX: Duration = Duration::from_millis(100);
-/// A refused address is reported again after this time.
-const REPORT_AGAIN_AFTER: Duration = Duration::from_secs(600);
-/// The maximum number of refusals that are remembered as reported.
-const REPORTED_MAX: usize = 256;
 
 /// Decides who may use the server port. Both ends of a connection need it.
 #[derive(derive_more::Debug)]
@@ -96,21 +94,6 @@ pub struct OtherKey;
 impl OtherKey {
     pub fn is_cause_of(error: &io::Error) -> bool {
         error.get_ref().is_some_and(|cause| cause.is::<OtherKey>())
-    }
-}
-
-/// The addresses that the log has named, with the reason and the time.
-#[derive(Debug, Default)]
-pub struct ReportedAddresses(HashMap<(IpAddr, String), Instant>);
-
-impl ReportedAddresses {
-    /// True if the log must name an address now, and not again for a while for this reason.
-    pub fn is_due(&mut self, address: IpAddr, why: &str) -> bool {
-        self.0.retain(|_, at| at.elapsed() < REPORT_AGAIN_AFTER);
-        let key = (address, why.to_owned());
-        self.0.len() < REPORTED_MAX
-            && !self.0.contains_key(&key)
-            && self.0.insert(key, Instant::now()).is_none()
     }
 }
 
