@@ -4,6 +4,7 @@
 //! Invariant: nothing of another datacenter is cached, so its servers check every token.
 
 use std::collections::HashMap;
+use std::fmt;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::Duration;
 
@@ -39,14 +40,18 @@ pub struct FederationConfig {
     pub ending: CancellationToken,
 }
 
-#[derive(derive_more::Debug)]
-#[debug("Federation")]
 pub struct Federation {
     config: FederationConfig,
     runtime: Handle,
     /// By the datacenter's name in lower case.
     links: Mutex<HashMap<String, Link>>,
     list: tokio::sync::Mutex<DatacenterList>,
+}
+
+impl fmt::Debug for Federation {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter.write_str("Federation")
+    }
 }
 
 struct Link {

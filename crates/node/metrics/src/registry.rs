@@ -1,6 +1,7 @@
 //! The registry of all metrics. Series are created at the start. Creating one takes a lock,
 //! updating it does not.
 
+use std::fmt;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
@@ -32,10 +33,15 @@ pub struct Snapshot {
 type Source = Box<dyn Fn(&mut Vec<ComputedGauge>) + Send + Sync>;
 
 /// The series of a process. A clone is the same registry.
-#[derive(Clone, Default, derive_more::Debug)]
-#[debug("Registry")]
+#[derive(Clone, Default)]
 pub struct Registry {
     shared: Arc<Shared>,
+}
+
+impl fmt::Debug for Registry {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter.write_str("Registry")
+    }
 }
 
 #[derive(Default)]

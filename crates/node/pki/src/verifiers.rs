@@ -1,5 +1,6 @@
 //! What rustls checks during a handshake between agents, or with a client of HTTPS.
 
+use std::fmt;
 use std::sync::Arc;
 
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
@@ -190,9 +191,7 @@ type Check =
     dyn Fn(&CertificateDer<'_>, &[CertificateDer<'_>], UnixTime) -> Result<(), Error> + Send + Sync;
 
 /// Demands a certificate, and lets a function decide on it.
-#[derive(derive_more::Debug)]
 pub struct CheckVerifier {
-    #[debug(skip)]
     check: Box<Check>,
     /// True if a server that is dialled by a host name must have a certificate for that name.
     verifies_host_names: bool,
@@ -215,6 +214,16 @@ impl CheckVerifier {
             verifies_host_names,
             algorithms: tribune_client::tls::provider().signature_verification_algorithms,
         })
+    }
+}
+
+impl fmt::Debug for CheckVerifier {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter
+            .debug_struct("CheckVerifier")
+            .field("verifies_host_names", &self.verifies_host_names)
+            .field("algorithms", &self.algorithms)
+            .finish_non_exhaustive()
     }
 }
 

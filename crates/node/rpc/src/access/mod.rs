@@ -13,6 +13,7 @@ mod session;
 mod tests;
 
 use std::collections::BTreeSet;
+use std::fmt;
 use std::io::{self, ErrorKind};
 use std::net::{IpAddr, Ipv4Addr, UdpSocket};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
@@ -57,9 +58,6 @@ const REFUSED: &[u8; NUMBER_BYTES - 1] = b"the server refuses this agent: ";
 const POOL_AGE_MAX: Duration = Duration::from_millis(100);
 
 /// Decides who may use the server port. Both ends of a connection need it.
-#[derive(derive_more::Debug)]
-// Without the keys.
-#[debug("PortAccess")]
 pub struct PortAccess {
     keyring: watch::Receiver<Keyring>,
     /// On a server. Two datacenters share it even if only one has rotated its key.
@@ -81,6 +79,13 @@ pub struct PortAccess {
     /// The Raft ids of the members to which this server has offered a snapshot. Only they may copy
     /// one.
     snapshot_readers: Mutex<BTreeSet<u64>>,
+}
+
+/// Shows no fields, because they contain the keys.
+impl fmt::Debug for PortAccess {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter.write_str("PortAccess")
+    }
 }
 
 /// The proof of the other end has failed.

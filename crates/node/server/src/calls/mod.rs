@@ -47,7 +47,7 @@ use super::datacenters::{self, Home, links};
 use super::{Server, access, mesh};
 
 /// Why a server refuses a client agent, for the logs of both.
-#[derive(Debug, PartialEq, thiserror::Error, derive_more::From)]
+#[derive(Debug, PartialEq, thiserror::Error)]
 pub(super) enum AgentRefusal {
     /// Usual in the first moment of a new agent.
     #[error("its node is not in the catalog yet")]
@@ -67,8 +67,13 @@ pub(super) enum AgentRefusal {
     )]
     TooManyOfAddress(usize),
     #[error("{0}")]
-    #[from(String, &str)]
     Other(String),
+}
+
+impl From<String> for AgentRefusal {
+    fn from(why: String) -> AgentRefusal {
+        AgentRefusal::Other(why)
+    }
 }
 
 /// How long a note for keepers lasts: with access control, and without.

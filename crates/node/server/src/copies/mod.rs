@@ -26,6 +26,7 @@ pub use tribune_federation::Settings;
 use tribune_federation::{CopyError, Site};
 use tribune_metrics::Registry;
 use tribune_replica::requests::ServerAccess as _;
+use tribune_state::acl::Denial;
 use tribune_state::copies::{CopyDetail, CopyQuery, CopyScope};
 use tribune_state::level::LEVEL_DELETIONS;
 use tribune_state::{Command, Outcome, View};
@@ -44,12 +45,34 @@ pub(super) const MOVE_WAIT_MAX: Duration = Duration::from_secs(6);
 /// A request waits this long for the primary to confirm its token, and a write for its copy.
 pub(super) const COPY_WAIT_MAX: Duration = Duration::from_secs(2);
 
-#[derive(Debug, derive_more::From)]
+#[derive(Debug)]
 enum CallError {
-    #[from(ClusterError, tribune_state::acl::Denial)]
     Cluster(ClusterError),
-    #[from(String, &str)]
     Failed(String),
+}
+
+impl From<ClusterError> for CallError {
+    fn from(error: ClusterError) -> CallError {
+        CallError::Cluster(error)
+    }
+}
+
+impl From<Denial> for CallError {
+    fn from(denial: Denial) -> CallError {
+        CallError::Cluster(denial.into())
+    }
+}
+
+impl From<String> for CallError {
+    fn from(why: String) -> CallError {
+        CallError::Failed(why)
+    }
+}
+
+impl From<&str> for CallError {
+    fn from(why: &str) -> CallError {
+        CallError::Failed(why.to_owned())
+    }
 }
 
 pub fn state(server: &Server) -> &CopiesState {
@@ -181,7 +204,7 @@ fn store<'a>(
 /// Why the source of a copy cannot be read.
 pub(super) fn source_error(error: ClusterError) -> CopyError {
     CopyError::Request(match error {
-        ClusterError::Denied(tribune_state::acl::Denial::Disabled) => {
+        ClusterError::Denied(Denial::Disabled) => {
             "the source datacenter has access control off".to_owned()
         }
         ClusterError::Denied(why) => return CopyError::Denied(why.to_string()),

@@ -25,7 +25,7 @@ use tribune_mesh_ca_core::chains::LaggingDatacenters;
 use tribune_mesh_ca_core::datacenters::{RootReport, WanDatacenters};
 use tribune_mesh_rules::gateway;
 use tribune_mesh_rules::write::{self, EntryWrite, WriteError};
-use tribune_state::acl::Resource;
+use tribune_state::acl::{Denial, Resource};
 use tribune_state::config_entry::{EntryCommand, EntryKey};
 use tribune_state::copies::RowId;
 use tribune_state::{Caller, Command, Outcome, Refusal, Source, View, query};
@@ -61,20 +61,16 @@ pub(super) trait MeshHost: Cluster {
     fn link<'a>(&'a self, name: &'a str) -> BoxFuture<'a, Result<Arc<dyn Cluster>, ClusterError>>;
 }
 
-#[derive(Debug, thiserror::Error, derive_more::From)]
+#[derive(Debug, thiserror::Error)]
 pub(super) enum MeshError {
     #[error(transparent)]
-    #[from(ClusterError, tribune_state::acl::Denial)]
-    Cluster(ClusterError),
+    Cluster(#[from] ClusterError),
     #[error("{0}")]
-    #[from(String, &str)]
     Refused(String),
     #[error(transparent)]
-    #[from(CaError)]
-    Ca(CaError),
+    Ca(#[from] CaError),
     #[error(transparent)]
-    #[from(LaggingDatacenters)]
-    Lagging(LaggingDatacenters),
+    Lagging(#[from] LaggingDatacenters),
     /// With the name of the datacenter that was taken for the primary.
     #[error("{0}{NOT_PRIMARY}")]
     NotPrimary(String),
@@ -90,6 +86,24 @@ impl MeshError {
             MeshError::Cluster(error) => Err(error),
             why => Ok(CallOutcome::Failed(why.to_string())),
         }
+    }
+}
+
+impl From<Denial> for MeshError {
+    fn from(denial: Denial) -> MeshError {
+        MeshError::Cluster(denial.into())
+    }
+}
+
+impl From<String> for MeshError {
+    fn from(why: String) -> MeshError {
+        MeshError::Refused(why)
+    }
+}
+
+impl From<&str> for MeshError {
+    fn from(why: &str) -> MeshError {
+        MeshError::Refused(why.to_owned())
     }
 }
 

@@ -1,6 +1,7 @@
 //! What a server keeps between the rounds of its diagnosis.
 
 use std::collections::HashMap;
+use std::fmt;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -20,8 +21,7 @@ use tribune_state::system::Mode;
 /// The day on which a certificate of this agent expires, while that is soon.
 type CertificateEnd = Box<dyn Fn() -> Option<String> + Send + Sync>;
 
-#[derive(Default, derive_more::Debug)]
-#[debug("DiagnosisState")]
+#[derive(Default)]
 pub struct DiagnosisState {
     /// A server without gossip has no tag that says this.
     pub(super) own_certificate_end: Option<CertificateEnd>,
@@ -38,6 +38,12 @@ pub struct DiagnosisState {
 impl DiagnosisState {
     pub fn new(own_certificate_end: CertificateEnd) -> DiagnosisState {
         DiagnosisState { own_certificate_end: Some(own_certificate_end), ..Default::default() }
+    }
+}
+
+impl fmt::Debug for DiagnosisState {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter.write_str("DiagnosisState")
     }
 }
 
