@@ -30,10 +30,8 @@ pub(super) async fn pass_on(
     let refusal = opened.as_ref().err().map(ToString::to_string);
     frame::write_frame(&mut agent, &agent_message::encode(&Welcome { refusal })).await?;
     let OpenConnection { mut stream, session, .. } = opened?;
-    tokio::select! {
-        copied = copy_bidirectional(&mut agent, &mut stream) => copied.map(drop),
-        error = session.forbidden() => Err(error),
-    }
+    let copy = async { copy_bidirectional(&mut agent, &mut stream).await.map(drop) };
+    session.while_allowed(Box::pin(copy)).await
 }
 
 async fn open(

@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use rustls::pki_types::{CertificateDer, UnixTime};
 use tokio::sync::watch;
+use tribune_base::task::BoxFuture;
 use tribune_pki::{PeerRole, PortTls, Purpose};
 
 use crate::Stream;
@@ -32,6 +33,19 @@ impl Session {
     ) -> Session {
         let chain = stream.certificates().map(<[_]>::to_vec);
         Session { admitted, datacenter: None, chain, began_at: UnixTime::now(), settings }
+    }
+
+    /// Runs the work of the connection until it ends, or the settings forbid the connection.
+    pub fn while_allowed(
+        self,
+        work: BoxFuture<'_, io::Result<()>>,
+    ) -> BoxFuture<'_, io::Result<()>> {
+        Box::pin(async move {
+            tokio::select! {
+                ended = work => ended,
+                error = self.forbidden() => Err(error),
+            }
+        })
     }
 
     /// Returns once the settings do not allow the connection any more.

@@ -102,10 +102,7 @@ impl Visit {
             frame::write_frame(&mut stream, &welcome).await?;
             serve_agent(self.server, self.memory, stream, process).await
         };
-        tokio::select! {
-            ended = serve => ended,
-            error = session.forbidden() => Err(error),
-        }
+        session.while_allowed(Box::pin(serve)).await
     }
 
     fn refusal(

@@ -137,14 +137,14 @@ impl ServerPort {
         };
         let OpenConnection { mut stream, session, is_proven, .. } = open;
         match work {
-            Work::Messages(channel) => tokio::select! {
-                ended = self.receive_messages(channel, stream, address) => ended,
-                error = session.forbidden() => Err(error),
-            },
-            Work::Snapshots => tokio::select! {
-                ended = self.snapshots.serve(&mut stream, is_proven) => ended,
-                error = session.forbidden() => Err(error),
-            },
+            Work::Messages(channel) => {
+                let receive = self.receive_messages(channel, stream, address);
+                session.while_allowed(Box::pin(receive)).await
+            }
+            Work::Snapshots => {
+                let serve = self.snapshots.serve(&mut stream, is_proven);
+                session.while_allowed(Box::pin(serve)).await
+            }
             // The agent tries another server if this one has no time.
             Work::Agent(first) => {
                 let passed = self.agents.try_send(ClientConnection { stream, session, first });
