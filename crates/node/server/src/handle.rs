@@ -488,3 +488,40 @@ impl Upkeep for Server {
         self.shared.agents.per_address_max.store(agents, Ordering::Relaxed);
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use tribune_base::clock::Clock;
+    use tribune_metrics::Registry;
+    use tribune_state::Store;
+
+    use super::*;
+    use crate::job_queue::queue;
+    use crate::metrics::ServerMetrics;
+
+    #[tokio::test(start_paused = true)]
+    async fn standby_is_not_the_cause_of_a_failure_while_no_leader_answers() {
+        // This handle has no replica, so it gets neither a report of a missing leader nor an answer
+        // to a read. A server that hears a leader but cannot reach it is in the same position.
+        let (jobs, _unanswered) = queue();
+        let (view, leader_wait) = (Store::default().view(), Duration::from_secs(7));
+        let profile = Profile {
+            datacenter: "dc1".to_owned(),
+            rpc_address: "127.0.0.1:8300".to_owned(),
+            raft_id: 1,
+            process: 1,
+            calls: Default::default(),
+        };
+        let server = Server {
+            shared: Arc::new(Shared::new(view, Clock::start(), leader_wait, Arc::default())),
+            jobs,
+            profile: Arc::new(profile),
+            metrics: Arc::new(ServerMetrics::new(&Registry::new()).requests),
+            has_rivals: Arc::default(),
+            export_permits: Arc::new(Semaphore::new(1)),
+        };
+        server.set_rivals(Rivals::Electable);
+        let cause = server.why_no_leader().await.expect("a cause");
+        assert!(cause.contains("no leader answers"), "{cause}");
+    }
+}

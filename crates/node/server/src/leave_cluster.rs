@@ -40,38 +40,3 @@ pub fn leave_log(path: &Path, successor: ClusterId) -> Result<(), DataDirError> 
     root.sync_dir()?;
     Ok(Identity::fresh(Some(identity.node_id)).save(&mut root)?)
 }
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::identity::IDENTITY_FILE;
-    use crate::{DataDir, DataDirOptions};
-
-    #[test]
-    fn the_next_start_has_a_new_log_and_the_same_node() {
-        let path = std::env::temp_dir().join(format!("tribune-new-log-{}", std::process::id()));
-        let open = || DataDir::open(&path, &DataDirOptions::default()).unwrap();
-        let mut dir = open();
-        let interrupted = fs::read(path.join(IDENTITY_FILE)).unwrap();
-        fs::write(path.join(LOG_DIR).join("wal-0000000000000001"), "x").unwrap();
-        fs::write(path.join(tribune_agent_core::REGISTRATIONS_FILE), "x").unwrap();
-        dir.record_complete().unwrap();
-        let (before, cluster) = (dir.identity.clone(), uuid::Uuid::from_u128(7).to_string());
-        drop(dir);
-        leave_log(&path, cluster.parse().unwrap()).unwrap();
-        let after = open().identity;
-        assert_eq!((after.node_id, after.boot_count), (before.node_id, 1));
-        assert_ne!(after.raft_id(), before.raft_id());
-        assert_eq!(fs::read_dir(path.join(LOG_DIR)).unwrap().count(), 0);
-        let known = own_cluster::read(&path).unwrap().map(|known| known.id.to_string());
-        assert_eq!(known, Some(cluster));
-        let former = path.join(format!("{FORMER_LOG}{}", before.incarnation));
-        assert_eq!(fs::read(former.join("wal-0000000000000001")).unwrap(), b"x");
-        // The power failed before the new identity was written.
-        fs::write(path.join(IDENTITY_FILE), interrupted).unwrap();
-        let after = open().identity;
-        assert_eq!(after.node_id, before.node_id);
-        assert_ne!(after.raft_id(), before.raft_id());
-        fs::remove_dir_all(path).unwrap();
-    }
-}

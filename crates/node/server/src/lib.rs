@@ -27,8 +27,6 @@ mod replica_driver;
 mod request_routing;
 mod shared_state;
 mod start;
-#[cfg(test)]
-mod tests;
 
 pub use self::calls::{
     BackupRequest, CallSettings, DiagnosisState, NEW_LEADER_EVENT, await_current, keep_diagnosing,

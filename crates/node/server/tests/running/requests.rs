@@ -1,22 +1,29 @@
 //! Tests of a server through its handle.
 
+use std::net::SocketAddr;
 use std::time::Duration;
 
-use tribune_cluster::{Cluster, ClusterError, Consistency, Read, Wait, Write};
+use tokio::io::AsyncWriteExt as _;
+use tokio::net::TcpStream;
+use tokio_util::sync::CancellationToken;
+use tribune_cluster::{Cluster, ClusterError, ClusterStatus as _, Consistency, Read, Wait, Write};
 use tribune_disk::FileDisk;
 use tribune_fixtures::kv::{get, put, value};
 use tribune_fixtures::log::TestLog;
 use tribune_fixtures::pool::{self, access_with_old};
 use tribune_gossip::{MemberStatus, PoolConfig};
 use tribune_gossip_driver::{Gossip, GossipSockets};
+use tribune_replica::consul_members::Rivals;
+use tribune_rpc::agent_message::{
+    AgentRequest, AgentWork, AnswerHead, Greeting, Welcome, decode_begin, encode,
+};
+use tribune_rpc::{CLIENT_AGENTS, PROTOCOL, frame};
+use tribune_server::{Identity, RpcConfig, ServerConfig, start};
 use tribune_state::catalog::{Catalog, CatalogQuery, CheckStatus, NodeRow, Register, SERF_HEALTH};
 use tribune_state::filter::{Filter, NODE};
 use tribune_state::{Index, Outcome, Query};
 use tribune_storage::snapshot_file;
 use tribune_testkit::free_port;
-
-use super::*;
-use crate::connections::RpcConfig;
 
 fn config() -> ServerConfig {
     let node = NodeRow {
@@ -58,37 +65,38 @@ async fn await_other_users(disk: &FileDisk) {
 }
 
 #[tokio::test]
-async fn standby_is_the_cause_of_a_failure_only_while_a_leader_answers() {
-    use tribune_cluster::ClusterStatus;
-    for (bootstrap_expect, expected) in [(1, "in standby"), (3, "no leader answers")] {
-        let config = ServerConfig { bootstrap_expect, ..config() };
-        let (server, stopped) = start(config, None).expect("starts");
-        if bootstrap_expect == 1 {
-            server.propose(put("a", "1"), Write::default()).await.expect("written");
-        }
-        while bootstrap_expect > 1 && server.shared.no_leader().is_none() {
-            tokio::task::yield_now().await;
-        }
-        // As on a server that hears a leader, whether or not the leader hears it.
-        server.shared.set_no_leader(None);
-        server.has_rivals.store(true, std::sync::atomic::Ordering::SeqCst);
-        let cause = server.why_no_leader().await.expect("a cause");
-        assert!(cause.contains(expected), "{cause}");
-        stopped.stop().await.expect("stops");
+async fn standby_is_the_cause_of_a_failure_while_a_leader_answers() {
+    let (server, stopped) = start(config(), None).expect("starts");
+    server.propose(put("a", "1"), Write::default()).await.expect("written");
+    while server.why_no_leader().await.is_some() {
+        tokio::task::yield_now().await;
     }
+    server.set_rivals(Rivals::Electable);
+    let cause = server.why_no_leader().await.expect("a cause");
+    assert!(cause.contains("in standby"), "{cause}");
+    stopped.stop().await.expect("stops");
+}
+
+/// Connects as a client agent, and waits for the server's welcome.
+async fn connect_as_agent(server: SocketAddr) -> TcpStream {
+    let mut stream = TcpStream::connect(server).await.unwrap();
+    let greeting = Greeting { process: 1, node: "client1".into(), datacenter: "dc1".into() };
+    let mut bytes = vec![PROTOCOL, CLIENT_AGENTS];
+    assert!(frame::put_frame(&mut bytes, &encode(&greeting)));
+    stream.write_all(&bytes).await.unwrap();
+    let welcome = frame::read_frame(&mut stream).await.unwrap();
+    assert_eq!(welcome, encode(&Welcome { refusal: None }));
+    stream
 }
 
 #[tokio::test]
 async fn an_agent_that_asks_why_there_is_no_leader_is_served_meanwhile() {
-    use tokio::io::AsyncWriteExt as _;
-    use tribune_rpc::agent_message::{AgentRequest, AgentWork, AnswerHead, decode_begin, encode};
-    use tribune_rpc::{Stream, frame};
-
-    use crate::client_agents::{AgentsMemory, serve_agent};
-
-    let (server, stopped) = start(ServerConfig { bootstrap_expect: 3, ..config() }, None).unwrap();
-    let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let mut agent = tokio::net::TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
+    let config = ServerConfig { bootstrap_expect: 3, ..config() };
+    let address = config.rpc.listener.local_addr().unwrap();
+    let (server, mut stopped) = start(config, None).unwrap();
+    let agents = stopped.take_agents().unwrap();
+    let serving = tokio::spawn(agents.serve(server, CancellationToken::new()));
+    let mut agent = connect_as_agent(address).await;
     // Both have arrived before the server reads, so only the order of its work counts.
     let mut requests = Vec::new();
     for (number, work) in [(1, AgentWork::WhyNoLeader), (2, AgentWork::Status)] {
@@ -97,8 +105,6 @@ async fn an_agent_that_asks_why_there_is_no_leader_is_served_meanwhile() {
         assert!(frame::put_frame(&mut requests, &encode(&request)));
     }
     agent.write_all(&requests).await.unwrap();
-    let stream = Stream::Plain(listener.accept().await.unwrap().0);
-    let serving = tokio::spawn(serve_agent(server, AgentsMemory::new(), stream, 1));
     let mut answered = Vec::new();
     while !answered.contains(&1) {
         let answer = frame::read_frame(&mut agent).await.unwrap();
