@@ -10,13 +10,9 @@ mod driver;
 mod handle;
 pub mod keys;
 pub mod known_agents;
-mod log;
+pub mod log;
 pub mod own_cluster;
-#[cfg(test)]
-mod serf_tests;
 mod streams;
-#[cfg(test)]
-mod tests;
 
 use std::io;
 use std::net::{IpAddr, SocketAddr, TcpListener, UdpSocket};

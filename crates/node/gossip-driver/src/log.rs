@@ -14,7 +14,7 @@ const REPEAT_INTERVAL: Duration = Duration::from_secs(60);
 
 /// The times of the last warnings.
 #[derive(Debug, Default)]
-pub(super) struct Log {
+pub struct Log {
     name_conflict_at: Option<Instant>,
     accused_at: Option<Instant>,
     refused_at: Option<Instant>,
@@ -23,7 +23,7 @@ pub(super) struct Log {
 }
 
 /// Further addresses outside of the allowed networks are logged at DEBUG only.
-const NOT_ALLOWED_MAX: usize = 64;
+pub const NOT_ALLOWED_MAX: usize = 64;
 
 impl Log {
     pub fn member(&self, event: MemberEvent, member: &Member) {
@@ -90,31 +90,5 @@ impl Log {
             "ignored an agent: its address is not in {setting}. If it belongs to this cluster, add \
              its network there on each agent, and restart them"
         );
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use tribune_fixtures::log::TestLog;
-
-    use super::*;
-
-    #[test]
-    fn other_agents_cannot_fill_the_log() {
-        let (lines, _guard) = TestLog::start();
-        let address = std::net::SocketAddr::from(([127, 0, 0, 1], 1));
-        let mut log = Log::default();
-        for number in 0..10 {
-            let by = format!("n{number}").as_str().into();
-            log.notice(&Notice::Accused { by });
-            let name = "n1".into();
-            log.notice(&Notice::NameConflict { name, address, other: address });
-        }
-        assert_eq!((lines.with("overloaded").len(), lines.with("same node name").len()), (1, 1));
-        for number in 0..200 {
-            let address = IpAddr::from([10, 0, 0, number / 2]);
-            log.notice(&Notice::NotAllowed { address, setting: "serf_lan_allowed_cidrs" });
-        }
-        assert_eq!(lines.with("serf_lan_allowed_cidrs").len(), NOT_ALLOWED_MAX);
     }
 }

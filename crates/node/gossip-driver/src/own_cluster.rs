@@ -53,20 +53,3 @@ fn text(RememberedCluster { id, earlier, size }: &RememberedCluster) -> String {
     let size = (*size > 0).then(|| format!(" {SIZE}{size}"));
     format!("{id}{}{}\n", earlier.unwrap_or_default(), size.unwrap_or_default())
 }
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn an_agent_remembers_the_cluster_to_which_it_returns() {
-        let [one, other] = [1, 2].map(uuid::Uuid::from_u128);
-        let id: ClusterId = format!("{one} 3").parse().unwrap();
-        for earlier in [None, other.to_string().parse().ok()] {
-            let cluster = RememberedCluster { id, earlier, size: 2 };
-            assert_eq!(parse(&text(&cluster)), Some(cluster));
-            assert_eq!(text(&cluster).parse(), Ok(id), "for an earlier version");
-        }
-        assert_eq!(parse("none"), None);
-    }
-}

@@ -1,19 +1,29 @@
 //! Pools of agents over the loopback.
 
+#![allow(
+    clippy::expect_used,
+    clippy::panic,
+    clippy::unwrap_used,
+    reason = "helpers of tests count as tests"
+)]
+
+mod log;
+mod own_cluster;
+mod serf;
+
 use std::collections::BTreeMap;
 use std::io::{Read, Write};
-use std::net::{Shutdown, SocketAddr, TcpStream};
+use std::net::{Shutdown, SocketAddr, TcpStream, UdpSocket};
 use std::time::Duration;
 
 use tribune_fixtures::log::TestLog;
 use tribune_fixtures::pool::{config, tags};
-use tribune_gossip::{MemberStatus, Timing};
+use tribune_gossip::{MemberStatus, Members, PoolConfig, Timing};
+use tribune_gossip_driver::{Gossip, GossipSockets, Stopped};
 use tribune_testkit::free_port;
 
-use super::*;
-
 /// Far more than anything here takes.
-pub const TIME_MAX: Duration = Duration::from_secs(60);
+const TIME_MAX: Duration = Duration::from_secs(60);
 
 fn start(name: &str) -> (Gossip, String) {
     let sockets = GossipSockets::bind(SocketAddr::from(([127, 0, 0, 1], free_port()))).unwrap();
@@ -31,7 +41,7 @@ fn start(name: &str) -> (Gossip, String) {
 }
 
 /// Waits until a member has a status; none if it is not listed.
-pub async fn wait_for(gossip: &Gossip, name: &str, status: Option<MemberStatus>) {
+async fn wait_for(gossip: &Gossip, name: &str, status: Option<MemberStatus>) {
     let mut members = gossip.watch();
     let is_met = |members: &Members| members.get(name).map(|member| member.status) == status;
     let waiting = tokio::time::timeout(TIME_MAX, members.wait_for(is_met));

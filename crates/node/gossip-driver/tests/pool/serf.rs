@@ -1,16 +1,16 @@
 //! One pool with an agent of serf, the program that Consul's agents resemble most.
 
 use std::io::{BufRead, BufReader};
-use std::net::SocketAddr;
+use std::net::{SocketAddr, UdpSocket};
 use std::process::{Child, Command, Stdio};
 use std::sync::mpsc;
 use std::time::Instant;
 
 use tribune_fixtures::pool::{config, tags};
-use tribune_gossip::{GossipKey, KeyAction, MemberStatus};
+use tribune_gossip::{GossipKey, KeyAction, MemberStatus, Members, PoolConfig};
+use tribune_gossip_driver::{Gossip, GossipSockets, keys};
 
-use super::tests::{TIME_MAX, wait_for};
-use super::*;
+use super::{TIME_MAX, wait_for};
 
 /// An agent of serf.
 struct Serf {
