@@ -26,7 +26,7 @@ struct NodeRead {
 
 /// The reads under way.
 #[derive(Debug, Default)]
-pub(super) struct NodeWatches {
+pub struct NodeWatches {
     tasks: TaskSet<(NodeRead, Result<FollowedNode, ClusterError>)>,
     /// The checks that wait for each read, with the numbers of their registrations.
     waiting: SortedMap<NodeRead, Vec<(CheckId, u64)>>,

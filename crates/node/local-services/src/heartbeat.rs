@@ -15,7 +15,7 @@ use tribune_os::clock::{since_boot, unix_time};
 ///
 /// Without a heartbeat, the modification time of the registrations stands in for it. Reading the
 /// registrations resets that time, so call this first: it saves the time as a heartbeat.
-pub(crate) fn establish_downtime(data_dir: &Path) -> Downtime {
+pub fn establish_downtime(data_dir: &Path) -> Downtime {
     let now = now();
     let last = match fs::read(data_dir.join(HEARTBEAT_FILE)) {
         Ok(bytes) => Heartbeat::decode(&bytes),
@@ -34,7 +34,7 @@ pub(crate) fn establish_downtime(data_dir: &Path) -> Downtime {
 }
 
 /// Records that the agent runs now. This blocks.
-pub(crate) fn record_now(data_dir: &Path) {
+pub fn record_now(data_dir: &Path) {
     record(data_dir, now());
 }
 
@@ -60,34 +60,4 @@ fn assumed(data_dir: &Path, now: Heartbeat) -> Heartbeat {
 
 fn now() -> Heartbeat {
     Heartbeat { unix_time: unix_time(), uptime: since_boot() }
-}
-
-#[cfg(test)]
-mod tests {
-    use std::time::Duration;
-
-    use super::*;
-
-    #[test]
-    fn the_file_decides_the_downtime() {
-        let directory = tempfile::tempdir().unwrap();
-        let path = directory.path();
-        assert_eq!(establish_downtime(path), Downtime::Brief);
-
-        let registrations = File::create(path.join(REGISTRATIONS_FILE)).unwrap();
-        fs::remove_file(path.join(HEARTBEAT_FILE)).unwrap();
-        assert_eq!(establish_downtime(path), Downtime::Brief);
-
-        registrations.set_modified(UNIX_EPOCH + Duration::from_secs(1)).unwrap();
-        fs::remove_file(path.join(HEARTBEAT_FILE)).unwrap();
-        assert_eq!(establish_downtime(path), Downtime::Reboot);
-        // A start that fails has already written the registrations again.
-        registrations.set_modified(UNIX_EPOCH + unix_time()).unwrap();
-        assert_eq!(establish_downtime(path), Downtime::Reboot);
-
-        record_now(path);
-        assert_eq!(establish_downtime(path), Downtime::Brief);
-        fs::write(path.join(HEARTBEAT_FILE), "").unwrap();
-        assert_eq!(establish_downtime(path), Downtime::Reboot);
-    }
 }

@@ -8,10 +8,8 @@
 mod alias_checks;
 mod checks_by_service;
 mod driver;
-mod heartbeat;
+pub mod heartbeat;
 mod log;
-#[cfg(test)]
-mod tests;
 
 use std::collections::{BTreeMap, HashMap, VecDeque};
 use std::net::SocketAddr;
@@ -37,9 +35,9 @@ use tribune_state::acl::{AgentTokens, Rights};
 use tribune_state::catalog::{CheckRow, ServiceRow};
 use tribune_state::ids::{CheckId, ServiceId};
 
+pub use self::alias_checks::NodeWatches;
 pub use self::checks_by_service::ChecksByService;
 use self::driver::Driver;
-use crate::alias_checks::NodeWatches;
 
 /// Runs probes. The crate `agent` implements it.
 pub trait Prober: Send + Sync + 'static {
@@ -218,7 +216,7 @@ impl Local {
     /// The latest removal of a service with this name, if the agent still remembers it.
     pub fn removed(&self, name: &str) -> Option<RemovedService> {
         let published = self.published.borrow();
-        let mut latest = published.removed.iter().rev();
+        let mut latest = published.removals().iter().rev();
         latest.find(|service| service.name.as_str().eq_ignore_ascii_case(name)).cloned()
     }
 
@@ -250,7 +248,13 @@ impl LocalRows {
         Some(signals.entry(row.id.clone()).or_default().clone())
     }
 
-    fn remember(&mut self, removed: RemovedService) {
+    /// The latest removals, oldest first.
+    pub fn removals(&self) -> &VecDeque<RemovedService> {
+        &self.removed
+    }
+
+    /// Records a removal, and forgets the oldest ones if they take too much memory.
+    pub fn remember(&mut self, removed: RemovedService) {
         self.removed.push_back(removed);
         let bytes = |service: &RemovedService| {
             let texts = [service.id.as_str(), service.name.as_str(), service.check.as_str()];

@@ -1,22 +1,40 @@
 //! The driver with a test cluster and a test prober, on tokio's paused clock.
 
+#![allow(
+    clippy::expect_used,
+    clippy::panic,
+    clippy::unwrap_used,
+    reason = "helpers of tests count as tests"
+)]
+
+mod heartbeat;
+
 use std::path::Path;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use futures_util::FutureExt as _;
-use tribune_agent_core::{Declarations, DeclaredService, Follow, Input, SeenIndexes, TtlUpdate};
+use futures_util::future::BoxFuture;
+use tokio::sync::watch;
+use tokio::task::JoinSet;
+use tokio::time::Instant;
+use tokio_util::sync::CancellationToken;
+use tribune_agent_core::{
+    Declarations, DeclaredService, Follow, Input, ProbeOutcome, ProbeRequest, Request,
+    RequestError, SeenIndexes, Settings, TtlUpdate,
+};
 use tribune_cluster::shared_answer::{CountedAnswer, SharedAnswer};
 use tribune_cluster::{
-    ClusterError, ClusterStatus, Consistency, Memory, Pending, Read, Signal, SignalOutcome, Status,
-    Upkeep, Write,
+    Cluster, ClusterError, ClusterStatus, Consistency, Memory, Pending, Read, Signal,
+    SignalOutcome, Status, Upkeep, Write,
 };
 use tribune_fixtures::log::TestLog;
-use tribune_state::catalog::{CheckStatus, NodeRow};
+use tribune_local_services::{
+    CatalogAccess, ChecksByService, Local, LocalRows, NodeWatches, Prober, RemovedService,
+};
+use tribune_state::catalog::{CheckRow, CheckStatus, NodeRow};
 use tribune_state::ids::{Index, LogIndex};
 use tribune_state::{Caller, Command, Entry, Outcome, Query, Rights, Stamp, Store, View};
-
-use super::*;
-use crate::alias_checks::NodeWatches;
 
 #[derive(Default)]
 struct OneServer(Mutex<Store>);
@@ -305,7 +323,20 @@ fn the_oldest_removals_are_forgotten() {
             at: Instant::now(),
         });
     }
-    let kept = &published.removed;
+    let kept = published.removals();
     assert!((20..33).contains(&kept.len()), "{}", kept.len());
     assert!(kept.back().unwrap().id.as_str().starts_with("99-"));
+}
+
+#[test]
+fn a_service_is_concerned_by_its_own_checks_and_the_checks_of_the_node() {
+    let rows = [("a", "web"), ("b", ""), ("c", "db"), ("d", "web")].map(|(id, service)| {
+        Arc::new(CheckRow { id: id.into(), service_id: service.into(), ..CheckRow::default() })
+    });
+    let checks = ChecksByService::new(rows.iter());
+    for (service, expected) in [("web", "abd"), ("db", "bc"), ("other", "b")] {
+        let found = checks.concerning(service);
+        let ids: String = found.iter().map(|check| check.id.as_str()).collect();
+        assert_eq!(ids, expected);
+    }
 }
