@@ -162,7 +162,7 @@ pub fn sign(
 }
 
 /// False for the certificate of a service.
-pub(super) fn is_of_agent(certificate: &CertificateInfo) -> bool {
+pub fn is_of_agent(certificate: &CertificateInfo) -> bool {
     certificate.uris.iter().any(|uri| uri.split('/').nth(3) == Some("agent"))
 }
 
@@ -188,81 +188,4 @@ fn uri_part(name: &str) -> String {
 /// Bytes as hexadecimal pairs with colons between them.
 fn colons(bytes: &[u8]) -> String {
     bytes.iter().map(|byte| format!("{byte:02x}")).collect::<Vec<_>>().join(":")
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    const DAY: Duration = Duration::from_secs(24 * 3600);
-
-    #[test]
-    fn a_root_names_its_trust_domain_and_hides_its_key() {
-        let root = new_root(Uuid::from_u128(7), DAY).unwrap();
-        assert_eq!(cluster_of(&root.root_cert), Some(Uuid::from_u128(7)));
-        assert_eq!(root.id.len(), 20 * 3 - 1);
-        let der = CertificateDer::from_pem_slice(root.root_cert.as_bytes()).unwrap();
-        // The extension 2.5.29.14 with twenty bytes.
-        let extension = format!("55:1d:0e:04:16:04:14:{}:", root.signing_key_id);
-        assert!(colons(&der).contains(&extension), "{}", colons(&der));
-        assert!(root.signing_key.expose().contains("PRIVATE KEY"));
-        assert!(!format!("{root:?}").contains("PRIVATE KEY"));
-        assert!((1..1 << 53).contains(&root.serial_number));
-    }
-
-    #[test]
-    fn a_service_is_no_agent_even_if_its_root_is_trusted() {
-        use crate::server_port;
-        let (root, mut roots) = (
-            new_root(Uuid::nil(), Duration::from_hours(9)).unwrap(),
-            rustls::RootCertStore::empty(),
-        );
-        let der = |pem: &str| CertificateDer::from_pem_slice(pem.as_bytes()).unwrap();
-        roots.add(der(&root.root_cert)).unwrap();
-        let signer =
-            Authority::load(root.root_cert.as_bytes(), root.signing_key.expose().as_bytes())
-                .unwrap();
-        let is_admitted = |path: &str| {
-            let spec = LeafSpec {
-                uri: Some(format!("spiffe://a.consul/{path}")),
-                valid_for: Duration::from_hours(1),
-                ..LeafSpec::default()
-            };
-            let leaf = der(&signer.sign(&spec, &KeyPair::generate().unwrap()).unwrap());
-            server_port::verify(&[leaf], &roots, rustls::pki_types::UnixTime::now()).is_ok()
-        };
-        assert_eq!(
-            ["agent/client/dc/dc1/id/a", "ns/default/dc/dc1/svc/a"].map(is_admitted),
-            [true, false]
-        );
-    }
-
-    #[test]
-    fn the_server_chooses_the_names_and_none_is_that_of_a_server() {
-        let root = new_root(Uuid::from_u128(7), DAY).unwrap();
-        let mut wish = CertificateParams::new(["server.dc1.consul".to_owned()]).unwrap();
-        wish.is_ca = rcgen::IsCa::Ca(rcgen::BasicConstraints::Unconstrained);
-        let signing_request = wish.serialize_request(&KeyPair::generate().unwrap()).unwrap();
-        let signed = |name: &str| {
-            let request = CertificateRequest {
-                node: "a/id/b".to_owned(),
-                signing_request: signing_request.der().to_vec(),
-                dns_names: vec![name.to_owned()],
-                ..CertificateRequest::default()
-            };
-            sign(&root, &request, 2 * DAY)
-        };
-        let der =
-            CertificateDer::from_pem_slice(signed("web.example").unwrap().as_bytes()).unwrap();
-        let (text, info) = (String::from_utf8_lossy(&der), CertificateInfo::parse(&der).unwrap());
-        assert!(text.contains("web.example") && !text.contains("server"));
-        assert!(!x509_parser::parse_x509_certificate(&der).unwrap().1.is_ca());
-        assert!(is_of_node(&info, "a/id/b") && !is_of_node(&info, "b"));
-        assert_eq!(info.not_after_s, root.not_after_s);
-        for name in
-            ["server.dc1.consul", "SERVER.dc2.corp.", "n1.server.dc1.consul", "*.dc1.consul"]
-        {
-            assert!(signed(name).unwrap_err().to_string().contains("name of a server"), "{name}");
-        }
-    }
 }

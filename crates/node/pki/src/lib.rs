@@ -11,8 +11,6 @@ mod self_check;
 mod server_port;
 pub mod signatures;
 mod signing_request;
-#[cfg(test)]
-mod tests;
 mod validity;
 mod verifiers;
 
@@ -25,4 +23,4 @@ pub use self::validity::{EarlyCertificate, Validity, WrongDate};
 pub use self::verifiers::{CheckVerifier, ClientVerifier, LaterVerifier};
 pub use crate::handshake_errors::TlsFault;
 pub use crate::self_check::trial;
-pub use crate::server_port::{PeerRole, PortTls, PortTlsSettings, Purpose};
+pub use crate::server_port::{PeerRole, PortTls, PortTlsSettings, Purpose, verify_chain};

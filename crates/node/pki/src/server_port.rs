@@ -136,11 +136,14 @@ impl PortTls {
             let pems = built_in.iter().map(|root| root.root_cert.as_bytes());
             roots.add_parsable_certificates(pems.flat_map(CertificateDer::from_pem_slice));
             // The intermediates of other datacenters sign only for services.
-            let info =
-                CertificateInfo::parse(verify(chain.get(..1).unwrap_or_default(), &roots, now)?);
+            let info = CertificateInfo::parse(verify_chain(
+                chain.get(..1).unwrap_or_default(),
+                &roots,
+                now,
+            )?);
             info.filter(super::built_in::is_of_agent).map(PeerRole::Node).ok_or(TlsFault::Unusable)
         };
-        let role = match (verify(chain, roots, now), purpose) {
+        let role = match (verify_chain(chain, roots, now), purpose) {
             (Ok(certificate), Purpose::Servers) => {
                 ParsedCertificate::try_from(&readable(certificate))
                     .and_then(|parsed| verify_server_name(&parsed, &self.name))
@@ -184,7 +187,7 @@ impl PortTls {
 }
 
 /// The first certificate of a chain that leads to one of these roots.
-pub(super) fn verify<'a, 'der>(
+pub fn verify_chain<'a, 'der>(
     chain: &'a [CertificateDer<'der>],
     roots: &RootCertStore,
     now: UnixTime,
@@ -216,45 +219,5 @@ impl Default for PortTls {
     #[expect(clippy::expect_used, reason = "the provider has suites for all versions")]
     fn default() -> PortTls {
         PortTls::new(PortTlsSettings::default()).expect("the default settings")
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use std::time::Duration;
-
-    use rcgen::{CertificateParams, DistinguishedName, DnType, KeyPair};
-
-    use super::*;
-    use crate::built_in::{self, CertificateRequest};
-
-    #[test]
-    fn a_cross_signature_from_the_future_locks_no_agent_out() {
-        let life = Duration::from_hours(1);
-        let root = built_in::new_root(uuid::Uuid::nil(), life).unwrap();
-        let (_, signing_request) = built_in::new_key().unwrap();
-        let request = CertificateRequest { signing_request, ..CertificateRequest::default() };
-        let pem = built_in::sign(&root, &request, life).unwrap();
-        let leaf = CertificateDer::from_pem_slice(pem.as_bytes()).unwrap();
-
-        let mut early = CertificateParams::default();
-        early.not_before = rcgen::date_time_ymd(3000, 1, 1);
-        early.distinguished_name = DistinguishedName::new();
-        let root_name = CertificateInfo::parse(&leaf).unwrap().issuer;
-        early.distinguished_name.push(DnType::CommonName, root_name);
-        let early = early.self_signed(&KeyPair::generate().unwrap()).unwrap();
-        let chain = [leaf, early.der().clone()];
-
-        let settings = PortTlsSettings {
-            verifies_incoming: true,
-            has_auto_encrypt: true,
-            ..PortTlsSettings::default()
-        };
-        let tls = PortTls::new(settings).unwrap();
-        let roots = [Arc::new(root)];
-        let admit = |now| tls.admit(Some(&chain[..]), Purpose::Requests, now, &roots);
-        assert!(matches!(admit(UnixTime::now()), Ok(PeerRole::Node(_))));
-        let later = Duration::from_secs(UnixTime::now().as_secs()) + 2 * life;
-        assert_eq!(admit(UnixTime::since_unix_epoch(later)), Err(TlsFault::Expired));
     }
 }

@@ -1,11 +1,11 @@
 //! Which statements an agent believes that a server has signed.
 
 use serde::Serialize;
+use tribune_pki::built_in::new_root;
+use tribune_pki::signatures::{Note, ServerKeys, Statement, sign};
 use uuid::Uuid;
 
 use super::HOUR;
-use crate::built_in::new_root;
-use crate::signatures::{Note, ServerKeys, Statement, sign};
 
 /// Has the bytes of a note, but is another kind of statement.
 #[derive(Serialize)]

@@ -3,12 +3,20 @@
 //! OpenSSL 3.0 made the keys and requests in `testdata/`, with `genpkey`, `ec`, `rsa` and `req`.
 //! They protect nothing. Generating them in a test would be slow.
 
+#![allow(
+    clippy::expect_used,
+    clippy::panic,
+    clippy::unwrap_used,
+    reason = "helpers of tests count as tests"
+)]
+
 mod authority;
 mod built_in;
 mod keys;
 mod requests;
 mod server_port;
 mod signatures;
+mod validity;
 mod verifiers;
 
 use std::time::Duration;
@@ -20,8 +28,7 @@ use rcgen::{
 use rustls::RootCertStore;
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject as _;
-
-use crate::keys::to_pem;
+use tribune_pki::keys::to_pem;
 
 const HOUR: Duration = Duration::from_hours(1);
 const SERVER_NAME: &str = "server.dc1.consul";

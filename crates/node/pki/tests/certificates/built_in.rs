@@ -4,17 +4,20 @@
 //! documentation, "Built-in CA".
 
 use std::net::IpAddr;
+use std::time::Duration;
 
-use uuid::Uuid;
-
-use super::{AGENT_ID, HOUR, SERVICE_ID, TestCertificate, assert_outcome, der_of, leaf};
-use crate::CertificateInfo;
-use crate::built_in::{
+use rcgen::{CertificateParams, KeyPair};
+use tribune_pki::built_in::{
     CertificateRequest, cluster_of, is_of_agent, is_of_node, may_be_of_client, new_key, new_root,
     renew_at_s, sign,
 };
+use tribune_pki::{Authority, CertificateInfo, LeafSpec, verify_chain};
+use uuid::Uuid;
+
+use super::{AGENT_ID, HOUR, SERVICE_ID, TestCertificate, assert_outcome, der_of, leaf};
 
 const CLUSTER: &str = "11111111-2222-3333-4444-555555555555";
+const DAY: Duration = Duration::from_hours(24);
 
 fn request() -> CertificateRequest {
     let (_, signing_request) = new_key().unwrap();
@@ -146,4 +149,68 @@ fn an_agent_renews_halfway_between_the_signature_and_the_expiry() {
     let (signed_at_s, hour_s) = (1_000_000, 3600);
     let renewal_s = renew_at_s(signed_at_s - 60, signed_at_s + 72 * hour_s);
     assert_eq!(renewal_s, signed_at_s + 36 * hour_s);
+}
+
+#[test]
+fn a_root_names_its_trust_domain_and_hides_its_key() {
+    let root = new_root(Uuid::from_u128(7), DAY).unwrap();
+    assert_eq!(cluster_of(&root.root_cert), Some(Uuid::from_u128(7)));
+    assert_eq!(root.id.len(), 20 * 3 - 1);
+    let der = der_of(&root.root_cert);
+    let pairs: Vec<_> = der.iter().map(|byte| format!("{byte:02x}")).collect();
+    let hex = pairs.join(":");
+    // The extension 2.5.29.14 with twenty bytes.
+    let extension = format!("55:1d:0e:04:16:04:14:{}:", root.signing_key_id);
+    assert!(hex.contains(&extension), "{hex}");
+    assert!(root.signing_key.expose().contains("PRIVATE KEY"));
+    assert!(!format!("{root:?}").contains("PRIVATE KEY"));
+    assert!((1..1 << 53).contains(&root.serial_number));
+}
+
+#[test]
+fn a_service_is_no_agent_even_if_its_root_is_trusted() {
+    let (root, mut roots) =
+        (new_root(Uuid::nil(), Duration::from_hours(9)).unwrap(), rustls::RootCertStore::empty());
+    roots.add(der_of(&root.root_cert)).unwrap();
+    let signer =
+        Authority::load(root.root_cert.as_bytes(), root.signing_key.expose().as_bytes()).unwrap();
+    let is_admitted = |path: &str| {
+        let spec = LeafSpec {
+            uri: Some(format!("spiffe://a.consul/{path}")),
+            valid_for: Duration::from_hours(1),
+            ..LeafSpec::default()
+        };
+        let leaf = der_of(&signer.sign(&spec, &KeyPair::generate().unwrap()).unwrap());
+        verify_chain(&[leaf], &roots, rustls::pki_types::UnixTime::now()).is_ok()
+    };
+    assert_eq!(
+        ["agent/client/dc/dc1/id/a", "ns/default/dc/dc1/svc/a"].map(is_admitted),
+        [true, false]
+    );
+}
+
+#[test]
+fn the_server_chooses_the_names_and_none_is_that_of_a_server() {
+    let root = new_root(Uuid::from_u128(7), DAY).unwrap();
+    let mut wish = CertificateParams::new(["server.dc1.consul".to_owned()]).unwrap();
+    wish.is_ca = rcgen::IsCa::Ca(rcgen::BasicConstraints::Unconstrained);
+    let signing_request = wish.serialize_request(&KeyPair::generate().unwrap()).unwrap();
+    let signed = |name: &str| {
+        let request = CertificateRequest {
+            node: "a/id/b".to_owned(),
+            signing_request: signing_request.der().to_vec(),
+            dns_names: vec![name.to_owned()],
+            ..CertificateRequest::default()
+        };
+        sign(&root, &request, 2 * DAY)
+    };
+    let der = der_of(&signed("web.example").unwrap());
+    let (text, info) = (String::from_utf8_lossy(&der), CertificateInfo::parse(&der).unwrap());
+    assert!(text.contains("web.example") && !text.contains("server"));
+    assert!(!x509_parser::parse_x509_certificate(&der).unwrap().1.is_ca());
+    assert!(is_of_node(&info, "a/id/b") && !is_of_node(&info, "b"));
+    assert_eq!(info.not_after_s, root.not_after_s);
+    for name in ["server.dc1.consul", "SERVER.dc2.corp.", "n1.server.dc1.consul", "*.dc1.consul"] {
+        assert!(signed(name).unwrap_err().to_string().contains("name of a server"), "{name}");
+    }
 }

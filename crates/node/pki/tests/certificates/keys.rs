@@ -3,9 +3,9 @@
 //! Source: RFC 5915; RFC 5208, section 5.
 
 use rcgen::KeyPair;
+use tribune_pki::keys::{pkcs8, sec1};
 
 use super::{ED25519, P256, P256_SEC1, P384, P384_SEC1, RSA, SECP256K1};
-use crate::keys::{pkcs8, sec1};
 
 /// `openssl ecparam -genkey` writes this before the key, unless it gets `-noout`.
 const CURVE: &str =

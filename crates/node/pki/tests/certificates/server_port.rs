@@ -4,24 +4,28 @@
 //! sections 4.2 and 6.1.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use rcgen::ExtendedKeyUsagePurpose::{Any, ClientAuth, ServerAuth};
 use rcgen::{
-    BasicConstraints, CertificateParams, CustomExtension, GeneralSubtree, IsCa, NameConstraints,
+    BasicConstraints, CertificateParams, CustomExtension, DistinguishedName, DnType,
+    GeneralSubtree, IsCa, KeyPair, NameConstraints,
 };
 use rustls::pki_types::{PrivateKeyDer, UnixTime};
 use rustls::sign::CertifiedKey;
-
-use super::{
-    AGENT_ID, SERVER_NAME, SERVICE_ID, TestCertificate, ca, der_chain, expired, leaf, server,
-    server_for, with_common_name,
-};
-use crate::TlsFault::{
+use tribune_pki::TlsFault::{
     Algorithm, Constraints, Expired, NoAutoEncrypt, NoCertificate, NoTls, NotServer, OtherCa,
     Unusable, Usage,
 };
-use crate::built_in::root_row;
-use crate::{PeerRole, PemPair, PortTls, PortTlsSettings, Purpose, TlsFault, trial};
+use tribune_pki::built_in::{self, CertificateRequest, root_row};
+use tribune_pki::{
+    CertificateInfo, PeerRole, PemPair, PortTls, PortTlsSettings, Purpose, TlsFault, trial,
+};
+
+use super::{
+    AGENT_ID, SERVER_NAME, SERVICE_ID, TestCertificate, ca, der_chain, der_of, expired, leaf,
+    server, server_for, with_common_name,
+};
 
 /// The result for a connection between servers, and for one with the requests of a client agent.
 type Admission = [Result<(), TlsFault>; 2];
@@ -315,4 +319,34 @@ fn the_number_of_a_refusal_never_changes() {
         assert_eq!((fault as u8, TlsFault::of_number(number)), (number, fault));
     }
     assert_eq!(TlsFault::of_number(200), Unusable);
+}
+
+#[test]
+fn a_cross_signature_from_the_future_locks_no_agent_out() {
+    let life = Duration::from_hours(1);
+    let root = built_in::new_root(uuid::Uuid::nil(), life).unwrap();
+    let (_, signing_request) = built_in::new_key().unwrap();
+    let request = CertificateRequest { signing_request, ..CertificateRequest::default() };
+    let pem = built_in::sign(&root, &request, life).unwrap();
+    let leaf = der_of(&pem);
+
+    let mut early = CertificateParams::default();
+    early.not_before = rcgen::date_time_ymd(3000, 1, 1);
+    early.distinguished_name = DistinguishedName::new();
+    let root_name = CertificateInfo::parse(&leaf).unwrap().issuer;
+    early.distinguished_name.push(DnType::CommonName, root_name);
+    let early = early.self_signed(&KeyPair::generate().unwrap()).unwrap();
+    let chain = [leaf, early.der().clone()];
+
+    let settings = PortTlsSettings {
+        verifies_incoming: true,
+        has_auto_encrypt: true,
+        ..PortTlsSettings::default()
+    };
+    let tls = PortTls::new(settings).unwrap();
+    let roots = [Arc::new(root)];
+    let admit = |now| tls.admit(Some(&chain[..]), Purpose::Requests, now, &roots);
+    assert!(matches!(admit(UnixTime::now()), Ok(PeerRole::Node(_))));
+    let later = Duration::from_secs(UnixTime::now().as_secs()) + 2 * life;
+    assert_eq!(admit(UnixTime::since_unix_epoch(later)), Err(TlsFault::Expired));
 }

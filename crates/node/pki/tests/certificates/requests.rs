@@ -3,15 +3,15 @@
 //! Source: RFC 2986; RFC 5480, section 2.1.1.
 
 use rcgen::{CertificateParams, KeyPair, PublicKeyData as _, SanType};
+use tribune_pki::RequestedNames;
+use tribune_pki::built_in::{CertificateRequest, new_root, sign};
+use tribune_pki::keys::to_pem;
 use uuid::Uuid;
 
 use super::{
     ED25519, HOUR, P256, P384, RSA, SERVICE_ID, TestCertificate, assert_outcome, der_of, leaf,
     server,
 };
-use crate::RequestedNames;
-use crate::built_in::{CertificateRequest, new_root, sign};
-use crate::keys::to_pem;
 
 fn request(params: &CertificateParams, key: &str) -> String {
     let key = KeyPair::from_pem(key).unwrap();

@@ -7,13 +7,14 @@ use std::time::Duration;
 
 use rustls::RootCertStore;
 use rustls::pki_types::UnixTime;
+use tribune_pki::{
+    Authority, CertificateInfo, LeafSpec, LeafUse, PemPair, RootSpec, TlsFault, verify_chain,
+};
 
 use super::{
     ED25519, HOUR, P256, P256_SEC1, P384, P384_SEC1, RSA, SECP256K1, SERVER_NAME, TestCertificate,
     assert_outcome, ca, der_of, expired, server,
 };
-use crate::server_port::verify;
-use crate::{Authority, CertificateInfo, LeafSpec, LeafUse, PemPair, RootSpec, TlsFault};
 
 const DAY: Duration = Duration::from_hours(24);
 
@@ -173,7 +174,7 @@ fn a_leaf_is_trusted_through_a_renewed_or_cross_signed_root() {
         let chain: Vec<_> = chain.iter().map(|pem| der_of(pem)).collect();
         let mut roots = RootCertStore::empty();
         roots.add(der_of(&root.certificate)).unwrap();
-        assert_eq!(verify(&chain, &roots, UnixTime::now()).map(|_| ()), expected, "{case}");
+        assert_eq!(verify_chain(&chain, &roots, UnixTime::now()).map(|_| ()), expected, "{case}");
     };
     let (alone, crossed) = ([leaf.as_str()], [leaf.as_str(), cross_signature.as_str()]);
     check("its own root", &alone, &new, Ok(()));

@@ -8,12 +8,12 @@ use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::server::danger::ClientCertVerifier as _;
 use rustls::{CertificateError, Error};
 use tribune_client::tls::provider;
+use tribune_pki::TlsFault::{Expired, OtherCa, Unusable, Usage};
+use tribune_pki::{CheckVerifier, ClientVerifier, TlsFault};
 
 use super::{
     AGENT_ID, SERVICE_ID, TestCertificate, ca, der_chain, expired, leaf, server, server_for,
 };
-use crate::TlsFault::{Expired, OtherCa, Unusable, Usage};
-use crate::{CheckVerifier, ClientVerifier, TlsFault};
 
 fn client_verifier(root: &TestCertificate) -> ClientVerifier {
     ClientVerifier::new(root.as_roots(), provider().signature_verification_algorithms)
