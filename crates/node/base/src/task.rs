@@ -10,6 +10,7 @@ use std::{io, thread};
 
 use futures_util::StreamExt as _;
 pub use futures_util::future::BoxFuture;
+use futures_util::future::MaybeDone;
 use futures_util::stream::FuturesUnordered;
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::{JoinError, JoinHandle, JoinSet};
@@ -128,19 +129,24 @@ fn spawn_blocking_into(tasks: &mut JoinSet<AnyResult>, work: BlockingWork) {
 pub fn join_all<'a, T: Send + 'a>(
     futures: impl IntoIterator<Item = impl Future<Output = T> + Send + 'a>,
 ) -> BoxFuture<'a, Vec<T>> {
-    let mut boxed_futures: Vec<BoxFuture<'a, T>> = Vec::new();
-    let mut outputs: Vec<Option<T>> = Vec::new();
+    let mut slots = Vec::new();
     for future in futures {
-        boxed_futures.push(Box::pin(future));
-        outputs.push(None);
+        let future: BoxFuture<'a, T> = Box::pin(future);
+        slots.push(MaybeDone::Future(future));
     }
     Box::pin(async move {
         let mut runs: Vec<BoxFuture<'_, ()>> = Vec::new();
-        for (future, output) in boxed_futures.into_iter().zip(&mut outputs) {
-            runs.push(Box::pin(async move { *output = Some(future.await) }));
+        for slot in &mut slots {
+            runs.push(Box::pin(slot));
         }
         run_all(runs).await;
-        outputs.into_iter().flatten().collect()
+        let mut outputs = Vec::with_capacity(slots.len());
+        for slot in slots {
+            if let MaybeDone::Done(output) = slot {
+                outputs.push(output);
+            }
+        }
+        outputs
     })
 }
 
