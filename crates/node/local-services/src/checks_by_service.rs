@@ -22,8 +22,10 @@ impl ChecksByService {
 
     /// The checks of one service and the node's own checks, by id.
     pub fn concerning(&self, service_id: &str) -> Vec<Arc<CheckRow>> {
-        let groups = [self.0.get(service_id), self.0.get("")];
-        let mut checks: Vec<_> = groups.into_iter().flatten().flatten().cloned().collect();
+        let mut checks = self.0.get(service_id).cloned().unwrap_or_default();
+        if let Some(of_node) = self.0.get("") {
+            checks.extend_from_slice(of_node);
+        }
         checks.order_by(|one, other| one.id.cmp(&other.id));
         checks
     }

@@ -35,7 +35,9 @@ pub async fn greet(
     hop: Option<Hop>,
 ) -> io::Result<Option<String>> {
     let mut first = agent_message::encode(greeting);
-    first.extend(hop.iter().flat_map(agent_message::encode));
+    if let Some(hop) = hop {
+        first.append(&mut agent_message::encode(&hop));
+    }
     frame::write_frame(stream, &first).await?;
     let welcome = frame::read_frame(stream).await?;
     Ok(agent_message::decode::<Welcome>(&welcome).map_err(io::Error::other)?.refusal)

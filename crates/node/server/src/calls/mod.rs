@@ -95,9 +95,7 @@ pub(super) async fn call(
         | ServerCall::ExecuteForWatch(..)
         | ServerCall::ExecuteForProxy(_)
         | ServerCall::ExecuteForDns(..) => prepared_query::call(&home, call, &caller).await,
-        ServerCall::NameConflicts => Ok(CallOutcome::NameConflicts(
-            settings.wan.iter().flat_map(|(pool, _)| pool.name_conflicts()).collect(),
-        )),
+        ServerCall::NameConflicts => Ok(CallOutcome::NameConflicts(settings.name_conflicts())),
         ServerCall::Report(prefix) => {
             let rights = rights.await.ok();
             Ok(CallOutcome::Report(copies::status::report(server, &prefix, rights.as_ref())))

@@ -3,7 +3,7 @@
 use std::sync::{Arc, OnceLock, Weak};
 
 use tokio::sync::{mpsc, oneshot};
-use tribune_client_agent::federation::Federation;
+use tribune_client_agent::federation::{Federation, NameConflict};
 use tribune_cluster::server_call::CallOutcome;
 use tribune_gossip_driver::PoolHandle;
 use tribune_gossip_driver::keys::PoolKeys;
@@ -40,6 +40,11 @@ impl CallSettings {
     /// None until the agent has started, and once it stops.
     pub(crate) fn federation(&self) -> Option<Arc<Federation>> {
         self.federation.get()?.upgrade()
+    }
+
+    /// The names of datacenters that several clusters in the WAN pool use.
+    pub(crate) fn name_conflicts(&self) -> Vec<NameConflict> {
+        self.wan.as_ref().map(|(pool, _)| pool.name_conflicts()).unwrap_or_default()
     }
 }
 

@@ -12,11 +12,11 @@ use tribune_state::connect::PairCalls;
 
 /// The pairs are sorted by destination.
 pub(super) fn troubled(view: &View, pairs: &[PairCalls]) -> TroubledCalls {
-    let by_destination = pairs.chunk_by(|one, next| one.destination == next.destination);
-    TroubledCalls {
-        failing: by_destination.flat_map(|callers| failing(view, callers)).collect(),
-        denied: pairs.iter().filter_map(denied).collect(),
+    let mut failing_calls = Vec::new();
+    for callers in pairs.chunk_by(|one, next| one.destination == next.destination) {
+        failing_calls.append(&mut failing(view, callers));
     }
+    TroubledCalls { failing: failing_calls, denied: pairs.iter().filter_map(denied).collect() }
 }
 
 /// All `callers` have the same destination.

@@ -217,7 +217,7 @@ fn disk_fault(health: DiskHealth) -> Option<DiskFault> {
 fn federation(server: &Server) -> FederationFacts {
     let probes = lock(&server.profile.calls.diagnosis.probes).clone();
     let other = |name: String| OtherDatacenter { probe: probes.get(&name).copied(), name };
-    let conflicts = server.profile.calls.wan.iter().flat_map(|(pool, _)| pool.name_conflicts());
+    let conflicts = server.profile.calls.name_conflicts().into_iter();
     FederationFacts {
         others: probes::other_datacenters(server).into_iter().map(other).collect(),
         shared_names: conflicts.map(|name| (name.datacenter.clone(), name.to_string())).collect(),

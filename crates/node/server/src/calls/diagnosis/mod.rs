@@ -95,7 +95,9 @@ async fn fresh_round(server: &Server) -> Result<Arc<Round>, ClusterError> {
 pub async fn keep_diagnosing(server: &Server, registry: &Registry) {
     let state = server.profile.calls.diagnosis.clone();
     registry.compute(move |gauges| {
-        gauges.extend(state.whole.load().iter().flat_map(|diagnosis| gauges_of(diagnosis)));
+        if let Some(diagnosis) = &*state.whole.load() {
+            gauges.extend(gauges_of(diagnosis));
+        }
     });
     let make_rounds = async {
         let mut leader_changes = server.watch_leader();

@@ -41,9 +41,9 @@ pub(super) async fn run(server: &Server) {
 
 /// Those with a server that has not left.
 pub(super) fn other_datacenters(server: &Server) -> BTreeSet<String> {
-    let pools = server.profile.calls.wan.iter();
-    let members = pools.flat_map(|(pool, _)| pool.members_outside(&server.profile.datacenter));
-    members.filter_map(|member| member.tags.get("dc").map(str::to_owned)).collect_set()
+    let Some((pool, _)) = &server.profile.calls.wan else { return BTreeSet::new() };
+    let members = pool.members_outside(&server.profile.datacenter);
+    members.iter().filter_map(|member| member.tags.get("dc").map(str::to_owned)).collect_set()
 }
 
 async fn probe(server: &Server, name: String) {
