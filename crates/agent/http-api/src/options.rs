@@ -214,29 +214,14 @@ pub fn parse_u64(text: &str) -> Option<u64> {
 
 #[cfg(test)]
 mod tests {
-    use std::net::Ipv4Addr;
-    use std::sync::Arc;
-
     use bytes::Bytes;
     use hyper::Method;
     use tribune_fixtures::config;
-    use tribune_http_server::body::RequestBody;
-    use tribune_http_server::memory::Transfer;
 
     use super::*;
 
     fn parsed(query: &str) -> Result<Options, HttpError> {
-        let call = Call {
-            notes: Default::default(),
-            caller: Default::default(),
-            method: Method::GET,
-            rest: Vec::new(),
-            query: query.to_owned(),
-            params: Params::parse(query),
-            headers: HeaderMap::new(),
-            body: RequestBody::Whole(Bytes::new()),
-            transfer: Arc::new(Transfer::new(Ipv4Addr::LOCALHOST.into())),
-        };
+        let call = Call::in_process(Method::GET, query, Bytes::new());
         Options::parse(&call, &config(""))
     }
 

@@ -153,8 +153,7 @@ fn refuse_unknown(call: &Call, known: &[&'static str], ignored: &[&str]) -> Resu
 
 #[cfg(test)]
 mod tests {
-    use tribune_http_server::body::RequestBody;
-    use tribune_http_server::memory::Transfer;
+    use bytes::Bytes;
 
     use super::*;
 
@@ -175,20 +174,7 @@ mod tests {
             (Method::GET, "/v1/kv/", "diff=0&history=false&stale=false", Some("diff=0")),
             (Method::GET, "/v1/kv/", "stale=false", Some("stale=false")),
         ] {
-            let (rest, headers, caller, notes, body) = Default::default();
-            let (params, body) = (Params::parse(query), RequestBody::Whole(body));
-            let transfer = Transfer::new([127, 0, 0, 1].into()).into();
-            let mut call = Call {
-                method,
-                rest,
-                query: query.into(),
-                params,
-                headers,
-                caller,
-                body,
-                notes,
-                transfer,
-            };
+            let mut call = Call::in_process(method, query, Bytes::new());
             let kept = check(pattern, &mut call).ok().map(|()| call.params.encode());
             assert_eq!(kept.as_deref(), expected, "{pattern}?{query}");
         }

@@ -5,16 +5,13 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use hyper::header::HeaderMap;
 use hyper::{Method, StatusCode as S};
 use serde_json::Value;
 use tribune_api::messages as m;
 use tribune_http_api::{Api, Call, HttpError};
 use tribune_http_endpoints::ROUTES;
 use tribune_http_server::Reply;
-use tribune_http_server::body::RequestBody;
 use tribune_http_server::memory::{MemoryBudget, SPEED_TIME_MIN, Transfer};
-use tribune_http_server::params::Params;
 use tribune_http_server::reply::ANSWERS_BYTES_MAX;
 
 use super::memory::{Agent, api, ask, parts, script, send};
@@ -451,17 +448,7 @@ async fn a_long_answer_counts_until_its_client_has_read_it() {
 
 #[test]
 fn long_requests_are_recognised_by_route_and_parameters() {
-    let call = |query: &str| Call {
-        notes: Default::default(),
-        caller: Default::default(),
-        method: Method::GET,
-        rest: Vec::new(),
-        query: query.to_owned(),
-        params: Params::parse(query),
-        headers: HeaderMap::new(),
-        body: RequestBody::Whole(Bytes::new()),
-        transfer: Arc::new(Transfer::new(std::net::Ipv4Addr::LOCALHOST.into())),
-    };
+    let call = |query: &str| Call::in_process(Method::GET, query, Bytes::new());
     for (pattern, query, expected) in [
         ("/v1/health/service/", "", false),
         ("/v1/health/service/", "tag=a", false),
