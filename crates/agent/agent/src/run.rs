@@ -22,6 +22,7 @@ use tribune_config::{
 use tribune_http_api::api::lifecycle::{Lifecycle, LongWork, RELOADS_MAX};
 use tribune_http_api::api::parts::{AgentParts, Membership, Monitoring, Security};
 use tribune_http_api::audit_sessions::audit_session_ends;
+use tribune_http_api::silent_proxies::announce_silent_proxies;
 use tribune_http_api::{Api, ApiHandle};
 use tribune_http_endpoints::{ROUTES, event};
 use tribune_local_services::{CatalogAccess, Local};
@@ -32,7 +33,6 @@ use tribune_membership::self_registration::{Build, CONSUL_VERSION, TRIBUNE_VERSI
 use tribune_membership::wan_pool::WanPool;
 use tribune_membership::{LanPool, own_cluster};
 use tribune_metrics::Registry;
-use tribune_operations::mesh::silent_proxies::announce_silent_proxies;
 use tribune_replica::agents::CERTIFICATE_END;
 use tribune_server::mesh::{roots, upkeep};
 use tribune_server::{DataDir, Identity, Server};

@@ -22,6 +22,7 @@ pub mod options;
 pub mod read_both;
 pub mod relay;
 pub mod route;
+pub mod silent_proxies;
 pub mod ui;
 
 pub use self::api::Api;

@@ -9,6 +9,7 @@ use tribune_api::time::GoTime;
 use tribune_cluster::{ClusterError, Read, Signal, SignalOutcome};
 use tribune_http_api::meta::mark_filtered;
 use tribune_http_api::options::Options;
+use tribune_http_api::silent_proxies::Announcements;
 use tribune_http_api::{Api, Call, HttpError, access};
 use tribune_http_server::Reply;
 use tribune_mesh_model::intention::Verdict;
@@ -19,7 +20,6 @@ use tribune_mesh_model::traffic::{
 use tribune_mesh_model::{EntryTables, WILDCARD};
 use tribune_mesh_rules::chain::speaks_tcp;
 use tribune_mesh_rules::intention::{self, Intention, IntentionIndex};
-use tribune_operations::mesh::silent_proxies::Announcements;
 use tribune_ordering::CollectOrdered as _;
 use tribune_sorted::{SortedMap, SortedSet};
 use tribune_state::acl::{Resource, RowFilter};

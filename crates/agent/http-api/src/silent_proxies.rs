@@ -10,12 +10,13 @@ use std::time::Duration;
 use ring::digest::{Context, SHA256};
 use tokio::time::sleep;
 use tribune_gossip::Member;
-use tribune_http_api::Api;
 use tribune_local_services::Local;
 use tribune_mesh_model::traffic::Reporting;
 use tribune_replica::agents::SILENT_PROXIES;
 use tribune_sorted::SortedSet;
 use tribune_state::catalog::{CheckRow, CheckStatus, Instance, SERF_HEALTH};
+
+use crate::Api;
 
 /// The changes within this time cause one message of gossip.
 const ANNOUNCE_INTERVAL: Duration = Duration::from_secs(2);
