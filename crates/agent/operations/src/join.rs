@@ -44,7 +44,7 @@ pub async fn reach(name: &str, port: u16) -> Result<SocketAddr, ReachError> {
 }
 
 /// The first address that accepts a connection, or else the first failure, if there is one.
-async fn first_reachable(addresses: Vec<SocketAddr>) -> Result<SocketAddr, Option<ReachError>> {
+pub async fn first_reachable(addresses: Vec<SocketAddr>) -> Result<SocketAddr, Option<ReachError>> {
     let deadline = Instant::now() + REACH_TIME_MAX;
     let mut failure = None;
     for address in addresses {
@@ -61,26 +61,4 @@ async fn first_reachable(addresses: Vec<SocketAddr>) -> Result<SocketAddr, Optio
 fn has_port(name: &str) -> bool {
     name.rsplit_once(':')
         .is_some_and(|(host, port)| !host.contains(':') && parse_u64(port).is_some())
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[tokio::test]
-    async fn a_failed_join_returns_the_reason() {
-        let why = async |name| reach(name, 8301).await.unwrap_err().to_string();
-        assert_eq!(why("").await, "Failed to resolve : lookup : no such host");
-        let refused = "dial tcp 127.0.0.1:1: connect: connection refused";
-        let refused = messages::join_failed("127.0.0.1:1", refused);
-        assert_eq!(why("127.0.0.1:1").await, refused);
-    }
-
-    #[tokio::test]
-    async fn a_join_tries_each_address_of_a_name() {
-        let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
-        let open = listener.local_addr().unwrap();
-        let closed = SocketAddr::new(std::net::Ipv6Addr::LOCALHOST.into(), open.port());
-        assert_eq!(first_reachable(vec![closed, open]).await.unwrap(), open);
-    }
 }

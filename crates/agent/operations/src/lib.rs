@@ -15,4 +15,4 @@ pub mod mesh;
 pub mod prepared_query;
 pub mod session;
 pub mod txn;
-mod validation;
+pub mod validation;

@@ -120,16 +120,3 @@ pub fn parse_id(text: &str) -> Option<SessionId> {
     const HYPHENATED_BYTES: usize = 36;
     (text.len() == HYPHENATED_BYTES).then(|| text.parse().ok().map(SessionId)).flatten()
 }
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn only_hyphenated_ids_are_valid() {
-        assert!(parse_id("00000000-0000-0000-0000-000000000001").is_some());
-        for text in ["notauuid", "", "00000000000000000000000000000001"] {
-            assert!(parse_id(text).is_none(), "{text}");
-        }
-    }
-}
