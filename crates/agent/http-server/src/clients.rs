@@ -55,32 +55,11 @@ impl Drop for Slot {
 }
 
 /// The response to a client with too many connections.
-const TOO_MANY_CONNECTIONS: &str = "HTTP/1.1 429 Too Many Requests\r\n\
+pub const TOO_MANY_CONNECTIONS: &str = "HTTP/1.1 429 Too Many Requests\r\n\
     Content-Type: text/plain\r\nConnection: close\r\n\r\n\
     too many connections from this address: reuse them, or raise http_max_conns_per_client\n";
 
 /// The response when all clients together have too many connections.
-const TOO_MANY_IN_ALL: &str = "HTTP/1.1 503 Service Unavailable\r\n\
+pub const TOO_MANY_IN_ALL: &str = "HTTP/1.1 503 Service Unavailable\r\n\
     Content-Type: text/plain\r\nConnection: close\r\nRetry-After: 1\r\n\r\n\
     too many connections in total: the agent cannot open more files (ulimit -n)\n";
-
-#[cfg(test)]
-mod tests {
-    use std::net::Ipv4Addr;
-
-    use super::*;
-
-    #[test]
-    fn slots_are_counted_per_client_and_in_total_and_released() {
-        let (clients, all) = (Arc::new(Clients::default()), Arc::new(Semaphore::new(3)));
-        let address = |last| IpAddr::from(Ipv4Addr::new(127, 0, 0, last));
-        let take = |last| clients.take(address(last), 2, &all);
-        let first = take(1).unwrap();
-        let _second = take(1).unwrap();
-        assert_eq!(take(1).unwrap_err(), TOO_MANY_CONNECTIONS);
-        let _third = take(2).unwrap();
-        assert_eq!(take(2).unwrap_err(), TOO_MANY_IN_ALL);
-        drop(first);
-        assert!(take(1).is_ok());
-    }
-}

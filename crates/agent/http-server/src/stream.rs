@@ -170,7 +170,11 @@ impl Heads {
         Heads { budget, bytes_max, bytes: 0, requests: 0, reservation: None }
     }
 
-    fn take(&mut self, bytes: usize, transfer: &Arc<Transfer>) -> io::Result<()> {
+    /// Counts bytes that have arrived, and reserves memory if they belong to a long head.
+    ///
+    /// # Errors
+    /// If the budget has no room for the head.
+    pub fn take(&mut self, bytes: usize, transfer: &Arc<Transfer>) -> io::Result<()> {
         // Most clients send a head at once, and nothing more until the answer.
         if transfer.requests() != self.requests {
             (self.bytes, self.requests) = (0, transfer.requests());
@@ -254,25 +258,5 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for ClientStream<S> {
     ) -> Poll<io::Result<usize>> {
         let polled = poll_write_parts(&mut self.stream, context, slices);
         self.wrote(polled, context)
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn short_heads_of_one_connection_are_not_added_up() {
-        let mut heads = Heads::new(MemoryBudget::new(HEADS_BYTES_MAX), 128 << 10);
-        let transfer = Arc::new(Transfer::new([127, 0, 0, 1].into()));
-        for _ in 0..10 {
-            heads.take(HEAD_BYTES_FREE, &transfer).unwrap();
-            assert!(heads.reservation.is_none());
-            transfer.request_begins();
-            transfer.request_ends();
-        }
-        heads.take(HEAD_BYTES_FREE, &transfer).unwrap();
-        heads.take(1, &transfer).unwrap();
-        assert!(heads.reservation.is_some());
     }
 }

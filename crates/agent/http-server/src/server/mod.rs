@@ -3,7 +3,7 @@
 //! connection without a request needs a task and a socket, but no buffer.
 
 mod exchange;
-mod repoll;
+pub mod repoll;
 
 use std::future::Future;
 use std::net::SocketAddr;
@@ -129,8 +129,9 @@ impl<S: Service> Server<S> {
         }
     }
 
+    /// Serves one accepted connection, unless it exceeds a limit.
     /// The steps before the connection is idle are boxed: an idle one should not hold their memory.
-    async fn connection(self: Arc<Self>, socket: Socket, tls: Option<Tls>, client: SocketAddr) {
+    pub async fn connection(self: Arc<Self>, socket: Socket, tls: Option<Tls>, client: SocketAddr) {
         let per_client_max = self.service.connections_per_client_max();
         let _slot = match self.clients.take(client.ip(), per_client_max, &self.limits.connections) {
             Ok(slot) => slot,
@@ -252,6 +253,3 @@ async fn refuse(mut stream: impl Stream, answer: &str) {
 const HEAD_TOO_SLOW: &str = "HTTP/1.1 408 Request Timeout\r\n\
     Content-Type: text/plain\r\nConnection: close\r\n\r\n\
     the request headers must arrive within 10 seconds of the first byte\n";
-
-#[cfg(test)]
-mod tests;

@@ -9,7 +9,7 @@ use std::sync::atomic::Ordering::SeqCst;
 use std::task::{Context, Poll, Wake, Waker};
 
 /// A busy connection lets other tasks run after this many polls.
-const POLLS_MAX: usize = 3;
+pub const POLLS_MAX: usize = 3;
 
 struct Wakeups {
     task: Waker,
@@ -49,27 +49,4 @@ pub async fn run<F: Future + Unpin>(mut future: F) -> F::Output {
         Poll::Pending
     })
     .await
-}
-
-#[cfg(test)]
-mod tests {
-    use futures_util::FutureExt as _;
-
-    use super::*;
-
-    fn waking_itself(mut times: usize) -> impl Future<Output = ()> + Unpin {
-        poll_fn(move |context| {
-            let Some(left) = times.checked_sub(1) else { return Poll::Ready(()) };
-            times = left;
-            context.waker().wake_by_ref();
-            Poll::Pending
-        })
-    }
-
-    #[tokio::test]
-    async fn a_future_that_keeps_waking_itself_yields_and_still_ends() {
-        assert!(run(waking_itself(POLLS_MAX - 1)).now_or_never().is_some());
-        assert!(run(waking_itself(POLLS_MAX)).now_or_never().is_none());
-        run(waking_itself(100)).await;
-    }
 }

@@ -1,16 +1,27 @@
 //! Connections from the client's side. Tests of limits use real sockets; tests of timeouts use
 //! pipes in memory and tokio's paused clock.
 
-use futures_util::{StreamExt as _, stream};
-use tokio::io::DuplexStream;
-use tokio::net::{TcpListener, TcpStream, UnixListener, UnixStream};
-use tokio::time::Instant;
+use std::sync::Arc;
+use std::time::Duration;
 
-use super::super::body::{BODIES_BYTES_MAX, IncomingBody, RequestBody, too_large};
-use super::super::memory::SPEED_TIME_MIN;
-use super::super::reply::{Reply, TYPE_TEXT};
-use super::super::stream::WRITE_STALL_MAX;
-use super::*;
+use bytes::Bytes;
+use futures_util::{StreamExt as _, stream};
+use hyper::body::Incoming;
+use hyper::{Request, Response};
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, DuplexStream};
+use tokio::net::{TcpListener, TcpStream, UnixListener, UnixStream};
+use tokio::sync::Semaphore;
+use tokio::time::Instant;
+use tokio_util::sync::CancellationToken;
+use tribune_http_server::body::{BODIES_BYTES_MAX, IncomingBody, RequestBody, too_large};
+use tribune_http_server::listen::Socket;
+use tribune_http_server::memory::{MemoryBudget, SPEED_TIME_MIN, Transfer};
+use tribune_http_server::reply::{Reply, ReplyBody, TYPE_TEXT};
+use tribune_http_server::server::{CONNECTIONS_MAX, HEAD_TIME_MAX};
+use tribune_http_server::stream::WRITE_STALL_MAX;
+use tribune_http_server::{HangUp, Listener, Server, ServerLimits, Service};
+
+use crate::pipe::Pipe;
 
 /// The longest body that is echoed.
 const BODY_BYTES_MAX: usize = 512 << 10;
@@ -26,12 +37,10 @@ impl Default for Echo {
     }
 }
 
-impl Default for ServerLimits {
-    fn default() -> Self {
-        ServerLimits {
-            header_bytes_max: tribune_config::rules::HEADER_BYTES_DEFAULT,
-            connections: Arc::new(Semaphore::new(CONNECTIONS_MAX)),
-        }
+fn default_limits() -> ServerLimits {
+    ServerLimits {
+        header_bytes_max: tribune_config::rules::HEADER_BYTES_DEFAULT,
+        connections: Arc::new(Semaphore::new(CONNECTIONS_MAX)),
     }
 }
 
@@ -132,7 +141,7 @@ async fn answer(stream: &mut TcpStream, request: &str) -> String {
 
 #[tokio::test]
 async fn a_connection_serves_several_requests() {
-    let (address, shutdown) = started(ServerLimits::default()).await;
+    let (address, shutdown) = started(default_limits()).await;
     let mut stream = TcpStream::connect(address).await.unwrap();
     for path in ["/a", "/b"] {
         let text = answer(&mut stream, &format!("GET {path} HTTP/1.1\r\nHost: x\r\n\r\n")).await;
@@ -143,7 +152,7 @@ async fn a_connection_serves_several_requests() {
 
 #[tokio::test]
 async fn no_target_of_a_connection_needs_to_be_escaped() {
-    let (address, shutdown) = started(ServerLimits::default()).await;
+    let (address, shutdown) = started(default_limits()).await;
     for (target, seen) in
         [("/a?f=b>\"1\"", "/a?f=b%3E%221%22"), ("/a?f=b", "/a?f=b"), ("/<", "/%3C")]
     {
@@ -169,7 +178,7 @@ async fn no_target_of_a_connection_needs_to_be_escaped() {
 
 #[tokio::test]
 async fn a_service_can_hang_up_without_an_answer() {
-    let (address, shutdown) = started(ServerLimits::default()).await;
+    let (address, shutdown) = started(default_limits()).await;
     let mut stream = TcpStream::connect(address).await.unwrap();
     assert_eq!(answer(&mut stream, "GET /hang-up HTTP/1.1\r\nHost: x\r\n\r\n").await, "");
     shutdown.cancel();
@@ -178,7 +187,7 @@ async fn a_service_can_hang_up_without_an_answer() {
 #[tokio::test]
 async fn a_connection_above_the_limit_gets_429_until_another_closes() {
     let echo = Echo { connections_per_client_max: 1, ..Echo::default() };
-    let (address, shutdown) = started_with(echo, ServerLimits::default()).await;
+    let (address, shutdown) = started_with(echo, default_limits()).await;
     let request = "GET /a HTTP/1.1\r\nHost: x\r\n\r\n";
     let mut first = TcpStream::connect(address).await.unwrap();
     assert!(answer(&mut first, request).await.starts_with("HTTP/1.1 200"));
@@ -199,7 +208,7 @@ async fn a_connection_above_the_limit_gets_429_until_another_closes() {
 
 #[tokio::test]
 async fn a_head_above_the_limit_is_refused() {
-    let limits = ServerLimits { header_bytes_max: 8192, ..ServerLimits::default() };
+    let limits = ServerLimits { header_bytes_max: 8192, ..default_limits() };
     let (address, shutdown) = started(limits).await;
     let mut stream = TcpStream::connect(address).await.unwrap();
     let long = "x".repeat(9000);
@@ -210,7 +219,7 @@ async fn a_head_above_the_limit_is_refused() {
 
 #[tokio::test]
 async fn shutting_down_ends_idle_connections() {
-    let (address, shutdown) = started(ServerLimits::default()).await;
+    let (address, shutdown) = started(default_limits()).await;
     let mut stream = TcpStream::connect(address).await.unwrap();
     answer(&mut stream, "GET /a HTTP/1.1\r\nHost: x\r\n\r\n").await;
     shutdown.cancel();
@@ -223,7 +232,7 @@ async fn a_unix_socket_is_served_like_a_port() {
     let _ = std::fs::remove_file(&path);
     let listener = UnixListener::bind(&path).unwrap();
     let shutdown = CancellationToken::new();
-    let server = Server::new(Arc::new(Echo::default()), ServerLimits::default(), shutdown.clone());
+    let server = Server::new(Arc::new(Echo::default()), default_limits(), shutdown.clone());
     tokio::spawn(server.run(Listener::Unix(listener)));
     let mut stream = UnixStream::connect(&path).await.unwrap();
     let ask = "GET /a HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n";
@@ -235,12 +244,6 @@ async fn a_unix_socket_is_served_like_a_port() {
     shutdown.cancel();
 }
 
-impl Stream for DuplexStream {
-    async fn bytes_came(&self) -> bool {
-        true
-    }
-}
-
 /// A connection in memory, with a buffer of this size in each direction.
 fn piped(bytes: usize) -> (DuplexStream, tokio::task::JoinHandle<()>) {
     piped_to(Arc::default(), bytes)
@@ -248,9 +251,9 @@ fn piped(bytes: usize) -> (DuplexStream, tokio::task::JoinHandle<()>) {
 
 fn piped_to(echo: Arc<Echo>, bytes: usize) -> (DuplexStream, tokio::task::JoinHandle<()>) {
     let (near, far) = tokio::io::duplex(bytes);
-    let server = Server::new(echo, ServerLimits::default(), CancellationToken::new());
+    let server = Server::new(echo, default_limits(), CancellationToken::new());
     let client = std::net::SocketAddr::from(([127, 0, 0, 1], 1));
-    (near, tokio::spawn(async move { server.keep(far, client, None).await }))
+    (near, tokio::spawn(async move { server.keep(Pipe(far), client, None).await }))
 }
 
 async fn rest_of(stream: &mut DuplexStream) -> String {
@@ -423,7 +426,7 @@ async fn an_idle_connection_needs_little_memory() {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap();
     let shutdown = CancellationToken::new();
-    let server = Server::new(Arc::new(Echo::default()), ServerLimits::default(), shutdown);
+    let server = Server::new(Arc::new(Echo::default()), default_limits(), shutdown);
     let (_client, accepted) = tokio::join!(TcpStream::connect(address), listener.accept());
     let (stream, client) = accepted.unwrap();
     let connection = server.connection(Socket::Left(stream), None, client);
