@@ -124,7 +124,8 @@ macro_rules! endpoint {
     };
 }
 
-const ENDPOINTS: [(&str, [&str; 3]); 8] = [
+/// The catalog routes whose requests, successes and errors are counted.
+pub const ENDPOINTS: [(&str, [&str; 3]); 8] = [
     endpoint!("/v1/catalog/register", "catalog_register"),
     endpoint!("/v1/catalog/deregister", "catalog_deregister"),
     endpoint!("/v1/catalog/datacenters", "catalog_datacenters"),
@@ -135,7 +136,8 @@ const ENDPOINTS: [(&str, [&str; 3]); 8] = [
     endpoint!("/v1/catalog/node-services/", "catalog_node_service_list"),
 ];
 
-const SERVICES: [(&str, [&str; 2]); 4] = [
+/// The routes that count requests by service, and those that find no instance.
+pub const SERVICES: [(&str, [&str; 2]); 4] = [
     ("/v1/catalog/service/", ["catalog.service.query", "catalog.service.not-found"]),
     ("/v1/catalog/connect/", ["catalog.connect.query", "catalog.connect.not-found"]),
     ("/v1/health/service/", ["health.service.query", "health.service.not-found"]),
@@ -144,8 +146,6 @@ const SERVICES: [(&str, [&str; 2]); 4] = [
 
 #[cfg(test)]
 mod tests {
-    use tribune_http_endpoints::ROUTES;
-
     use super::*;
 
     #[test]
@@ -157,38 +157,5 @@ mod tests {
         ] {
             assert_eq!(label(pattern), expected);
         }
-    }
-
-    #[test]
-    fn every_pattern_counted_is_one_of_the_routes() {
-        let counted = ENDPOINTS.iter().map(|row| row.0).chain(SERVICES.iter().map(|row| row.0));
-        for pattern in counted {
-            assert!(ROUTES.iter().any(|route| route.pattern == pattern), "{pattern}");
-        }
-    }
-
-    #[test]
-    fn a_request_is_timed_and_a_service_that_is_not_there_is_counted() {
-        let registry = Registry::new();
-        let metrics = HttpMetrics::new(&registry, "node1", ROUTES.iter().map(|it| it.pattern));
-        let route = ROUTES.iter().position(|r| r.pattern == "/v1/catalog/service/").unwrap();
-        let reply = Reply::encoded(bytes::Bytes::from_static(b"[]"));
-        metrics.answered(route, &Method::GET, &reply, Duration::from_millis(3));
-        metrics.count_service_read(route, "web", &reply);
-        let snapshot = registry.snapshot();
-        let sample = &snapshot.samples[0];
-        assert_eq!((sample.name, sample.total_sum), ("api.http", 3.0));
-        assert_eq!(sample.labels[1].1, "v1.catalog.service._");
-        let moved: Vec<_> =
-            snapshot.counters.iter().filter(|c| c.total_sum > 0.0).map(|c| c.name).collect();
-        assert_eq!(
-            moved,
-            [
-                "catalog.service.not-found",
-                "catalog.service.query",
-                "client.api.catalog_service_nodes",
-                "client.api.success.catalog_service_nodes",
-            ]
-        );
     }
 }

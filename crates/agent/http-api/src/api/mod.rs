@@ -7,7 +7,7 @@ pub mod cached_reads;
 pub mod events;
 pub mod fragments;
 pub mod lifecycle;
-mod metrics;
+pub mod metrics;
 pub mod parts;
 pub mod relays;
 pub mod reports;

@@ -16,6 +16,7 @@ mod feed;
 mod fields;
 mod logged;
 mod memory;
+mod metrics;
 mod operations;
 mod problems;
 mod reads;
