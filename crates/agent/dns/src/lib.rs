@@ -23,11 +23,11 @@ mod source;
 mod wire;
 mod zones;
 
-use std::collections::BTreeSet;
 use std::net::IpAddr;
 
 use tribune_config::RuntimeConfig;
 use tribune_config::runtime::UDP_ANSWERS_MAX;
+use tribune_sorted::SortedSet;
 
 pub use self::forward::{Forward, Forwarder};
 use self::lookup::Found;
@@ -78,7 +78,7 @@ pub enum Response {
 /// What a response waits for.
 #[derive(Debug)]
 pub struct Missing {
-    needs: BTreeSet<Need>,
+    needs: SortedSet<Need>,
     /// True if they only add to an answer that is of use without them.
     is_optional: bool,
     /// The address in the request's client subnet.

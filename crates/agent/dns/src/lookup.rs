@@ -1,8 +1,7 @@
 //! Decides who answers a question: the agent, a recursor, or nobody until servers were asked.
 
-use std::collections::BTreeSet;
-
 use tracing::debug;
+use tribune_sorted::SortedSet;
 
 use super::finder::{Finder, Findings};
 use super::question::{Lookup, local_name};
@@ -24,7 +23,7 @@ pub enum Found {
     /// domain.
     Forward(Option<(Reply, Name)>),
     /// Nobody yet: the agent must first ask servers.
-    Missing { needs: BTreeSet<Need>, is_optional: bool },
+    Missing { needs: SortedSet<Need>, is_optional: bool },
 }
 
 /// Looks a request up.

@@ -3,7 +3,7 @@
 //!
 //! Invariant: a proxy counts as reporting only if its agent has said so.
 
-use std::collections::{BTreeSet, HashMap};
+use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -44,7 +44,7 @@ impl SilentProxies {
         }
         let checks = local.checks();
         let down = checks.values().filter(|check| shows_proxy_down(check));
-        let down = BTreeSet::from_iter(down.map(|check| check.service_id.as_str()));
+        let down: SortedSet<&str> = down.map(|check| check.service_id.as_str()).collect();
         let is_silent = |id: &&str| !reporting.contains(*id) && !down.contains(id);
         Some(SilentProxies::new(
             node_id,

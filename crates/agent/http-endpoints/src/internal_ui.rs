@@ -1,7 +1,7 @@
 //! `/v1/internal/ui/`: summaries of the catalog for Consul's UI.
 //! Invariant: reads of peers are empty.
 
-use std::collections::{BTreeSet, HashMap};
+use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -14,7 +14,7 @@ use tribune_api::{internal as wire, messages};
 use tribune_http_api::api::fragments::Piece;
 use tribune_http_api::{Api, Call, HttpError, convert, lookup, options};
 use tribune_http_server::Reply;
-use tribune_sorted::SortedMap;
+use tribune_sorted::{SortedMap, SortedSet};
 use tribune_state::catalog::{CheckRow, CheckStatus, Instance, NodeInfo};
 use tribune_state::filter::{INSTANCE, NODE_INFO};
 use tribune_state::{NodeName, query};
@@ -100,7 +100,7 @@ pub fn summaries(found: &[Instance], datacenter: &str) -> Vec<wire::ServiceSumma
 }
 
 fn summary(instances: &[&Instance], proxies: &[&Instance]) -> wire::ServiceSummary {
-    let texts = |set: BTreeSet<&str>| set.into_iter().map(str::to_owned).collect::<Vec<_>>();
+    let texts = |set: SortedSet<&str>| set.into_iter().map(str::to_owned).collect::<Vec<_>>();
     let some = |list: Vec<String>| (!list.is_empty()).then_some(list);
     let services = || instances.iter().map(|instance| &instance.service);
     let tags =

@@ -1,6 +1,6 @@
 //! The result of a lookup, apart from its records.
 
-use std::collections::BTreeSet;
+use tribune_sorted::SortedSet;
 
 use crate::record_sets::Basis;
 use crate::server_answers::Need;
@@ -10,9 +10,9 @@ use crate::wire::Name;
 #[derive(Default)]
 pub struct Findings {
     /// The reply is of no use until these are fetched.
-    pub needs: BTreeSet<Need>,
+    pub needs: SortedSet<Need>,
     /// These only add the addresses of SRV targets.
-    pub optional_needs: BTreeSet<Need>,
+    pub optional_needs: SortedSet<Need>,
     /// True if nobody knows the answer, because servers are silent.
     pub has_failed: bool,
     /// The name outside the domain to which the answer's alias leads.

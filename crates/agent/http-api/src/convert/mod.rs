@@ -11,6 +11,7 @@ use tribune_api::health::{HealthCheck, HealthCheckDefinition};
 use tribune_api::proxy::ConnectProxy;
 use tribune_api::session::{ServiceCheck, Session};
 use tribune_api::time::GoTime;
+use tribune_ordering::CollectOrdered as _;
 use tribune_pki::key_id;
 use tribune_state::catalog::{CheckRow, ServiceRow};
 use tribune_state::connect::PublicCaRoot;
@@ -97,7 +98,7 @@ pub fn kind_of(definition: &HealthCheckDefinition) -> &'static str {
 /// Source: Consul 2.1 documentation, "Catalog HTTP API", `node-meta`.
 pub fn node_meta<'a>(pairs: impl Iterator<Item = &'a str>) -> TextMap {
     let pairs = pairs.map(|pair| pair.split_once(':').unwrap_or((pair, "")));
-    pairs.map(|(name, value)| (name.to_owned(), value.to_owned())).collect()
+    pairs.map(|(name, value)| (name.to_owned(), value.to_owned())).collect_map()
 }
 
 #[cfg(test)]

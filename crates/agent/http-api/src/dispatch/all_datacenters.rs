@@ -2,7 +2,7 @@
 //!
 //! Invariant: a datacenter is either in the response or in the header that names the missing ones.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -19,6 +19,7 @@ use tribune_client_agent::federation::ALL_WAIT_MAX;
 use tribune_cluster::ClusterError;
 use tribune_http_server::Reply;
 use tribune_http_server::body::RequestBody;
+use tribune_ordering::Order as _;
 
 use crate::meta::{KNOWN_LEADER, LAST_CONTACT, Meta};
 use crate::options::Options;
@@ -173,11 +174,15 @@ fn index(reply: &Result<Reply, HttpError>) -> Option<u64> {
 
 fn merge(shape: Shape, bodies: &[(String, Bytes)], layout: Layout) -> serde_json::Result<Reply> {
     if shape == Shape::Services {
-        let mut all = BTreeMap::<String, BTreeSet<String>>::new();
+        let mut all = BTreeMap::<String, Vec<String>>::new();
         for (_, body) in bodies {
             for (name, tags) in serde_json::from_slice::<BTreeMap<String, Vec<String>>>(body)? {
                 all.entry(name).or_default().extend(tags);
             }
+        }
+        for tags in all.values_mut() {
+            tags.order();
+            tags.dedup();
         }
         return Ok(Reply::json(&all, layout));
     }

@@ -15,7 +15,7 @@ use tribune_http_api::{Api, Call, HttpError, json_body, options};
 use tribune_http_server::Reply;
 use tribune_http_server::mux::clean;
 use tribune_http_server::params::is_printable;
-use tribune_ordering::Order as _;
+use tribune_ordering::{CollectOrdered as _, Order as _};
 use tribune_state::catalog::{Catalog, CatalogQuery};
 use tribune_state::filter::{Filter, NODE};
 use tribune_state::history::Trial;
@@ -241,9 +241,9 @@ impl Steps {
         }
         let (mut steps, mut taken) = (Vec::new(), 0);
         for count in self.percents.iter().map(|percent| (nodes.len() * percent).div_ceil(100)) {
-            steps.extend(
-                (count > taken).then(|| nodes.iter().take(count).skip(taken).cloned().collect()),
-            );
+            if count > taken {
+                steps.push(nodes.iter().take(count).skip(taken).cloned().collect_set());
+            }
             taken = count;
         }
         Ok(RolloutPlan { steps, hold_ms: self.hold_ms, timeout_ms: self.timeout_ms })

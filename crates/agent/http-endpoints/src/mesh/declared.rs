@@ -9,7 +9,9 @@ use tribune_mesh_model::{EntryTables, ProxyKind, Registration, WILDCARD, kind};
 use tribune_mesh_rules::chain::with_dependants;
 use tribune_mesh_rules::gateway::wildcard_services;
 use tribune_mesh_rules::plan::{self, PlanInputs};
+use tribune_ordering::CollectOrdered as _;
 use tribune_sorted::{SortedMap, SortedSet};
+use tribune_state::ServiceName;
 use tribune_state::catalog::{Instance, Neighbourhood, ServiceRow};
 use tribune_state::listing::is_sidecar;
 
@@ -151,7 +153,8 @@ pub(super) fn needed_for(entries: &EntryTables, service: &str) -> Option<Neighbo
     if gateways.any(|row| row.name.eq_ignore_ascii_case(service) && row.links_to(WILDCARD)) {
         return None;
     }
-    let services = Selection::new(entries, service).ways.into_iter().map(Into::into).collect();
+    let ways = Selection::new(entries, service).ways;
+    let services = ways.into_iter().map(ServiceName::from).collect_set();
     Some(Neighbourhood { services, has_callers: true })
 }
 

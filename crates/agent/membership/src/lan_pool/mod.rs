@@ -130,7 +130,9 @@ impl LanPool {
             let (name, address) = (name.as_str().into(), SocketAddr::new(advertise, 0));
             let description = NodeDescription { name, address, tags, versions: VERSIONS }.into();
             let own_member = Member { description, status: MemberStatus::Alive };
-            (None, watch::channel([(own_member.name.clone(), own_member)].into()).1)
+            let mut members = Members::new();
+            members.insert(own_member.name.clone(), own_member);
+            (None, watch::channel(members).1)
         };
         Ok(LanPool {
             data_dir: config.role.data_dir.clone().filter(|_| !config.dev && gossip.is_some()),
