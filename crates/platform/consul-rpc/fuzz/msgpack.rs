@@ -4,9 +4,9 @@
 #![no_main]
 
 #[expect(dead_code, reason = "only the methods use some of it")]
-#[path = "../src/msgpack/mod.rs"]
+#[path = "../../consul-wire/src/msgpack/mod.rs"]
 mod msgpack;
-#[path = "../src/msgpack/properties.rs"]
+#[path = "../tests/calls/properties.rs"]
 mod properties;
 
 libfuzzer_sys::fuzz_target!(|bytes: &[u8]| properties::check(bytes));

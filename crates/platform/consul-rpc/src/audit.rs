@@ -6,12 +6,13 @@
 
 use hyper::StatusCode;
 use tribune_cluster::Pending;
+use tribune_consul_wire::error::PERMISSION_DENIED;
+use tribune_consul_wire::{Reply, RpcError};
 use tribune_http_api::AuditedRequest;
 use tribune_http_api::audit_notes::AuditNotes;
 use tribune_state::acl::Denial;
 
-use crate::error::PERMISSION_DENIED;
-use crate::{Context, Reply, RpcError};
+use crate::Context;
 
 /// Without an audit log it does nothing. If it is dropped early, the verdict is `unknown`.
 #[derive(Default)]

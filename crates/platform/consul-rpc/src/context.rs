@@ -6,6 +6,10 @@ use std::sync::Arc;
 use bytes::Bytes;
 use tribune_cluster::shared_answer::{Rows, SharedAnswer};
 use tribune_cluster::{Consistency, Read, Write, WriteNote};
+use tribune_consul_wire::memory::count_shared;
+use tribune_consul_wire::msgpack::CodecError;
+use tribune_consul_wire::options::CallOptions;
+use tribune_consul_wire::{QueryMeta, Reply, RpcError};
 use tribune_http_api::Api;
 use tribune_http_api::options::Options;
 use tribune_pki::Purpose;
@@ -13,11 +17,6 @@ use tribune_state::acl::Need;
 use tribune_state::filter::{Filter, Model};
 use tribune_state::query::TypedQuery;
 use tribune_state::{Caller, Query, Rights, Source};
-
-use crate::memory::count_shared;
-use crate::msgpack::CodecError;
-use crate::options::CallOptions;
-use crate::{QueryMeta, Reply, RpcError};
 
 /// Encodes the fields of a reply. It is boxed, so that the functions that run it are compiled once.
 type Encode = Box<dyn FnOnce() -> Result<Bytes, RpcError> + Send>;

@@ -11,6 +11,9 @@ use bytes::Bytes;
 use tokio::time::{Instant, sleep, timeout};
 use tribune_api::duration::GoDuration;
 use tribune_cluster::{ClusterError, Consistency};
+use tribune_consul_wire::memory::count_arguments;
+use tribune_consul_wire::options::CallOptions;
+use tribune_consul_wire::{Reply, RpcError};
 use tribune_http_api::Api;
 use tribune_http_api::options::other_datacenter;
 use tribune_http_server::body::BODY_BYTES_FREE;
@@ -19,11 +22,9 @@ use tribune_pki::Purpose;
 use tribune_state::Caller;
 use tribune_state::acl::SECRET_BYTES_MAX;
 
-use crate::memory::count_arguments;
 use crate::methods::TABLES;
-use crate::options::CallOptions;
 use crate::table::{Method, MethodKind, Work};
-use crate::{Context, Peer, Reply, RpcError};
+use crate::{Context, Peer};
 
 /// The only method for an agent that has no certificate yet.
 const SIGN_CERTIFICATE: &str = "AutoEncrypt.Sign";
@@ -39,6 +40,11 @@ const NO_LEADER: RpcError = RpcError::NoLeader { cause: None };
 static METHODS: LazyLock<HashMap<&str, &Method>> = LazyLock::new(|| {
     TABLES.iter().copied().flatten().map(|method| (method.name, method)).collect()
 });
+
+/// The names of all methods, such as `KVS.Get`.
+pub fn method_names() -> impl Iterator<Item = &'static str> {
+    TABLES.iter().copied().flatten().map(|method| method.name)
+}
 
 /// A call of a known method.
 pub struct Request {
@@ -201,7 +207,7 @@ fn find(name: &str, peer: &Peer) -> Result<&'static Method, RpcError> {
         return Ok(method);
     }
     let service = |name| str::split(name, '.').next();
-    let has_service = is_allowed && METHODS.keys().any(|known| service(known) == service(name));
+    let has_service = is_allowed && method_names().any(|known| service(known) == service(name));
     let name = name.to_owned();
     Err(if has_service { RpcError::UnknownMethod(name) } else { RpcError::UnknownService(name) })
 }

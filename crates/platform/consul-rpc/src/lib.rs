@@ -1,4 +1,4 @@
-//! Serves Consul's client agents on the server port, in the protocol of Consul's servers.
+//! Serves Consul's client agents on the server port, in the protocol of `consul-wire`.
 //!
 //! Each method becomes a command or a query of the cluster, or a request to a route of the HTTP
 //! API. A new method is a function below `methods/`, and a row in the table of its noun.
@@ -9,19 +9,12 @@
 mod audit;
 mod context;
 mod dispatch;
-mod error;
-mod memory;
 mod methods;
-mod msgpack;
-mod options;
 mod port;
-mod reply;
 mod route;
 mod table;
-#[cfg(test)]
-mod testing;
 
-use self::context::{Context, Peer};
-use self::error::RpcError;
+use self::context::Context;
+pub use self::context::Peer;
+pub use self::dispatch::{Request, method_names};
 pub use self::port::serve;
-use self::reply::{QueryMeta, Reply};

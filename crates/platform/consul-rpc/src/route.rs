@@ -10,16 +10,16 @@ use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tribune_api::duration::GoDuration;
-use tribune_api::messages;
 use tribune_auth::agent_tokens::AgentAccess;
 use tribune_cluster::{Consistency, Pending};
 use tribune_config::RuntimeConfig;
+use tribune_consul_wire::{QueryMeta, RpcError};
 use tribune_http_api::meta::{FILTERED, INDEX, KNOWN_LEADER, LAST_CONTACT, Meta};
-use tribune_http_api::{Api, Call, HttpError};
+use tribune_http_api::{Api, Call};
 use tribune_http_server::body::RequestBody;
 use tribune_http_server::memory::Transfer;
 
-use crate::{Context, QueryMeta, RpcError};
+use crate::Context;
 
 /// A request that is being put together.
 pub struct RouteRequest<'a> {
@@ -120,22 +120,12 @@ impl RouteResponse {
     }
 
     /// # Errors
-    /// The error of the route, unless it has succeeded. An agent repeats a write after it only if
-    /// standby has refused that.
+    /// The error of the route, unless it has succeeded.
     pub fn check(&self) -> Result<(), RpcError> {
         if self.status().is_success() {
             return Ok(());
         }
-        let text = String::from_utf8_lossy(&self.reply.body).into_owned();
-        let error = HttpError { cause: self.reply.cause, ..HttpError::new(self.status(), text) };
-        Err(match RpcError::from(error) {
-            RpcError::NoLeader { .. } if self.is_write => RpcError::Unconfirmed,
-            // An agent finds these words anywhere, also where an error quotes another.
-            RpcError::Failed(text) if self.is_write => {
-                RpcError::Failed(text.replace(messages::NO_LEADER, "the cluster has no leader"))
-            }
-            error => error,
-        })
+        Err(RpcError::of_route(&self.reply, self.is_write))
     }
 
     /// # Errors
@@ -176,28 +166,4 @@ fn without_own_settings(home: &Api) -> Arc<Api> {
         api.config = Arc::new(config);
     }
     Arc::new(api)
-}
-
-#[cfg(test)]
-mod tests {
-    use tribune_cluster::ClusterError;
-
-    use super::*;
-
-    fn error_of(error: impl Into<HttpError>, is_write: bool) -> RpcError {
-        RouteResponse { reply: error.into().into(), is_write }.check().unwrap_err()
-    }
-
-    #[test]
-    fn a_write_that_may_be_applied_is_not_repeated() {
-        let quoting = HttpError::internal(format!("failed to restore: {}", ClusterError::NoLeader));
-        let lost = [ClusterError::LeadershipLost, ClusterError::NoLeader, ClusterError::Stopping];
-        for error in lost.map(HttpError::from).into_iter().chain([quoting]) {
-            let text = error_of(error, true).to_string();
-            assert!(!text.contains(messages::NO_LEADER), "{text}");
-        }
-        assert_eq!(error_of(ClusterError::LeadershipLost, true), RpcError::LeadershipLost);
-        assert_eq!(error_of(ClusterError::Standby, true), RpcError::Standby);
-        assert_eq!(error_of(ClusterError::NoLeader, false), RpcError::NoLeader { cause: None });
-    }
 }

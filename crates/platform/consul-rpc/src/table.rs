@@ -1,9 +1,10 @@
 //! One row of the table of methods: its name, what it does to the state, and its function.
 
 use tribune_cluster::Pending;
+use tribune_consul_wire::msgpack::CodecError;
+use tribune_consul_wire::{Reply, RpcError};
 
-use crate::msgpack::CodecError;
-use crate::{Context, Reply, RpcError};
+use crate::Context;
 
 pub type PendingReply = Pending<'static, Result<Reply, RpcError>>;
 
@@ -39,7 +40,8 @@ macro_rules! method {
             name: $name,
             kind: $crate::table::MethodKind::$kind,
             handler: |context, arguments| {
-                let (arguments, items_bytes) = $crate::msgpack::decode_counted(arguments)?;
+                let (arguments, items_bytes) =
+                    tribune_consul_wire::msgpack::decode_counted(arguments)?;
                 let reply = Box::pin($function(context, arguments));
                 Ok($crate::table::Work { reply, items_bytes })
             },

@@ -17,17 +17,18 @@ use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt as _, ReadHalf, WriteHalf};
 use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio::time::timeout;
 use tokio_util::task::TaskTracker;
+use tribune_consul_wire::memory::count_reply;
+use tribune_consul_wire::messages::{MessageReader, invalid};
+use tribune_consul_wire::warnings::Warning;
+use tribune_consul_wire::{Reply, RpcError, msgpack};
 use tribune_http_server::body::BODY_BYTES_FREE;
 use tribune_http_server::memory::SPEED_BYTES_MIN;
 use tribune_membership::served_agents::ServedConnection;
 use tribune_pki::Purpose;
 
 use super::Port;
-use super::messages::{MessageReader, invalid};
-use super::warnings::Warning;
+use crate::Peer;
 use crate::dispatch::Request;
-use crate::memory::count_reply;
-use crate::{Peer, Reply, RpcError, msgpack};
 
 /// A header has only the name of a method and a number.
 const HEADER_BYTES_MAX: usize = 256;

@@ -4,12 +4,8 @@
 //! connection ends when a reload forbids it, and its calls end with it.
 
 mod calls;
-mod messages;
 mod multiplex;
 mod snapshot;
-mod socket;
-mod streams;
-mod warnings;
 
 use std::collections::HashMap;
 use std::io;
@@ -22,14 +18,14 @@ use tokio::task::JoinSet;
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 use tribune_base::task::{Task, boxed};
+use tribune_consul_wire::streams::StreamLimits;
+use tribune_consul_wire::warnings::{Warning, Warnings};
 use tribune_http_api::ApiHandle;
 use tribune_http_server::memory::MemoryBudget;
 use tribune_metrics::count_as_f64;
 use tribune_rpc::{ConsulConnection, ConsulProtocol, consul_node_at};
 use tribune_server::Server;
 
-use self::streams::StreamLimits;
-use self::warnings::{Warning, Warnings};
 use crate::Peer;
 
 /// The most connections of Consul's agents to one server. Others must use another server.

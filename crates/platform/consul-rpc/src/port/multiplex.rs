@@ -17,13 +17,13 @@ use tokio::time::sleep;
 use tokio_util::compat::FuturesAsyncReadCompatExt as _;
 use tokio_util::task::AbortOnDropHandle;
 use tribune_base::task::boxed;
+use tribune_consul_wire::socket::Socket;
+use tribune_consul_wire::streams::{ADDRESS_STREAMS_MAX, StreamPermit};
+use tribune_consul_wire::warnings::Warning;
 use tribune_rpc::Stream;
 
 use super::Port;
 use super::calls::{self, Connection};
-use super::socket::Socket;
-use super::streams::{ADDRESS_STREAMS_MAX, StreamPermit};
-use super::warnings::Warning;
 use crate::Peer;
 
 /// An agent sends a ping every 30 seconds. A connection that is silent for a whole interval ends.

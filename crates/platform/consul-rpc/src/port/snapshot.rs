@@ -13,14 +13,15 @@ use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt as _};
 use tokio::sync::mpsc;
 use tokio::time::timeout;
+use tribune_consul_wire::messages::{MessageReader, SILENCE_MAX, invalid};
+use tribune_consul_wire::options::CallOptions;
+use tribune_consul_wire::{QueryMeta, RpcError, msgpack};
 use tribune_http_server::body::{BODY_BYTES_FREE, RequestBody};
 use tribune_rpc::Stream;
 
 use super::Port;
-use super::messages::{MessageReader, SILENCE_MAX, invalid};
-use crate::options::CallOptions;
 use crate::route::{RouteRequest, RouteResponse};
-use crate::{Peer, QueryMeta, RpcError, dispatch, msgpack};
+use crate::{Peer, dispatch};
 
 const SAVE: u8 = 0;
 const RESTORE: u8 = 1;

@@ -5,10 +5,11 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use tribune_api::acl::{AuthMethod, BindingRule, Policy, Role, Token};
 use tribune_api::decode::{Unknown, decode};
+use tribune_consul_wire::reply::Field;
+use tribune_consul_wire::{Reply, RpcError};
 
-use crate::reply::Field;
+use crate::Context;
 use crate::route::{RouteRequest, RouteResponse};
-use crate::{Context, Reply, RpcError};
 
 /// A kind of row: its routes, and the fields of the replies that contain it.
 pub(super) trait Noun: Default + Serialize + DeserializeOwned + Send + Sync {

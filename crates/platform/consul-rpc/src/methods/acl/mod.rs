@@ -2,28 +2,29 @@
 //!
 //! Source: recordings of a Consul 1.8.7 client agent and its server, for each route of `acl/`.
 
-mod legacy_rules;
 mod manage;
 mod resolve;
-#[cfg(test)]
-mod tests;
 
 use hyper::{Method as Verb, StatusCode};
 use serde::{Deserialize, Serialize};
-use tribune_api::acl::{AuthMethod, BindingRule, Bootstrap, Login, Policy, Role, Token};
+use tribune_api::acl::{
+    AuthMethod, BindingRule, Bootstrap, Credential, Login, Policy, Role, Token,
+};
 use tribune_api::time::GoTime;
+use tribune_cluster::Consistency;
+use tribune_consul_wire::error::PERMISSION_DENIED;
+use tribune_consul_wire::{Reply, RpcError, legacy_rules};
 use tribune_state::acl::Denial;
 
-use crate::error::PERMISSION_DENIED;
+use crate::Context;
 use crate::route::RouteRequest;
 use crate::table::{Method, method};
-use crate::{Context, Reply, RpcError};
 
 pub(super) static METHODS: &[Method] = &[
     method!(Read, "ACL.TokenRead", resolve::token),
     method!(Read, "ACL.RoleResolve", resolve::roles),
     method!(Read, "ACL.PolicyResolve", resolve::policies),
-    method!(LongRead, "ACL.GetPolicy", legacy_rules::of_token),
+    method!(LongRead, "ACL.GetPolicy", rules_of_token),
     method!(LongRead, "ACL.TokenList", manage::list::<Token>),
     method!(Write, "ACL.TokenSet", manage::set_token),
     method!(Write, "ACL.TokenClone", manage::clone_token),
@@ -49,6 +50,19 @@ pub(super) static METHODS: &[Method] = &[
     method!(Write, "ACL.Logout", logout),
     method!(Read, "ACL.ReplicationStatus", replication),
 ];
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct TokenSecret {
+    #[serde(rename = "ACL")]
+    secret: Credential,
+}
+
+async fn rules_of_token(context: Context, token: TokenSecret) -> Result<Reply, RpcError> {
+    let caller = token.secret.expose().into();
+    let rights = context.api.cluster.rights(caller, Consistency::Default).await?;
+    legacy_rules::reply(&rights, context.home.config.security.acl_token_ttl)
+}
 
 async fn bootstrap(context: Context, sent: Bootstrap) -> Result<Reply, RpcError> {
     let request = RouteRequest::new(&context, Verb::PUT, "/v1/acl/bootstrap").json(&sent)?;

@@ -14,6 +14,7 @@ use serde::{Deserialize, Serialize};
 use tribune_api::acl::{Credential, Link, Policy, Role, Token};
 use tribune_api::decode::{Unknown, from_value};
 use tribune_cluster::{Consistency, Read};
+use tribune_consul_wire::{QueryMeta, Reply, RpcError};
 use tribune_http_api::{Api, HttpError};
 use tribune_http_server::reply::ErrorCause;
 use tribune_ordering::CollectOrdered as _;
@@ -24,8 +25,8 @@ use tribune_state::acl::{
 use tribune_state::secret::HIDDEN;
 use tribune_state::{Caller, Rights, Source, query};
 
+use crate::Context;
 use crate::route::RouteRequest;
-use crate::{Context, QueryMeta, Reply, RpcError};
 
 /// The most roles or policies in one call. Each costs a read.
 const IDS_MAX: usize = 10_000;

@@ -5,11 +5,12 @@
 
 use serde::Serialize;
 use tribune_api::connect::CaRoots;
+use tribune_consul_wire::{QueryMeta, Reply, RpcError};
 
 use super::connect_ca::current_roots;
 use super::connect_ca::sign::{IssuedCertificate, SignArguments, agent_certificate};
+use crate::Context;
 use crate::table::{Method, method};
-use crate::{Context, QueryMeta, Reply, RpcError};
 
 pub(super) static METHODS: &[Method] = &[method!(Write, "AutoEncrypt.Sign", sign)];
 

@@ -2,8 +2,6 @@
 
 pub(super) mod request;
 pub(super) mod rows;
-#[cfg(test)]
-mod tests;
 
 use std::sync::Arc;
 
@@ -12,6 +10,8 @@ use tribune_api::catalog::{
     CatalogDeregistration, CatalogRegistration, Node, NodeServiceList, NodeServices,
 };
 use tribune_cluster::Write;
+use tribune_consul_wire::reply::{field, list_field};
+use tribune_consul_wire::{Reply, RpcError};
 use tribune_gossip::Member;
 use tribune_operations::catalog::{agent_registration, checked_registration, deregistration};
 use tribune_ordering::CollectOrdered as _;
@@ -20,10 +20,9 @@ use tribune_state::filter::{NODE, NODE_SERVICE, SERVICE_NODE};
 use tribune_state::{Command, Outcome, Source, query};
 
 use self::request::{CatalogRequest, without_rows};
+use crate::Context;
 use crate::audit::Audit;
-use crate::reply::{field, list_field};
 use crate::table::{Method, method};
-use crate::{Context, Reply, RpcError};
 
 pub(super) static METHODS: &[Method] = &[
     method!(Write, "Catalog.Register", register),

@@ -5,6 +5,9 @@ use serde::Deserialize;
 use tribune_api::catalog::TextMap;
 use tribune_api::messages;
 use tribune_cluster::shared_answer::Rows;
+use tribune_consul_wire::error::MUST_PROVIDE_SERVICE;
+use tribune_consul_wire::msgpack::CodecError;
+use tribune_consul_wire::{Reply, RpcError};
 use tribune_operations::catalog::limit_tags;
 use tribune_state::catalog::{Catalog, CatalogQuery, ServiceRead};
 use tribune_state::filter::Model;
@@ -12,9 +15,7 @@ use tribune_state::ids::is_same_datacenter;
 use tribune_state::query::{self, TypedQuery};
 use tribune_state::{NodeName, Query, Source};
 
-use crate::error::MUST_PROVIDE_SERVICE;
-use crate::msgpack::CodecError;
-use crate::{Context, Reply, RpcError};
+use crate::Context;
 
 /// The fields of all these reads. Each method gets only some of them.
 ///

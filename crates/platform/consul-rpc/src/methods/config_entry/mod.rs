@@ -4,8 +4,6 @@
 //! Invariant: a reply has only entries of the kind that the agent has named, and no private key.
 
 mod resolve;
-#[cfg(test)]
-mod tests;
 
 use std::sync::Arc;
 
@@ -13,16 +11,17 @@ use bytes::Bytes;
 use hyper::Method as HttpMethod;
 use serde::{Deserialize, Serialize};
 use tribune_archive::{EntryRequest, put_entry};
+use tribune_consul_wire::msgpack::{self, CodecError, RawBytes};
+use tribune_consul_wire::{Reply, RpcError};
 use tribune_mesh_model::entry::{DecodeError, Entry, EntryKind as _, InlineCertificate, read_row};
 use tribune_mesh_model::{EntryRow, codec, kind};
 use tribune_operations::mesh::defaults::{DEFAULTS, matching_defaults};
 use tribune_state::config_entry::EntryQuery;
 use tribune_state::query;
 
-use crate::msgpack::{self, CodecError, RawBytes};
+use crate::Context;
 use crate::route::{RouteRequest, RouteResponse};
 use crate::table::{Method, method};
-use crate::{Context, Reply, RpcError};
 
 pub(super) static METHODS: &[Method] = &[
     method!(Read, "ConfigEntry.Get", get),

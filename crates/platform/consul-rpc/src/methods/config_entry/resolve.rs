@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 use tribune_api::proxy::{ConnectProxy, Expose, MeshGateway, Upstream};
+use tribune_consul_wire::{Reply, RpcError, msgpack};
 use tribune_mesh_model::settings::RawConfig;
 use tribune_mesh_model::{EntryRow, EntryTables};
 use tribune_mesh_rules::plan::with_defaults;
@@ -14,8 +15,8 @@ use tribune_state::acl::Resource;
 use tribune_state::config_entry::EntryQuery;
 use tribune_state::query;
 
+use crate::Context;
 use crate::methods::catalog::rows::numbers_as_floats;
-use crate::{Context, Reply, RpcError, msgpack};
 
 /// More upstreams than a machine has ports to spare for.
 const UPSTREAMS_MAX: usize = 10_000;

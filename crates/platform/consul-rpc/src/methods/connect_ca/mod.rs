@@ -3,19 +3,18 @@
 //! Invariant: no reply has a private key, not even one that an operator has configured.
 
 pub(super) mod sign;
-#[cfg(test)]
-mod tests;
 
 use hyper::Method as HttpMethod;
 use serde::{Deserialize, Serialize};
 use tribune_api::connect::CaRoots;
 use tribune_api::schema::is_same_field;
+use tribune_consul_wire::{QueryMeta, Reply, RpcError, msgpack};
 use tribune_http_api::HttpError;
 use tribune_operations::mesh::ca::{CaConfiguration, StoredRoots};
 
+use crate::Context;
 use crate::route::RouteRequest;
 use crate::table::{Method, method};
-use crate::{Context, QueryMeta, Reply, RpcError, msgpack};
 
 pub(super) static METHODS: &[Method] = &[
     method!(Read, "ConnectCA.Roots", roots),

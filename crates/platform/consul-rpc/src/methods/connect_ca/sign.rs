@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 use tribune_api::time::GoTime;
 use tribune_cluster::server_call::{CallOutcome, LeafRequest, ServerCall};
 use tribune_cluster::{ClusterError, Write};
+use tribune_consul_wire::{Reply, RpcError};
 use tribune_http_api::HttpError;
 use tribune_mesh_control::ControlError;
 use tribune_mesh_control::leaves::{self, Signature};
@@ -20,7 +21,7 @@ use tribune_state::system::SystemCommand;
 use tribune_state::{Caller, Command, Index};
 
 use super::current_roots;
-use crate::{Context, Reply, RpcError};
+use crate::Context;
 
 /// Every agent's certificate has this name, and no gateway's does.
 const LOCALHOST: &str = "localhost";

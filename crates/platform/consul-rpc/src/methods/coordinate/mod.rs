@@ -2,13 +2,14 @@
 
 use serde::Deserialize;
 use tribune_api::coordinate::CoordinateEntry;
+use tribune_consul_wire::reply::list_field;
+use tribune_consul_wire::{Reply, RpcError};
 use tribune_operations::coordinate::{datacenter_maps, enabled, entry, store};
 use tribune_state::coordinate::CoordinateQuery;
 use tribune_state::query;
 
-use crate::reply::list_field;
+use crate::Context;
 use crate::table::{Method, method};
-use crate::{Context, Reply, RpcError};
 
 pub(super) static METHODS: &[Method] = &[
     method!(Write, "Coordinate.Update", update),

@@ -23,9 +23,9 @@ pub(super) struct ChainRow {
     protocol: String,
     service_meta: StringMap,
     start_node: String,
-    #[serde(serialize_with = "crate::reply::as_map")]
+    #[serde(serialize_with = "tribune_consul_wire::reply::as_map")]
     nodes: Vec<(String, ChainNode)>,
-    #[serde(serialize_with = "crate::reply::as_map")]
+    #[serde(serialize_with = "tribune_consul_wire::reply::as_map")]
     targets: Vec<(String, ChainTarget)>,
     #[serde(rename = "AutoVirtualIPs")]
     auto_virtual_ips: Option<Vec<String>>,

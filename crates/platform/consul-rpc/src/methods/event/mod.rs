@@ -5,13 +5,14 @@ use serde::Deserialize;
 use tribune_api::catalog::TextMap;
 use tribune_cluster::server_call::ServerCall;
 use tribune_cluster::{ClusterError, Consistency};
+use tribune_consul_wire::{Reply, RpcError};
 use tribune_gossip::{CONSUL_EVENT_PREFIX, EVENT_BYTES_MAX};
 use tribune_http_api::meta::Meta;
 use tribune_state::acl::Resource;
 
+use crate::Context;
 use crate::audit::Audit;
 use crate::table::{Method, method};
-use crate::{Context, Reply, RpcError};
 
 pub(super) static METHODS: &[Method] = &[method!(Write, "Internal.EventFire", fire)];
 

@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 use tribune_api::catalog::{Node, NodeService};
 use tribune_api::health::HealthCheck;
 use tribune_cluster::shared_answer::ANSWER_BYTES_MAX;
+use tribune_consul_wire::{Reply, RpcError, msgpack};
 use tribune_http_api::HttpError;
 use tribune_http_api::options::Options;
 use tribune_http_api::read_both::{Both, read_both};
@@ -20,8 +21,8 @@ use tribune_state::config_entry::EntryQuery;
 use tribune_state::{Rights, query};
 
 use super::catalog::rows;
+use crate::Context;
 use crate::table::{Method, method};
-use crate::{Context, Reply, RpcError, msgpack};
 
 pub(super) static METHODS: &[Method] = &[
     method!(LongRead, "Catalog.GatewayServices", services),
@@ -143,41 +144,4 @@ fn links(
         Ok(())
     };
     linked_services(rights, entries, catalog, gateway, &mut take)
-}
-
-#[cfg(test)]
-mod tests {
-    use serde_json::json;
-
-    use crate::testing::TestServer;
-
-    #[tokio::test]
-    async fn a_new_service_wakes_a_gateway_with_a_wildcard() {
-        let server = TestServer::start("").await;
-        let services = json!([{ "Name": "*" }, { "Name": "absent", "SNI": "a.example" }]);
-        let entry = json!({ "Kind": "terminating-gateway", "Name": "out", "Services": services });
-        server.http("PUT /v1/config", &entry.to_string()).await;
-        let mut arguments = json!({ "ServiceName": "out" });
-        let before = server.call("Catalog.GatewayServices", &arguments).await.unwrap();
-        assert_eq!(before["Services"][0]["SNI"], "a.example");
-
-        let node = r#"{"Node": "n", "Address": "10.0.0.1", "Service": {"Service": "ext"}}"#;
-        arguments["MinQueryIndex"] = before["Index"].clone();
-        let watch = async {
-            loop {
-                let reply = server.call("Catalog.GatewayServices", &arguments).await.unwrap();
-                if reply["Services"] != before["Services"] {
-                    return reply;
-                }
-                arguments["MinQueryIndex"] = reply["Index"].clone();
-            }
-        };
-        let (after, _) = tokio::join!(watch, server.http("PUT /v1/catalog/register", node));
-        assert_eq!(after["Services"][1]["Service"]["Name"], "ext");
-
-        let arguments = json!({ "ServiceName": "out" });
-        let dump = server.call("Internal.GatewayServiceDump", &arguments).await.unwrap();
-        assert!(dump["Dump"][0]["Node"].is_null());
-        assert_eq!(dump["Dump"][1]["Node"]["Node"], "n");
-    }
 }

@@ -4,6 +4,9 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use tribune_api::health::HealthCheck;
+use tribune_consul_wire::msgpack::CodecError;
+use tribune_consul_wire::reply::list_field;
+use tribune_consul_wire::{Reply, RpcError};
 use tribune_state::acl::Resource;
 use tribune_state::catalog::{CheckRow, Consumer, Instance, ServiceRead};
 use tribune_state::filter::{CHECK, INSTANCE};
@@ -11,10 +14,8 @@ use tribune_state::query;
 
 use super::catalog::request::{CatalogRequest, HealthFilter, without_rows};
 use super::catalog::rows;
-use crate::msgpack::CodecError;
-use crate::reply::list_field;
+use crate::Context;
 use crate::table::{Method, method};
-use crate::{Context, Reply, RpcError};
 
 pub(super) static METHODS: &[Method] = &[
     method!(Read, "Health.ServiceNodes", instances),

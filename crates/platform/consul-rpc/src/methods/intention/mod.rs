@@ -4,8 +4,6 @@
 
 mod restriction;
 mod rows;
-#[cfg(test)]
-mod tests;
 
 use std::sync::Arc;
 
@@ -13,6 +11,8 @@ use bytes::Bytes;
 use hyper::Method as HttpMethod;
 use serde::{Deserialize, Serialize};
 use tribune_cluster::Consistency;
+use tribune_consul_wire::msgpack::{self, CodecError};
+use tribune_consul_wire::{Reply, RpcError};
 use tribune_http_api::HttpError;
 use tribune_mesh_model::intention::ApiIntention;
 use tribune_mesh_model::{EntryRow, EntryTables};
@@ -23,10 +23,9 @@ use tribune_state::config_entry::EntryQuery;
 use tribune_state::{Rights, query};
 
 use self::rows::IntentionRow;
-use crate::msgpack::{self, CodecError};
+use crate::Context;
 use crate::route::{RouteRequest, RouteResponse};
 use crate::table::{Method, method};
-use crate::{Context, Reply, RpcError};
 
 pub(super) static METHODS: &[Method] = &[
     method!(Read, "Intention.Match", matches),

@@ -6,9 +6,10 @@ use hyper::Method;
 use serde::{Deserialize, Serialize};
 use tribune_api::acl::Credential;
 use tribune_api::operator::keys::{KeyringChange, PoolKeyring};
+use tribune_consul_wire::{Reply, RpcError};
 
+use crate::Context;
 use crate::route::RouteRequest;
-use crate::{Context, Reply, RpcError};
 
 #[derive(Default, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]

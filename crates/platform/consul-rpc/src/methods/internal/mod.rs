@@ -10,6 +10,8 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use tribune_api::catalog::{Node, NodeService, TextMap};
 use tribune_api::health::{CheckServiceNode, HealthCheck};
+use tribune_consul_wire::msgpack::{self, CodecError};
+use tribune_consul_wire::{Reply, RpcError};
 use tribune_operations::catalog::WAN_FEDERATION;
 use tribune_state::catalog::{Instance, NodeInfo};
 use tribune_state::filter::{INSTANCE, NODE_INFO};
@@ -17,9 +19,8 @@ use tribune_state::query;
 
 use super::catalog::request::{CatalogRequest, without_rows};
 use super::catalog::rows;
-use crate::msgpack::{self, CodecError};
+use crate::Context;
 use crate::table::{Method, method};
-use crate::{Context, Reply, RpcError};
 
 pub(super) static METHODS: &[Method] = &[
     method!(LongRead, "Internal.NodeDump", all_nodes),

@@ -1,22 +1,20 @@
 //! The methods `KVS.*`. Keys and values are bytes.
 
-#[cfg(test)]
-mod tests;
-
 use std::sync::Arc;
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use tribune_api::messages;
 use tribune_config::RuntimeConfig;
+use tribune_consul_wire::msgpack::{CodecError, RawBytes};
+use tribune_consul_wire::reply::list_field;
+use tribune_consul_wire::{Reply, RpcError};
 use tribune_state::kv::{KvCommand, KvRow, KvSet, key_complaint};
 use tribune_state::{Command, Index, Key, Outcome, query};
 
+use crate::Context;
 use crate::audit::Audit;
-use crate::msgpack::{CodecError, RawBytes};
-use crate::reply::list_field;
 use crate::table::{Method, method};
-use crate::{Context, Reply, RpcError};
 
 pub(super) static METHODS: &[Method] = &[
     method!(Write, "KVS.Apply", apply),

@@ -6,10 +6,11 @@ use hyper::Method;
 use serde::Serialize;
 use tribune_api::operator as wire;
 use tribune_api::time::GoTime;
+use tribune_consul_wire::{Reply, RpcError};
 use tribune_ordering::Order as _;
 
+use crate::Context;
 use crate::route::RouteRequest;
-use crate::{Context, Reply, RpcError};
 
 /// The numbers of a member's status in the gossip pool.
 const SERF_ALIVE: u8 = 1;
@@ -76,7 +77,7 @@ struct AutopilotState {
     healthy: bool,
     failure_tolerance: u64,
     /// By the ids of their nodes.
-    #[serde(serialize_with = "crate::reply::as_map")]
+    #[serde(serialize_with = "tribune_consul_wire::reply::as_map")]
     servers: Vec<(String, ServerState)>,
     leader: String,
     voters: Vec<String>,

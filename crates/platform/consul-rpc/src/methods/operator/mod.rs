@@ -9,10 +9,11 @@ use std::collections::BTreeMap;
 use hyper::Method as Verb;
 use serde::{Deserialize, Serialize};
 use tribune_api::operator::{AutopilotConfiguration, CatalogUsage, RaftConfiguration};
+use tribune_consul_wire::{Reply, RpcError};
 
+use crate::Context;
 use crate::route::RouteRequest;
 use crate::table::{Method, method};
-use crate::{Context, Reply, RpcError};
 
 pub(super) static METHODS: &[Method] = &[
     method!(Read, "Operator.RaftGetConfiguration", raft_configuration),

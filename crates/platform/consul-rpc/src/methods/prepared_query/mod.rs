@@ -3,6 +3,8 @@
 use serde::{Deserialize, Serialize};
 use tribune_api::health::CheckServiceNode;
 use tribune_api::prepared_query::{PreparedQuery, QueryDns};
+use tribune_consul_wire::reply::{field, list_field};
+use tribune_consul_wire::{QueryMeta, Reply, RpcError, msgpack};
 use tribune_http_api::meta::Meta;
 use tribune_operations::prepared_query::{
     DEFINITION_BYTES_MAX, definitions, meta_of, propose, run, store_new,
@@ -12,10 +14,9 @@ use tribune_state::prepared_query::{PreparedCommand, PreparedRead, PreparedRow};
 
 use super::catalog::request::QuerySource;
 use super::catalog::rows;
+use crate::Context;
 use crate::audit::Audit;
-use crate::reply::{field, list_field};
 use crate::table::{Method, method};
-use crate::{Context, QueryMeta, Reply, RpcError, msgpack};
 
 pub(super) static METHODS: &[Method] = &[
     method!(Write, "PreparedQuery.Apply", apply),

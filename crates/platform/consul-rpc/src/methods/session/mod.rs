@@ -6,6 +6,9 @@ use bytes::Bytes;
 use serde::Deserialize;
 use tribune_api::session::{LockDelay, Session, SessionCreate};
 use tribune_cluster::Consistency;
+use tribune_consul_wire::msgpack::CodecError;
+use tribune_consul_wire::reply::list_field;
+use tribune_consul_wire::{Reply, RpcError};
 use tribune_http_api::audit_notes::AuditNotes;
 use tribune_http_api::convert;
 use tribune_http_api::meta::Meta;
@@ -13,11 +16,9 @@ use tribune_operations::session::{begin, extend, parse_id};
 use tribune_state::session::{SessionCommand, SessionQuery, SessionRow};
 use tribune_state::{Command, Outcome, query};
 
+use crate::Context;
 use crate::audit::Audit;
-use crate::msgpack::CodecError;
-use crate::reply::list_field;
 use crate::table::{Method, method};
-use crate::{Context, Reply, RpcError};
 
 pub(super) static METHODS: &[Method] = &[
     method!(Write, "Session.Apply", apply),

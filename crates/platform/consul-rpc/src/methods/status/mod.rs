@@ -5,9 +5,10 @@ use std::time::Duration;
 use serde::Serialize;
 use tribune_api::duration::GoDuration;
 use tribune_cluster::Status;
+use tribune_consul_wire::{Reply, RpcError};
 
+use crate::Context;
 use crate::table::{Method, method};
-use crate::{Context, Reply, RpcError};
 
 pub(super) static METHODS: &[Method] = &[
     method!(Read, "Status.Ping", ping),

@@ -13,6 +13,9 @@ use tribune_api::messages;
 use tribune_api::txn::{CheckOp, KvOp, NodeOp, ServiceOp, TxnError, TxnOp};
 use tribune_cluster::shared_answer::ANSWER_BYTES_MAX;
 use tribune_cluster::{ClusterError, Read};
+use tribune_consul_wire::error::PERMISSION_DENIED;
+use tribune_consul_wire::msgpack::{self, CodecError, RawBytes};
+use tribune_consul_wire::{Reply, RpcError};
 use tribune_http_api::audit_notes::AuditNotes;
 use tribune_http_api::meta::Meta;
 use tribune_http_server::memory::Transfer;
@@ -25,11 +28,9 @@ use tribune_state::{Command, Outcome, query};
 
 use super::catalog::rows;
 use super::kv::KvEntry;
+use crate::Context;
 use crate::audit::Audit;
-use crate::error::PERMISSION_DENIED;
-use crate::msgpack::{self, CodecError, RawBytes};
 use crate::table::{Method, method};
-use crate::{Context, Reply, RpcError};
 
 pub(super) static METHODS: &[Method] =
     &[method!(Write, "Txn.Apply", apply), method!(Read, "Txn.Read", read)];

@@ -1,8 +1,9 @@
 //! Tests of the methods of the catalog and of health.
 
 use serde_json::{Value, json};
+use tribune_operations::catalog::agent_registration;
 
-use crate::testing::{ROOT_TOKEN, TestServer};
+use crate::server::{ROOT_TOKEN, TestServer};
 
 async fn register(server: &TestServer, node: &str, service: &Value, status: &str) {
     let check = json!({"CheckID": "check", "ServiceID": service["ID"], "Status": status});
@@ -108,7 +109,7 @@ fn an_agents_own_service_needs_a_valid_address_and_valid_metadata() {
     ] {
         service["Service"] = "web".into();
         let sent = json!({"Node": "a", "Address": "127.0.0.7", "Service": service});
-        let result = super::agent_registration(serde_json::from_value(sent).unwrap(), "dc1");
+        let result = agent_registration(serde_json::from_value(sent).unwrap(), "dc1");
         let text = result.map_or_else(|error| error.to_string(), |_| "accepted".to_owned());
         assert!(text.contains(expected), "{text:.200}");
     }

@@ -56,6 +56,21 @@ impl RpcError {
     pub fn failed(text: impl Into<String>) -> RpcError {
         RpcError::Failed(text.into())
     }
+
+    /// The error in the response of a route of the HTTP API. An agent repeats a write after it only
+    /// if standby has refused that write.
+    pub fn of_route(reply: &tribune_http_server::Reply, is_write: bool) -> RpcError {
+        let text = String::from_utf8_lossy(&reply.body).into_owned();
+        let error = HttpError { cause: reply.cause, ..HttpError::new(reply.status, text) };
+        match RpcError::from(error) {
+            RpcError::NoLeader { .. } if is_write => RpcError::Unconfirmed,
+            // An agent finds these words anywhere, also where an error quotes another.
+            RpcError::Failed(text) if is_write => {
+                RpcError::Failed(text.replace(messages::NO_LEADER, "the cluster has no leader"))
+            }
+            error => error,
+        }
+    }
 }
 
 impl From<HttpError> for RpcError {
@@ -94,5 +109,27 @@ impl From<Refusal> for RpcError {
 impl From<FilterError> for RpcError {
     fn from(error: FilterError) -> RpcError {
         HttpError::from(error).into()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn error_of(error: impl Into<HttpError>, is_write: bool) -> RpcError {
+        RpcError::of_route(&error.into().into(), is_write)
+    }
+
+    #[test]
+    fn a_write_that_may_be_applied_is_not_repeated() {
+        let quoting = HttpError::internal(format!("failed to restore: {}", ClusterError::NoLeader));
+        let lost = [ClusterError::LeadershipLost, ClusterError::NoLeader, ClusterError::Stopping];
+        for error in lost.map(HttpError::from).into_iter().chain([quoting]) {
+            let text = error_of(error, true).to_string();
+            assert!(!text.contains(messages::NO_LEADER), "{text}");
+        }
+        assert_eq!(error_of(ClusterError::LeadershipLost, true), RpcError::LeadershipLost);
+        assert_eq!(error_of(ClusterError::Standby, true), RpcError::Standby);
+        assert_eq!(error_of(ClusterError::NoLeader, false), RpcError::NoLeader { cause: None });
     }
 }

@@ -1,7 +1,8 @@
 //! The codec against recorded bytes, and against any bytes.
 
+use bytes::Bytes;
 use proptest::prelude::*;
-use serde::Deserialize;
+use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use tribune_api::acl::Variables;
 use tribune_api::duration::GoDuration;
@@ -9,10 +10,11 @@ use tribune_api::duration::json::as_text;
 use tribune_api::health::HealthCheck;
 use tribune_api::json::Base64;
 use tribune_api::time::GoTime;
+use tribune_consul_wire::msgpack::{CodecError, RawBytes, append, decode, decode_nonzero, encode};
+use tribune_consul_wire::options::CallOptions;
 
-use super::*;
-use crate::options::CallOptions;
-use crate::testing::{Packed, recordings, to_json};
+use crate::server::{Packed, to_json};
+use crate::{properties, recordings};
 
 #[derive(Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]

@@ -4,8 +4,8 @@ use serde_json::{Value, json};
 use tribune_archive::Row;
 use tribune_mesh_model::entry::Entry;
 
-use crate::testing::restores::restore;
-use crate::testing::{ROOT_TOKEN, TestServer};
+use crate::restores::restore;
+use crate::server::{ROOT_TOKEN, TestServer};
 
 fn match_of(side: &str, names: &[&str], token: &str) -> Value {
     let entries = Vec::from_iter(names.iter().map(|name| json!({ "Name": name })));

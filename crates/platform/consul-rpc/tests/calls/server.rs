@@ -1,9 +1,4 @@
-//! For tests: a real server that keeps its data in memory, and calls to it without a connection.
-
-mod budgets;
-mod malformed;
-pub mod recordings;
-pub mod restores;
+//! A real server that keeps its data in memory, and calls to it without a connection.
 
 use std::net::TcpListener;
 use std::sync::{Arc, OnceLock};
@@ -19,6 +14,10 @@ use tribune_auth::agent_tokens::AgentAccess;
 use tribune_auth::login::Logins;
 use tribune_cluster::{Cluster as _, Consistency};
 use tribune_config::RuntimeConfig;
+use tribune_consul_rpc::{Peer, Request};
+use tribune_consul_wire::msgpack::CodecError;
+use tribune_consul_wire::msgpack::scan::{Head, read_head};
+use tribune_consul_wire::{Reply, RpcError, msgpack};
 use tribune_http_api::api::lifecycle::{Lifecycle, LongWork};
 use tribune_http_api::api::parts::{AgentParts, Membership, Monitoring, Security};
 use tribune_http_api::{Api, Call};
@@ -35,10 +34,6 @@ use tribune_server::{
 use tribune_state::Caller;
 use tribune_state::level::LEVEL_MAX;
 use tribune_telemetry::Telemetry;
-
-use crate::msgpack::CodecError;
-use crate::msgpack::scan::{Head, read_head};
-use crate::{Peer, Reply, RpcError, dispatch, msgpack};
 
 /// The management token of [`TestServer::with_acl`].
 pub const ROOT_TOKEN: &str = "5c1d9e1e-6f0a-4b58-9c53-2f6f1b0e7a11";
@@ -111,7 +106,7 @@ impl TestServer {
         let address = ([127, 0, 0, 4], 40_000).into();
         let peer = Arc::new(Peer { address, purpose: Purpose::Requests });
         let arguments = msgpack::encode(arguments).unwrap();
-        let request = dispatch::Request::new(method, arguments, &peer)?;
+        let request = Request::new(method, arguments, &peer)?;
         request.answer(self.api.clone(), &peer).await
     }
 

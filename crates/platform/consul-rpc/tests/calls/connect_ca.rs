@@ -6,11 +6,11 @@ use std::time::Duration;
 use rcgen::{CertificateParams, KeyPair, SanType};
 use serde_json::{Value, json};
 use tokio::time::timeout;
+use tribune_consul_wire::RpcError;
 use tribune_http_api::Api;
 use tribune_pki::CertificateInfo;
 
-use crate::RpcError;
-use crate::testing::{ROOT_TOKEN, TestServer};
+use crate::server::{ROOT_TOKEN, TestServer};
 
 /// A name with `://` is a URI, in which `DOMAIN` stands for the trust domain.
 async fn sign(server: &TestServer, token: &str, names: &[&str]) -> Result<Value, RpcError> {

@@ -5,11 +5,11 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use serde_json::{Value, json};
+use tribune_consul_wire::{RpcError, msgpack};
 use tribune_http_server::memory::{MemoryBudget, Reservation, Transfer};
 use tribune_http_server::reply::ANSWERS_BYTES_MAX;
 
-use super::{ROOT_TOKEN, TestServer, to_json};
-use crate::{RpcError, msgpack};
+use crate::server::{ROOT_TOKEN, TestServer, to_json};
 
 fn take(budget: &Arc<MemoryBudget>, bytes: usize) -> Reservation {
     let mut reservation = budget.reservation(&Arc::new(Transfer::new([10, 0, 0, 1].into())));

@@ -17,10 +17,10 @@ const META_BYTES_MAX: usize = 128;
 /// One value, in two parts, so that many calls can share the second.
 #[derive(Clone, Debug)]
 pub struct Reply {
-    pub(crate) start: Vec<u8>,
-    pub(crate) rest: Bytes,
+    pub start: Vec<u8>,
+    pub rest: Bytes,
     /// True if the call may have changed something.
-    pub(crate) is_of_write: bool,
+    pub is_of_write: bool,
 }
 
 impl Reply {
@@ -43,7 +43,11 @@ impl Reply {
         Reply::with_encoded(meta, &msgpack::encode(fields)?)
     }
 
-    pub(crate) fn with_encoded(meta: QueryMeta, fields: &Bytes) -> Result<Reply, RpcError> {
+    /// The same for fields that are already encoded.
+    ///
+    /// # Errors
+    /// If `fields` is not a struct.
+    pub fn with_encoded(meta: QueryMeta, fields: &Bytes) -> Result<Reply, RpcError> {
         let mut start = Vec::with_capacity(META_BYTES_MAX);
         msgpack::append(&mut start, &meta)?;
         let ((meta_count, meta_at), (count, rest_at)) = (map_head(&start)?, map_head(fields)?);
@@ -53,7 +57,7 @@ impl Reply {
     }
 
     /// The packed form: a string with the values `before`, and then this one.
-    pub(crate) fn packed(self, before: &[u8]) -> Result<Reply, RpcError> {
+    pub fn packed(self, before: &[u8]) -> Result<Reply, RpcError> {
         let length = u32::try_from(before.len() + self.start.len() + self.rest.len());
         let mut start = vec![Marker::Str32.to_u8()];
         start.extend_from_slice(&length.map_err(CodecError::invalid)?.to_be_bytes());
@@ -65,7 +69,7 @@ impl Reply {
 
 /// The index and the age of a read.
 ///
-/// Source: the recordings in `testdata/`.
+/// Source: the recordings in `testdata/` of `consul-rpc`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct QueryMeta {
@@ -96,7 +100,7 @@ impl From<Meta> for QueryMeta {
 }
 
 /// A struct with one field: its name and its value.
-pub(crate) struct Field<'a, T>(pub &'a str, pub T);
+pub struct Field<'a, T>(pub &'a str, pub T);
 
 impl<T: Serialize> Serialize for Field<'_, T> {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
@@ -105,7 +109,7 @@ impl<T: Serialize> Serialize for Field<'_, T> {
 }
 
 /// Writes pairs as a map, for `serialize_with`. The keys must be unique.
-pub(crate) fn as_map<S: Serializer>(
+pub fn as_map<S: Serializer>(
     pairs: &[(String, impl Serialize)],
     serializer: S,
 ) -> Result<S::Ok, S::Error> {
@@ -113,16 +117,13 @@ pub(crate) fn as_map<S: Serializer>(
 }
 
 /// Encodes a struct with one field.
-pub(crate) fn field(name: &str, value: &impl Serialize) -> Result<Bytes, CodecError> {
+pub fn field(name: &str, value: &impl Serialize) -> Result<Bytes, CodecError> {
     msgpack::encode(&Field(name, value))
 }
 
 /// The same for a list, whose items are converted one at a time. Without items it is nil, by which
 /// an agent knows that nothing was found.
-pub(crate) fn list_field(
-    name: &str,
-    items: impl Iterator<Item: Serialize>,
-) -> Result<Bytes, CodecError> {
+pub fn list_field(name: &str, items: impl Iterator<Item: Serialize>) -> Result<Bytes, CodecError> {
     let mut items = items.peekable();
     let list = items.peek().is_some().then(|| LazyList(RefCell::new(items)));
     field(name, &list)

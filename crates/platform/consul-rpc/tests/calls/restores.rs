@@ -8,13 +8,13 @@ use serde_json::{Value, json};
 use tribune_api::acl::Token;
 use tribune_archive::{Meta, Row};
 use tribune_base::clock::wall_ms;
+use tribune_consul_wire::{RpcError, msgpack};
 use tribune_http_api::Call;
 use tribune_state::acl::Details;
 use tribune_state::catalog::CheckRow;
 use tribune_state::copies::{LineageRow, RowFamily};
 
-use super::TestServer;
-use crate::{RpcError, msgpack};
+use crate::server::TestServer;
 
 /// Restores a backup with these rows and the index 7. Returns the status and the body.
 pub async fn restore(server: &TestServer, query: &str, rows: &[Row]) -> (StatusCode, String) {

@@ -3,9 +3,9 @@
 use bytes::Bytes;
 use serde::Serialize;
 use serde_json::{Value, json};
+use tribune_consul_wire::msgpack;
 
-use crate::msgpack;
-use crate::testing::{Packed, TestServer, to_json};
+use crate::server::{Packed, TestServer, to_json};
 
 fn write_of(kind: &str, op: &str, entry: &impl Serialize) -> Packed {
     #[derive(Serialize)]

@@ -21,7 +21,7 @@ use crate::memory::ARGUMENTS_BUSY;
 use crate::msgpack::scan::Scanner;
 
 /// The longest pause within a call. Other streams of the connection may have their turn first.
-pub(super) const SILENCE_MAX: Duration = Duration::from_secs(30);
+pub const SILENCE_MAX: Duration = Duration::from_secs(30);
 /// The most bytes of one read.
 const CHUNK_BYTES: usize = 8 << 10;
 /// The size of the first read, which fits most calls. The adapter for yamux zeroes it each time.
@@ -159,7 +159,7 @@ impl<R: AsyncRead + Unpin> MessageReader<R> {
     }
 }
 
-pub(super) fn invalid(why: impl ToString) -> io::Error {
+pub fn invalid(why: impl ToString) -> io::Error {
     io::Error::new(ErrorKind::InvalidData, why.to_string())
 }
 

@@ -11,12 +11,12 @@ use tribune_state::Index;
 use crate::msgpack::scan::{Head, read_head, split_value};
 use crate::msgpack::{self, CodecError};
 
-/// Source: the recordings in `testdata/`.
+/// Source: the recordings in `testdata/` of `consul-rpc`.
 #[derive(Clone, Default, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct CallOptions {
-    /// `Context::caller` has it, and this is empty then.
-    pub(crate) token: String,
+    /// It is empty when a method gets the options, because the token has become its caller.
+    pub token: String,
     pub datacenter: String,
     pub allow_stale: bool,
     pub require_consistent: bool,

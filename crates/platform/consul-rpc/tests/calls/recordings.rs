@@ -8,10 +8,10 @@ use std::collections::BTreeMap;
 
 use serde::Deserialize;
 use serde_json::{Value, json};
+use tribune_consul_wire::RpcError;
+use tribune_consul_wire::msgpack::{self, RawBytes};
 
-use super::{Packed, TestServer};
-use crate::RpcError;
-use crate::msgpack::RawBytes;
+use crate::server::{Packed, TestServer};
 
 #[derive(Deserialize)]
 pub struct Recording {
@@ -69,7 +69,7 @@ async fn send(server: &TestServer, method: &str, mut arguments: Value) -> Result
                 payload: RawBytes<'a>,
             }
             let event = json!({"ID": "0c42e1c9-2a93-aefc-8b3d-118556ec3e14", "n": "x", "v": 1});
-            let payload = RawBytes(&crate::msgpack::encode(&event)?);
+            let payload = RawBytes(&msgpack::encode(&event)?);
             arguments.as_object_mut().unwrap().remove("Payload");
             return server.call(method, &WithPayload { recorded: arguments, payload }).await;
         }

@@ -5,27 +5,20 @@
 //! that is one byte longer gets back what it had without that rule.
 
 use std::collections::HashSet;
+use std::time::Duration;
 
 use bytes::Bytes;
 use serde::ser::SerializeMap as _;
-use serde::{Deserialize, Serialize, Serializer};
-use tribune_api::acl::Credential;
-use tribune_cluster::Consistency;
+use serde::{Serialize, Serializer};
 use tribune_ordering::Order as _;
+use tribune_state::Rights;
 use tribune_state::acl::{Access, Authorizer, Denial, NamedRules, Resource, TokenRules};
 
 use crate::msgpack::RawBytes;
-use crate::{Context, Reply, RpcError};
+use crate::{Reply, RpcError};
 
 /// Each rule for one name takes 257 rules here, or about 10 KiB.
 const EXACT_RULES_MAX: usize = 256;
-
-#[derive(Default, Deserialize)]
-#[serde(default)]
-pub(super) struct TokenSecret {
-    #[serde(rename = "ACL")]
-    secret: Credential,
-}
 
 #[derive(Serialize)]
 #[serde(rename_all = "PascalCase")]
@@ -54,9 +47,11 @@ struct LegacyPolicy {
     sessions: Vec<PrefixRule>,
 }
 
-pub(super) async fn of_token(context: Context, token: TokenSecret) -> Result<Reply, RpcError> {
-    let caller = token.secret.expose().into();
-    let rights = context.api.cluster.rights(caller, Consistency::Default).await?;
+/// The reply for a token with these rights. The agent keeps it for `ttl`.
+///
+/// # Errors
+/// If access control is off, or the token has too many rules for single names.
+pub fn reply(rights: &Rights, ttl: Duration) -> Result<Reply, RpcError> {
     let verdicts = Verdicts::new(rights.rules().ok_or(Denial::Disabled)?)?;
     let id = format!("{:016x}", rights.fingerprint());
     let single = |resource| access(&verdicts.by_all_rules, resource, b"").to_string();
@@ -72,7 +67,6 @@ pub(super) async fn of_token(context: Context, token: TokenSecret) -> Result<Rep
         services: verdicts.rules(Resource::Service),
         sessions: verdicts.rules(Resource::Session),
     };
-    let ttl = context.home.config.security.acl_token_ttl;
     let ttl_ns = u64::try_from(ttl.as_nanos()).unwrap_or_default();
     let parent = if rights.allows(Resource::Acl.write("")) { "manage" } else { "deny" };
     Reply::of(&RulesReply { e_tag: id, parent, policy, ttl_ns })

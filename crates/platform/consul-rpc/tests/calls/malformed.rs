@@ -1,9 +1,10 @@
 //! Methods with arguments that no agent sends.
 
 use serde_json::{Value, json};
+use tribune_consul_rpc::method_names;
 
-use super::{TestServer, recordings};
-use crate::methods::TABLES;
+use crate::recordings;
+use crate::server::TestServer;
 
 /// Each recorded request is sent once for each of its fields, with another value there.
 #[tokio::test]
@@ -21,15 +22,15 @@ async fn no_value_in_any_field_stops_the_server() {
             }
         }
     }
-    for method in TABLES.iter().copied().flatten() {
-        let _ = server.call_encoded(method.name, &json!({})).await;
+    for method in method_names() {
+        let _ = server.call_encoded(method, &json!({})).await;
     }
     assert_eq!(server.http("PUT /v1/kv/alive", "1").await, true);
 }
 
 #[test]
 fn no_two_methods_have_one_name() {
-    let mut names: Vec<&str> = TABLES.iter().copied().flatten().map(|method| method.name).collect();
+    let mut names: Vec<&str> = method_names().collect();
     names.sort_unstable();
     assert_eq!(names.windows(2).find(|pair| pair[0] == pair[1]), None);
 }

@@ -4,16 +4,12 @@
 //! number of nanoseconds, and a time is a string of 15 bytes. General libraries do none of this.
 //! Invariant: any bytes give a value or an error, within bounded depth and memory.
 //!
-//! Source: the recordings in `testdata/`.
+//! Source: the recordings in `testdata/` of `consul-rpc`.
 
 mod absent_fields;
 mod decode;
 mod encode;
-#[cfg(test)]
-mod properties;
 pub mod scan;
-#[cfg(test)]
-mod tests;
 
 use std::any::TypeId;
 use std::fmt::Display;

@@ -23,7 +23,7 @@ const READ_BYTES: usize = 2 << 10;
 /// The first bytes of a ping: the version, its type, and the flag SYN.
 const PING_START: [u8; 4] = [0, 2, 0, 1];
 
-pub(super) struct Socket {
+pub struct Socket {
     stream: BufReader<Stream>,
     unsent: Vec<u8>,
     /// True from a write until the next complete flush.

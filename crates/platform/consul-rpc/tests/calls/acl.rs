@@ -1,9 +1,9 @@
 //! What a token may see through the methods of access control.
 
 use serde_json::{Value, json};
+use tribune_consul_wire::RpcError;
 
-use crate::RpcError;
-use crate::testing::{ROOT_TOKEN, TestServer};
+use crate::server::{ROOT_TOKEN, TestServer};
 
 async fn create(server: &TestServer, noun: &str, row: Value) -> Value {
     server.http(&format!("PUT /v1/acl/{noun}"), &row.to_string()).await

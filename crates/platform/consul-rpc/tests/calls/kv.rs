@@ -2,11 +2,12 @@
 
 use std::collections::BTreeMap;
 
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
+use tribune_consul_wire::msgpack;
 
-use super::*;
-use crate::msgpack;
-use crate::testing::{ROOT_TOKEN, TestServer};
+use crate::server::{ROOT_TOKEN, TestServer};
 
 fn set(key: &str, value: &str) -> Value {
     json!({"Op": "set", "DirEnt": {"Key": key, "Value": value}, "Token": ROOT_TOKEN})
@@ -14,20 +15,26 @@ fn set(key: &str, value: &str) -> Value {
 
 #[tokio::test]
 async fn keys_and_values_need_not_be_text() {
+    #[derive(Serialize, Deserialize)]
+    #[serde(rename_all = "PascalCase")]
+    struct Entry {
+        key: Bytes,
+        value: Bytes,
+    }
     #[derive(Serialize)]
     #[serde(rename_all = "PascalCase")]
     struct Request {
         op: &'static str,
-        dir_ent: KvEntry<Bytes>,
+        dir_ent: Entry,
     }
     #[derive(Deserialize)]
     #[serde(rename_all = "PascalCase")]
     struct Found {
-        entries: Vec<KvEntry<Bytes>>,
+        entries: Vec<Entry>,
     }
     let server = TestServer::start("").await;
     let (key, value) = (Bytes::from_static(b"a\xff"), Bytes::from_static(b"\x00\xfe"));
-    let dir_ent = KvEntry { key: key.clone(), value: value.clone(), ..KvEntry::default() };
+    let dir_ent = Entry { key: key.clone(), value: value.clone() };
     server.call("KVS.Apply", &Request { op: "set", dir_ent }).await.unwrap();
     let reply = server.call_encoded("KVS.Get", &BTreeMap::from([("Key", &key)])).await.unwrap();
     let found: Found = msgpack::decode(&reply).unwrap();
