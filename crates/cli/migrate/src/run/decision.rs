@@ -4,6 +4,8 @@
 //! Each commit needs the leader's log, so its snapshot has every acknowledged write as long as its
 //! log has no entry of a later term, and its commit index has not moved.
 
+use std::fmt;
+
 use serde::{Deserialize, Serialize};
 use tribune_api::operator::mode::{Mode, ModeReport};
 use tribune_sorted::SortedMap;
@@ -92,21 +94,31 @@ pub(super) enum Step {
 }
 
 /// What may pass by itself.
-#[derive(Clone, Debug, PartialEq, Eq, derive_more::Display)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Wait {
-    #[display(
-        "{_0} neither accepts nor refuses connections on its Raft port. If you have switched its \
-         machine off, add -stopped={_0}"
-    )]
     Silent(String),
-    #[display("Consul's leader does not answer")]
     NoAnswer,
-    #[display("Consul has no leader")]
     NoLeader,
-    #[display("Tribune has no leader")]
     NoTribuneLeader,
-    #[display("Consul's leader has not yet applied all that is committed")]
     Applying,
+}
+
+impl fmt::Display for Wait {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Wait::Silent(server) => write!(
+                formatter,
+                "{server} neither accepts nor refuses connections on its Raft port. If you have \
+                 switched its machine off, add -stopped={server}"
+            ),
+            Wait::NoAnswer => formatter.write_str("Consul's leader does not answer"),
+            Wait::NoLeader => formatter.write_str("Consul has no leader"),
+            Wait::NoTribuneLeader => formatter.write_str("Tribune has no leader"),
+            Wait::Applying => {
+                formatter.write_str("Consul's leader has not yet applied all that is committed")
+            }
+        }
+    }
 }
 
 /// What only the operator can change.
