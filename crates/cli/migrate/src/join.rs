@@ -6,7 +6,14 @@ use futures_util::future::LocalBoxFuture;
 
 /// Runs the futures concurrently, and returns their results in the same order.
 pub(crate) async fn join_all<F: Future>(futures: impl Iterator<Item = F>) -> Vec<F::Output> {
-    let slots: RefCell<Vec<Option<F::Output>>> = RefCell::default();
+    join_some(futures.map(|future| async move { Some(future.await) })).await
+}
+
+/// As [`join_all`], but leaves out the futures that return `None`.
+pub(crate) async fn join_some<T>(
+    futures: impl Iterator<Item = impl Future<Output = Option<T>>>,
+) -> Vec<T> {
+    let slots: RefCell<Vec<Option<T>>> = RefCell::default();
     let mut boxed: Vec<LocalBoxFuture<'_, ()>> = Vec::new();
     for future in futures {
         let slots = &slots;
@@ -14,11 +21,16 @@ pub(crate) async fn join_all<F: Future>(futures: impl Iterator<Item = F>) -> Vec
         slots.borrow_mut().push(None);
         boxed.push(Box::pin(async move {
             let result = future.await;
-            slots.borrow_mut()[position] = Some(result);
+            slots.borrow_mut()[position] = result;
         }));
     }
     futures_util::future::join_all(boxed).await;
-    slots.take().into_iter().flatten().collect()
+    let mut results = Vec::new();
+    for slot in slots.take() {
+        let Some(result) = slot else { continue };
+        results.push(result);
+    }
+    results
 }
 
 #[cfg(test)]

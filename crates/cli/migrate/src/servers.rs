@@ -21,7 +21,7 @@ use tribune_os::process::Processes;
 use tribune_sorted::SortedMap;
 
 use crate::consul::{self, AgentInfo};
-use crate::join::join_all;
+use crate::join::{join_all, join_some};
 use crate::{failed, listed};
 
 pub(crate) const STOP_FLAG: Flag = Flag::text(
@@ -252,7 +252,7 @@ impl Routes {
             let client = self.reach(name, *address).await.ok()?;
             Some((name.clone(), client))
         });
-        join_all(attempts).await.into_iter().flatten().collect()
+        join_some(attempts).await.into_iter().collect()
     }
 
     async fn identify(&self, address: &str) -> Result<(Client, String), tribune_client::Error> {

@@ -21,7 +21,7 @@ use super::reach::{self, JoinedServers};
 use super::{JOURNAL, Journal, fresh, marker};
 use crate::consul::{self, AgentInfo, KeyChange, Member};
 use crate::directory::Directory;
-use crate::join::join_all;
+use crate::join::join_some;
 use crate::servers::{self, POLL_INTERVAL, Servers};
 use crate::target::{self, Tribune};
 use crate::{failed, interruptible, seconds, since};
@@ -386,7 +386,7 @@ impl Driver {
             let join = self.consul.put(&format!("/v1/agent/join/{address}"), "");
             join.timeout(JOIN_TIME_MAX).await.ok().map(|_| wall_ms())
         });
-        join_all(joins).await.into_iter().flatten().max()
+        join_some(joins).await.into_iter().max()
     }
 
     async fn finish(&mut self, console: &mut Console) -> Result<(), Failure> {

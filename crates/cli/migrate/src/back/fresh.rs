@@ -236,7 +236,7 @@ async fn have_data(
 /// Only the server of `-http-addr` is checked: the HTTP API of the others need not be reachable.
 fn check_retry_join(server: &AgentInfo, members: &[Member], port: u16) -> Result<(), Failure> {
     let hosts = Vec::from_iter(members.iter().map(|member| member.addr.as_str()));
-    let entries = server.debug_config.retry_join.iter().flatten();
+    let entries = server.debug_config.retry_join.as_deref().unwrap_or_default().iter();
     let outside = Vec::from_iter(entries.filter(|entry| may_reach_pool(entry, &hosts, port)));
     if outside.is_empty() {
         return Ok(());

@@ -70,7 +70,7 @@ async fn find(consul: &Client, journal_id: &str) -> Result<Option<StoredQuery>, 
     let body = consul.get(PATH).consistent().timeout(ANSWER_TIME_MAX).await;
     let queries = body.and_then(|body| consul::decode::<Option<Vec<StoredQuery>>>(PATH, &body));
     let queries = queries.map_err(failed("Cannot list Consul's prepared queries"))?;
-    Ok(queries.into_iter().flatten().find(|query| query.name == name(journal_id)))
+    Ok(queries.unwrap_or_default().into_iter().find(|query| query.name == name(journal_id)))
 }
 
 pub(super) fn name(journal_id: &str) -> String {

@@ -13,7 +13,7 @@ use tribune_client::Client;
 use tribune_ordering::CollectOrdered as _;
 
 use crate::consul::{self, Member};
-use crate::join::join_all;
+use crate::join::join_some;
 use crate::servers::{self, Liveness, POLL_INTERVAL, Servers};
 use crate::{failed, listed, roll_call};
 
@@ -83,7 +83,7 @@ impl JoinedServers<'_> {
             let join = self.observer.put(&format!("/v1/agent/join/{address}"), "");
             join.timeout(JOIN_TIME_MAX).await.err().map(|_| name)
         });
-        let closed = Vec::from_iter(join_all(joins).await.into_iter().flatten());
+        let closed = join_some(joins).await;
         if closed.is_empty() {
             return Ok(());
         }

@@ -253,8 +253,8 @@ pub(crate) fn of_restore(report: &RestoreReport) -> Vec<Finding> {
              aws-iam. Replace them first."
         ))
     }));
-    let kept = report.tokens.iter().flat_map(|changes| &changes.kept);
-    found.extend(kept.map(|token| {
+    let kept = report.tokens.as_ref().map(|changes| changes.kept.as_slice()).unwrap_or_default();
+    found.extend(kept.iter().map(|token| {
         Finding::change(format!(
             "Tribune has the token {token}, which Consul lacks and a restore would keep. Start \
              Tribune's servers empty, with the files from `migrate plan`."
@@ -298,9 +298,12 @@ pub(crate) fn of_data(usage: &Usage, survey: &Survey) -> Vec<Finding> {
         let names = listed(names);
         found.push(Finding::change(format!("{names}: {reason}. Stop using this feature first.")));
     }
-    let on_servers =
-        survey.raft.servers.iter().filter_map(|server| usage.by_node.get(&server.node));
-    let on_servers = SortedSet::from_iter(on_servers.flatten());
+    let mut on_servers = SortedSet::new();
+    for server in &survey.raft.servers {
+        if let Some(of_node) = usage.by_node.get(&server.node) {
+            on_servers.extend(of_node);
+        }
+    }
     if !on_servers.is_empty() {
         found.push(Finding::change(format!(
             "These end with Consul's servers, on whose nodes they are: {}. Move them to client \
@@ -341,8 +344,6 @@ fn item(text: &str) -> String {
 
 #[cfg(test)]
 mod tests {
-    use std::collections::{BTreeMap, BTreeSet};
-
     use serde_json::json;
     use tribune_cli_base::decode;
 
@@ -429,10 +430,11 @@ mod tests {
     #[test]
     fn short_sessions_and_what_lives_on_servers_are_found() {
         let ttl = |seconds, name: &str| (Duration::from_secs(seconds), name.to_owned());
-        let on = |node: &str, what: &str| (node.to_owned(), BTreeSet::from([what.to_owned()]));
+        let on =
+            |node: &str, what: &str| (node.to_owned(), SortedSet::from_iter([what.to_owned()]));
         let usage = Usage {
             session_ttls: vec![ttl(10, "short"), ttl(15, "long")],
-            by_node: BTreeMap::from([on("a", "service vault"), on("c", "service web")]),
+            by_node: [on("a", "service vault"), on("c", "service web")].into_iter().collect(),
             ..Usage::default()
         };
         let found = [of_gap(&usage, Duration::from_secs(6)), of_data(&usage, &survey("1.8.7"))];

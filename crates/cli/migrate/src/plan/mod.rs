@@ -81,9 +81,9 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     let mut found = findings::of_cluster(&survey);
     found.extend(findings::of_keyring(&survey));
     found.extend(findings::of_files(old.as_ref()));
-    found.extend(old.iter().flat_map(certificates::of_clients));
     let mut keeps_security = true;
     if let Some(old) = &old {
+        found.extend(certificates::of_clients(old));
         let compared = runtime.block_on(compare_security(&routes, &survey, old));
         keeps_security = compared.iter().all(|finding| finding.severity != Severity::Change);
         found.extend(compared);

@@ -64,7 +64,8 @@ pub(crate) struct PolicyLink {
 
 impl OwnToken {
     pub fn is_management(&self) -> bool {
-        self.policies.iter().flatten().any(|policy| policy.id == MANAGEMENT_ID)
+        let policies = self.policies.as_deref().unwrap_or_default();
+        policies.iter().any(|policy| policy.id == MANAGEMENT_ID)
     }
 }
 

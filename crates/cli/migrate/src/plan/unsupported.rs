@@ -3,8 +3,6 @@
 //! Invariant: it reuses the validation of entries and the warnings about proxies, so a new warning
 //! there also blocks a move. The only list of its own is in `withheld_field`.
 
-use std::collections::{BTreeMap, BTreeSet};
-
 use tribune_api::catalog::NodeService;
 use tribune_api::proxy::ConnectProxy;
 use tribune_mesh_model::codec::Field as _;
@@ -14,9 +12,10 @@ use tribune_mesh_model::{EntryRow, EntryTables, Registration};
 use tribune_mesh_rules::plan::{self, PlanInputs};
 use tribune_mesh_rules::validation::validate;
 use tribune_mesh_rules::warnings::{self, ONLY_ENVOY};
+use tribune_sorted::{SortedMap, SortedSet};
 
 /// The names of the entries, services and queries that each reason concerns.
-pub(crate) type Unsupported = BTreeMap<String, BTreeSet<String>>;
+pub(crate) type Unsupported = SortedMap<String, SortedSet<String>>;
 
 /// Collects the rows of a snapshot.
 #[derive(Debug, Default)]

@@ -1,11 +1,11 @@
 //! Finds in Consul's snapshot what a restore takes, but a move may harm.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use tribune_api::catalog::NodeService;
 use tribune_archive::Row;
 use tribune_cli_base::Failure;
+use tribune_sorted::{SortedMap, SortedSet};
 use tribune_state::catalog::SERVER_SERVICE;
 use tribune_state::kv::key_complaint;
 use tribune_state::prepared_query::{self, PreparedRow};
@@ -19,7 +19,7 @@ pub(crate) struct Usage {
     pub session_ttls: Vec<(Duration, String)>,
     pub unsupported: Unsupported,
     /// The services and sessions of each node.
-    pub by_node: BTreeMap<String, BTreeSet<String>>,
+    pub by_node: SortedMap<String, SortedSet<String>>,
     /// The keys that Consul 1.8.7 accepts, but Tribune's validation would refuse to write.
     pub invalid_keys: Vec<String>,
 }

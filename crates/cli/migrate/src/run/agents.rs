@@ -12,7 +12,7 @@ use tribune_ordering::Order as _;
 use tribune_sorted::SortedMap;
 
 use crate::consul::{self, AgentInfo, Member};
-use crate::join::join_all;
+use crate::join::join_some;
 use crate::plan::findings::Finding;
 use crate::servers;
 use crate::target::Tribune;
@@ -63,7 +63,7 @@ pub(super) async fn find(entry: &Client, flags: &Parsed, agents: &[Member]) -> A
     }
     let probes =
         apis.into_iter().map(async |(name, api)| answers(&api).await.then_some((name, api)));
-    join_all(probes).await.into_iter().flatten().collect()
+    join_some(probes).await.into_iter().collect()
 }
 
 /// Finds the names in `-agent-addr` that would be ignored.

@@ -5,7 +5,7 @@
 //! Invariant: a move succeeds only if a request has worked through every agent that was alive
 //! before it, and that has neither left nor been replaced by Tribune's.
 
-use std::collections::{BTreeSet, HashMap};
+use std::collections::{BTreeSet, HashMap, HashSet};
 use std::net::IpAddr;
 use std::time::{Duration, Instant};
 
@@ -17,7 +17,7 @@ use tribune_client::{Client, Error, ErrorKind};
 
 use super::agents::{self, AgentApis};
 use crate::consul::{self, Member};
-use crate::join::join_all;
+use crate::join::{join_all, join_some};
 use crate::listed;
 use crate::servers::{Routes, ServerApis, Servers};
 use crate::target::Tribune;
@@ -45,7 +45,7 @@ struct Evidence {
     /// The result of the last request through each agent, by its name.
     requests: HashMap<String, RequestResult>,
     /// The addresses whose calls a server has answered.
-    served: BTreeSet<IpAddr>,
+    served: HashSet<IpAddr>,
     /// The coordinates when they were first read. They may come from Consul's snapshot.
     first_coordinates: Option<HashMap<String, Option<Coordinate>>>,
     /// The agents whose coordinates have changed since then.
@@ -170,8 +170,9 @@ impl Evidence {
     }
 
     async fn ask_servers(&mut self, apis: &ServerApis) {
-        let reads = apis.values().map(|api| consul::get::<Vec<IpAddr>>(api, SERVED_PATH));
-        for addresses in join_all(reads).await.into_iter().flatten() {
+        let reads =
+            apis.values().map(async |api| consul::get::<Vec<IpAddr>>(api, SERVED_PATH).await.ok());
+        for addresses in join_some(reads).await {
             self.served.extend(addresses);
         }
     }

@@ -10,7 +10,7 @@ use tokio::net::TcpSocket;
 use tokio::time::timeout;
 
 use crate::consul::Member;
-use crate::join::join_all;
+use crate::join::join_some;
 use crate::servers::Servers;
 
 /// This leaves time for two lost packets.
@@ -33,7 +33,7 @@ pub(super) async fn blocked_ports(
         let is_open = matches!(connected, Ok(Ok(())));
         (!is_open).then_some(*server)
     });
-    Some(join_all(attempts).await.into_iter().flatten().collect())
+    Some(join_some(attempts).await)
 }
 
 /// Binding the address would prove nothing, since some machines let programs bind any address. But

@@ -18,7 +18,7 @@ use super::agents::AgentApis;
 use super::own_machine;
 use super::temporary_tokens::{self, TemporaryPolicy};
 use crate::consul::{self, AgentInfo, Member};
-use crate::join::join_all;
+use crate::join::{join_all, join_some};
 use crate::plan::findings::Finding;
 use crate::servers::Servers;
 use crate::{failed, listed};
@@ -103,8 +103,8 @@ impl PortTests {
             let blocked = own_machine::blocked_ports(agent, source, new_servers).await?;
             Some((agent.name.clone(), blocked))
         });
-        let results = join_all(tests).await;
-        self.by_this_command.extend(results.into_iter().flatten());
+        let results = join_some(tests).await;
+        self.by_this_command.extend(results);
     }
 
     /// Only an agent's API shows its bind address. Without it, the advertised one is assumed.

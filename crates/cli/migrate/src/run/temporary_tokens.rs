@@ -93,8 +93,9 @@ pub(super) async fn delete_all(leader: &Client) -> Result<(), Error> {
     for policy in policies.iter().filter(|policy| policy.name.starts_with(POLICY_PREFIX)) {
         let path = format!("/v1/acl/tokens?policy={}", policy.id);
         let tokens: Option<Vec<ListedToken>> = consul::get(leader, &path).await?;
+        let tokens = tokens.unwrap_or_default();
         // An operator may have linked the policy to a token of their own.
-        for token in tokens.iter().flatten().filter(|token| token.description == DESCRIPTION) {
+        for token in tokens.iter().filter(|token| token.description == DESCRIPTION) {
             leader.acl().delete_token(&token.accessor).timeout(ANSWER_TIME_MAX).await?;
         }
         leader.acl().delete_policy(&policy.id).timeout(ANSWER_TIME_MAX).await?;

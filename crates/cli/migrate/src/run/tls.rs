@@ -25,7 +25,7 @@ use x509_parser::extensions::ParsedExtension;
 use x509_parser::parse_x509_certificate;
 
 use crate::consul::{self, Member};
-use crate::join::join_all;
+use crate::join::join_some;
 use crate::plan::findings::Finding;
 use crate::servers::{ServerApis, Servers};
 
@@ -100,7 +100,7 @@ pub(super) async fn check(
              a server certificate from that CA, and restart it."
         )))
     });
-    join_all(checks).await.into_iter().flatten().collect()
+    join_some(checks).await
 }
 
 fn not_compared(server: &str, why: &HandshakeError) -> Finding {

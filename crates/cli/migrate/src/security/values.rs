@@ -1,6 +1,6 @@
 //! The security settings of one server, from what it shows or from files, in one form. It is pure.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeSet, HashMap};
 use std::net::{IpAddr, SocketAddr};
 
 use ipnet::IpNet;
@@ -10,7 +10,6 @@ use tribune_archive::ConsulVersion;
 use tribune_client::Token;
 use tribune_config::display;
 use tribune_config::settings::Settings;
-use tribune_ordering::CollectOrdered as _;
 
 use super::DEFAULT_TOKEN_KEY;
 use super::table::{self, Form, GOSSIP_KEY, Setting};
@@ -31,7 +30,7 @@ pub(super) struct AgentSelf {
 #[derive(Clone, Debug, Default)]
 pub(crate) struct SecuritySettings {
     /// In words for the operator, by key. A setting that cannot be read is missing.
-    pub(super) values: BTreeMap<&'static str, String>,
+    pub(super) values: HashMap<&'static str, String>,
     /// The keys that have no effect on this server.
     pub(super) without_effect: BTreeSet<&'static str>,
     pub(super) default_token: DefaultToken,
@@ -85,9 +84,7 @@ impl SecuritySettings {
             DefaultToken::None
         };
         SecuritySettings {
-            values: table::all()
-                .map(|setting| (setting.key(), in_files(setting, files)))
-                .collect_map(),
+            values: table::all().map(|setting| (setting.key(), in_files(setting, files))).collect(),
             without_effect: BTreeSet::new(),
             default_token,
         }
@@ -132,7 +129,8 @@ fn in_files(setting: &Setting, files: &Settings) -> String {
 fn describe(form: Form, values: &[Json]) -> String {
     let first = values.first().unwrap_or(&Json::Null);
     let text = first.as_str().unwrap_or_default();
-    let items = first.as_array().into_iter().flatten().filter_map(Json::as_str);
+    let items =
+        first.as_array().map(Vec::as_slice).unwrap_or_default().iter().filter_map(Json::as_str);
     match form {
         Form::Switch => values.iter().any(is_set).to_string(),
         Form::Presence if values.iter().any(is_set) => SET.to_owned(),
