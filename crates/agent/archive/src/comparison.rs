@@ -196,7 +196,8 @@ impl Comparison {
                 None => self.put(side, name(key), text),
             }
         }
-        for root in ca.primary.iter().flat_map(|trust| &trust.roots) {
+        let Some(primary) = &ca.primary else { return };
+        for root in &primary.roots {
             self.put(side, name("roots of the primary"), (&root.root_cert, root.active));
         }
     }

@@ -60,7 +60,7 @@ async fn own_tokens(config: &RuntimeConfig, access: &AgentAccess, local: &Local)
     let tokens = access.tokens.borrow().clone();
     let mut callers = vec![tokens.default, tokens.agent, tokens.files, tokens.dns];
     callers.extend(config.syncs.iter().map(|block| block.token.expose().as_str().into()));
-    let watches = config.watches.expose().iter().flat_map(Watching::parse);
+    let watches = config.watches.expose().iter().filter_map(|watch| Watching::parse(watch).ok());
     callers.extend(watches.map(|watch| watch.token.secret().into()));
     callers.extend(local.registrations().await.into_iter().map(|item| item.caller));
     callers.order();

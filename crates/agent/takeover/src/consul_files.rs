@@ -165,12 +165,13 @@ impl Reader<'_> {
         // The error of the parser could quote a token.
         let saved: Option<BTreeMap<String, String>> =
             text::read(&bytes).ok().and_then(|text| serde_json::from_str(&text).ok());
-        if saved.is_none() {
+        let Some(saved) = saved else {
             self.faults.push(format!(
                 "{file:?} is damaged. Move it out of the data directory, and set the tokens again"
             ));
-        }
-        for (name, secret) in saved.into_iter().flatten().filter(|(_, secret)| !secret.is_empty()) {
+            return Ok(tokens);
+        };
+        for (name, secret) in saved.into_iter().filter(|(_, secret)| !secret.is_empty()) {
             match TokenKind::parse(&name) {
                 Some(kind) => _ = tokens.insert(kind.name().to_owned(), secret),
                 None => self.warnings.push(format!(

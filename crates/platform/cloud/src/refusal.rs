@@ -60,7 +60,7 @@ fn reason(body: &str) -> String {
         Err(_) => decode_json::<JsonError>(body).unwrap_or_default().into_parts(),
     };
     let first_lines: Vec<&str> =
-        parts.iter().flatten().filter_map(|part| part.lines().next()).collect();
+        parts.iter().filter_map(|part| part.as_ref()?.lines().next()).collect();
     first_lines.join(": ")
 }
 

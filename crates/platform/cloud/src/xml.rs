@@ -13,8 +13,11 @@ pub(crate) fn parse(text: &str) -> Result<Document<'_>, CallError> {
 pub(crate) fn elements<'a, 'x>(start: Node<'a, 'x>, path: &[&str]) -> Vec<Node<'a, 'x>> {
     let mut nodes = vec![start];
     for name in path {
-        let children = nodes.iter().flat_map(Node::children);
-        nodes = children.filter(|child| child.has_tag_name(*name)).collect();
+        let mut children = Vec::new();
+        for node in nodes {
+            children.extend(node.children().filter(|child| child.has_tag_name(*name)));
+        }
+        nodes = children;
     }
     nodes
 }

@@ -94,7 +94,7 @@ pub(super) fn register(record: Value) -> io::Result<Vec<Row>> {
     if let Some(service) = record.service {
         rows.push(instance(&record.node, service)?);
     }
-    for mut check in record.check.into_iter().chain(record.checks.into_iter().flatten()) {
+    for mut check in record.check.into_iter().chain(record.checks.unwrap_or_default()) {
         require(&check.check_id, "the id of the check")?;
         check.definition.header.take_if(|headers| headers.is_empty());
         check.definition.script_args.take_if(|words| words.is_empty());

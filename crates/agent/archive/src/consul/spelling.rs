@@ -44,8 +44,9 @@ impl Spellings {
             Row::Session(session) => {
                 let Some(ids) = self.by_node.get(&session.node.folded()) else { return };
                 let session = Arc::make_mut(session);
-                let of_node = session.node_checks.iter_mut().flatten();
-                let of_services = session.service_checks.iter_mut().flatten().map(|(id, _)| id);
+                let of_node = session.node_checks.as_deref_mut().unwrap_or_default();
+                let of_services = session.service_checks.as_deref_mut().unwrap_or_default();
+                let of_services = of_services.iter_mut().map(|(id, _)| id);
                 for id in session.checks.iter_mut().chain(of_node).chain(of_services) {
                     respell(id, &ids.checks, CheckId::folded);
                 }

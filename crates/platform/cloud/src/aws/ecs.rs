@@ -29,8 +29,9 @@ pub(super) async fn discover(api: &Api, join: &CloudJoin) -> Result<Addresses, C
         for tasks in arns.chunks(DESCRIBED_TASKS_MAX) {
             let request = DescribeTasks { cluster, tasks, include: &["TAGS"] };
             let described: DescribedTasks = send(api, "ecs:DescribeTasks", &request).await?;
-            let tagged = described.tasks.into_iter().filter(|task| task.tags.contains(&tag));
-            found.extend(tagged.flat_map(Task::into_addresses));
+            for task in described.tasks.into_iter().filter(|task| task.tags.contains(&tag)) {
+                found.extend(task.into_addresses());
+            }
         }
     }
     Ok(found)

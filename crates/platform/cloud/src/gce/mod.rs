@@ -8,7 +8,7 @@ mod external_account;
 mod key_file;
 mod universe;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashMap};
 
 use serde::Deserialize;
 use tribune_client::outside::{encoded, query};
@@ -116,7 +116,7 @@ fn filter(join: &CloudJoin) -> String {
 #[serde(default, rename_all = "camelCase")]
 struct Page {
     /// By scopes such as `zones/us-east1-b`.
-    items: BTreeMap<String, Zone>,
+    items: HashMap<String, Zone>,
     next_page_token: String,
 }
 

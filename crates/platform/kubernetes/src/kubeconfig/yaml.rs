@@ -177,7 +177,9 @@ fn mapping(keys_and_values: Vec<Value>) -> Value {
             ("<<", Value::Object(merged)) => map.extend(merged),
             // The first map of a list decides.
             ("<<", Value::Array(maps)) => {
-                map.extend(maps.iter().rev().filter_map(Value::as_object).flat_map(Map::clone));
+                for merged in maps.iter().rev().filter_map(Value::as_object) {
+                    map.extend(merged.clone());
+                }
             }
             (key, value) => drop(map.insert(key.to_owned(), value)),
         }

@@ -167,8 +167,9 @@ pub(super) async fn policies(context: Context, Ids { mut ids }: Ids) -> Result<R
     }
     let mut own = linked_ids(&token, AclKind::Policy).collect_set();
     for id in linked_ids(&token, AclKind::Role).filter(|_| !ids.is_empty()).collect::<Vec<_>>() {
-        let role = stored_row(&context, AclKind::Role, id).await?;
-        own.extend(role.iter().flat_map(|role| linked_ids(role, AclKind::Policy)));
+        if let Some(role) = stored_row(&context, AclKind::Role, id).await? {
+            own.extend(linked_ids(&role, AclKind::Policy));
+        }
     }
     let mut rows = own_rows(&context, AclKind::Policy, ids, own).await?;
     let encode = async move {
@@ -245,9 +246,9 @@ fn merged_id(rights: &Rights) -> String {
 }
 
 fn merged_policy(id: String, rights: &Rights) -> AclRow {
-    let policies = rights.rules().into_iter().flat_map(|token| &token.policies);
+    let policies = rights.rules().map(|token| token.policies.as_slice()).unwrap_or_default();
     let mut merged = SortedMap::new();
-    for rule in policies.flat_map(|policy| policy.rules.iter()) {
+    for rule in policies.iter().flat_map(|policy| policy.rules.iter()) {
         // In this order, a rule for intentions follows that of its service.
         let is_intention = rule.resource == Resource::Intention;
         let block = if is_intention { Resource::Service } else { rule.resource };

@@ -14,11 +14,13 @@ pub(crate) fn service(row: &ServiceRow) -> NodeService {
         service.tagged_addresses.get_or_insert_default();
     }
     let proxy = &mut service.proxy;
-    let of_upstreams = proxy.upstreams.iter_mut().flatten().map(|upstream| &mut upstream.config);
-    let of_extensions =
-        proxy.envoy_extensions.iter_mut().flatten().map(|extension| &mut extension.arguments);
-    let settings = [&mut proxy.config].into_iter().chain(of_upstreams).chain(of_extensions);
-    settings.flatten().for_each(numbers_as_floats);
+    proxy.config.iter_mut().for_each(numbers_as_floats);
+    for upstream in proxy.upstreams.as_deref_mut().unwrap_or_default() {
+        upstream.config.iter_mut().for_each(numbers_as_floats);
+    }
+    for extension in proxy.envoy_extensions.as_deref_mut().unwrap_or_default() {
+        extension.arguments.iter_mut().for_each(numbers_as_floats);
+    }
     service
 }
 

@@ -82,7 +82,7 @@ fn merge(name: String, upstreams: Vec<String>, rows: &[Arc<EntryRow>]) -> Servic
         ..ConnectProxy::default()
     };
     let merged = with_defaults(&bare, &EntryTables::of(rows));
-    let upstreams = merged.upstreams.into_iter().flatten().filter_map(|upstream| {
+    let upstreams = merged.upstreams.unwrap_or_default().into_iter().filter_map(|upstream| {
         let config = as_agents_have_it(upstream.config?);
         Some(UpstreamConfig { upstream: ServiceId { name: upstream.destination_name }, config })
     });

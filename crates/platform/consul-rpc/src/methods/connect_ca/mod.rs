@@ -53,7 +53,7 @@ fn for_agents(mut roots: CaRoots) -> CaRoots {
         root.external_trust_domain.clone_from(&cluster_id);
         // An agent renews its leaves until this is the id of their issuer's key. In a secondary
         // datacenter, that is not the key of the root.
-        let issuer = root.intermediate_certs.iter().flatten().last();
+        let issuer = root.intermediate_certs.as_ref().and_then(|chain| chain.last());
         if let Some(key_id) = issuer.and_then(|pem| tribune_pki::key_id(pem)) {
             root.signing_key_id = key_id;
         }

@@ -101,16 +101,18 @@ fn encode_dump(links: Vec<GatewayService>, catalog: &[Instance]) -> Result<Bytes
             gateway_service: link,
             node: instance.map(|instance| Node::from(&*instance.node)),
             service: instance.map(|instance| rows::service(&instance.service)),
-            checks: (instance.iter().flat_map(|instance| &instance.checks))
-                .map(|check| HealthCheck::from(&**check))
-                .collect(),
+            checks: instance.map(checks_of).unwrap_or_default(),
         };
         let found = instances_by_service.get(&link.service.name.to_ascii_lowercase());
-        let mut instances = found.into_iter().flatten().copied();
+        let mut instances = found.map(Vec::as_slice).unwrap_or_default().iter().copied();
         dump.push(row(instances.next()));
         dump.extend(instances.map(Some).map(row));
     }
     Ok(msgpack::encode(&Dump { dump })?)
+}
+
+fn checks_of(instance: &Instance) -> Vec<HealthCheck> {
+    instance.checks.iter().map(|check| HealthCheck::from(&**check)).collect()
 }
 
 /// Waits for a change of the catalog or of the entries.

@@ -120,10 +120,10 @@ async fn match_destinations(context: &Context, services: Vec<String>) -> Result<
 /// Any other caller gets no denial, but is no proxy either: a proxy has `service:write`.
 async fn destination_query(context: &Context, services: &[String]) -> Result<EntryQuery, RpcError> {
     let may_read_all = |rights: Rights| {
-        let mut needs = services
-            .iter()
-            .flat_map(|name| [Resource::Intention.read(name), Resource::Service.read(name)]);
-        needs.all(|need| rights.allows(need))
+        services.iter().all(|name| {
+            rights.allows(Resource::Intention.read(name))
+                && rights.allows(Resource::Service.read(name))
+        })
     };
     let mut may_read_defaults = context.rights().await.is_ok_and(may_read_all);
     if !may_read_defaults {

@@ -49,9 +49,14 @@ fn reason(entries: &EntryTables, service: &str) -> Option<String> {
         forbidden: &[],
         agent_memory_bytes: 0,
     };
-    let listeners = plan::build(&sidecar, inputs).listeners;
-    let sites = listeners.into_iter().flat_map(|listener| listener.sites);
-    sites.flat_map(|site| site.intentions).find(|rule| !rule.allows).map(|rule| rule.name)
+    for listener in plan::build(&sidecar, inputs).listeners {
+        for site in listener.sites {
+            if let Some(denial) = site.intentions.into_iter().find(|rule| !rule.allows) {
+                return Some(denial.name);
+            }
+        }
+    }
+    None
 }
 
 /// The defaults that Consul's agents do not get. The global `Config` is left out, because they get
