@@ -62,7 +62,7 @@ pub use self::query::{Answer, Body, Query, ReadIndexes};
 pub use self::secret::Secret;
 pub use self::shared_strings::{OtherFields, Tags, TextMap};
 pub use self::stamp::{Origin, Source, Stamp};
-pub use self::store::{AppliedEntry, Restore, RestoreError, Store};
+pub use self::store::{AppliedEntry, RECOVERY_GAP, Restore, RestoreError, Store};
 pub use self::view::{SnapshotRecord, View};
 pub use self::watch::Topic;
 pub use self::write_results::{PROCESSES_MAX, RESULTS_BYTES_MAX};

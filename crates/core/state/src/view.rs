@@ -3,8 +3,10 @@
 //! it changes later. So any thread may read a view without a lock, for as long as it likes.
 
 use std::collections::BTreeMap;
+use std::fmt;
 use std::sync::Arc;
 
+use serde::Deserialize;
 use tribune_api::listing::HealthCounts;
 
 use crate::acl::{self, Resource, Rights, RowFilter};
@@ -414,7 +416,15 @@ impl View {
 }
 
 /// One record of a snapshot, not encoded yet.
+#[derive(PartialEq, Deserialize)]
+#[serde(transparent)]
 pub struct SnapshotRecord(Record);
+
+impl fmt::Debug for SnapshotRecord {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        fmt::Debug::fmt(&self.0, f)
+    }
+}
 
 impl SnapshotRecord {
     /// Appends its bytes. There is no separator between records.

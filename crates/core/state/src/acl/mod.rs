@@ -20,8 +20,6 @@ mod rules;
 mod settings;
 mod tables;
 pub mod templates;
-#[cfg(test)]
-mod tests;
 mod usage;
 mod validate;
 mod write;

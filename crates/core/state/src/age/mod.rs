@@ -9,8 +9,6 @@
 
 mod clock;
 mod due;
-#[cfg(test)]
-mod tests;
 mod tokens;
 
 pub use self::clock::AgeClock;

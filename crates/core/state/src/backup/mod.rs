@@ -10,8 +10,6 @@ mod rows;
 mod size;
 mod staged;
 mod tables;
-#[cfg(test)]
-mod tests;
 pub mod tokens;
 
 use std::sync::Arc;

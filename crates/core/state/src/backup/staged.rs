@@ -174,3 +174,21 @@ impl StagedRestore {
         Ok(())
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_view_shares_the_rows_of_a_restore_but_no_secondary_index() {
+        let mut staged = StagedRestore::new(1);
+        let service = ServiceName::from("web");
+        let row = ServiceRow { id: "1".into(), service: service.clone(), ..ServiceRow::default() };
+        staged.tables.catalog.load_service(row);
+        assert_eq!(staged.tables.catalog.instances(&service).count(), 1);
+
+        let shared = staged.for_view().tables.catalog;
+        assert_eq!(shared.services.iter().count(), 1);
+        assert_eq!(shared.instances(&service).count(), 0);
+    }
+}

@@ -16,8 +16,6 @@ mod rows;
 mod status_changes;
 mod tables;
 mod tagged_addresses;
-#[cfg(test)]
-mod tests;
 mod virtual_address;
 mod wan_addresses;
 mod watch_indexes;

@@ -103,8 +103,7 @@ impl ServiceRead {
 }
 
 /// One service instance with its node and every check that concerns it.
-#[derive(Clone, Debug, Serialize, Deserialize)]
-#[cfg_attr(test, derive(PartialEq))]
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct Instance {
     /// Where it runs.
@@ -128,8 +127,7 @@ impl Instance {
 }
 
 /// One service instance with its node and its status.
-#[derive(Clone, Debug, Serialize, Deserialize)]
-#[cfg_attr(test, derive(PartialEq))]
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct InstanceStatus {
     /// Where it runs.
@@ -140,8 +138,7 @@ pub struct InstanceStatus {
 }
 
 /// A node with its services and all its checks.
-#[derive(Clone, Debug, Serialize, Deserialize)]
-#[cfg_attr(test, derive(PartialEq))]
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct NodeInfo {
     pub node: Arc<NodeRow>,
@@ -152,8 +149,7 @@ pub struct NodeInfo {
 }
 
 /// The answer to a read of the catalog.
-#[derive(Clone, Debug, Serialize, Deserialize)]
-#[cfg_attr(test, derive(PartialEq))]
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub enum CatalogBody {
     /// Nodes by name.
     Nodes(Vec<Arc<NodeRow>>),

@@ -3,10 +3,9 @@
 //!
 //! Enum variants are numbered by position: they are appended, never reordered, and a released
 //! variant's fields never change. Any other change is a new format, with a migration from this one:
-//! see [ADR 16](../../../../../docs/adr/0016-data-formats.md). `codec/shape.rs` checks that.
+//! see [ADR 16](../../../../../docs/adr/0016-data-formats.md).
+//! `tests/store/encoding/shape.rs` checks that.
 
-#[cfg(test)]
-mod shape;
 mod value;
 
 use std::sync::Arc;
@@ -367,10 +366,4 @@ pub(crate) fn load(tables: &mut Tables, record: Record) {
         Record::Staged(progress) => tables.backup.load_progress(progress),
         Record::StagedRow(row) => tables.backup.load_row(row),
     }
-}
-/// Bytes as hexadecimal digits, in lines of 40 bytes. Tests compare them with earlier ones.
-#[cfg(test)]
-pub(crate) fn hex_lines(bytes: &[u8]) -> String {
-    let line = |line: &[u8]| line.iter().map(|byte| format!("{byte:02x}")).collect::<String>();
-    bytes.chunks(40).map(|bytes| line(bytes) + "\n").collect()
 }

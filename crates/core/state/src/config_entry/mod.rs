@@ -5,15 +5,13 @@ pub(crate) mod gateways;
 pub mod kind;
 mod read;
 mod rows;
-#[cfg(test)]
-mod tests;
 
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
 pub use self::kind::{EntryKey, WILDCARD};
-pub use self::read::EntryQuery;
+pub use self::read::{EntryQuery, TOPICS_MAX};
 pub(crate) use self::read::{answer, may_ask, topics};
 pub use self::rows::{EntryIndexes, EntryRow, EntryTables};
 use crate::level::LEVEL_ADDRESSES;

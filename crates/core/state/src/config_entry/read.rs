@@ -12,7 +12,7 @@ use crate::store::Tables;
 use crate::{Body, Index, Rights, Topic};
 
 /// Each topic of a waiting query takes memory. A query with more waits for any entry instead.
-pub(super) const TOPICS_MAX: usize = 64;
+pub const TOPICS_MAX: usize = 64;
 
 /// Variants are appended, never reordered.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]

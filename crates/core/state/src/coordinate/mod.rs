@@ -4,8 +4,6 @@
 
 mod read;
 mod rows;
-#[cfg(test)]
-mod tests;
 mod write;
 
 pub(crate) use self::read::answer;

@@ -10,8 +10,6 @@ mod position;
 mod read;
 mod rows;
 mod seal;
-#[cfg(test)]
-mod tests;
 
 use std::sync::Arc;
 

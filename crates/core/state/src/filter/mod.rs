@@ -150,6 +150,3 @@ impl fmt::Debug for Filter {
         write!(f, "Filter({}: {:?}{unloaded})", self.0.model.name, self.0.text)
     }
 }
-
-#[cfg(test)]
-mod tests;

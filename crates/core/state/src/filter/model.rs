@@ -17,7 +17,8 @@ use tribune_api::schema::{Field, Schema};
 pub struct Model {
     /// A unique name: filters with the same text and different models are not equal.
     pub name: &'static str,
-    pub(super) schema: LazyLock<Schema>,
+    /// The fields of the API type.
+    pub schema: LazyLock<Schema>,
     /// The path of a field of the type in the row.
     pub(super) path: fn(&'static str) -> Vec<&'static str>,
 }
@@ -82,7 +83,7 @@ impl Model {
     }
 
     /// The field of an object of the model, if it can be selected.
-    pub(super) fn field(&self, object: &str, name: &str) -> Option<(&'static str, &Field)> {
+    pub fn field(&self, object: &str, name: &str) -> Option<(&'static str, &Field)> {
         let mut fields = self.schema.fields(object).iter();
         let field = fields.find(|field| field.names.first() == Some(&name))?;
         let field_name =

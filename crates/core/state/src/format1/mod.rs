@@ -44,6 +44,3 @@ pub fn upgrade_entry(bytes: &[u8]) -> Result<Bytes, CodecError> {
     let (stamp, command): (OldStamp, Command) = codec::decode(bytes)?;
     Ok(codec::encode_entry(&stamp.into(), &command.upgrade()?))
 }
-
-#[cfg(test)]
-mod tests;

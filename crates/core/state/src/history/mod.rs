@@ -14,8 +14,6 @@ mod query;
 mod read;
 mod rows;
 mod tables;
-#[cfg(test)]
-mod tests;
 mod versions;
 mod write;
 

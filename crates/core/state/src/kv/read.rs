@@ -29,8 +29,7 @@ pub enum KvQuery {
 }
 
 /// The answer to a read of keys.
-#[derive(Clone, Debug, Serialize, Deserialize)]
-#[cfg_attr(test, derive(PartialEq))]
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub enum KvBody {
     /// Rows in byte order; none means not found.
     Rows(Vec<Arc<KvRow>>),

@@ -8,10 +8,9 @@ use bytes::Bytes;
 use proptest::prelude::*;
 
 use super::*;
-use crate::acl::{Access, RowFilter};
+use crate::acl::RowFilter;
 use crate::ids::{Index, Key};
 use crate::store::{Tables, Writer};
-use crate::tests::cluster::rights;
 
 fn set(key: &str, value: &str) -> KvSet {
     KvSet { key: Key::from(key), value: Bytes::copy_from_slice(value.as_bytes()), flags: 0 }
@@ -106,23 +105,6 @@ fn the_names_at_the_top_take_two_visits_for_each_folder() {
     });
     assert_eq!(names, ["0/", "1/", "2/", "3/", "4/"].map(Key::from));
     assert_eq!(visits.get(), 10);
-}
-
-#[test]
-fn the_names_at_the_top_leave_out_what_the_caller_may_not_read() {
-    let mut kv = KvTables::default();
-    for key in ["a/1", "a/2", "a/3", "b/1"] {
-        apply(&mut kv, &KvCommand::Set(set(key, "1")), 1);
-    }
-    let query = KvQuery::Keys { prefix: Key::default(), separator: b"/".to_vec() };
-    for (denied, expected) in [("a/", &["b/"][..]), ("a/1", &["a/", "b/"]), ("a/3", &["a/", "b/"])]
-    {
-        let rights = rights(&[("", Access::Read), (denied, Access::Deny)]);
-        let filter = RowFilter::new(&rights);
-        let (_, KvBody::Keys(keys)) = answer(&kv, &query, &filter) else { panic!("no names") };
-        assert_eq!(Vec::from_iter(keys.iter().map(Key::to_string)), expected);
-        assert!(filter.is_filtered());
-    }
 }
 
 fn short_name(bytes_max: usize) -> impl Strategy<Value = Vec<u8>> {

@@ -8,8 +8,6 @@ mod keys;
 mod read;
 mod search;
 mod sidecars;
-#[cfg(test)]
-mod tests;
 
 use serde::{Deserialize, Serialize};
 pub use tribune_api::listing::KnownService;
@@ -30,7 +28,7 @@ use crate::watch::Topic;
 /// The most rows of a page.
 pub const ROWS_MAX: usize = 1_000;
 /// A page ends early after the row with which it has this size.
-const PAGE_BYTES_MAX: usize = 512 << 10;
+pub const PAGE_BYTES_MAX: usize = 512 << 10;
 
 /// One page of a list.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]

@@ -9,8 +9,6 @@ pub mod execute;
 mod read;
 mod rows;
 mod template;
-#[cfg(test)]
-mod tests;
 mod write;
 
 pub(crate) use self::admit::admit;

@@ -11,8 +11,6 @@ mod progress;
 mod read;
 mod rows;
 pub(crate) mod rules;
-#[cfg(test)]
-mod tests;
 mod witnesses;
 mod write;
 

@@ -201,6 +201,3 @@ pub enum Body {
     /// None until all servers record lineage.
     Copies(Option<Box<SourceChanges>>),
 }
-
-#[cfg(test)]
-mod tests;

@@ -169,30 +169,3 @@ impl From<Catalog> for Query {
         Query::Catalog(what.into())
     }
 }
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::{Rights, Store};
-
-    fn fits<T>(typed: TypedQuery<T, impl Into<Query>>) -> bool {
-        (typed.rows)(&Store::default().view().body(&typed.query.into(), &Rights::All)).is_some()
-    }
-
-    #[test]
-    fn the_state_answers_each_query_with_its_type() {
-        assert!(
-            fits(sessions(SessionQuery::List)) && fits(coordinates(CoordinateQuery::Nodes(None)))
-        );
-        assert!(fits(txn(Vec::new())) && fits(txn_bytes(Vec::new())) && fits(ca_roots()));
-        assert!(fits(autopilot()) && fits(feature_gates()) && fits(system()) && fits(summary()));
-        assert!(fits(kv_get("a".into())) && fits(kv_list("a".into())));
-        assert!(fits(kv_keys("a".into(), Vec::new())) && fits(services()) && fits(nothing()));
-        assert!(fits(nodes()) && fits(node("a".into())) && fits(node_at([10, 0, 0, 1].into())));
-        assert!(fits(node_infos()) && fits(node_info("a".into())) && fits(all_instances()));
-        assert!(fits(instances(ServiceRead::default())) && fits(statuses(ServiceRead::default())));
-        assert!(fits(virtual_address("a".into())) && fits(node_checks("a".into())));
-        assert!(fits(service_checks("a".into())) && fits(checks_in("any".into())));
-        assert!(!fits(TypedQuery { query: Query::System, rows: nodes().rows }));
-    }
-}

@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 
 pub(crate) use self::apply::{apply, read};
 pub use self::outcome::{MissingKv, TxnOutcome, TxnResult};
-pub use self::results::ANSWER_BYTES_MAX;
+pub use self::results::{ANSWER_BYTES_MAX, RESULT_BYTES};
 pub(crate) use self::results::{Answers, answer_bytes};
 use crate::catalog::{CheckRow, NodeRow, ServiceRow};
 use crate::ids::{Index, Key, NodeName};

@@ -18,7 +18,7 @@ use crate::kv::{KvRow, KvTables};
 pub const ANSWER_BYTES_MAX: usize = 64 << 20;
 
 /// The approximate length of a result as JSON without its key and value.
-const RESULT_BYTES: usize = 160;
+pub const RESULT_BYTES: usize = 160;
 
 /// Whether the results of a transaction are needed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -149,83 +149,4 @@ fn result_bytes(result: &TxnResult) -> usize {
 /// A value is shown as base64: four letters for three bytes.
 fn row_bytes(row: &KvRow) -> usize {
     RESULT_BYTES + row.key().len() + row.value().len().div_ceil(3) * 4
-}
-
-#[cfg(test)]
-mod tests {
-    use super::super::TxnCommand;
-    use super::*;
-    use crate::kv::{KvCommand, KvSet};
-    use crate::{Command, Entry, LogIndex, Outcome, Query, Stamp, Store};
-
-    fn entry(store: &Store, command: Command) -> Entry {
-        Entry { at: LogIndex(store.at().0 + 1), stamp: Stamp::default(), command }
-    }
-
-    fn set(key: &str, bytes: usize) -> KvSet {
-        KvSet { key: key.into(), value: vec![b'v'; bytes].into(), flags: 0 }
-    }
-
-    fn txn(ops: Vec<KvOp>) -> Command {
-        Command::Txn(TxnCommand { ops: ops.into_iter().map(TxnOp::Kv).collect() })
-    }
-
-    fn tree(rows: usize, bytes: usize) -> Store {
-        let mut store = Store::default();
-        for n in 0..rows {
-            let command = Command::Kv(KvCommand::Set(set(&format!("t/{n}"), bytes)));
-            store.apply(&entry(&store, command));
-        }
-        store
-    }
-
-    #[test]
-    fn a_transaction_that_would_answer_too_much_is_refused_at_the_operation_and_writes_nothing() {
-        let mut store = tree(16, 1 << 20);
-        let mut ops = vec![KvOp::Write(KvCommand::Set(set("written", 1)))];
-        ops.extend(vec![KvOp::GetTree("t/".into()); 127]);
-        let reads: Vec<TxnOp> = ops[1..].iter().cloned().map(TxnOp::Kv).collect();
-        assert_eq!(answer_bytes(store.view().kv(), &reads), ANSWER_BYTES_MAX);
-        let applied = store.apply(&entry(&store, txn(ops)));
-        let Outcome::Txn(outcome) = applied.outcome else { panic!("a transaction") };
-        assert!(outcome.results.is_empty() && applied.events.is_empty());
-        // 16 MiB are 21.3 MiB as JSON: the fourth read of them is too much.
-        let [(3, why)] = outcome.errors.as_slice() else { panic!("{:?}", outcome.errors) };
-        assert_eq!(why, "the answer would be longer than 67108864 bytes: read less at a time");
-        assert!(store.view().kv().get(&"written".into()).is_none());
-    }
-
-    #[test]
-    fn the_reserved_bytes_are_about_those_of_the_answer() {
-        let store = tree(100, 300);
-        let ops = vec![TxnOp::Kv(KvOp::GetTree("t/".into())); 3];
-        assert_eq!(answer_bytes(store.view().kv(), &ops), 3 * 100 * (RESULT_BYTES + 400) + 3 * 390);
-    }
-
-    #[test]
-    fn a_replay_gives_the_same_state_and_chain_hash_without_answers() {
-        let (mut applied, mut replayed) = (tree(50, 10), tree(50, 10));
-        let reads = || [KvOp::GetTree("t/".into()), KvOp::GetTree("t/".into())];
-        for ops in [
-            reads().to_vec(),
-            [reads().as_slice(), &[KvOp::Write(KvCommand::Set(set("t/new", 1)))], &reads()]
-                .concat(),
-            [reads().as_slice(), &[KvOp::Write(KvCommand::DeleteTree("t/1".into()))], &reads()]
-                .concat(),
-            vec![KvOp::Get("t/2".into()), KvOp::Get("missing".into())],
-            vec![
-                KvOp::GetOr(MissingKv { key: "missing".into(), ..MissingKv::default() }),
-                KvOp::Get("t/2".into()),
-            ],
-        ] {
-            let entry = entry(&applied, txn(ops));
-            applied.apply(&entry);
-            replayed.replay(&entry);
-            assert_eq!(applied.chain(), replayed.chain());
-        }
-        let list = Query::Kv(crate::kv::KvQuery::List("".into()));
-        let rows =
-            |store: &Store| format!("{:?}", store.view().answer(&list, &crate::Rights::All).body);
-        assert_eq!(rows(&applied), rows(&replayed));
-    }
 }

@@ -1,26 +1,28 @@
 //! Restores, with a restart after each entry.
 
-use std::sync::LazyLock;
+use std::sync::{Arc, LazyLock};
 
 use proptest::prelude::*;
-
-use super::*;
-use crate::catalog::{CatalogCommand, CheckRow, NodeRow, Register, ServiceRow, serf_health};
-use crate::kv::{KvCommand, KvQuery, KvSet};
-use crate::level::{LEVEL_HISTORY, LEVEL_SAFETY};
-use crate::session::{SessionCommand, SessionRow};
-use crate::system::SystemCommand;
-use crate::{
-    AppliedEntry, Command, Entry, Event, LogIndex, Query, Restore, Rights, SessionId, Stamp, Store,
+use tribune_state::acl::{AclRow, Details, TokenDetails};
+use tribune_state::backup::{BackupCommand, RestoreScope, Row};
+use tribune_state::catalog::{
+    CatalogCommand, CheckRow, NodeRow, Register, ServiceRow, serf_health,
 };
+use tribune_state::kv::{KvCommand, KvQuery, KvSet};
+use tribune_state::level::{LEVEL_HISTORY, LEVEL_SAFETY};
+use tribune_state::session::{SessionCommand, SessionRow};
+use tribune_state::system::SystemCommand;
+use tribune_state::{
+    AppliedEntry, Command, Entry, Event, Index, Key, LogIndex, Outcome, Query, Rights, SessionId,
+    Stamp, Store,
+};
+
+use crate::support::restored;
 
 fn write(store: &mut Store, command: Command) -> AppliedEntry {
     let at = LogIndex(store.at().0 + 1);
     let applied = store.apply(&Entry { at, stamp: Default::default(), command });
-    let (mut bytes, mut restart) = (Vec::new(), Restore::default());
-    store.view().records().for_each(|record| record.put(&mut bytes));
-    restart.load(&bytes).unwrap();
-    *store = restart.finish().unwrap();
+    *store = restored(store);
     applied
 }
 
@@ -96,8 +98,9 @@ fn a_lost_lock_has_its_delay_and_a_running_agent_inherits_the_sessions_of_its_na
     let events = restore(&mut store, &rows_of(&saved), ALL).events;
     let released = vec!["lost".into()];
     assert!(events.contains(&Event::Session { id, removed: true, released, lock_delay_ms: 5 }));
-    assert!(events.contains(&crate::session::begun(kept)));
-    assert_eq!(store.view().kv().lock(&"kept".into()).session, Some(kept));
+    let begun = Event::Session { id: kept, removed: false, released: Vec::new(), lock_delay_ms: 0 };
+    assert!(events.contains(&begun));
+    assert_eq!(store.view().kv().get(&"kept".into()).unwrap().session(), Some(kept));
     assert_eq!(store.view().catalog().node(&"n".into()).unwrap().id, "2");
 }
 
@@ -113,16 +116,10 @@ fn a_prefix_leaves_other_keys_and_locks_alone() {
 }
 
 #[test]
-fn a_view_shares_no_secondary_index_with_a_restore_but_a_restart_has_them() {
+fn a_restart_during_a_restore_keeps_its_rows_and_their_secondary_indexes() {
     let (node, service) = (NodeRow { node: "n".into(), ..Default::default() }, "web".into());
     let row = ServiceRow { node: "n".into(), id: "1".into(), service, ..Default::default() };
     let backup = [Row::Node(node.into()), Row::Service(row.into())];
-    let mut staged = StagedRestore::new(1);
-    backup.iter().for_each(|row| staged.load(row.clone()).unwrap());
-    let shared = staged.for_view().tables;
-    assert!(rows(&shared).eq(backup.clone()));
-    assert_eq!(shared.catalog.instances(&"web".into()).count(), 0);
-
     let mut store = Store::default();
     restore(&mut store, &backup, ALL);
     assert_eq!(rows_of(&store), backup);
@@ -131,11 +128,13 @@ fn a_view_shares_no_secondary_index_with_a_restore_but_a_restart_has_them() {
 
 #[test]
 fn a_backup_without_secrets_is_shorter_by_them() {
-    let secret = Row::AclBootstrap(Index(1));
-    let mut tables = crate::store::Tables::default();
-    tables.acl.indexes.bootstrap = Index(1);
-    let view = crate::View::new(Arc::new(tables), Arc::default(), LogIndex(1), 0);
-    assert_eq!((view.backup_bytes(true), view.backup_bytes(false)), (secret.bytes() as u64, 0));
+    let token = TokenDetails { secret: "secret".into(), ..TokenDetails::default() };
+    let token = Row::Acl(Arc::new(AclRow::new("accessor", Details::Token(token))));
+    let secrets = [token, Row::AclBootstrap(Index(1))];
+    let mut store = Store::default();
+    restore(&mut store, &secrets, ALL);
+    assert_eq!(rows_of(&store), secrets);
+    assert_eq!(store.view().backup_bytes(false), 0);
 }
 
 #[test]
@@ -143,7 +142,10 @@ fn a_damaged_row_is_reported_before_a_refused_one_of_the_same_part() {
     let mut part = Vec::new();
     Row::Check(Arc::default()).put(&mut part);
     part.extend([1, 0, 0, 0, u8::MAX]);
-    assert!(StagedRestore::new(1).add(0, &part).unwrap_err().to_string().contains("damaged"));
+    let part = BackupCommand::Part { id: 1, offset: 0, bytes: part.into() };
+    let outcome = write(&mut Store::default(), Command::Backup(part)).outcome;
+    let Outcome::Refused(why) = outcome else { panic!("{outcome:?}") };
+    assert!(why.to_string().contains("damaged"), "{why}");
 }
 
 #[test]

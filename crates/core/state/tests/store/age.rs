@@ -1,15 +1,16 @@
 //! What a wrong clock does to rows that are removed by age. The store restarts after each entry.
 
-use super::*;
-use crate::acl::{AclCommand, AclKind, AclRow, Details, TokenDetails};
-use crate::backup::{BackupCommand, RestoreScope};
-use crate::history::{HistoryCommand, KeyOrPrefix, Limits};
-use crate::level::{LEVEL_ADDRESSES, LEVEL_EXPIRY, Level};
-use crate::push::{Edit, PushCommand};
-use crate::system::SystemCommand;
-use crate::tests::cluster::set;
-use crate::tests::restored;
-use crate::{Command, Entry, Index, LogIndex, Outcome, Rights, Stamp, Store, query};
+use tribune_state::acl::{AclCommand, AclKind, AclRow, Details, TokenDetails};
+use tribune_state::age::has_removable_tokens;
+use tribune_state::backup::{BackupCommand, RestoreScope};
+use tribune_state::history::{HistoryCommand, KeyOrPrefix, Limits};
+use tribune_state::level::{LEVEL_ADDRESSES, LEVEL_EXPIRY, Level};
+use tribune_state::push::{Edit, PushCommand};
+use tribune_state::system::SystemCommand;
+use tribune_state::{Command, Entry, Index, LogIndex, Outcome, Rights, Stamp, Store, query};
+
+use crate::support::cluster::set;
+use crate::support::restored;
 
 const HOUR_MS: i64 = 3_600_000;
 const DAY_MS: i64 = 24 * HOUR_MS;

@@ -1,13 +1,14 @@
 //! The limits of the history, undo, backups and permissions. The store restarts after each entry.
 
-use super::*;
-use crate::acl::{self, Access};
-use crate::backup::{BackupCommand, RestoreScope};
-use crate::kv::KvCommand;
-use crate::level::LEVEL_HISTORY;
-use crate::system::SystemCommand;
-use crate::tests::cluster::{Cluster, rights, set, text};
-use crate::{Command, Index, Outcome, Query, Refusal, query};
+use tribune_state::acl::{self, Access};
+use tribune_state::backup::{BackupCommand, RestoreScope};
+use tribune_state::history::{Before, HistoryCommand, KeyOrPrefix, Limits, Version};
+use tribune_state::kv::KvCommand;
+use tribune_state::level::LEVEL_HISTORY;
+use tribune_state::system::SystemCommand;
+use tribune_state::{Command, Index, Outcome, Query, Refusal, query};
+
+use crate::support::cluster::{Cluster, rights, set, text};
 
 fn limit(cluster: &mut Cluster, prefix: &str, limits: Limits) -> Outcome {
     cluster.run(Command::History(HistoryCommand::Limit(prefix.into(), Some(limits))))

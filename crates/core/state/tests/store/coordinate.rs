@@ -1,11 +1,12 @@
 //! Tests of coordinates: distances, and the index.
 
 use proptest::prelude::*;
-
-use super::*;
-use crate::catalog::{CatalogCommand, Deregister, NodeRow, Register};
-use crate::codec::{decode_entry, encode_entry};
-use crate::{Body, Command, Entry, Event, Index, LogIndex, NodeName, Query, Rights, Stamp, Store};
+use tribune_state::catalog::{CatalogCommand, Deregister, NodeRow, Register};
+use tribune_state::codec::{decode_entry, encode_entry};
+use tribune_state::coordinate::{Coordinate, CoordinateQuery, CoordinateRow, sort_near};
+use tribune_state::{
+    Body, Command, Entry, Event, Index, LogIndex, NodeName, Query, Rights, Stamp, Store,
+};
 
 fn at(x: f64) -> Coordinate {
     let mut coordinate = Coordinate::default();

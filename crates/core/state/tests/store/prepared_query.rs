@@ -3,13 +3,12 @@
 use proptest::prelude::*;
 use serde_json::{Value, json};
 use tribune_api::prepared_query::PreparedQuery;
-
-use super::execute::failover_order;
-use super::*;
-use crate::backup::{BackupCommand, RestoreScope};
-use crate::catalog::{CatalogCommand, NodeRow, Register};
-use crate::session::{SessionCommand, SessionCreate};
-use crate::{
+use tribune_state::backup::{BackupCommand, RestoreScope};
+use tribune_state::catalog::{CatalogCommand, NodeRow, Register};
+use tribune_state::prepared_query::execute::failover_order;
+use tribune_state::prepared_query::{PreparedCommand, PreparedRead, PreparedRow, is_over_limit};
+use tribune_state::session::{SessionCommand, SessionCreate};
+use tribune_state::{
     Command, Entry, Index, LogIndex, Outcome, Restore, Rights, SessionId, Stamp, Store, acl, query,
 };
 

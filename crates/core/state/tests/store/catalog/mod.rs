@@ -1,20 +1,24 @@
 //! Surprising rules of the catalog, and its tables compared with a naive model.
 
+mod api;
+
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use proptest::prelude::*;
 use tribune_api::catalog::rules::KIND_CONNECT_PROXY;
 use tribune_api::why::Reason;
-
-use super::*;
-use crate::command::Command;
-use crate::entry::Entry;
-use crate::ids::{CheckId, Index, LogIndex, NodeName, ServiceId, ServiceName};
-use crate::session::{Behavior, SessionCommand, SessionCreate};
-use crate::stamp::Stamp;
-use crate::summary::INSTANCES_MAX;
-use crate::{Body, Event, Outcome, Query, Refusal, Rights, SessionId, Store, View};
+use tribune_state::catalog::{
+    Catalog, CatalogBody, CatalogCommand, CatalogQuery, CheckRow, Consumer, Deregister, NodeRow,
+    Register, STATE_ANY, ServiceRead, ServiceRow, VIRTUAL_TAG,
+};
+use tribune_state::ids::{CheckId, ServiceId};
+use tribune_state::session::{Behavior, SessionCommand, SessionCreate};
+use tribune_state::summary::INSTANCES_MAX;
+use tribune_state::{
+    Body, Command, Entry, Event, Index, LogIndex, NodeName, OtherFields, Outcome, Query, Refusal,
+    Rights, ServiceName, SessionId, Stamp, Store, View,
+};
 
 /// A store with short methods for tests.
 #[derive(Default)]
@@ -24,21 +28,25 @@ struct World {
 }
 
 impl World {
-    fn apply(&mut self, command: impl Into<Command>) -> (Outcome, Vec<Event>) {
+    fn run(&mut self, command: Command) -> (Outcome, Vec<Event>) {
         self.at += 1;
         let at = LogIndex(self.at);
-        let entry = Entry { at, stamp: Stamp::default(), command: command.into() };
+        let entry = Entry { at, stamp: Stamp::default(), command };
         let applied = self.store.apply(&entry);
         (applied.outcome, applied.events)
     }
 
-    fn done(&mut self, command: impl Into<Command>) -> Vec<Event> {
+    fn apply(&mut self, command: CatalogCommand) -> (Outcome, Vec<Event>) {
+        self.run(Command::Catalog(command))
+    }
+
+    fn done(&mut self, command: CatalogCommand) -> Vec<Event> {
         let (outcome, events) = self.apply(command);
         assert_eq!(outcome, Outcome::Flag(true));
         events
     }
 
-    fn refused(&mut self, command: impl Into<Command>) -> String {
+    fn refused(&mut self, command: CatalogCommand) -> String {
         match self.apply(command) {
             (Outcome::Refused(refusal), events) => {
                 assert!(events.is_empty(), "a refusal changes nothing");
@@ -63,12 +71,6 @@ fn ask(view: &View, query: CatalogQuery) -> (u64, String) {
     let answer = view.answer(&Query::Catalog(query), &Rights::All);
     let Body::Catalog(body) = answer.body else { panic!("not of the catalog") };
     (answer.index.0, show(&body))
-}
-
-impl From<CatalogCommand> for Command {
-    fn from(command: CatalogCommand) -> Command {
-        Command::Catalog(command)
-    }
 }
 
 /// An answer in short: names, ids and states.
@@ -148,7 +150,7 @@ fn check(id: &str, service: &str, status: &str) -> CheckRow {
         kind: "".into(),
         interval: "".into(),
         timeout: "".into(),
-        other: crate::shared_strings::OtherFields::default(),
+        other: OtherFields::default(),
         create_index: Index(0),
         modify_index: Index(0),
     }
@@ -474,7 +476,7 @@ fn begin_session(world: &mut World, node: &str, check: &str) -> SessionId {
         node_checks: Some(vec![CheckId::from(check)]),
         ..SessionCreate::default()
     };
-    let (outcome, _) = world.apply(Command::Session(SessionCommand::Create(create)));
+    let (outcome, _) = world.run(Command::Session(SessionCommand::Create(create)));
     assert_eq!(outcome, Outcome::SessionCreated(id));
     id
 }

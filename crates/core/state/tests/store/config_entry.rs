@@ -1,15 +1,18 @@
 //! Which writes of entries wake a waiting query: all that change its rows, and few others.
 //! And which virtual addresses the entries reserve.
 
+use std::sync::Arc;
+
 use proptest::collection::vec;
 use proptest::prelude::*;
 use proptest::sample::select;
+use tribune_state::config_entry::kind::{self, EntryKey, WILDCARD};
+use tribune_state::config_entry::{EntryCommand, EntryQuery, EntryRow, TOPICS_MAX};
+use tribune_state::level::LEVEL_ADDRESSES;
+use tribune_state::system::SystemCommand;
+use tribune_state::{Body, Command, Event, Index, Query, Rights, Secret, Store, Topic, View};
 
-use super::read::TOPICS_MAX;
-use super::*;
-use crate::system::SystemCommand;
-use crate::tests::{apply, fresh, restored, wakes};
-use crate::{Body, Command, Query, Rights, Secret, Store, Topic, View};
+use crate::support::{apply, fresh, restored, wakes};
 
 const NAMES: [&str; 8] = ["web", "Web", "db", "API", "Ärger", WILDCARD, kind::GLOBAL, kind::MESH];
 const KINDS: [&str; 11] = [
@@ -56,7 +59,7 @@ fn raise_level(store: &mut Store) -> Vec<Event> {
 }
 
 fn address_of(store: &Store, service: &str) -> Option<std::net::Ipv4Addr> {
-    store.view().catalog().virtuals.address(&service.into())
+    store.view().catalog().virtual_address(&service.into())
 }
 
 fn topics_of(view: &View, query: &EntryQuery) -> Vec<Topic> {

@@ -1,18 +1,22 @@
 //! Tests of the encoding of queries and answers.
 
 use proptest::prelude::*;
-
-use super::*;
-use crate::catalog::*;
-use crate::codec::{
-    decode_answer, decode_query, encode_answer, encode_ops, encode_query, hex_lines,
+use tribune_state::catalog::{
+    Catalog, CatalogBody, CatalogQuery, CheckRow, CheckStatus, Instance, InstanceStatus,
+    Neighbourhood, NodeInfo, NodeRow, ServiceRead, ServiceRow,
 };
-use crate::coordinate::{Coordinate, CoordinateQuery, CoordinateRow};
-use crate::filter::{Filter, INSTANCE};
-use crate::ids::{Key, NodeName, ServiceName, SessionId, Tenancy};
-use crate::kv::{KvBody, KvQuery, KvRow, Lock};
-use crate::session::{SessionQuery, SessionRow};
-use crate::summary::{First, Summary};
+use tribune_state::codec::{decode_answer, decode_query, encode_answer, encode_ops, encode_query};
+use tribune_state::coordinate::{Coordinate, CoordinateQuery, CoordinateRow};
+use tribune_state::filter::{Filter, INSTANCE};
+use tribune_state::kv::{KvBody, KvQuery, KvRow, Lock};
+use tribune_state::session::{SessionQuery, SessionRow};
+use tribune_state::summary::{First, Summary};
+use tribune_state::{
+    Answer, Body, Caller, Index, Key, LogIndex, NodeName, Query, ServiceName, SessionId, Tenancy,
+    system, txn,
+};
+
+use crate::support::hex_lines;
 
 fn queries(text: &str) -> Vec<Query> {
     let node = || NodeName::from(text);
@@ -135,8 +139,7 @@ fn answers() -> Vec<Answer> {
 }
 
 fn encoded() -> Vec<bytes::Bytes> {
-    let queries =
-        queries("a").into_iter().map(|query| encode_query(&query, &crate::Caller::Anonymous));
+    let queries = queries("a").into_iter().map(|query| encode_query(&query, &Caller::Anonymous));
     queries.chain(answers().iter().filter_map(|answer| encode_answer(answer, 1 << 10))).collect()
 }
 
@@ -225,8 +228,8 @@ proptest! {
     #[test]
     fn queries_are_read_as_they_were_written(text in ".{0,20}") {
         for query in queries(&text) {
-            let bytes = encode_query(&query, &crate::Caller::Anonymous);
-            prop_assert_eq!(decode_query(&bytes), Ok((query, crate::Caller::Anonymous)));
+            let bytes = encode_query(&query, &Caller::Anonymous);
+            prop_assert_eq!(decode_query(&bytes), Ok((query, Caller::Anonymous)));
         }
     }
 
@@ -255,6 +258,6 @@ proptest! {
 #[test]
 fn a_neighbourhood_keeps_its_encoding() {
     let around = Neighbourhood { services: ["a".into()].into(), has_callers: true };
-    let bytes = encode_query(&Catalog::Neighbourhood(around).into(), &crate::Caller::Anonymous);
+    let bytes = encode_query(&Catalog::Neighbourhood(around).into(), &Caller::Anonymous);
     insta::assert_snapshot!(hex_lines(&bytes), @"0102100101610100000000");
 }

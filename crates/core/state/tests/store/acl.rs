@@ -1,9 +1,13 @@
-//! The authorizer against a plain model, and the counts of used permissions.
+//! The authorizer against a plain model, the counts of used permissions, and hidden keys.
 
 use proptest::prelude::*;
+use tribune_state::acl::{Access, Authorizer, NamedRules, Need, Resource, Rule, UsageCounts};
+use tribune_state::kv::{KvBody, KvQuery};
+use tribune_state::{Body, Command, Key, Query, Store};
 
-use super::*;
-use crate::tests::strings_like;
+use crate::support::apply;
+use crate::support::cluster::{rights, set};
+use crate::support::strategies::strings_like;
 
 fn rule() -> impl Strategy<Value = Rule> {
     let access = prop::sample::select(&[Access::Read, Access::List, Access::Write, Access::Deny]);
@@ -94,4 +98,21 @@ fn many_keys_count_for_their_folder_and_many_tokens_restart_the_counts() {
     );
     (0..20_000).for_each(|number| usage.count(&number.to_string(), None, Resource::Key.read("a")));
     assert!(usage.version().0 > 0 && usage.version().1 < 15_000);
+}
+
+#[test]
+fn the_names_at_the_top_leave_out_what_the_caller_may_not_read() {
+    let mut store = Store::default();
+    for key in ["a/1", "a/2", "a/3", "b/1"] {
+        apply(&mut store, Command::Kv(set(key, "1")));
+    }
+    let query = Query::Kv(KvQuery::Keys { prefix: Key::default(), separator: b"/".to_vec() });
+    for (denied, expected) in [("a/", &["b/"][..]), ("a/1", &["a/", "b/"]), ("a/3", &["a/", "b/"])]
+    {
+        let rights = rights(&[("", Access::Read), (denied, Access::Deny)]);
+        let answer = store.view().answer(&query, &rights);
+        let Body::Kv(KvBody::Keys(keys)) = answer.body else { panic!("no names") };
+        assert_eq!(Vec::from_iter(keys.iter().map(Key::to_string)), expected);
+        assert!(answer.is_filtered);
+    }
 }

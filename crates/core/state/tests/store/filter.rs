@@ -1,17 +1,21 @@
 //! Tests of the language against recorded answers of the public library, and of our models.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use proptest::prelude::*;
-use serde::Deserialize;
+use serde::{Deserialize, Serialize};
 use serde_json::{Value as Json, json};
 use tribune_api::schema::Type;
-
-use super::*;
-use crate::catalog::{
-    Address, CheckRow, CheckStatus, Instance, Locality, NodeRow, ServiceRow, TaggedAddresses,
+use tribune_state::OtherFields;
+use tribune_state::catalog::{
+    Address, CheckRow, CheckStatus, Instance, Locality, NodeInfo, NodeRow, ServiceRow,
+    TaggedAddresses, Weights,
 };
-use crate::shared_strings::OtherFields;
+use tribune_state::filter::{
+    Budget, CHECK, FILTER_BYTES_MAX, Filter, FilterError, INSTANCE, Model, NODE, NODE_INFO,
+    NODE_SERVICE, SERVICE_NODE,
+};
 
 #[derive(Default, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
@@ -148,11 +152,12 @@ fn filters_are_equal_by_text_and_model() {
 #[test]
 fn an_unloaded_filter_is_loaded_again_when_it_is_needed() {
     let filter = Filter::new("Text matches `^w`", &ITEM).unwrap();
-    assert!(filter.0.program().is_some());
+    let loaded = "Filter(item: \"Text matches `^w`\")";
+    assert_eq!(format!("{filter:?}"), loaded);
     filter.clone().unload();
-    assert!(filter.0.program().is_none());
     assert_eq!(format!("{filter:?}"), "Filter(item: \"Text matches `^w`\", unloaded)");
-    assert!(filter.0.loaded().is_some() && filter.0.program().is_some());
+    assert!(passes(&filter, &row(&json!({"Text": "web"}))));
+    assert_eq!(format!("{filter:?}"), loaded);
 }
 
 /// One selector for each field of a model that has one, with what it finds.
@@ -241,7 +246,7 @@ fn full_rows() -> (NodeRow, ServiceRow, CheckRow) {
         tagged_addresses: lan(Address { address: "x".into(), port: 7 }),
         meta: pairs(),
         port: 7,
-        weights: crate::catalog::Weights { passing: 7, warning: 7 },
+        weights: Weights { passing: 7, warning: 7 },
         other: OtherFields(other.to_string().into()),
         ..ServiceRow::default()
     };
@@ -274,7 +279,7 @@ fn every_model_agrees_with_its_rows() {
     agree(&NODE_SERVICE, &service);
     agree(&CHECK, &check);
     let (node, service, check) = (Arc::new(node), Arc::new(service), Arc::new(check));
-    let info = crate::catalog::NodeInfo {
+    let info = NodeInfo {
         node: node.clone(),
         services: vec![service.clone()],
         checks: vec![check.clone()],
@@ -381,7 +386,7 @@ proptest! {
     #[test]
     fn any_text_like_a_filter_is_a_filter_or_an_error(text in noise()) {
         if let Ok(filter) = Filter::new(&text, &ITEM) {
-            prop_assert_eq!(filter.0.text.as_str(), text.as_str());
+            prop_assert_eq!(json!(filter), json!(["item", text]));
             let _ = items().map(|item| passes(&filter, &item));
         }
     }

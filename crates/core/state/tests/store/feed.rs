@@ -2,15 +2,20 @@
 
 use proptest::collection::vec;
 use proptest::prelude::*;
+use serde::Serialize;
+use tribune_state::codec::{append, decode_answer, encode_answer};
+use tribune_state::copies::begin_epoch;
+use tribune_state::feed::{
+    Batch, Change, FeedQuery, FeedTopic, Fit, JOURNAL_BYTES_MAX, Position, ResetCause, Row, Scope,
+    TopicRows,
+};
+use tribune_state::kv::{KvCommand, KvSet};
+use tribune_state::level::LEVEL_MAX;
+use tribune_state::system::SystemCommand;
+use tribune_state::{Body, Command, Event, Index, LogIndex, Query, Rights, Store, View};
 
-use super::*;
-use crate::codec::{decode_answer, encode_answer};
-use crate::copies::begin_epoch;
-use crate::kv::{KvCommand, KvSet};
-use crate::level::LEVEL_MAX;
-use crate::system::SystemCommand;
-use crate::tests::{apply, command, fresh, queries, restored, wakes};
-use crate::{Body, Command, Event, Rights, Store, View};
+use crate::support::strategies::{command, queries};
+use crate::support::{apply, fresh, restored, wakes};
 
 fn feed(topic: &FeedTopic, after: Option<Position>, is_for_view: bool) -> Query {
     Query::Feed(Box::new(FeedQuery { topics: vec![topic.clone()], after, is_for_view }))
@@ -41,7 +46,7 @@ fn with_cluster() -> Store {
 }
 
 fn bytes(value: &impl Serialize) -> Vec<u8> {
-    crate::codec::append(value, Vec::new())
+    append(value, Vec::new())
 }
 
 struct Reader {
@@ -260,7 +265,7 @@ fn with_epochs() -> Store {
 
 /// The number stands for the leader's random number.
 fn elect(store: &mut Store, number: u64) {
-    store.skip(crate::LogIndex(store.at().0 + 1));
+    store.skip(LogIndex(store.at().0 + 1));
     let command = begin_epoch(&store.view(), number << 40).unwrap();
     apply(store, command);
 }
@@ -289,7 +294,7 @@ fn a_read_between_an_election_and_its_epoch_causes_no_reset() {
         let topic = FeedTopic::Key("a".into());
         put(&mut store, "a", 1);
         for _ in 0..election_count {
-            store.skip(crate::LogIndex(store.at().0 + 1));
+            store.skip(LogIndex(store.at().0 + 1));
         }
         let between = read(&store, &feed(&topic, None, false)).1.end;
         let command = begin_epoch(&store.view(), 1 << 40).unwrap();

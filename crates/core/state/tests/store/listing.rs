@@ -3,15 +3,17 @@
 use std::collections::BTreeMap;
 
 use proptest::prelude::*;
-
-use super::*;
-use crate::catalog::{
+use tribune_api::listing::{Health, HealthCounts};
+use tribune_state::catalog::{
     Catalog, CatalogBody, CatalogCommand, CatalogQuery, CheckRow, NodeRow, Register, ServiceRow,
 };
-use crate::filter::{CHECK, INSTANCE};
-use crate::kv::{KvRow, Lock};
-use crate::tests::strings_like;
-use crate::{Body, Command, Entry, LogIndex, Query, Rights, Stamp, Store, Tenancy};
+use tribune_state::filter::{CHECK, Filter, INSTANCE};
+use tribune_state::listing::{List, ListQuery, Listed, PAGE_BYTES_MAX, StatusSelection};
+use tribune_state::{Body, Command, Entry, LogIndex, Query, Rights, Stamp, Store};
+
+use crate::support::apply;
+use crate::support::cluster::set;
+use crate::support::strategies::strings_like;
 
 const STATES: [(&str, Health); 3] =
     [("critical", Health::Critical), ("warning", Health::Warning), ("passing", Health::Passing)];
@@ -172,11 +174,10 @@ proptest! {
         search in "[Ab]{0,2}",
         (offset, limit) in (0..4_usize, 0..6_usize),
     ) {
-        let row = |(key, value): (&String, &String)| {
-            let (key, value) = (key.as_bytes(), value.as_bytes());
-            KvRow::new(Tenancy::default(), key, value, 0, Lock::default(), Index(1)).into()
-        };
-        let (rows, prefix): (Vec<_>, _) = (values.iter().map(row).collect(), Key::from("p/"));
+        let mut store = Store::default();
+        for (key, value) in &values {
+            apply(&mut store, Command::Kv(set(key, value)));
+        }
         let mut folder: BTreeMap<String, usize> = BTreeMap::new();
         for key in values.keys() {
             let name = key.split_at(2).1.split_inclusive('/').next().unwrap_or_default();
@@ -186,12 +187,12 @@ proptest! {
         let matching = values.iter().filter(|(key, value)| has(key) || has(value));
         let mut matching: Vec<_> = matching.map(|(key, _)| (key.clone(), 1)).collect();
         matching.sort_by_key(|(key, _)| !has(key));
-        let list = List::Keys(prefix.clone());
-        let query = ListQuery { search, offset, limit, ..ListQuery::of(list) };
-        for (page, expected) in [
-            (keys::folder(rows.iter(), &prefix, &query), Vec::from_iter(folder)),
-            (keys::matches(rows.iter(), &query), matching),
+        for (list, expected) in [
+            (List::Folder("p/".into()), Vec::from_iter(folder)),
+            (List::Keys("p/".into()), matching),
         ] {
+            let query = ListQuery { search: search.clone(), offset, limit, ..ListQuery::of(list) };
+            let Listed::Keys(page) = ask(&store, query) else { panic!("no keys") };
             prop_assert_eq!(page.total, expected.len());
             let found: Vec<_> = page.rows.into_iter().map(|row| (row.key, row.keys)).collect();
             prop_assert_eq!(found, Vec::from_iter(expected.into_iter().skip(offset).take(limit)));

@@ -1,12 +1,13 @@
 //! A log with every command, and the snapshot after it, as a server of format 1 wrote them.
 
-use super::upgrade_entry;
-use crate::codec::{CodecError, DataFormat, Record, decode_entry, take_record};
-use crate::store::Restore;
-use crate::{Entry, LogIndex, Store};
+use tribune_state::codec::{CodecError, DataFormat, decode_entry};
+use tribune_state::format1::upgrade_entry;
+use tribune_state::{Entry, LogIndex, Restore, SnapshotRecord, Store};
 
-const ENTRIES: &str = include_str!("testdata/entries.txt");
-const SNAPSHOT: &str = include_str!("testdata/snapshot.txt");
+use crate::support::hex_lines;
+
+const ENTRIES: &str = include_str!("../../../src/format1/testdata/entries.txt");
+const SNAPSHOT: &str = include_str!("../../../src/format1/testdata/snapshot.txt");
 
 fn bytes(hex: &str) -> Vec<u8> {
     let digits = hex.trim().as_bytes().chunks(2);
@@ -29,12 +30,15 @@ fn restored() -> Store {
     restore.finish().unwrap()
 }
 
-/// All but the header.
-fn rows(store: &Store) -> Vec<Record> {
-    let mut bytes = Vec::new();
-    store.view().records().skip(1).for_each(|record| record.put(&mut bytes));
-    let mut rest = bytes.as_slice();
-    std::iter::from_fn(|| (!rest.is_empty()).then(|| take_record(&mut rest).unwrap())).collect()
+/// All records but the header, as they are read back from their bytes.
+fn rows(store: &Store) -> Vec<SnapshotRecord> {
+    let read_back = |record: SnapshotRecord| {
+        let mut bytes = Vec::new();
+        record.put(&mut bytes);
+        let (_mark, encoded) = bytes.split_first().unwrap();
+        postcard::from_bytes::<SnapshotRecord>(encoded).unwrap()
+    };
+    store.view().records().skip(1).map(read_back).collect()
 }
 
 #[test]
@@ -47,7 +51,7 @@ fn the_log_and_the_snapshot_have_the_same_state() {
 #[test]
 fn the_converted_bytes_stay_the_same() {
     let converted = ENTRIES.lines().map(|line| upgrade_entry(&bytes(line)).unwrap());
-    let lines: String = converted.map(|entry| crate::codec::hex_lines(&entry)).collect();
+    let lines: String = converted.map(|entry| hex_lines(&entry)).collect();
     insta::assert_snapshot!(lines);
 }
 

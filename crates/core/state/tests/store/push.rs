@@ -4,18 +4,18 @@ use std::sync::Arc;
 
 use tribune_api::kv::SEMAPHORE_FLAGS;
 use tribune_api::push::{PUSH_BYTES_MAX, PUSH_KEYS_MAX};
+use tribune_state::acl::Access;
+use tribune_state::backup::{BackupCommand, RestoreScope};
+use tribune_state::catalog::{CatalogCommand, NodeRow, Register};
+use tribune_state::history::{HistoryCommand, KeyOrPrefix};
+use tribune_state::kv::{KvCommand, KvRow, KvSet, Lock};
+use tribune_state::level::{LEVEL_DELETIONS, LEVEL_LOCKS, Level};
+use tribune_state::push::{Edit, PushCommand, RolloutPlan};
+use tribune_state::session::{SessionCommand, SessionCreate};
+use tribune_state::system::SystemCommand;
+use tribune_state::{Command, Index, Outcome, SessionId, Tenancy, query};
 
-use super::*;
-use crate::acl::Access;
-use crate::backup::{BackupCommand, RestoreScope};
-use crate::catalog::{CatalogCommand, NodeRow, Register};
-use crate::history::{HistoryCommand, KeyOrPrefix};
-use crate::kv::{KvCommand, KvRow, KvSet, Lock};
-use crate::level::{LEVEL_DELETIONS, LEVEL_LOCKS, Level};
-use crate::session::{SessionCommand, SessionCreate};
-use crate::system::SystemCommand;
-use crate::tests::cluster::{Cluster, rights, text};
-use crate::{Command, Index, Outcome, SessionId, Tenancy, query};
+use crate::support::cluster::{Cluster, rights, text};
 
 /// An empty value deletes the key.
 fn edit(key: &str, value: &str) -> Edit {

@@ -7,8 +7,7 @@ use std::collections::BTreeMap;
 use serde::de::value::{Error, U32Deserializer};
 use serde::de::{self, DeserializeSeed, Deserializer, Visitor};
 use serde::forward_to_deserialize_any;
-
-use super::{Answer, Command, Record, Stamp};
+use tribune_state::{Answer, Command, SnapshotRecord, Stamp};
 
 /// Servers of other versions and data directories have this format.
 ///
@@ -19,12 +18,12 @@ use super::{Answer, Command, Record, Stamp};
 fn the_types_of_entries_and_snapshots_stay_the_same() {
     let mut types = Types::default();
     types.add::<(Stamp, Command)>();
-    types.add::<Record>();
+    types.add::<SnapshotRecord>();
     insta::assert_snapshot!(types.text());
 }
 
 /// Client agents and other servers get answers. If the state has a secret, its answer has a type of
-/// its own, with [`crate::secret::HiddenText`]. Tokens are no `Secret`: `acl/read.rs` guards them.
+/// its own, with `HiddenText`. Tokens are no `Secret`: `acl/read.rs` guards them.
 #[test]
 fn no_answer_has_a_secret() {
     let mut types = Types::default();
@@ -34,11 +33,11 @@ fn no_answer_has_a_secret() {
     let others = types.text().replacen("name text, json Secret", "", 1);
     assert!(!others.contains(SECRET), "{others}");
     let mut types = Types::default();
-    types.add::<Record>();
+    types.add::<SnapshotRecord>();
     assert!(types.text().contains(SECRET), "this test finds secrets");
 }
 
-/// The name of [`crate::Secret`].
+/// The name of [`tribune_state::Secret`].
 const SECRET: &str = "Secret";
 
 /// The types by name, each with its fields or variants.
