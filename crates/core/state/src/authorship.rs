@@ -58,9 +58,14 @@ pub(crate) struct Creation {
 
 /// The history's note in the row of a new key. It is not part of the row's value or encoding, so
 /// all slots are equal.
-#[derive(Clone, Default, derive_more::Debug)]
-#[debug("..")]
+#[derive(Clone, Default)]
 pub(crate) struct CreationSlot(pub OnceLock<Creation>);
+
+impl fmt::Debug for CreationSlot {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("..")
+    }
+}
 
 impl PartialEq for CreationSlot {
     fn eq(&self, _: &CreationSlot) -> bool {

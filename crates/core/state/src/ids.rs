@@ -29,25 +29,8 @@ pub struct Index(pub u64);
 pub struct Tenancy(pub u32);
 
 /// A KV key or prefix: bytes, since real keys are not always UTF-8.
-#[derive(
-    Clone,
-    Default,
-    PartialEq,
-    Eq,
-    PartialOrd,
-    Ord,
-    Hash,
-    Serialize,
-    Deserialize,
-    derive_more::AsRef,
-    derive_more::Display,
-)]
+#[derive(Clone, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(transparent)]
-#[as_ref([u8])]
-// Keys print as text, with bytes that are not UTF-8 replaced.
-#[derive(derive_more::Debug)]
-#[display("{}", String::from_utf8_lossy(_0))]
-#[debug("Key({:?})", String::from_utf8_lossy(_0))]
 pub struct Key(pub Bytes);
 
 impl Key {
@@ -76,23 +59,38 @@ impl From<&str> for Key {
     }
 }
 
+impl AsRef<[u8]> for Key {
+    #[inline]
+    fn as_ref(&self) -> &[u8] {
+        &self.0
+    }
+}
+
+/// Keys print as text, with bytes that are not UTF-8 replaced.
+impl fmt::Display for Key {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        fmt::Display::fmt(&String::from_utf8_lossy(&self.0), f)
+    }
+}
+
+impl fmt::Debug for Key {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "Key({:?})", String::from_utf8_lossy(&self.0))
+    }
+}
+
 /// A session's id.
 #[derive(
-    Clone,
-    Copy,
-    Debug,
-    Default,
-    PartialEq,
-    Eq,
-    PartialOrd,
-    Ord,
-    Hash,
-    Serialize,
-    Deserialize,
-    derive_more::Display,
+    Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
 )]
 #[serde(transparent)]
 pub struct SessionId(pub uuid::Uuid);
+
+impl fmt::Display for SessionId {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        fmt::Display::fmt(&self.0, f)
+    }
+}
 
 macro_rules! name_type {
     ($(#[$doc:meta])* $name:ident) => {

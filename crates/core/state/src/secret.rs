@@ -1,5 +1,7 @@
 //! A value that must never be printed: its `Debug` hides it, and it has no `Display`.
 
+use std::fmt;
+
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 /// Stands for a token that the caller may not see.
@@ -7,8 +9,7 @@ pub const HIDDEN: &str = "<hidden>";
 
 /// Holds key material. It serialises as it is, since the log must keep it. No answer has
 /// one: it has [`HiddenText`] instead.
-#[derive(Clone, PartialEq, Eq, Serialize, Deserialize, derive_more::Debug)]
-#[debug("<hidden>")]
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Secret<T>(T);
 
 impl<T> Secret<T> {
@@ -20,6 +21,12 @@ impl<T> Secret<T> {
     /// The value itself; the name makes each use easy to find.
     pub fn expose(&self) -> &T {
         &self.0
+    }
+}
+
+impl<T> fmt::Debug for Secret<T> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(HIDDEN)
     }
 }
 

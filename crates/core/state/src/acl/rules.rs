@@ -7,20 +7,7 @@ use std::fmt::{self, Write as _};
 use serde::{Deserialize, Serialize};
 
 /// A kind of thing that rules protect. Variants are appended, never reordered.
-#[derive(
-    Clone,
-    Copy,
-    Debug,
-    PartialEq,
-    Eq,
-    PartialOrd,
-    Ord,
-    Hash,
-    Serialize,
-    Deserialize,
-    derive_more::Display,
-)]
-#[display(rename_all = "lowercase")]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum Resource {
     Acl,
     Agent,
@@ -69,21 +56,28 @@ impl Resource {
     }
 }
 
+impl fmt::Display for Resource {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Resource::Acl => "acl",
+            Resource::Agent => "agent",
+            Resource::Event => "event",
+            Resource::Key => "key",
+            Resource::Keyring => "keyring",
+            Resource::Node => "node",
+            Resource::Operator => "operator",
+            Resource::Mesh => "mesh",
+            Resource::Peering => "peering",
+            Resource::Query => "query",
+            Resource::Service => "service",
+            Resource::Intention => "intention",
+            Resource::Session => "session",
+        })
+    }
+}
+
 /// What a rule allows. Of two rules for one name, the later variant wins.
-#[derive(
-    Clone,
-    Copy,
-    Debug,
-    PartialEq,
-    Eq,
-    PartialOrd,
-    Ord,
-    Hash,
-    Serialize,
-    Deserialize,
-    derive_more::Display,
-)]
-#[display(rename_all = "lowercase")]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum Access {
     Read,
     List,
@@ -101,6 +95,17 @@ impl Access {
 
     pub fn includes(self, needed: Access) -> bool {
         self != Access::Deny && self >= needed
+    }
+}
+
+impl fmt::Display for Access {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Access::Read => "read",
+            Access::List => "list",
+            Access::Write => "write",
+            Access::Deny => "deny",
+        })
     }
 }
 

@@ -1,6 +1,8 @@
 //! When the status of a check changed. Only lists for people show this. It is neither in snapshots
 //! nor in messages, so a server knows only the changes that it has applied since its start.
 
+use std::fmt;
+
 use super::rows::{CheckRow, CheckStatus};
 
 /// A check flaps if all its remembered changes are this recent.
@@ -8,8 +10,7 @@ const FLAPPING_PERIOD_S: u32 = 10 * 60;
 
 /// Times are in seconds since 1970, and 0 if unknown. All values are equal, so that rows compare by
 /// what is replicated.
-#[derive(Clone, Copy, Default, derive_more::Debug)]
-#[debug("..")]
+#[derive(Clone, Copy, Default)]
 pub struct StatusChanges {
     created_s: u32,
     /// The newest comes first.
@@ -36,6 +37,12 @@ impl StatusChanges {
 
     pub fn is_flapping(self, now_s: u32) -> bool {
         self.changed_s.iter().all(|at| *at > now_s.saturating_sub(FLAPPING_PERIOD_S))
+    }
+}
+
+impl fmt::Debug for StatusChanges {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("..")
     }
 }
 
