@@ -236,7 +236,8 @@ fn server_command() -> impl Strategy<Value = SystemCommand> {
     ]
 }
 
-pub fn command() -> impl Strategy<Value = Command> {
+/// It is boxed because its type is huge, and many tests combine it with other strategies.
+pub fn command() -> BoxedStrategy<Command> {
     prop_oneof![
         5 => kv_command().prop_map(Command::Kv),
         3 => session_command().prop_map(Command::Session),
@@ -249,6 +250,7 @@ pub fn command() -> impl Strategy<Value = Command> {
         }),
         1 => server_command().prop_map(Command::System),
     ]
+    .boxed()
 }
 
 pub fn origin() -> impl Strategy<Value = Origin> {
