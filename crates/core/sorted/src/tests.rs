@@ -155,3 +155,17 @@ fn the_order_of_insertion_does_not_affect_equality() {
     let descending: SortedSet<u32> = (0..KEYS).rev().collect();
     assert_eq!(ascending, descending);
 }
+
+#[test]
+fn a_map_has_the_bytes_of_a_standard_one_and_reads_entries_in_any_order() {
+    for count in [0, 1, 2 * KEYS] {
+        let entries = Vec::from_iter((0..count).map(|number| (number * 7 % KEYS, number)));
+        let mut model = BTreeMap::new();
+        model.extend(entries.clone());
+        // A list of pairs has the encoding of a map, here with repeated and unordered keys.
+        let unordered = postcard::to_allocvec(&entries).unwrap();
+        let map: SortedMap<u32, u32> = postcard::from_bytes(&unordered).unwrap();
+        assert!(model.iter().all(|(key, value)| map[key] == *value));
+        assert_eq!(postcard::to_allocvec(&map), postcard::to_allocvec(&model));
+    }
+}
