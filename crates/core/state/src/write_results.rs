@@ -146,8 +146,8 @@ impl Process {
     }
 
     fn mark_dropped(&mut self, sequence: u64) {
-        self.dropped.push((sequence, sequence));
-        self.dropped.sort_unstable();
+        let position = self.dropped.partition_point(|(first, _)| *first < sequence);
+        self.dropped.insert(position, (sequence, sequence));
         self.dropped.dedup_by(|next, range| {
             let is_adjacent = next.0 <= range.1.saturating_add(1);
             if is_adjacent {

@@ -8,6 +8,7 @@
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
+use tribune_sorted::SortedMap;
 
 /// With more holds than this, those that have run out are dropped unless their root is one of
 /// the datacenter's own.
@@ -16,12 +17,12 @@ const PRUNE_HOLDS_ABOVE: usize = 128;
 const DATACENTERS_MAX: usize = 4096;
 
 /// Maps each other datacenter to the id of the last active root that it is known to have learned.
-pub type Confirmations = BTreeMap<String, Option<String>>;
+pub type Confirmations = SortedMap<String, Option<String>>;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CaLedger {
     /// How much longer this datacenter needs each root. The leader counts these times down.
-    pub holds_ms: BTreeMap<RootUse, u64>,
+    pub holds_ms: SortedMap<RootUse, u64>,
     /// The WAN pool forgets a datacenter that stays silent, but its certificates remain.
     pub datacenters: Confirmations,
     /// A secondary takes over these settings of the primary if it is promoted.

@@ -5,10 +5,8 @@
 //! epoch and an index name one write, everywhere.
 //! Source: Preguiça et al., "Dotted Version Vectors" (2010).
 
-use std::collections::BTreeMap;
-
 use serde::{Deserialize, Serialize};
-use tribune_sorted::SortedSet;
+use tribune_sorted::{SortedMap, SortedSet};
 
 use super::{CopyScope, RowFamily, RowId};
 use crate::Index;
@@ -63,7 +61,7 @@ pub struct RowVersion {
 /// The last index of each epoch whose writes are known.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(transparent)]
-pub struct Knowledge(pub BTreeMap<u64, Index>);
+pub struct Knowledge(pub SortedMap<u64, Index>);
 
 impl Knowledge {
     /// A write may be named by its leader's epoch in one datacenter, and by the folded epoch in
@@ -97,7 +95,7 @@ impl Knowledge {
 /// The writes that a datacenter has seen, for each set of rows.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(transparent)]
-pub struct Lineage(BTreeMap<CopyScope, Knowledge>);
+pub struct Lineage(SortedMap<CopyScope, Knowledge>);
 
 impl Lineage {
     pub fn is_empty(&self) -> bool {

@@ -1,8 +1,7 @@
 //! The tables of copying in a snapshot.
 
-use std::collections::BTreeMap;
-
 use serde::{Deserialize, Serialize};
+use tribune_sorted::SortedMap;
 
 use super::backup::{self, LineageRow};
 use super::rows::Deletion;
@@ -23,7 +22,7 @@ pub(crate) enum CopyRecord {
     Stream(CopyScope, Stream),
     Staged(CopyScope, RowChange),
     Purge(KeyOrPrefix, Index),
-    Ownership { ownership: Option<Ownership>, configured: BTreeMap<u64, String>, index: Index },
+    Ownership { ownership: Option<Ownership>, configured: SortedMap<u64, String>, index: Index },
     DeletedIntention(IntentionId, Deletion),
     Revoked(RowId, Index),
     Erased(Index),

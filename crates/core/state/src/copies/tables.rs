@@ -1,8 +1,6 @@
 //! The streams that a datacenter copies, the versions of its rows, and where it differs from its
 //! sources.
 
-use std::collections::BTreeMap;
-
 use serde::{Deserialize, Serialize};
 use tribune_sorted::SortedMap;
 
@@ -26,7 +24,7 @@ pub struct CopyTables {
     /// changed since then is this datacenter's own.
     pub(super) versions: Table<RowId, (RowVersion, Index)>,
     pub(super) conflicts: Table<RowId, Conflict>,
-    pub(super) streams: BTreeMap<CopyScope, Stream>,
+    pub(super) streams: SortedMap<CopyScope, Stream>,
     /// Changes that arrive together, and are too large for one entry.
     pub(super) staged: SortedMap<CopyScope, Queue<RowChange>>,
     /// The last purges of the history, which the copies repeat.
@@ -40,7 +38,7 @@ pub struct CopyTables {
     pub(crate) erased_at: Index,
     pub(super) ownership: Option<Ownership>,
     /// The `primary_datacenter` of each server, by Raft id, if it is not the one last obeyed.
-    pub(super) configured: BTreeMap<u64, String>,
+    pub(super) configured: SortedMap<u64, String>,
     /// The last change of the ownership, or of the streams' settings.
     pub(super) arranged_at: Index,
 }
@@ -160,7 +158,7 @@ impl CopyTables {
         self.configured.get(&raft_id).map(String::as_str)
     }
 
-    pub fn streams(&self) -> &BTreeMap<CopyScope, Stream> {
+    pub fn streams(&self) -> &SortedMap<CopyScope, Stream> {
         &self.streams
     }
 

@@ -1,11 +1,11 @@
 //! Compares the reports of nodes with what they should have. The reports are not in the state: the
 //! leader holds them. The state only knows which nodes owe one, so that a silent node is named.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 use tribune_api::push::{KeysVersion, Listener, NodeProgress, NodeState, SyncStatus, Written};
+use tribune_sorted::SortedMap;
 
 use super::rows::PushTables;
 use crate::acl::{Resource, RowFilter};
@@ -60,7 +60,7 @@ pub struct Follower {
     /// True if one of its checks is critical. Only the query of followers sets it.
     pub is_critical: bool,
     /// Its prefixes that overlap that of the query, each with the newest change of the shared keys.
-    pub prefixes: BTreeMap<Key, Index>,
+    pub prefixes: SortedMap<Key, Index>,
     /// The rollouts whose values it may have.
     pub running: Vec<Index>,
 }
@@ -69,7 +69,7 @@ impl Follower {
     pub(super) fn new(
         (catalog, pushes): (&CatalogTables, &PushTables),
         node: &NodeName,
-        prefixes: BTreeMap<Key, Index>,
+        prefixes: SortedMap<Key, Index>,
     ) -> Follower {
         let health = catalog.check(node, &SERF_HEALTH.into());
         let is_down = health.is_some_and(|check| check.status == CheckStatus::Critical);

@@ -4,7 +4,6 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 use tribune_api::push::{KeysOrigin, KeysVersion};
-use tribune_ordering::CollectOrdered;
 use tribune_sorted::{SortedMap, SortedSet};
 
 use super::progress::Follower;
@@ -200,7 +199,7 @@ fn followers(tables: &Tables, prefix: &Key) -> Vec<Follower> {
             };
             Some((own.clone(), *newest.entry(shared).or_insert_with(find)))
         });
-        let prefixes = prefixes.collect_map();
+        let prefixes: SortedMap<Key, Index> = prefixes.collect();
         if !prefixes.is_empty() {
             let follower = Follower::new((&tables.catalog, &tables.pushes), &row.node, prefixes);
             found.push(Follower { is_critical: critical.contains(node), ..follower });

@@ -1,12 +1,11 @@
 //! The tables of pushes: parts that have arrived, rollouts, and the prefixes that nodes follow.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 use tribune_api::service::panic_threshold::is_maintenance;
-use tribune_ordering::CollectOrdered;
-use tribune_sorted::SortedSet;
+use tribune_sorted::{SortedMap, SortedSet};
 
 use super::progress::Follower;
 use crate::catalog::{CatalogTables, CheckStatus, SERF_HEALTH};
@@ -62,13 +61,13 @@ pub struct Rollout {
     pub end: Option<End>,
     /// The checks that were critical before it began.
     #[serde(skip)]
-    pub critical: Arc<BTreeSet<(NodeName, CheckId)>>,
+    pub critical: Arc<SortedSet<(NodeName, CheckId)>>,
     /// By key. Once the keys are written, these undo that. After the end they have no values.
     #[serde(skip)]
     pub edits: Arc<Vec<Edit>>,
     /// By their names in lower case. Empty after the end.
     #[serde(skip)]
-    pub witnesses: Arc<BTreeMap<NodeName, Instances>>,
+    pub witnesses: Arc<SortedMap<NodeName, Instances>>,
     /// The shortest prefix by which a node applies its keys; none if that is unknown.
     #[serde(skip)]
     pub scope: Option<Key>,
@@ -127,7 +126,7 @@ impl Rollout {
             let own = pushes.follows(node).filter(|prefix| self.concerns(&prefix.0));
             let mut own = own.peekable();
             let fallback = fallback.filter(|_| own.peek().is_none());
-            let prefixes = own.chain(fallback).map(|prefix| (prefix.clone(), index)).collect_map();
+            let prefixes = own.chain(fallback).map(|prefix| (prefix.clone(), index)).collect();
             Follower::new((catalog, pushes), node, prefixes)
         };
         if self.written().is_none() {
@@ -286,4 +285,4 @@ impl PushTables {
 pub(super) const CONFLICT: &str = "another write has changed";
 
 /// The number of instances of each service. Their ids may change when a program restarts.
-pub type Instances = BTreeMap<ServiceName, u32>;
+pub type Instances = SortedMap<ServiceName, u32>;

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 use tribune_api::push::{PUSH_BYTES_MAX, PUSH_KEYS_MAX};
-use tribune_ordering::{CollectOrdered, Order};
+use tribune_ordering::Order;
 
 use super::rows::{Edit, End, Rollout, RolloutPlan, conflict, critical_checks};
 use super::rules::UNDO_REASON;
@@ -297,9 +297,7 @@ fn begin(
         keys: keys as u64,
         begun: Vec::new(),
         end: None,
-        critical: Arc::new(
-            critical.map(|(node, check)| (node.clone(), check.clone())).collect_set(),
-        ),
+        critical: Arc::new(critical.map(|(node, check)| (node.clone(), check.clone())).collect()),
         edits: Arc::new(edits),
         witnesses: Arc::default(),
         scope: writer.tables.has_safety_rules().then(|| prefix.clone()),
