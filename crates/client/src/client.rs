@@ -1,5 +1,6 @@
 //! The handle that programs start from, with one accessor per noun. Cheap to clone.
 
+use std::fmt;
 use std::sync::Arc;
 
 use crate::acl::Acl;
@@ -21,8 +22,7 @@ use crate::{agent, catalog, coordinate, event, health, kv, session, snapshot, st
 /// let pair = client.kv().get("web/port").await?;
 /// # Ok(()) }
 /// ```
-#[derive(Clone, derive_more::Debug)]
-#[debug("{_0:?}")]
+#[derive(Clone)]
 pub struct Client(pub(crate) Transport);
 
 impl Client {
@@ -318,5 +318,11 @@ impl Client {
     /// ```
     pub fn last_denial(&self) -> Option<String> {
         self.0.last_denial()
+    }
+}
+
+impl fmt::Debug for Client {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        fmt::Debug::fmt(&self.0, out)
     }
 }

@@ -1,6 +1,7 @@
 //! How to reach an agent: its address, the token, TLS, and the `CONSUL_*` variables. It opens no
 //! connection.
 
+use std::fmt;
 use std::io::Read as _;
 use std::path::PathBuf;
 use std::sync::{Mutex, PoisonError};
@@ -22,8 +23,7 @@ const HOST_DEFAULT: &str = "127.0.0.1";
 /// let config = Config { token: Some(Token::new("secret")), ..Config::from_env()? };
 /// # Ok(()) }
 /// ```
-#[derive(Clone, PartialEq, Eq, derive_more::Debug)]
-#[debug("Token(hidden)")]
+#[derive(Clone, PartialEq, Eq)]
 pub struct Token(String);
 
 impl Token {
@@ -48,6 +48,12 @@ impl Token {
     pub(crate) fn header(&self) -> Result<hyper::header::HeaderValue, Error> {
         let why = "the token contains a line break or another control character";
         self.0.parse().map_err(|_| Error::Invalid(why.to_owned()))
+    }
+}
+
+impl fmt::Debug for Token {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        out.write_str("Token(hidden)")
     }
 }
 

@@ -8,7 +8,7 @@ mod failure;
 mod tests;
 
 use std::collections::BTreeSet;
-use std::fmt::Display;
+use std::fmt::{self, Display};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
@@ -50,9 +50,8 @@ use crate::watch::{Watch, random};
 /// # Ok(()) }
 /// # async fn http_get(_: String) -> std::io::Result<String> { Ok(String::new()) }
 /// ```
-#[derive(Clone, derive_more::Debug)]
+#[derive(Clone)]
 #[must_use = "it sends nothing by itself"]
-#[debug("BalancedService {{ name: {:?}, .. }}", shared.settings.name)]
 pub struct BalancedService {
     shared: Arc<Shared>,
     /// The hash of the key that decides.
@@ -277,6 +276,12 @@ impl BalancedService {
             }
             None => Err(settings.no_instance(format!("all have {OPEN_MAX} requests in flight"))),
         }
+    }
+}
+
+impl fmt::Debug for BalancedService {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(out, "BalancedService {{ name: {:?}, .. }}", self.shared.settings.name)
     }
 }
 

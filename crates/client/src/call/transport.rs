@@ -1,6 +1,7 @@
 //! Sends calls with the settings, token and connections of a client. Cheap to clone.
 //! It returns boxed futures, because each calling crate would compile an `async fn` again.
 
+use std::fmt;
 use std::sync::Arc;
 
 use base64::Engine as _;
@@ -23,8 +24,7 @@ use crate::error::{Cause, Error};
 use crate::kv::exact;
 use crate::tls::config_of_api;
 
-#[derive(Clone, derive_more::Debug)]
-#[debug("Client {{ address: {:?}, .. }}", shared.config.address)]
+#[derive(Clone)]
 pub(crate) struct Transport {
     pub token_file: Option<Arc<TokenFile>>,
     shared: Arc<Shared>,
@@ -231,6 +231,12 @@ impl Transport {
             Ok(request) => Ok((target, request)),
             Err(_) => Err(Error::Invalid(format!("{:?} does not form a valid request", call.path))),
         }
+    }
+}
+
+impl fmt::Debug for Transport {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(out, "Client {{ address: {:?}, .. }}", self.shared.config.address)
     }
 }
 

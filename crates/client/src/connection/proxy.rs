@@ -3,6 +3,7 @@
 //! Source: Go 1.25 documentation, net/http `ProxyFromEnvironment` and
 //! golang.org/x/net/http/httpproxy `Config`.
 
+use std::fmt;
 use std::net::IpAddr;
 use std::pin::pin;
 
@@ -34,8 +35,7 @@ use crate::error::{Cause, Error, ErrorKind, io_text};
 /// let direct = Client::with_proxies(Config::from_env()?, &Proxies::default())?;
 /// # Ok(()) }
 /// ```
-#[derive(Clone, Default, derive_more::Debug)]
-#[debug("Proxies {{ excluded: {excluded:?}, .. }}")]
+#[derive(Clone, Default)]
 pub struct Proxies {
     http: String,
     https: String,
@@ -77,6 +77,12 @@ impl Proxies {
         // The text may have a password.
         let refused = || Error::Invalid(format!("{name} is not the address of a proxy"));
         Proxy::parse(url).map(Some).ok_or_else(refused)
+    }
+}
+
+impl fmt::Debug for Proxies {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(out, "Proxies {{ excluded: {:?}, .. }}", self.excluded)
     }
 }
 

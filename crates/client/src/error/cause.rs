@@ -1,8 +1,9 @@
 //! Why a request has no usable answer: a string, what a program can match, and the error behind it.
 
 use std::error::Error;
-use std::io;
+use std::ops::Deref;
 use std::sync::Arc;
+use std::{fmt, io};
 
 use tokio::time::error::Elapsed;
 
@@ -17,11 +18,8 @@ use super::{ErrorKind, io_text};
 /// }
 /// # Ok(()) }
 /// ```
-#[derive(Clone, derive_more::Debug, derive_more::Display, derive_more::Deref)]
-#[debug("{text:?}")]
-#[display("{text}")]
+#[derive(Clone)]
 pub struct Cause {
-    #[deref]
     text: String,
     kind: ErrorKind,
     source: Option<Arc<dyn Error + Send + Sync>>,
@@ -64,6 +62,26 @@ impl Cause {
     pub(super) fn is_forbidden(&self) -> bool {
         let source = self.source().and_then(|source| source.downcast_ref::<io::Error>());
         source.is_some_and(|source| source.kind() == io::ErrorKind::PermissionDenied)
+    }
+}
+
+impl fmt::Debug for Cause {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        fmt::Debug::fmt(&self.text, out)
+    }
+}
+
+impl fmt::Display for Cause {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        fmt::Display::fmt(&self.text, out)
+    }
+}
+
+impl Deref for Cause {
+    type Target = String;
+
+    fn deref(&self) -> &String {
+        &self.text
     }
 }
 

@@ -9,6 +9,7 @@
 mod contest;
 mod session;
 
+use std::fmt;
 use std::time::Duration;
 
 use tokio::time::sleep;
@@ -272,9 +273,7 @@ const REFUSED_PAUSE: Duration = Duration::from_millis(50);
 /// held.release().await?;
 /// # Ok(()) }
 /// ```
-#[derive(derive_more::Debug)]
 #[must_use = "the lock is free when this is dropped"]
-#[debug("LockGuard {{ key: {:?}, session: {:?}, .. }}", session.lock.key, session.alive)]
 pub struct LockGuard {
     session: LockSession,
 }
@@ -341,5 +340,12 @@ impl LockGuard {
         let id = session.id().to_owned();
         let was_held = session.release().await?;
         if was_held { Ok(()) } else { Err(Error::SessionLost(id)) }
+    }
+}
+
+impl fmt::Debug for LockGuard {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let LockSession { lock, alive, .. } = &self.session;
+        write!(out, "LockGuard {{ key: {:?}, session: {alive:?}, .. }}", lock.key)
     }
 }

@@ -5,6 +5,7 @@
 pub(crate) mod clock;
 pub(crate) mod lease;
 
+use std::fmt;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -111,8 +112,6 @@ impl Sessions<'_> {
 /// client.session().keep_alive(&id, Duration::from_secs(15)).lost().await;
 /// # Ok(()) }
 /// ```
-#[derive(derive_more::Debug)]
-#[debug("KeepAlive {{ id: {id:?}, is_lost: {}, .. }}", self.is_lost())]
 pub struct KeepAlive {
     transport: Transport,
     id: String,
@@ -218,6 +217,12 @@ impl KeepAlive {
         let KeepAlive { transport, id, tasks, .. } = self;
         drop(tasks);
         Sessions(&transport).destroy(&id).await
+    }
+}
+
+impl fmt::Debug for KeepAlive {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(out, "KeepAlive {{ id: {:?}, is_lost: {}, .. }}", self.id, self.is_lost())
     }
 }
 

@@ -72,9 +72,14 @@ impl SessionCreate {
 }
 
 /// The lock delay of a request: a duration text, or a number, which means seconds if it is small.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, derive_more::From)]
-#[from(Duration)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct LockDelay(pub GoDuration);
+
+impl From<Duration> for LockDelay {
+    fn from(delay: Duration) -> Self {
+        LockDelay(delay.into())
+    }
+}
 
 /// Numbers below this are seconds, others nanoseconds.
 ///

@@ -5,6 +5,7 @@
 pub mod insight;
 
 use std::collections::BTreeMap;
+use std::fmt;
 
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -18,22 +19,8 @@ use crate::time::GoTime;
 pub const REASON_HEADER: &str = "x-tribune-acl-reason";
 
 /// A credential. `Debug` hides it, and it has no `Display`.
-#[derive(
-    Clone,
-    Default,
-    PartialEq,
-    Eq,
-    PartialOrd,
-    Ord,
-    Hash,
-    Serialize,
-    Deserialize,
-    derive_more::Debug,
-    derive_more::From,
-)]
+#[derive(Clone, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(transparent)]
-#[debug("<hidden>")]
-#[from(&str)]
 pub struct Credential(std::sync::Arc<str>);
 
 impl Credential {
@@ -44,6 +31,18 @@ impl Credential {
 
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
+    }
+}
+
+impl fmt::Debug for Credential {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        out.write_str("<hidden>")
+    }
+}
+
+impl From<&str> for Credential {
+    fn from(text: &str) -> Self {
+        Credential(text.into())
     }
 }
 
