@@ -42,7 +42,3 @@ pub use self::decode::text;
 pub use self::duration::time;
 pub use self::kv::{history, push};
 pub use self::service::proxy;
-
-/// Tests that other crates share name this one as they do.
-#[cfg(test)]
-extern crate self as tribune_api;

@@ -109,6 +109,3 @@ pub fn from_value<T: DeserializeOwned + Default>(
         value => T::deserialize(GoValue { value, unknown, at: ValuePath::Body }),
     }
 }
-
-#[cfg(test)]
-mod tests;

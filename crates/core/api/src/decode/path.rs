@@ -122,27 +122,3 @@ pub(super) fn go_type(name: &str) -> String {
 fn go_name(ours: &str) -> &str {
     GO_NAMES.iter().find(|(rust_name, _)| *rust_name == ours).map_or(ours, |(_, go)| *go)
 }
-
-#[cfg(test)]
-mod tests {
-    use std::collections::BTreeMap;
-
-    use super::*;
-    use crate::agent::CheckDefinition;
-
-    fn go_type_of<T>() -> String {
-        go_type(std::any::type_name::<T>())
-    }
-
-    #[test]
-    fn types_are_written_as_go_writes_them() {
-        assert_eq!(go_type_of::<Vec<String>>(), "[]string");
-        assert_eq!(go_type_of::<BTreeMap<String, Vec<String>>>(), "map[string][]string");
-        assert_eq!(go_type_of::<Option<Box<Vec<i64>>>>(), "[]int");
-        assert_eq!(
-            go_type_of::<serde_json::Map<String, serde_json::Value>>(),
-            "map[string]interface {}"
-        );
-        assert_eq!(go_type_of::<Vec<CheckDefinition>>(), "structs.CheckTypes");
-    }
-}

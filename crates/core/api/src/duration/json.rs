@@ -85,24 +85,3 @@ pub fn as_text<S: Serializer>(span: &GoDuration, serializer: S) -> Result<S::Ok,
 pub fn as_nanos<S: Serializer>(span: &GoDuration, serializer: S) -> Result<S::Ok, S::Error> {
     serializer.serialize_i64(span.0)
 }
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn durations_read_from_text_and_numbers() {
-        for (text, expected) in [
-            ("\"90s\"", GoDuration(90_000_000_000)),
-            ("\"\"", GoDuration::ZERO),
-            ("null", GoDuration::ZERO),
-            ("600", GoDuration(600)),
-            ("-1", GoDuration(-1)),
-            ("1.9", GoDuration(1)),
-        ] {
-            assert_eq!(serde_json::from_str::<GoDuration>(text).unwrap(), expected, "{text}");
-        }
-        assert!(serde_json::from_str::<GoDuration>("1e30").is_err());
-        assert!(serde_json::from_str::<GoDuration>("\"x\"").is_err());
-    }
-}

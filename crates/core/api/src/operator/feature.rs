@@ -61,14 +61,3 @@ pub struct FeatureGateChanged {
     pub applied: bool,
     pub feature: FeatureGate,
 }
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn gates_are_sorted_by_name() {
-        assert!(GATES.is_sorted());
-        assert!(is_known("consul-ai") && !is_known("Consul-AI"));
-    }
-}

@@ -208,6 +208,3 @@ pub fn is_same_field(one: &str, other: &str) -> bool {
     }
     letters(one).eq(letters(other))
 }
-
-#[cfg(test)]
-mod tests;

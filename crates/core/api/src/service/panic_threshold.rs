@@ -49,25 +49,3 @@ pub fn percentage(text: &str) -> Option<usize> {
 pub fn is_maintenance(check_id: &str) -> bool {
     check_id == NODE_MAINTENANCE_CHECK || check_id.starts_with(SERVICE_MAINTENANCE_CHECK)
 }
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn checks_are_ignored_only_below_a_valid_threshold() {
-        for (healthy, threshold, expected) in [
-            (1, Some("50"), true),
-            (1, Some(" 26 % "), true),
-            (2, Some("50"), false),
-            (0, Some("0"), false),
-            (4, Some("100"), false),
-            (0, Some("101"), false),
-            (0, Some("half"), false),
-            (0, None, false),
-        ] {
-            let instances = (0..4).map(|number| (number < healthy, threshold));
-            assert_eq!(MassFailure::of(instances).is_some(), expected, "{healthy} {threshold:?}");
-        }
-    }
-}

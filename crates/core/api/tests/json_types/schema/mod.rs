@@ -4,17 +4,19 @@ mod parts;
 
 use proptest::prelude::*;
 use serde::Serialize;
+use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
+use tribune_api::agent::{CheckRegistration, CheckUpdate, ServiceDefinition};
+use tribune_api::catalog::{CatalogDeregistration, CatalogRegistration, Weights};
+use tribune_api::coordinate::CoordinateEntry;
+use tribune_api::decode::{DecodeError, Unknown, decode};
+use tribune_api::json::{Layout, to_json};
+use tribune_api::proxy::ServiceConnect;
+use tribune_api::schema::Type;
+use tribune_api::session::SessionCreate;
+use tribune_api::txn::TxnOp;
 
 use self::parts::{Part, Way, parts, put};
-use super::*;
-use crate::agent::{CheckRegistration, CheckUpdate, ServiceDefinition};
-use crate::catalog::{CatalogDeregistration, CatalogRegistration, Weights};
-use crate::coordinate::CoordinateEntry;
-use crate::decode::{DecodeError, Unknown, decode};
-use crate::json::{Layout, to_json};
-use crate::session::SessionCreate;
-use crate::txn::TxnOp;
 
 #[test]
 fn each_field_is_found_once_with_its_kind() {
@@ -124,7 +126,7 @@ where
     Ok(())
 }
 
-fn without_sidecar(of: &mut Option<crate::proxy::ServiceConnect>) {
+fn without_sidecar(of: &mut Option<ServiceConnect>) {
     // A sidecar is accepted and never shown.
     if let Some(connect) = of {
         connect.sidecar_service = None;

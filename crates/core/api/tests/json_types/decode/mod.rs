@@ -1,12 +1,17 @@
 //! Tests of each rule of Go's decoder, and of invalid texts.
 
+mod parse;
+mod text;
+
 use std::collections::BTreeMap;
 
 use proptest::prelude::*;
 use serde::Deserialize;
-
-use super::*;
-use crate::duration::GoDuration;
+use serde::de::DeserializeOwned;
+use tribune_api::agent::{CheckDefinition, CheckRegistration, ServiceDefinition};
+use tribune_api::decode::{Unknown, decode};
+use tribune_api::duration::GoDuration;
+use tribune_api::txn::TxnOp;
 
 #[derive(Debug, Default, PartialEq, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
@@ -101,16 +106,33 @@ fn a_value_of_another_type_is_named_by_its_field_and_its_place() {
     }
 }
 
+#[test]
+fn types_are_written_as_go_writes_them() {
+    fn go_type_of<T: DeserializeOwned + Default>() -> String {
+        let error = decode::<T>(b"true", Unknown::Refuse).err().unwrap().to_string();
+        let start = "json: cannot unmarshal bool into Go value of type ";
+        error.strip_prefix(start).unwrap().to_owned()
+    }
+    assert_eq!(go_type_of::<Vec<String>>(), "[]string");
+    assert_eq!(go_type_of::<BTreeMap<String, Vec<String>>>(), "map[string][]string");
+    assert_eq!(go_type_of::<Vec<Option<Box<i64>>>>(), "[]int");
+    assert_eq!(
+        go_type_of::<serde_json::Map<String, serde_json::Value>>(),
+        "map[string]interface {}"
+    );
+    assert_eq!(go_type_of::<Vec<CheckDefinition>>(), "structs.CheckTypes");
+}
+
 /// Source: transcripts agent/registration.txt, agent/types.txt, txn/more.txt, txn/basic.txt.
 #[test]
 fn recorded_texts_are_consuls() {
-    fn text<T: serde::de::DeserializeOwned + Default>(body: &str) -> String {
+    fn text<T: DeserializeOwned + Default>(body: &str) -> String {
         let refused = decode::<T>(body.as_bytes(), Unknown::Refuse).err();
         refused.map(|error| error.to_string()).unwrap_or_default()
     }
-    let service = text::<crate::agent::ServiceDefinition>;
-    let check = text::<crate::agent::CheckRegistration>;
-    let txn = text::<Vec<crate::txn::TxnOp>>;
+    let service = text::<ServiceDefinition>;
+    let check = text::<CheckRegistration>;
+    let txn = text::<Vec<TxnOp>>;
     let start = "json: cannot unmarshal";
     for (found, expected) in [
         (service(r#"{"Port":"80"}"#), "string into Go struct field .Alias.Port of type int"),
@@ -159,7 +181,7 @@ fn of_two_names_of_one_field_the_last_wins() {
 fn a_list_above_the_memory_limit_is_refused() {
     let checks = vec!["{}"; 100_000].join(",");
     let body = format!(r#"{{"Name":"a","Checks":[{checks}]}}"#);
-    let refused = decode::<crate::agent::ServiceDefinition>(body.as_bytes(), Unknown::Refuse);
+    let refused = decode::<ServiceDefinition>(body.as_bytes(), Unknown::Refuse);
     let text = refused.map(|_| ()).unwrap_err().to_string();
     assert!(text.starts_with("json: too many elements (at Checks["), "{text}");
     assert_eq!(
