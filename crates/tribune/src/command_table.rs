@@ -12,7 +12,7 @@ use tribune_cli_kv::{lock, session, sync, watch};
 use super::{package, version};
 
 /// Each top-level command is in exactly one group.
-pub(crate) const GROUPS: &[Group] = &[
+pub const GROUPS: &[Group] = &[
     Group { title: "Start here", names: &["demo", "agent", "status"] },
     Group {
         title: "Register and find services",
@@ -53,7 +53,7 @@ pub(crate) const GROUPS: &[Group] = &[
 ];
 
 /// In alphabetical order, which is that of all other lists of commands.
-pub(crate) const COMMANDS: &[Command] = &[
+pub const COMMANDS: &[Command] = &[
     tribune_cli_acl::COMMAND,
     tribune_cli_acl::apply::COMMAND,
     tribune_cli_acl::auth_method::COMMAND,

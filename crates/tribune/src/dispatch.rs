@@ -54,7 +54,7 @@ pub fn main() -> ExitCode {
 }
 
 /// An argument that is not UTF-8, and that the command would therefore get wrong.
-pub(crate) fn unreadable_argument(arguments: &[OsString]) -> Option<&OsString> {
+pub fn unreadable_argument(arguments: &[OsString]) -> Option<&OsString> {
     // Keys and values are bytes. `Console::bytes_of` looks the original bytes up by the lossy text,
     // so two different arguments with the same lossy text are refused.
     let takes_bytes = match arguments {
@@ -72,7 +72,7 @@ pub(crate) fn unreadable_argument(arguments: &[OsString]) -> Option<&OsString> {
 }
 
 /// Runs a command line and answers its exit code.
-pub(crate) fn run(console: &mut Console, words: &[String]) -> u8 {
+pub fn run(console: &mut Console, words: &[String]) -> u8 {
     if let Some(word) = words.first() {
         match word.as_str() {
             "-v" | "-version" | "--version" => {
@@ -161,7 +161,7 @@ fn help_words(words: &[String]) -> Option<Vec<String>> {
 }
 
 /// The command with the longest name that `words` begin with, and the words after it.
-pub(crate) fn find(words: &[String]) -> Option<(&'static Command, &[String])> {
+pub fn find(words: &[String]) -> Option<(&'static Command, &[String])> {
     let longest = COMMANDS.iter().map(|command| command.words().count()).max().unwrap_or(0);
     (1..=longest.min(words.len())).rev().find_map(|count| {
         let (name, rest) = words.split_at(count);

@@ -1,24 +1,12 @@
-//! The program: an agent, and the command line to one. It decides nothing.
-//!
-//! A new command is a `Command` in a crate of `crates/cli`, and a row in `command_table`. One at
-//! the top level also goes into a group there.
+//! The entry point. It runs the command line, unless the program has started itself as a helper
+//! process.
 
 #![forbid(unsafe_code)]
-
-#[cfg(test)]
-mod argument_tests;
-mod command_table;
-mod dispatch;
-mod package;
-mod suggestion;
-#[cfg(test)]
-mod tests;
-mod unsupported;
-mod version;
 
 use std::process::ExitCode;
 
 use tribune_cli_kv::lock::watchdog;
+use tribune_command_line::dispatch;
 
 fn main() -> ExitCode {
     tribune_os::machine::allowance::limit_arenas();

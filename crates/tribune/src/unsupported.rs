@@ -3,7 +3,7 @@
 use tribune_api::messages;
 
 /// Commands of Consul that this program does not have.
-pub(crate) const MISSING: &[&str] = &[
+pub const MISSING: &[&str] = &[
     "connect redirect-traffic",
     "exec",
     "operator utilization",
@@ -32,18 +32,5 @@ pub(crate) fn refusal(program: &str, name: &str) -> String {
             "{name:?} is a Consul command that Tribune does not have yet; see {program} --help \
              for the available commands"
         ),
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::command_table::COMMANDS;
-
-    #[test]
-    fn unsupported_commands_do_not_exist() {
-        for name in MISSING {
-            assert!(COMMANDS.iter().all(|command| command.name != *name), "{name}");
-        }
     }
 }

@@ -17,7 +17,7 @@ pub(super) const SYNONYMS: &[&[&str]] = &[
 ];
 
 /// Typed words, and the command lines that they may mean.
-pub(super) const HABITS: &[(&str, &[&str])] = &[
+pub const HABITS: &[(&str, &[&str])] = &[
     // Keys, as in etcdctl, a shell or Git.
     ("get", &["kv get"]),
     ("put", &["kv put"]),
@@ -156,7 +156,7 @@ pub(super) const HABITS: &[(&str, &[&str])] = &[
 ];
 
 /// Flags of other tools, and ours for the same purpose. A command suggests only those that it has.
-pub(super) const FLAG_HABITS: &[(&str, &str)] = &[
+pub const FLAG_HABITS: &[(&str, &str)] = &[
     ("prefix", "recurse"),
     ("recursive", "recurse"),
     ("r", "recurse"),

@@ -3,9 +3,7 @@
 //! The typed words are compared with phrases: the name of each command, the ends of that name, and
 //! the habits from other tools. The phrase that explains the most words wins, and then the nearest.
 
-mod habits;
-#[cfg(test)]
-mod tests;
+pub mod habits;
 
 use std::cmp::Reverse;
 
@@ -40,7 +38,7 @@ pub(crate) fn instead_of_arguments(name: &str, arguments: &[String]) -> Option<S
 }
 
 /// The flag of a command that an unknown one probably stands for.
-pub(crate) fn flag(command: &Command, unknown: &str) -> Option<&'static str> {
+pub fn flag(command: &Command, unknown: &str) -> Option<&'static str> {
     let own = command.own_flags();
     let known = Vec::from_iter(own.iter().chain(command.api_flags()).map(|flag| flag.name));
     let habits = FLAG_HABITS.iter().filter(|(typed, _)| *typed == unknown);
@@ -49,7 +47,7 @@ pub(crate) fn flag(command: &Command, unknown: &str) -> Option<&'static str> {
 }
 
 /// The command lines that `words` after `parent` probably stand for.
-fn meant(parent: &str, words: &[String]) -> Vec<&'static str> {
+pub fn meant(parent: &str, words: &[String]) -> Vec<&'static str> {
     let below = best_match(phrases(), parent, words);
     // A command of another level, as in `acl login`, is more likely than a typing error.
     let elsewhere = best_match(command_phrases(), "", words)

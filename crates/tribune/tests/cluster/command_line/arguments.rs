@@ -5,10 +5,10 @@ use std::os::unix::ffi::OsStringExt as _;
 
 use tribune_cli_base::words::{HarmlessWords, read, words_max};
 use tribune_cli_base::{Command, Run, WordRule};
+use tribune_command_line::command_table::COMMANDS;
+use tribune_command_line::dispatch::unreadable_argument;
 
-use crate::command_table::COMMANDS;
-use crate::dispatch::unreadable_argument;
-use crate::tests::{run, run_as};
+use super::{run, run_as};
 
 fn commands_with_flags() -> impl Iterator<Item = &'static Command> {
     COMMANDS.iter().filter(|command| matches!(command.run, Run::Flags(_)))

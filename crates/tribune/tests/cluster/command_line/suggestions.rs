@@ -1,9 +1,10 @@
 //! What is suggested for typed words, and that every suggestion can be run.
 
-use tribune_cli_base::{Run, flags};
-
-use super::*;
-use crate::dispatch::find;
+use tribune_cli_base::{Command, Run, flags};
+use tribune_command_line::command_table::COMMANDS;
+use tribune_command_line::dispatch::find;
+use tribune_command_line::suggestion::habits::{FLAG_HABITS, HABITS};
+use tribune_command_line::suggestion::{flag, meant};
 
 fn words(line: &str) -> Vec<String> {
     line.split_whitespace().map(str::to_owned).collect()
@@ -105,7 +106,11 @@ fn no_habit_is_hidden_by_a_command_or_another_habit() {
 
 #[test]
 fn every_suggestion_is_a_command_with_its_own_flags() {
-    for Phrase { line, .. } in phrases() {
+    let mut lines: Vec<&str> = COMMANDS.iter().map(|command| command.name).collect();
+    for (_, suggestions) in HABITS {
+        lines.extend_from_slice(suggestions);
+    }
+    for line in lines {
         let words = words(line);
         let (command, rest) = find(&words).unwrap_or_else(|| panic!("{line}: not a command"));
         let own = command.own_flags();

@@ -1,4 +1,10 @@
 //! The command line without an agent: dispatch, usage texts and refusals that need no server.
+//! The commands run in this process, so none of them may start a log or listen for signals.
+
+#![allow(clippy::unwrap_used, reason = "helpers of tests count as tests")]
+
+mod arguments;
+mod suggestions;
 
 use std::collections::BTreeSet;
 use std::io::{BufRead as _, BufReader, Cursor, Write};
@@ -8,9 +14,9 @@ use std::thread;
 
 use tribune_cli_base::Console;
 use tribune_cli_base::output::{json, table};
-
-use crate::command_table::{COMMANDS, GROUPS};
-use crate::unsupported::MISSING;
+use tribune_command_line::command_table::{COMMANDS, GROUPS};
+use tribune_command_line::dispatch;
+use tribune_command_line::unsupported::MISSING;
 
 #[derive(Clone, Default)]
 struct Stream(Arc<Mutex<Vec<u8>>>);
@@ -33,12 +39,12 @@ impl Stream {
 }
 
 /// Exit code, output and errors of a command line that reaches no agent.
-pub(crate) fn run(line: &str) -> (u8, String, String) {
+fn run(line: &str) -> (u8, String, String) {
     run_as("consul", line)
 }
 
 /// The same for a program with this name.
-pub(crate) fn run_as(program: &str, line: &str) -> (u8, String, String) {
+fn run_as(program: &str, line: &str) -> (u8, String, String) {
     let (code, out, err) = run_at(program, "127.0.0.1:1".to_owned(), line);
     (code, out.text(), err.text())
 }
@@ -49,7 +55,7 @@ fn run_at(program: &str, agent: String, line: &str) -> (u8, Stream, Stream) {
     let (out, err) = (Stream::default(), Stream::default());
     let variables = move |name: &str| (name == "CONSUL_HTTP_ADDR").then(|| agent.clone());
     let console = Console::for_test(out.clone(), err.clone(), Cursor::new(Vec::new()), variables);
-    (crate::dispatch::run(&mut console.called(program), &words), out, err)
+    (dispatch::run(&mut console.called(program), &words), out, err)
 }
 
 /// What a command writes into a pipe if the agent gives this answer to its request.
@@ -249,7 +255,7 @@ fn a_name_in_an_error_stays_on_its_line() {
     let (out, err) = (Stream::default(), Stream::default());
     let mut console = Console::for_test(out, err.clone(), Cursor::new(Vec::new()), |_| None);
     let words = ["kv", "put", "/a\nSuccess!", "1"].map(str::to_owned);
-    assert_eq!(crate::dispatch::run(&mut console, &words), 1);
+    assert_eq!(dispatch::run(&mut console, &words), 1);
     console.error("b\nSuccess!");
     let errors = err.text();
     assert!(errors.ends_with(" /a\\nSuccess!\nb\\nSuccess!\n"), "{errors}");
@@ -283,6 +289,13 @@ fn missing_commands_of_consul_print_one_line() {
              for the available commands\n"
         );
         assert_eq!(run(line), (1, String::new(), text));
+    }
+}
+
+#[test]
+fn unsupported_commands_do_not_exist() {
+    for name in MISSING {
+        assert!(COMMANDS.iter().all(|command| command.name != *name), "{name}");
     }
 }
 
@@ -392,9 +405,11 @@ fn configuration_is_checked_without_an_agent() {
 #[test]
 fn an_agent_that_cannot_start_prints_the_reason() {
     check_refused("agent -nosuch", 1, "flag provided but not defined: -nosuch");
-    // What is wrong with its configuration the agent says itself, past these streams.
-    assert_eq!(run("agent -config-dir=nosuch").0, 1);
-    assert_eq!(run("agent").0, 1);
+    // These get as far as the agent's own log, so each needs a process.
+    for words in [&["agent", "-config-dir=nosuch"][..], &["agent"]] {
+        let status = crate::program(words).status().unwrap();
+        assert_eq!(status.code(), Some(1), "{words:?}");
+    }
 }
 
 #[test]
@@ -457,7 +472,7 @@ fn commands_and_flags_are_named_once() {
 
 #[test]
 fn the_table_in_the_docs_has_the_commands_of_the_program() {
-    let page = include_str!("../../../docs/compat.md");
+    let page = include_str!("../../../../../docs/compat.md");
     let listed = |statuses: [&str; 2]| {
         let rows = statuses.map(|status| page.split_once(&format!("\n| {status} |")).unwrap().1);
         let cells = rows.map(|row| row.split([',', '|']).map_while(|cell| cell.split('`').nth(1)));
