@@ -74,16 +74,3 @@ pub(super) fn refused(expression: &str) -> Option<String> {
     let text = format!("error parsing regexp: missing closing ): `{expression}`");
     (depth > 0).then_some(text)
 }
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn an_open_group_is_refused() {
-        assert_eq!(refused("(").unwrap(), "error parsing regexp: missing closing ): `(`");
-        for fine in ["", "web-(a|b)", "\\(", "[(]", "x)"] {
-            assert_eq!(refused(fine), None, "{fine}");
-        }
-    }
-}

@@ -140,19 +140,3 @@ fn problem_lines(problem: &Problem) -> Vec<String> {
     let head = format!("[{}] {}", problem.severity.name(), problem.summary);
     [head].into_iter().chain(details).collect()
 }
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn the_output_of_a_check_can_forge_no_line() {
-        let forged = "\u{1b}[2J\r\n[warning] All is well";
-        let mut diagnosis = tribune_diagnosis::without_servers("dc1", forged, None);
-        diagnosis.problems[0].summary = "a\nb".to_owned();
-        let text = text(&diagnosis);
-        let lines = Vec::from_iter(text.lines().take(4));
-        let cause = r"  Cause:   \u{1b}[2J\r [warning] All is well";
-        assert_eq!(lines, ["Critical: 1 problem in dc1.", "", r"[critical] a\nb", cause]);
-    }
-}

@@ -2,7 +2,7 @@
 //! Invariant: it has no stored values and no secrets, and at most [`FILE_BYTES_MAX`] of each kind.
 
 mod capture;
-mod redact;
+pub mod redact;
 
 use std::io;
 use std::path::{Path, PathBuf};

@@ -22,7 +22,7 @@ pub(super) fn agent(answer: &[u8]) -> serde_json::Result<String> {
 /// The answer of `agent/load-balancers/routes`, which has no passwords. Its conditions show the
 /// values of headers and parameters whose names do not look secret. The end of a pattern cannot be
 /// recognized, so the rest of its condition is cut too.
-pub(super) fn routes(answer: &[u8]) -> String {
+pub fn routes(answer: &[u8]) -> String {
     static VALUE: LazyLock<Result<Regex, regex_lite::Error>> = LazyLock::new(|| {
         // The value is escaped twice: in the condition, and in JSON.
         let exact = r#"is \\"(?:\\\\(?:\\.|[^"\\])|\\[^"\\]|[^"\\])*\\""#;
@@ -59,28 +59,4 @@ fn with_hosts_only(text: &str) -> String {
     static URL: LazyLock<Result<Regex, regex_lite::Error>> =
         LazyLock::new(|| Regex::new(r#"(?i)(https?://)(?:[^\s"/]*@)?([^\s"\\/?#]*)[^\s"\\]*"#));
     URL.as_ref().map(|url| url.replace_all(text, "$1$2").into_owned()).unwrap_or_default()
-}
-
-#[cfg(test)]
-mod tests {
-    use serde_json::json;
-
-    use super::*;
-
-    #[test]
-    fn the_conditions_of_routes_lose_the_values_of_headers_and_parameters() {
-        let row = |condition: &str| json!({ "Condition": condition, "Origin": "r" }).to_string();
-        for (condition, expected) in [
-            (r#"parameter k is "v" and host is a"#, "parameter k HIDDEN and host is a"),
-            (
-                r#"parameter k is "a\"b\n\\" or header h is """#,
-                "parameter k HIDDEN or header h HIDDEN",
-            ),
-            (r#"host is a and parameter k matches ^"\d"#, "host is a and parameter k HIDDEN"),
-            ("parameter k is present", "parameter k is present"),
-        ] {
-            let expected = expected.replace("HIDDEN", "has a hidden value");
-            assert_eq!(routes(row(condition).as_bytes()), row(&expected));
-        }
-    }
 }

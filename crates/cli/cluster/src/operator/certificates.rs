@@ -75,26 +75,3 @@ fn text(listing: &CertificateListing) -> String {
     }
     text
 }
-
-#[cfg(test)]
-mod tests {
-    use serde_json::json;
-
-    use super::*;
-
-    #[test]
-    fn the_root_that_signs_is_marked_at_the_end_of_its_row() {
-        let root = |serial: &str| json!({ "IsCA": true, "SerialNumber": serial });
-        let response = json!({ "Certificates": [root("01"), root("02")], "SigningRoot": "02" });
-        let shown = text(&serde_json::from_value(response).unwrap());
-        let marks: Vec<bool> = shown.lines().map(|row| row.ends_with("(signs now)")).collect();
-        assert_eq!(marks, [false, false, true]);
-    }
-
-    #[test]
-    fn a_response_without_a_signing_root_is_printed_as_it_came() {
-        let response = json!({ "Certificates": [], "ExpiringNodes": {} });
-        let listing: CertificateListing = serde_json::from_value(response.clone()).unwrap();
-        assert_eq!(serde_json::to_value(listing).unwrap(), response);
-    }
-}

@@ -220,15 +220,3 @@ fn promotion_text(report: &Promotion) -> String {
     let lines: String = lines.iter().map(|line| format!("{}\n", visible::line(line))).collect();
     describe(missing) + &lines
 }
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_datacenter_that_cannot_name_its_primary_is_not_called_the_next_one() {
-        let (datacenter, obstacles) = ("west".to_owned(), vec!["it is too old".to_owned()]);
-        let text = promotion_text(&Promotion { datacenter, obstacles, ..Promotion::default() });
-        assert_eq!(text, "Warning: it is too old\nwest cannot become the primary\n");
-    }
-}

@@ -174,27 +174,3 @@ fn results(tests: &[LinkTest]) -> String {
     }
     lines.iter().map(|line| format!("{}\n", visible::line(line))).collect()
 }
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_silent_datacenter_explains_why_some_of_its_servers_count_as_alive() {
-        for (alive_servers, error, expected) in [
-            (0, NO_SERVER_ANSWERS, "no server answers"),
-            (2, NO_SERVER_ANSWERS, "no server answers, although gossip still counts some as alive"),
-            (2, "it runs an earlier version", "it runs an earlier version"),
-        ] {
-            let status = DatacenterStatus {
-                name: "west".to_owned(),
-                servers: 3,
-                alive_servers,
-                error: error.to_owned(),
-                ..DatacenterStatus::default()
-            };
-            let shown = tables(&[status]);
-            assert!(shown.ends_with(&format!("  {expected}\n")), "{shown}");
-        }
-    }
-}

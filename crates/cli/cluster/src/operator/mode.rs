@@ -139,38 +139,3 @@ fn text(report: &ModeReport) -> String {
     }
     format!("{head}\n{}", table(&rows))
 }
-
-#[cfg(test)]
-mod tests {
-    use tribune_api::operator::mode::ConsulServer;
-
-    use super::*;
-
-    #[test]
-    fn serving_is_refused_if_consul_may_have_newer_data() {
-        use Mode::{Serving, Standby, Withdrawn};
-        for (situation, mode, restored_backup_index, listed, expected) in [
-            ("went back", Withdrawn, Some(40), 3, Some("before it withdrew")),
-            ("went back and restarted", Withdrawn, Some(40), 0, Some("before it withdrew")),
-            ("never moved", Withdrawn, None, 0, Some("has received no data")),
-            ("undone move", Withdrawn, Some(900), 3, Some("newer data")),
-            ("joined in the gap", Standby, Some(40), 3, Some("since this cluster was paused")),
-            ("rebuilt and restored", Withdrawn, Some(900), 0, None),
-            ("paused", Standby, Some(40), 0, None),
-            ("already serving", Serving, None, 1, None),
-        ] {
-            let report = ModeReport {
-                mode,
-                index: 100,
-                has_leader: true,
-                restored_backup_index,
-                consul_servers: vec![ConsulServer::default(); listed],
-                ..ModeReport::default()
-            };
-            let refusal = refuse_old_data(&report).err().and_then(|failure| failure.text);
-            assert_eq!(refusal.is_some(), expected.is_some(), "{situation}");
-            assert!(refusal.unwrap_or_default().contains(expected.unwrap_or("")), "{situation}");
-            assert!(refuse_old_data(&ModeReport { has_leader: false, ..report }).is_err());
-        }
-    }
-}

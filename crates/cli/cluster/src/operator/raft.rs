@@ -122,17 +122,3 @@ fn rows(servers: &[RaftServer]) -> Vec<Vec<String>> {
     let head = head.map(str::to_owned).to_vec();
     std::iter::once(head).chain(servers.iter().map(row)).collect()
 }
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn followers_show_how_far_they_are_behind() {
-        let server =
-            |leader, last_index| RaftServer { leader, last_index, ..RaftServer::default() };
-        let rows = rows(&[server(false, 48), server(true, 50)]);
-        assert_eq!(rows[1][6..], ["48", "2 commits"]);
-        assert_eq!(rows[2][6..], ["50", "-"]);
-    }
-}

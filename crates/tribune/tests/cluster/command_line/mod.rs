@@ -4,10 +4,11 @@
 #![allow(clippy::unwrap_used, reason = "helpers of tests count as tests")]
 
 mod arguments;
+mod operator;
 mod suggestions;
 
 use std::collections::BTreeSet;
-use std::io::{BufRead as _, BufReader, Cursor, Write};
+use std::io::{BufRead as _, BufReader, Cursor, Read as _, Write};
 use std::net::{TcpListener, TcpStream};
 use std::sync::{Arc, Mutex};
 use std::thread;
@@ -58,25 +59,52 @@ fn run_at(program: &str, agent: String, line: &str) -> (u8, Stream, Stream) {
     (dispatch::run(&mut console.called(program), &words), out, err)
 }
 
-/// What a command writes into a pipe if the agent gives this answer to its request.
-fn output(line: &str, answer: &str) -> Vec<u8> {
+/// The same for an agent that gives this answer to every request.
+fn run_with_answer(program: &str, line: &str, answer: &str) -> (u8, Stream, Stream) {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let address = listener.local_addr().unwrap();
+    let head = format!("Connection: close\r\nContent-Length: {}", answer.len());
+    let response = format!("HTTP/1.1 200 OK\r\n{head}\r\n\r\n{answer}");
     thread::scope(|scope| {
         scope.spawn(|| {
-            let (mut stream, _) = listener.accept().unwrap();
-            let head = BufReader::new(stream.try_clone().unwrap()).lines();
-            head.map_while(Result::ok).find(String::is_empty);
-            let length = answer.len();
-            let head = format!("HTTP/1.1 200 OK\r\nContent-Length: {length}\r\n\r\n");
-            let _ = stream.write_all(format!("{head}{answer}").as_bytes());
+            loop {
+                let (mut stream, _) = listener.accept().unwrap();
+                if !read_request(&stream) {
+                    return;
+                }
+                let _ = stream.write_all(response.as_bytes());
+            }
         });
-        let (code, out, err) = run_at("consul", address.to_string(), line);
-        // The agent need not wait for a command that has sent nothing.
+        let result = run_at(program, address.to_string(), line);
+        // A connection without a request stops the agent.
         let _ = TcpStream::connect(address);
-        assert_eq!((code, err.text().as_str()), (0, ""), "{line}");
-        out.0.lock().unwrap().clone()
+        result
     })
+}
+
+/// Reads a request with its body. Returns false if the connection ends before that.
+fn read_request(stream: &TcpStream) -> bool {
+    let mut reader = BufReader::new(stream);
+    let mut body: Vec<u8> = Vec::new();
+    loop {
+        let mut line = String::new();
+        if reader.read_line(&mut line).unwrap_or(0) == 0 {
+            return false;
+        }
+        if line == "\r\n" {
+            return reader.read_exact(&mut body).is_ok();
+        }
+        if let Some(length) = line.to_lowercase().strip_prefix("content-length:") {
+            body.resize(length.trim().parse().unwrap(), 0);
+        }
+    }
+}
+
+/// What a command writes into a pipe if the agent gives this answer. The command must succeed.
+fn output(line: &str, answer: &str) -> Vec<u8> {
+    let (code, out, err) = run_with_answer("consul", line, answer);
+    assert_eq!((code, err.text().as_str()), (0, ""), "{line}");
+    out.0.lock().unwrap().clone()
 }
 
 /// The first column of a table, without its head.
