@@ -39,17 +39,3 @@ fn without_position(error: Error) -> Error {
     let text = error.to_string();
     Error::custom(text.strip_suffix(&position).unwrap_or(&text))
 }
-
-#[cfg(test)]
-mod tests {
-    use serde_json::json;
-
-    use super::*;
-
-    #[test]
-    fn an_answer_is_decoded_and_an_error_has_no_position() {
-        assert_eq!(answer::<Vec<String>>(&json!(["dc1"])).unwrap(), ["dc1"]);
-        let error = answer::<Vec<String>>(&json!([1])).unwrap_err();
-        assert_eq!(error.to_string(), "invalid type: integer `1`, expected a string");
-    }
-}

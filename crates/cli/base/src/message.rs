@@ -18,7 +18,7 @@ pub fn escape_message(text: &str) -> String {
 /// keeps its line, because scripts see that form. A list that the error only quotes does not.
 ///
 /// Source: transcripts/cli/event.txt.
-pub(crate) fn error_lines(error: &str) -> String {
+pub fn error_lines(error: &str) -> String {
     as_list(error.trim_end_matches('\n')).unwrap_or_else(|| escape_message(error))
 }
 
@@ -45,34 +45,4 @@ fn announced_count(head: &str) -> Option<usize> {
     }
     let count = rest.strip_suffix(" errors").or_else(|| rest.strip_suffix(" error"))?;
     count.parse().ok()
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_message_has_one_line() {
-        for (text, expected) in [
-            ("no key a\nSuccess!\r\n\u{1b}[2J\n", "no key a\\nSuccess!\\r\\n\\u{1b}[2J"),
-            ("no key a\u{2028}b\n\t* c", "no key a\\u{2028}b\\n\\t* c"),
-            ("1 error occurred:\n\t* a", "1 error occurred:\\n\\t* a"),
-        ] {
-            assert_eq!(escape_message(text), expected);
-            assert_eq!(escape_message(expected), expected, "a second pass changes nothing");
-        }
-    }
-
-    #[test]
-    fn only_an_error_that_is_itself_a_list_has_a_line_for_each_item() {
-        for (error, line_count) in [
-            ("2 errors occurred:\n\t* a\nb\n\t* c\n", 3),
-            ("Unexpected response code: 400 (Validation failed: 1 error occurred:\n\t* a\n)", 3),
-            ("no service named 1 error occurred:\n\t* forged", 1),
-            ("Unexpected response code: 404 (no check 1 error occurred:\n\t* forged)", 1),
-            ("1 error occurred:\n\t* no service named a\n\t* forged", 1),
-        ] {
-            assert_eq!(error_lines(error).lines().count(), line_count, "{error}");
-        }
-    }
 }

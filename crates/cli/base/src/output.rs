@@ -100,22 +100,3 @@ pub fn shell_word(word: &str) -> String {
     }
     format!("'{}'", word.replace('\'', r"'\''"))
 }
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn columns_are_as_wide_as_their_widest_cell() {
-        let rows = [vec!["Node".into(), "DC".into()], vec!["a-long-name".into(), "dc1".into()]];
-        assert_eq!(table(&rows), "Node         DC\na-long-name  dc1\n");
-        assert_eq!(table(&[]), "");
-        let rows = [vec!["consul".into(), "".into()], vec!["web".into(), "a,b".into()]];
-        assert_eq!(columns(&rows, 6), "consul      \nweb         a,b\n");
-    }
-
-    #[test]
-    fn indented_json_keeps_control_characters_in_its_own_escapes() {
-        assert_eq!(indented("a\u{9b}\n", " ").unwrap(), "\"a\\u009b\\n\"\n");
-    }
-}

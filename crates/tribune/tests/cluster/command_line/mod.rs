@@ -4,8 +4,11 @@
 #![allow(clippy::unwrap_used, reason = "helpers of tests count as tests")]
 
 mod arguments;
+mod flags;
 mod operator;
+mod printing;
 mod suggestions;
+mod words;
 
 use std::collections::BTreeSet;
 use std::io::{BufRead as _, BufReader, Cursor, Read as _, Write};
