@@ -1,8 +1,7 @@
 //! `completion`: a script that lets a shell complete commands and flags.
 
-use std::collections::BTreeMap;
-
 use tribune_cli_base::{Command, Console, Failure, Parsed, Run};
+use tribune_sorted::SortedMap;
 
 use crate::command_table::COMMANDS;
 
@@ -65,9 +64,9 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     Ok(())
 }
 
-/// What may follow each command: its subcommands or its flags.
-fn next_words() -> BTreeMap<&'static str, String> {
-    let mut next = BTreeMap::<_, Vec<String>>::new();
+/// What may follow each command: its subcommands or its flags. The commands are sorted by name.
+fn next_words() -> Vec<(&'static str, String)> {
+    let mut next = SortedMap::<_, Vec<String>>::new();
     for command in COMMANDS {
         let (parent, word) = command.name.rsplit_once(' ').unwrap_or(("", command.name));
         next.entry(parent).or_default().push(word.to_owned());

@@ -6,6 +6,7 @@ use tribune_cli_base::flags::Kind;
 use tribune_cli_base::{Failure, Flag, Parsed};
 use tribune_config::runtime::{BalancerConfig, BalancerError};
 use tribune_config::{AgentArgs, Machine};
+use tribune_sorted::SortedMap;
 
 pub const FLAGS: &[Flag] = &[
     Flag::text("access-log", "A file for the access log; - for the standard output."),
@@ -136,12 +137,12 @@ fn value_of(flag: &Flag, flags: &Parsed) -> Option<Value> {
     let text = flags.text(flag.name)?;
     Some(match (flag.kind, flag.name) {
         (_, "allowed-host") => {
-            let mut by_service = std::collections::BTreeMap::<_, Vec<_>>::new();
+            let mut by_service = SortedMap::<&str, Vec<&str>>::new();
             for entry in flags.list(flag.name) {
                 let (service, host) = entry.split_once('=').unwrap_or(("*", entry));
                 by_service.entry(service).or_default().push(host);
             }
-            json!(by_service)
+            by_service.into_iter().collect()
         }
         (_, "trace-sample") => text.parse::<f64>().map_or_else(|_| text.into(), Value::from),
         (Kind::List, _) => flags.list(flag.name).into(),

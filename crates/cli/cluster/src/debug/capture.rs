@@ -2,7 +2,7 @@
 //! and the rest goes on.
 
 use std::cell::RefCell;
-use std::collections::BTreeMap;
+use std::collections::HashMap;
 use std::error::Error;
 use std::fs::{self, File};
 use std::io::Write as _;
@@ -24,7 +24,7 @@ pub(super) struct Capture<'a> {
     duration: Duration,
     interval: Duration,
     /// By target.
-    written_bytes: RefCell<BTreeMap<&'static str, usize>>,
+    written_bytes: RefCell<HashMap<&'static str, usize>>,
     pub problems: RefCell<Vec<String>>,
 }
 
