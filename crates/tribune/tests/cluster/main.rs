@@ -12,6 +12,7 @@ mod access_control;
 mod agent;
 mod backups;
 mod client_agents;
+mod command_line;
 mod commands;
 mod datacenters;
 mod demo;

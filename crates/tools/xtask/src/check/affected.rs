@@ -126,9 +126,9 @@ const READERS: &[(&str, &str, &str)] = &[
     ("docs/user/rust.md", "tribune-client", ALL),
     ("docs/user/operating.md", "tribune-config", "table::"),
     ("docs/compat.md", "tribune-http-endpoints", "routes::"),
-    ("docs/compat.md", "tribune", "tests::the_table_in_the_docs"),
+    ("docs/compat.md", "tribune", "command_line::the_table_in_the_docs"),
     ("crates/", "tribune-config", "tests::used::"),
-    ("crates/core/api/src/schema/tests/", "tribune-http-endpoints", "fields::"),
+    ("crates/core/api/tests/json_types/schema/", "tribune-http-endpoints", "fields::"),
     ("crates/tribune/tests/compat/", "tribune-dns", ALL),
 ];
 
