@@ -2,6 +2,8 @@
 //! other value replaces the earlier one. It reads no files and checks only the types of values.
 //! Invariant: each value has the type of its row, or is null if a file had a value of another type.
 
+use std::fmt;
+
 use serde_json::Value as Json;
 use tribune_sorted::{SortedMap, SortedSet};
 
@@ -9,9 +11,7 @@ use super::table::values::FromSetting;
 use super::table::{self, Row, parse};
 
 /// The settings of one source or of all.
-#[derive(Clone, Default, PartialEq, derive_more::Debug)]
-// Values may be tokens and keys, so only their names are shown.
-#[debug("{:?}", SortedSet::from_iter(values.keys()))]
+#[derive(Clone, Default, PartialEq)]
 pub struct Settings {
     values: SortedMap<&'static str, Json>,
     /// How and where the user wrote each value, for messages about it.
@@ -19,6 +19,14 @@ pub struct Settings {
     /// The names in maps whose value a different one has replaced, with the key of the map.
     overridden: SortedSet<(&'static str, String)>,
     dev: bool,
+}
+
+/// Values may be tokens and keys, so only their names are shown.
+impl fmt::Debug for Settings {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let names: SortedSet<_> = self.values.keys().collect();
+        write!(f, "{names:?}")
+    }
 }
 
 impl Settings {

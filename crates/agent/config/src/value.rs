@@ -2,9 +2,10 @@
 //! the keys and types of the configuration.
 //! Invariant: the same document in JSON and in HCL gives the same tree, except for the positions.
 
+use std::fmt;
+
 /// A position in a file; both numbers start at 1, columns count characters.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, derive_more::Display)]
-#[display("{line}:{column}")]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Position {
     pub line: usize,
     pub column: usize,
@@ -15,6 +16,12 @@ impl Position {
 
     pub fn error(self, message: impl Into<String>) -> SyntaxError {
         SyntaxError { position: self, message: message.into(), shows_value: false }
+    }
+}
+
+impl fmt::Display for Position {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}:{}", self.line, self.column)
     }
 }
 

@@ -6,18 +6,16 @@ use tribune_mesh_control_core::{OverBudget, ReadError, Refusal};
 use tribune_mesh_model::NotAProxy;
 use tribune_state::acl::Denial;
 
-#[derive(Clone, Debug, PartialEq, thiserror::Error, derive_more::From)]
+#[derive(Clone, Debug, PartialEq, thiserror::Error)]
 pub enum ControlError {
     #[error("{}", messages::CONNECT_DISABLED)]
     Disabled,
     #[error(transparent)]
-    #[from(ClusterError, Denial)]
-    Cluster(ClusterError),
+    Cluster(#[from] ClusterError),
     #[error("{}", messages::unknown_local_service(.0))]
     UnknownProxy(String),
     #[error(transparent)]
-    #[from(NotAProxy)]
-    NotAProxy(NotAProxy),
+    NotAProxy(#[from] NotAProxy),
     #[error("the service mesh needs this version on all servers")]
     OldServers,
     #[error(
@@ -25,8 +23,7 @@ pub enum ControlError {
     )]
     SigningLimit,
     #[error(transparent)]
-    #[from(OverBudget)]
-    OverBudget(OverBudget),
+    OverBudget(#[from] OverBudget),
     /// With the reason that a server or a library has given.
     #[error("{0}")]
     Failed(String),
@@ -39,6 +36,12 @@ impl ControlError {
 
     pub(crate) fn is_denial(&self) -> bool {
         matches!(self, ControlError::Cluster(ClusterError::Denied(_)))
+    }
+}
+
+impl From<Denial> for ControlError {
+    fn from(denial: Denial) -> ControlError {
+        ControlError::Cluster(denial.into())
     }
 }
 

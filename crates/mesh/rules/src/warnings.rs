@@ -3,6 +3,7 @@
 //! Invariant: none of it is ignored in silence. A test in `tribune-xds` tries every field.
 
 use std::collections::BTreeSet;
+use std::fmt;
 
 use tribune_api::proxy::{ConnectProxy, Upstream};
 use tribune_api::service::ServiceDefinition;
@@ -374,15 +375,22 @@ fn sentences(findings: &Findings) -> Vec<String> {
 }
 
 /// A setting that may restrict access, and that no proxy can obey.
-#[derive(Clone, Debug, PartialEq, Eq, derive_more::Display)]
-#[display("{_variant} may restrict access, and Tribune cannot enforce it")]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Restriction {
-    #[display("the Envoy extension {_0:?}")]
     Extension(String),
-    #[display("RateLimits")]
     RateLimits,
-    #[display("Config.envoy_public_listener_json")]
     PublicListener,
+}
+
+impl fmt::Display for Restriction {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Restriction::Extension(name) => write!(f, "the Envoy extension {name:?}")?,
+            Restriction::RateLimits => f.write_str("RateLimits")?,
+            Restriction::PublicListener => f.write_str("Config.envoy_public_listener_json")?,
+        }
+        f.write_str(" may restrict access, and Tribune cannot enforce it")
+    }
 }
 
 impl Restriction {

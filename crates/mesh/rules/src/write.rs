@@ -79,28 +79,31 @@ pub enum IntentionWrite {
     Delete,
 }
 
-#[derive(Debug, PartialEq, thiserror::Error, derive_more::From)]
+#[derive(Debug, PartialEq, thiserror::Error)]
 pub enum WriteError {
     #[error("{0}")]
     Denied(Denial),
     #[error(transparent)]
-    Undecodable(DecodeError),
+    Undecodable(#[from] DecodeError),
     #[error(transparent)]
-    Invalid(InvalidEntry),
+    Invalid(#[from] InvalidEntry),
     #[error(transparent)]
-    BreaksChain(ChainError),
+    BreaksChain(#[from] ChainError),
     #[error("Cannot {verb} non-existent intention: '{id}'")]
-    #[from(skip)]
     UnknownIntention { verb: &'static str, id: String },
     #[error("there are {ENTRIES_MAX} configuration entries, {OVER_LIMIT}: delete some")]
-    #[from(skip)]
     TooManyEntries,
     #[error(
         "all configuration entries would take more than {ENTRIES_BYTES_MAX} bytes, {OVER_LIMIT}: \
          delete some"
     )]
-    #[from(skip)]
     TooManyBytes,
+}
+
+impl From<Denial> for WriteError {
+    fn from(denial: Denial) -> WriteError {
+        WriteError::Denied(denial)
+    }
 }
 
 /// The changes that a write makes; none if its `cas` does not hold.

@@ -1,12 +1,12 @@
 //! Where a listener accepts connections, and when two listeners cannot both do so.
 
+use std::fmt;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 
-#[derive(Clone, Debug, PartialEq, Eq, derive_more::Display)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ListenAddress {
     Tcp(SocketAddr),
-    #[display("unix://{}", _0.display())]
     Unix(PathBuf),
 }
 
@@ -24,6 +24,15 @@ impl ListenAddress {
                 PortClaim::of_agent(own).collides_with(PortClaim::of_agent(other))
             }
             _ => self == other,
+        }
+    }
+}
+
+impl fmt::Display for ListenAddress {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            ListenAddress::Tcp(address) => fmt::Display::fmt(address, f),
+            ListenAddress::Unix(path) => write!(f, "unix://{}", path.display()),
         }
     }
 }
