@@ -10,7 +10,6 @@ mod counts;
 mod fleet;
 mod floor;
 mod load;
-mod report;
 mod server;
 mod target;
 mod wire;
@@ -21,9 +20,9 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail};
 use clap::{Args, Parser, Subcommand};
+use tribune_bench::report::Report;
 
 use self::cases::{CASES, NAMED_CASES, SINGLE_ROUND};
-use self::report::Report;
 
 #[derive(Parser)]
 #[command(name = "tribune-bench", about = "Benchmarks that print medians and ratios")]

@@ -4,13 +4,13 @@ use std::hint::black_box;
 use std::time::Instant;
 
 use anyhow::Result;
+use tribune_bench::report::Report;
 use tribune_state::acl::{Authorizer, NamedRules, Resource, Rule};
 use tribune_testkit::{Agent, AgentCommand, wait_until};
 
 use super::catalog::instance;
 use crate::Options;
 use crate::load::{self, Request, Until};
-use crate::report::Report;
 
 pub const ACL: &str = r#"
 acl { enabled = true default_policy = "deny" tokens { initial_management = "root" agent = "root" } }

@@ -6,13 +6,13 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail, ensure};
 use tempfile::TempDir;
+use tribune_bench::report::Report;
 use tribune_testkit::{Agent, AgentCommand, command, wait_until};
 
 use super::catalog::instance;
 use super::run::{SETTLE, mib, millis};
 use crate::Options;
 use crate::load::{self, Request, Until};
-use crate::report::Report;
 
 /// How often `tenfold` measures in a round. To fill its servers takes longer than that.
 const REPEATS: usize = 5;

@@ -3,12 +3,12 @@
 use std::time::{Duration, Instant};
 
 use anyhow::Result;
+use tribune_bench::report::Report;
 
 use super::kv::{against_bare, measured};
 use super::run::{SETTLE, millis};
 use crate::Options;
 use crate::load::{self, Request, Until};
-use crate::report::Report;
 use crate::server::{Mode, Server};
 
 const REGISTERED: usize = 10_000;

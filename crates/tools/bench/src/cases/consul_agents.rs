@@ -6,13 +6,13 @@ use std::time::Duration;
 use anyhow::{Result, anyhow};
 use serde_json::{Value, json};
 use tokio::time::sleep;
+use tribune_bench::report::Report;
 use tribune_testkit::consul_agent::{ConsulAgent, pack_call};
 use tribune_testkit::{Agent, AgentCommand};
 
 use super::catalog::instance;
 use super::run::{SETTLE, millis};
 use crate::Options;
-use crate::report::Report;
 use crate::wire::Connection;
 
 const WATCHERS: usize = 5_000;

@@ -4,6 +4,7 @@
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, bail, ensure};
+use tribune_bench::report::Report;
 use tribune_federation::{
     ArrangeStep, Arranger, FollowInput, FollowStep, Follower, Settings, Site,
 };
@@ -14,7 +15,6 @@ use tribune_state::system::SystemCommand;
 use tribune_state::{Body, Command, Entry, LogIndex, Query, Rights, Stamp, Store, View};
 
 use crate::Options;
-use crate::report::Report;
 
 const CHANGES: usize = 1001;
 

@@ -7,10 +7,10 @@ use anyhow::{Result, ensure};
 use tokio::net::UdpSocket;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
+use tribune_bench::report::Report;
 
 use super::catalog::bulk_register;
 use crate::Options;
-use crate::report::Report;
 use crate::server::{Mode, Server};
 
 pub async fn answers(options: &Options, report: &mut Report) -> Result<()> {

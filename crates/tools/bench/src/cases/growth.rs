@@ -4,6 +4,7 @@
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
+use tribune_bench::report::Report;
 use tribune_state::acl::ANONYMOUS_ID;
 use tribune_testkit::{Agent, AgentCommand, wait_until};
 
@@ -13,7 +14,6 @@ use super::run::mib;
 use crate::Options;
 use crate::counts::paths::Workload;
 use crate::load::{self, Request, Until};
-use crate::report::Report;
 use crate::server::data_directory;
 use crate::wire::Connection;
 

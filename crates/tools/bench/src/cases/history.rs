@@ -4,12 +4,12 @@ use std::time::Duration;
 
 use anyhow::{Result, ensure};
 use tokio::time::sleep;
+use tribune_bench::report::Report;
 
 use super::kv::measured;
 use super::run::SETTLE;
 use crate::Options;
 use crate::load::{self, Request, Until};
-use crate::report::Report;
 use crate::server::{Mode, Server};
 
 const CLIENTS: usize = 64;

@@ -3,11 +3,11 @@
 use anyhow::Result;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
+use tribune_bench::report::Report;
 
 use super::run::{SETTLE, millis};
 use crate::Options;
 use crate::load::{self, Load, Request, Until};
-use crate::report::Report;
 use crate::server::{Mode, Server, data_directory};
 use crate::wire::Connection;
 

@@ -11,6 +11,7 @@ use anyhow::{Context as _, Result, bail, ensure};
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
+use tribune_bench::report::Report;
 use tribune_mesh_model::stream::{self, HEARTBEAT_INTERVAL, Update};
 use tribune_os::process::limits::raise_open_files;
 use tribune_testkit::{Agent, AgentCommand, WAIT_MAX};
@@ -19,7 +20,6 @@ use super::growth::{Figures, note};
 use super::run::{SETTLE, millis};
 use crate::Options;
 use crate::load::{self, Client as _, Request, Until};
-use crate::report::Report;
 use crate::server::data_directory;
 use crate::wire::Connection;
 

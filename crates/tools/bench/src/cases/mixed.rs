@@ -4,12 +4,12 @@
 use anyhow::{Context, Result};
 use tempfile::TempDir;
 use tokio::time::{Instant, sleep_until};
+use tribune_bench::report::Report;
 use tribune_testkit::{Agent, AgentCommand};
 
 use super::catalog::instance;
 use crate::Options;
 use crate::load::{self, Request, Until};
-use crate::report::Report;
 
 pub async fn memory(options: &Options, report: &mut Report) -> Result<()> {
     let folder = TempDir::new_in(std::env::current_exe()?.parent().context("no folder")?)?;

@@ -25,9 +25,9 @@ mod watch;
 use std::pin::Pin;
 
 use anyhow::Result;
+use tribune_bench::report::Report;
 
 use crate::Options;
-use crate::report::Report;
 
 type Running<'a> = Pin<Box<dyn Future<Output = Result<()>> + 'a>>;
 

@@ -13,13 +13,13 @@ use hyper::client::conn::http2::{SendRequest, handshake};
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use tokio::net::TcpStream;
 use tokio::time::interval;
+use tribune_bench::report::Report;
 use tribune_testkit::{AgentCommand, command, free_port, http, wait_until};
 
 use super::kv::{get_request, put_request, puts_of_floor};
 use super::run::{SETTLE, millis};
 use crate::Options;
 use crate::load::{self, Client, Request, Until};
-use crate::report::Report;
 use crate::server::{Mode, Server, data_directory};
 
 const KEYS: usize = 50_000;

@@ -8,11 +8,11 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use tempfile::TempDir;
 use tokio::time::sleep;
+use tribune_bench::report::Report;
 use tribune_testkit::{AgentCommand, WAIT_MAX};
 
 use super::run::{SETTLE, millis};
 use crate::Options;
-use crate::report::Report;
 use crate::wire::Connection;
 
 const NODES: usize = 20;

@@ -3,10 +3,10 @@
 use std::time::Duration;
 
 use anyhow::Result;
+use tribune_bench::report::Report;
 use tribune_testkit::Agent;
 
 use crate::Options;
-use crate::report::Report;
 use crate::server::{Mode, Server};
 
 pub async fn start(options: &Options, report: &mut Report) -> Result<()> {

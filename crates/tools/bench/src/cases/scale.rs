@@ -12,6 +12,7 @@ use anyhow::{Context, Result, ensure};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use tempfile::TempDir;
+use tribune_bench::report::Report;
 use tribune_state::filter::FilterError;
 use tribune_testkit::{Agent, AgentCommand, Signal, command, wait_until};
 
@@ -21,7 +22,6 @@ use super::growth::{change_instance, change_token, median, request, time};
 use super::run::{mib, millis};
 use crate::Options;
 use crate::load::{self, Request, Until};
-use crate::report::Report;
 use crate::server::data_directory;
 use crate::wire::Connection;
 

@@ -11,6 +11,7 @@ use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::sign::CertifiedKey;
 use tokio::task::JoinSet;
+use tribune_bench::report::Report;
 use tribune_client_agent::ClientAgent;
 use tribune_cluster::{Cluster as _, Read};
 use tribune_pki::{PortTls, PortTlsSettings};
@@ -21,7 +22,6 @@ use super::acl::{ACL, SECRET, create_token, key};
 use crate::Options;
 use crate::fleet::Fleet;
 use crate::load::{self, Request, Until};
-use crate::report::Report;
 
 const AGENTS: usize = 1000;
 

@@ -9,6 +9,7 @@ use tempfile::TempDir;
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 use tokio::time::{interval, sleep, timeout};
+use tribune_bench::report::Report;
 use tribune_client_agent::ClientAgent;
 use tribune_cluster::{Cluster as _, ClusterStatus as _, Read, Wait};
 use tribune_state::catalog::{Catalog, CatalogQuery, ServiceRead};
@@ -20,7 +21,6 @@ use super::run::{SETTLE, mib, millis};
 use crate::Options;
 use crate::fleet::Fleet;
 use crate::load::{self, Request, Until};
-use crate::report::Report;
 use crate::wire::Connection;
 
 const CHANGES: u32 = 30;

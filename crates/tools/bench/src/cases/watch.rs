@@ -4,11 +4,11 @@ use std::time::Instant;
 
 use anyhow::{Context, Result};
 use tokio::task::JoinSet;
+use tribune_bench::report::Report;
 
 use super::catalog::{bulk_register, instance};
 use super::run::{SETTLE, millis};
 use crate::Options;
-use crate::report::Report;
 use crate::server::{Mode, Server};
 use crate::wire::Connection;
 

@@ -11,22 +11,13 @@ use std::time::Instant;
 
 use anyhow::{Context, Result, ensure};
 use tempfile::TempDir;
+use tribune_bench::recorded_counts::Counts;
 use tribune_testkit::command;
 
 use crate::server::wake_ups;
 
 const CALLGRIND: &str = "valgrind --quiet --tool=callgrind --collect-systime=yes \
     --compress-strings=no --fair-sched=yes --callgrind-out-file=\"$0.out\"";
-
-#[derive(Clone, Copy, Default)]
-pub struct Counts {
-    pub instructions: f64,
-    pub allocations: f64,
-    pub system_calls: f64,
-    pub wake_ups: f64,
-    /// The time in which they were counted.
-    pub seconds: f64,
-}
 
 pub struct Meter {
     folder: TempDir,

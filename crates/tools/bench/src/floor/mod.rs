@@ -4,9 +4,6 @@
 //!
 //! Invariant: a request is answered only after a majority of the processes has synced its body.
 
-mod commits;
-mod log_file;
-
 use std::io::{Read as _, Write as _};
 use std::net::SocketAddr;
 use std::path::Path;
@@ -26,9 +23,8 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::runtime::Handle;
 use tokio::sync::oneshot;
 use tokio::task::JoinSet;
-
-use self::commits::Commits;
-use self::log_file::LogFile;
+use tribune_bench::commits::Commits;
+use tribune_bench::log_file::LogFile;
 
 /// A body, and the request that waits for it to be durable.
 struct Put {

@@ -7,13 +7,13 @@ use std::time::Duration;
 use anyhow::Result;
 use tokio::task::JoinSet;
 use tokio::time::{interval, sleep, timeout};
+use tribune_bench::report::Report;
 
 use super::{ANSWER_BYTES, apart, free_address, get, register, tribune};
 use crate::Options;
 use crate::cases::catalog::{bulk_register, instance};
 use crate::cases::kv::measured;
 use crate::cases::run::SETTLE;
-use crate::report::Report;
 use crate::server::{Mode, Server};
 use crate::wire::Connection;
 

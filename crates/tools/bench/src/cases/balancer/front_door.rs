@@ -14,6 +14,7 @@ use rustls::{ClientConfig, RootCertStore};
 use tempfile::TempDir;
 use tokio::time::sleep;
 use tokio_rustls::TlsConnector;
+use tribune_bench::report::Report;
 use tribune_testkit::{command, wait_until};
 
 use super::{
@@ -23,7 +24,6 @@ use super::{
 use crate::Options;
 use crate::cases::kv::{Measured, measured_on};
 use crate::load::Until;
-use crate::report::Report;
 use crate::server::{Mode, Server, data_directory};
 use crate::wire::Connection;
 

@@ -13,12 +13,12 @@ use std::process::Command;
 use anyhow::{Context, Result, ensure};
 use serde_json::json;
 use tempfile::TempDir;
+use tribune_bench::report::Report;
 use tribune_testkit::{command, free_port};
 
 use super::kv::{Measured, measured};
 use crate::Options;
 use crate::load::{self, Request, Until};
-use crate::report::Report;
 use crate::server::{Mode, Server};
 use crate::wire::Connection;
 

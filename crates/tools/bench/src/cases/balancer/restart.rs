@@ -11,12 +11,12 @@ use anyhow::Result;
 use tempfile::TempDir;
 use tokio::task::{JoinSet, spawn_blocking};
 use tokio::time::sleep;
+use tribune_bench::report::Report;
 use tribune_testkit::AgentCommand;
 
 use super::{CLIENTS, free_address, register, tribune};
 use crate::Options;
 use crate::cases::run::{SETTLE, millis};
-use crate::report::Report;
 use crate::server::Server;
 use crate::target::SLOW_TIME;
 use crate::wire::{Answer, Connection};

@@ -11,6 +11,7 @@ use anyhow::{Result, ensure};
 use serde_json::json;
 use tempfile::tempdir;
 use tokio::time::sleep;
+use tribune_bench::report::Report;
 
 use super::{
     ANSWER_BYTES, CLIENTS, TURNS, Tagged, apart, free_address, get, register_tagged, start_nginx,
@@ -20,7 +21,6 @@ use crate::Options;
 use crate::cases::kv::measured_on;
 use crate::cases::run::millis;
 use crate::load::{self, Request, Until};
-use crate::report::Report;
 use crate::server::{Mode, Server};
 
 const ROUTES: usize = 10_000;
