@@ -14,7 +14,5 @@ pub mod promotion;
 pub mod renewal;
 pub mod retirement;
 mod site;
-#[cfg(test)]
-mod tests;
 
 pub use self::site::{CaSite, CertificateFacts, CertificateReader, change_ledger};

@@ -8,8 +8,6 @@ mod error;
 pub mod rotation;
 mod settings;
 pub mod signing;
-#[cfg(test)]
-mod tests;
 
 pub use self::error::CaError;
 pub use self::settings::CaSettings;

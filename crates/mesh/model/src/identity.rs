@@ -42,18 +42,3 @@ impl fmt::Display for ServiceIdentity {
 pub fn escaped_service(name: &str) -> String {
     utf8_percent_encode(name, ESCAPED).to_string()
 }
-
-#[cfg(test)]
-mod tests {
-    use proptest::prelude::*;
-
-    use super::*;
-
-    proptest! {
-        #[test]
-        fn an_identity_keeps_any_name(service in ".{1,12}") {
-            let identity = ServiceIdentity { service, ..ServiceIdentity::default() };
-            prop_assert_eq!(ServiceIdentity::parse(&identity.to_string()), Some(identity));
-        }
-    }
-}

@@ -100,13 +100,3 @@ pub fn of_target(target: &Target) -> usize {
     ];
     size_of::<Target>() + fields.map(Field::heap_bytes).into_iter().sum::<usize>()
 }
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn signs_within_strings_are_not_values() {
-        assert_eq!(count_values(br#"{"a":[1,"\",[{",2],"b\\":{"c":null}}"#), 7);
-    }
-}

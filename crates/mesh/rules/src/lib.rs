@@ -11,8 +11,6 @@ pub mod gateway;
 pub mod intention;
 pub mod plan;
 pub mod request;
-#[cfg(test)]
-mod test_entries;
 pub mod validation;
 pub mod warnings;
 pub mod write;

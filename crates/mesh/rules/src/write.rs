@@ -23,7 +23,7 @@ use crate::{OVER_LIMIT, intention};
 /// Five for each of ten thousand services.
 const ENTRIES_MAX: usize = 50_000;
 /// Room for half a million intentions. A client agent can still list them all.
-const ENTRIES_BYTES_MAX: usize = 64 << 20;
+pub const ENTRIES_BYTES_MAX: usize = 64 << 20;
 
 /// Variants are appended, never reordered.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -320,34 +320,4 @@ fn affected(entries: &EntryTables, changed: &str, name: &str) -> Vec<String> {
     let mut seen = BTreeSet::new();
     services.retain(|service| service != WILDCARD && seen.insert(service.clone()));
     services
-}
-
-#[cfg(test)]
-mod tests {
-    use serde_json::json;
-    use tribune_mesh_model::EntryRow;
-
-    use super::*;
-    use crate::test_entries::write;
-
-    #[test]
-    fn entries_beyond_the_total_size_can_only_shrink() {
-        let defaults = |name: &str, bytes| {
-            let meta = json!({ "a": "a".repeat(bytes) });
-            json!({ "Kind": "service-defaults", "Name": name, "Meta": meta })
-        };
-        let mut entries = EntryTables::default();
-        let row = Entry::decode(&defaults("large", 0)).unwrap().to_row();
-        write(&mut entries, &defaults("small", 9)).unwrap();
-        entries.put(EntryRow { json: Secret::new(" ".repeat(ENTRIES_BYTES_MAX)), ..row });
-        for (name, bytes) in [("small", 10), ("new", 1)] {
-            assert_eq!(write(&mut entries, &defaults(name, bytes)), Err(WriteError::TooManyBytes));
-        }
-        write(&mut entries, &defaults("small", 8)).unwrap();
-        let delete =
-            EntryWrite::Delete { kind: kind::DEFAULTS.into(), name: "small".into(), cas: None };
-        assert!(plan(&entries, &Rights::All, "dc1", &delete).is_ok());
-        write(&mut entries, &defaults("large", 1)).unwrap();
-        write(&mut entries, &defaults("new", 1)).unwrap();
-    }
 }

@@ -13,8 +13,6 @@ mod other_kinds;
 mod resolver;
 mod router;
 mod row;
-#[cfg(test)]
-mod tests;
 mod to_registration;
 
 use std::collections::BTreeMap;

@@ -6,8 +6,6 @@
 mod compiler;
 mod dependants;
 mod response;
-#[cfg(test)]
-mod tests;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -31,7 +29,7 @@ use crate::OVER_LIMIT;
 
 /// Room for a gateway with ten thousand services. Hosts, subsets and addresses multiply what its
 /// entries say. It holds for an agent with up to 1 GiB.
-pub(crate) const PLAN_BYTES_MAX: usize = 32 << 20;
+pub const PLAN_BYTES_MAX: usize = 32 << 20;
 
 #[derive(Clone, Debug, Default)]
 pub struct ChainRequest<'a> {

@@ -45,31 +45,3 @@ impl<'a> IntentionIndex<'a> {
         Some(&row.name)
     }
 }
-
-#[cfg(test)]
-mod tests {
-    use serde_json::json;
-
-    use super::*;
-    use crate::test_entries::{intentions, with_http};
-
-    #[test]
-    fn the_index_agrees_with_a_search() {
-        let allow = |name: &str| json!({ "Name": name, "Action": "allow" });
-        let entries = with_http(&[
-            intentions("db", json!([allow("*"), allow("web")])),
-            intentions("api", json!([allow("web")])),
-            intentions("*", json!([allow("job"), allow("web")])),
-        ]);
-        let mut index = IntentionIndex::new(&entries);
-        for destination in ["db", "DB", "api", "other", "*"] {
-            for source in ["web", "Web", "job", "other", "*"] {
-                let call = Call { source, destination };
-                let searched = Intention::find(&entries, call).map(|intention| intention.name());
-                assert_eq!(index.find(call).map(Intention::name), searched, "{call:?}");
-            }
-        }
-        let call = Call { source: "job", destination: "api" };
-        assert_eq!(index.find(call).map(Intention::name).as_deref(), Some("job => *"));
-    }
-}

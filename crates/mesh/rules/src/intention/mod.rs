@@ -5,8 +5,6 @@
 mod index;
 pub mod merge;
 mod policy;
-#[cfg(test)]
-mod tests;
 pub(crate) mod write;
 
 use std::cmp::Reverse;

@@ -9,8 +9,6 @@ mod ingress;
 mod routes;
 mod sidecar;
 mod terminating;
-#[cfg(test)]
-mod tests;
 mod ways;
 
 use std::net::SocketAddr;

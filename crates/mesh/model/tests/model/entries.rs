@@ -4,9 +4,8 @@ use proptest::collection::vec;
 use proptest::prelude::*;
 use proptest::sample::select;
 use serde_json::{Value, json};
-
-use super::*;
-use crate::codec::Shape;
+use tribune_mesh_model::codec::Shape;
+use tribune_mesh_model::entry::{Entry, archived, shown};
 
 /// Sets every field of a shape: to `text` as a string, and to 1 or zero otherwise.
 fn filled(shape: &Shape, text: &str) -> Value {

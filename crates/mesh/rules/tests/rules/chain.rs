@@ -6,9 +6,12 @@ use proptest::collection::vec;
 use proptest::option;
 use proptest::prelude::*;
 use serde_json::{Value, json};
+use tribune_mesh_model::Protocol;
+use tribune_mesh_rules::chain::{
+    Chain, ChainError, ChainRequest, ChainRoute, ChainTarget, compile,
+};
 
-use super::*;
-use crate::test_entries::{intentions, with_http, write};
+use crate::entries::{intentions, with_http, write};
 
 fn request(service: &str) -> ChainRequest<'_> {
     ChainRequest { service, datacenter: "dc1", ..ChainRequest::default() }

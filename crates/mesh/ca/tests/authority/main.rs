@@ -1,5 +1,7 @@
 //! Tables of the settings and requests that the CA accepts, and the roots that they need.
 
+#![allow(clippy::unwrap_used, reason = "helpers of tests count as tests")]
+
 mod settings;
 mod signing;
 

@@ -7,10 +7,12 @@ use proptest::prelude::*;
 use proptest::sample::select;
 use serde_json::{Value, json};
 use tribune_balancer_core::matcher::path;
+use tribune_mesh_model::entry::Action;
+use tribune_mesh_model::{EntryTables, WILDCARD};
+use tribune_mesh_rules::intention::{Call, CallerRules, Intention, IntentionIndex, Policy};
+use tribune_mesh_rules::request::Request;
 
-use super::*;
-use crate::request::Request;
-use crate::test_entries::{intentions, with_http};
+use crate::entries::{intentions, with_http};
 
 /// What the proxy of db decides on a request from web.
 fn allows(entries: &EntryTables, default: bool, method: &str, path: &str, role: &[&str]) -> bool {
@@ -63,7 +65,7 @@ fn an_intention_that_needs_a_jwt_denies_and_says_so() {
     let mut sent = intentions("db", json!([{ "Name": "web", "Action": "allow" }]));
     sent["JWT"] = json!({ "Providers": [{ "Name": "okta" }] });
     let entry = tribune_mesh_model::entry::Entry::decode(&sent).unwrap();
-    assert!(crate::warnings::of_entry(&entry)[0].contains("deny all"));
+    assert!(tribune_mesh_rules::warnings::of_entry(&entry)[0].contains("deny all"));
     assert!(!allows(&with_http(&[sent]), true, "GET", "/", &[]));
 }
 
@@ -160,4 +162,24 @@ fn the_rules_of_several_services_are_in_the_order_of_their_intentions() {
             Intention::to(&entries, destination).iter().map(Intention::name).collect();
         assert_eq!(names, expected, "{destination}");
     }
+}
+
+#[test]
+fn the_index_agrees_with_a_search() {
+    let allow = |name: &str| json!({ "Name": name, "Action": "allow" });
+    let entries = with_http(&[
+        intentions("db", json!([allow("*"), allow("web")])),
+        intentions("api", json!([allow("web")])),
+        intentions("*", json!([allow("job"), allow("web")])),
+    ]);
+    let mut index = IntentionIndex::new(&entries);
+    for destination in ["db", "DB", "api", "other", "*"] {
+        for source in ["web", "Web", "job", "other", "*"] {
+            let call = Call { source, destination };
+            let searched = Intention::find(&entries, call).map(|intention| intention.name());
+            assert_eq!(index.find(call).map(Intention::name), searched, "{call:?}");
+        }
+    }
+    let call = Call { source: "job", destination: "api" };
+    assert_eq!(index.find(call).map(Intention::name).as_deref(), Some("job => *"));
 }

@@ -2,9 +2,8 @@
 
 use serde_json::{Value, json};
 use tribune_mesh_model::EntryTables;
+use tribune_mesh_rules::write::{EntryWrite, WriteError, plan};
 use tribune_state::{Rights, Secret};
-
-use crate::write::{EntryWrite, WriteError, plan};
 
 pub fn write(entries: &mut EntryTables, sent: &Value) -> Result<(), WriteError> {
     let write = EntryWrite::Put { json: Secret::new(sent.to_string()), cas: None };

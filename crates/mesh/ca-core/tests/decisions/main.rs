@@ -1,7 +1,19 @@
 //! The decisions, on a real state with certificates that are only two names.
 
+#![allow(clippy::unwrap_used, reason = "helpers of tests count as tests")]
+
 use std::time::Duration;
 
+use tribune_mesh_ca_core::chains::{self, CROSS_SIGNATURES_MAX, LaggingDatacenters};
+use tribune_mesh_ca_core::datacenters::{
+    self, Enrollment, PrimaryReport, Reports, RootReport, WanDatacenters,
+};
+use tribune_mesh_ca_core::holds::{self, Countdown};
+use tribune_mesh_ca_core::promotion::{Handover, SettingsConflict};
+use tribune_mesh_ca_core::renewal::RootRenewal;
+use tribune_mesh_ca_core::{
+    CaSite, CertificateFacts, CertificateReader, change_ledger, retirement,
+};
 use tribune_state::backup::{BackupCommand, RestoreScope};
 use tribune_state::connect::{
     CaChange, CaRoot, ConnectCommand, LeafKind, LedgerChange, MeshCa, SettingValue, SharedSettings,
@@ -10,13 +22,6 @@ use tribune_state::connect::{
 use tribune_state::level::{LEVEL_ADDRESSES, LEVEL_EXPIRY, Level};
 use tribune_state::system::SystemCommand;
 use tribune_state::{Command, Entry, Index, LogIndex, Restore, Secret, Stamp, Store, View};
-
-use crate::chains::{self, CROSS_SIGNATURES_MAX, LaggingDatacenters};
-use crate::datacenters::{self, Enrollment, PrimaryReport, Reports, RootReport, WanDatacenters};
-use crate::holds::{self, Countdown};
-use crate::promotion::{Handover, SettingsConflict};
-use crate::renewal::RootRenewal;
-use crate::{CaSite, CertificateFacts, CertificateReader, change_ledger, retirement};
 
 const YEAR_S: i64 = 365 * 86_400;
 

@@ -7,13 +7,13 @@ use std::time::Duration;
 use rcgen::{KeyPair, PKCS_ED25519};
 use serde_json::{Value, json};
 use tribune_api::duration::GoDuration;
+use tribune_mesh_ca::CaSettings;
+use tribune_mesh_ca::signing::authority;
 use tribune_pki::built_in::{self, Lifetimes};
 use tribune_pki::{LeafSpec, RootSpec, keys};
 use tribune_state::connect::CaRoot;
 
 use super::{CLUSTER, HOUR, OTHER_CLUSTER, assert_outcome, info, root_of};
-use crate::CaSettings;
-use crate::signing::authority;
 
 const DEFAULTS: Lifetimes =
     Lifetimes { root: Duration::from_hours(87_600), leaf: Duration::from_hours(72) };

@@ -5,14 +5,14 @@
 use rcgen::{
     BasicConstraints, CertificateParams, DnType, IsCa, KeyPair, PublicKeyData as _, SanType,
 };
+use tribune_mesh_ca::CaError;
+use tribune_mesh_ca::rotation::X509Reader;
+use tribune_mesh_ca::signing::{authority, promoted_root, sign, signing_request, trust_domain};
 use tribune_mesh_ca_core::CertificateReader as _;
 use tribune_pki::{LeafSpec, LeafUse};
 use tribune_state::connect::CaRoot;
 
 use super::{CLUSTER, HOUR, OTHER_CLUSTER, info, root_of};
-use crate::CaError;
-use crate::rotation::X509Reader;
-use crate::signing::{authority, promoted_root, sign, signing_request, trust_domain};
 
 const WEB_ID: &str = "spiffe://a.consul/ns/default/dc/dc1/svc/web";
 

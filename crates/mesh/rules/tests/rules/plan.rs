@@ -2,13 +2,13 @@
 
 use serde_json::{Value, json};
 use tribune_api::service::NodeService;
-use tribune_mesh_model::Protocol;
 use tribune_mesh_model::entry::Entry;
-use tribune_mesh_model::plan::Role;
+use tribune_mesh_model::plan::{Plan, Role};
+use tribune_mesh_model::{EntryTables, Protocol};
+use tribune_mesh_rules::chain::PLAN_BYTES_MAX;
+use tribune_mesh_rules::plan::{PlanInputs, Way, build, callees, open_to_ipv6};
 
-use super::*;
-use crate::chain::PLAN_BYTES_MAX;
-use crate::test_entries::with_http;
+use crate::entries::with_http;
 
 fn plan_of(service: Value, entries: &[Value]) -> Plan {
     plan_with(service, &with_http(entries))
@@ -59,7 +59,7 @@ fn hosts_and_subsets_multiply_a_plan_only_up_to_its_limit() {
         router,
         json!({ "Kind": "ingress-gateway", "Name": "in", "Listeners": listeners }),
         json!({ "Kind": "service-resolver", "Name": "c", "Subsets": subsets }),
-        crate::test_entries::intentions("c", names(3000).map(source).collect()),
+        crate::entries::intentions("c", names(3000).map(source).collect()),
         json!({ "Kind": "terminating-gateway", "Name": "out", "Services": [{ "Name": "c" }] }),
     ]);
     for (kind, name) in [("ingress-gateway", "in"), ("terminating-gateway", "out")] {
