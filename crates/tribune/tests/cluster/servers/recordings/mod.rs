@@ -16,12 +16,13 @@ use tribune_testkit::{Agent, AgentCommand, wait_until, wait_until_equal};
 
 use crate::program_path;
 
-/// For a recording with many requests that find no leader. They wait for one only briefly, which
-/// suffices for the fastest elections.
+/// These settings suit a recording with many requests that find no leader. Each request waits for
+/// a leader only briefly, which suffices for the fastest elections.
 const SHORT_TIMEOUTS: &str = r#"performance { raft_multiplier = 1 rpc_hold_timeout = "1500ms" }"#;
 
-/// For a recording that always has a quorum. Its writes are sent once, so they must outlast an
-/// election on a busy machine. A transfer of leadership fails after three election timeouts.
+/// These settings suit a recording that always has a quorum. Its writes are sent once, so they must
+/// outlast an election on a busy machine. A transfer of leadership fails after three election
+/// timeouts.
 const LONG_TIMEOUTS: &str = r#"performance { raft_multiplier = 3 rpc_hold_timeout = "20s" }"#;
 
 /// What Tribune answers instead of a recorded text, given as an expression.
