@@ -202,7 +202,6 @@ const CORE_LIBRARIES: &[(&str, &[&str])] = &[
             "bytes",
             "indexmap",
             "strsim",
-            "derive_more",
         ],
     ),
     (
@@ -210,7 +209,6 @@ const CORE_LIBRARIES: &[(&str, &[&str])] = &[
         &[
             "serde",
             "serde_json",
-            "derive_more",
             "ecow",
             "equivalent",
             "imbl",
@@ -228,10 +226,10 @@ const CORE_LIBRARIES: &[(&str, &[&str])] = &[
     ),
     (
         "mesh/model",
-        &["serde", "serde_json", "derive_more", "percent-encoding", "sha2", "thiserror"],
+        &["serde", "serde_json", "percent-encoding", "sha2", "thiserror"],
     ),
     ("net/balancer-core", &["ipnet", "serde", "serde_json", "thiserror"]),
-    ("mesh/rules", &["serde", "derive_more", "sha2", "thiserror"]),
+    ("mesh/rules", &["serde", "sha2", "thiserror"]),
     ("net/routes", &["imbl", "ipnet", "regex", "serde", "serde_json", "smallvec", "thiserror"]),
     ("mesh/ca-core", &["serde", "thiserror"]),
     ("mesh/control-core", &["serde", "thiserror"]),
@@ -263,6 +261,6 @@ const CORE_LIBRARIES: &[(&str, &[&str])] = &[
     ),
     (
         "core/gossip",
-        &["crc32fast", "derive_more", "ipnet", "rand_chacha", "ring", "thiserror", "weezl"],
+        &["crc32fast", "ipnet", "rand_chacha", "ring", "thiserror", "weezl"],
     ),
 ];
