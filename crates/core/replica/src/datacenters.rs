@@ -5,9 +5,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 
-use serde::{Deserialize, Serialize};
+use serde::Serialize;
 use tribune_gossip::{Member, Members, NodeName};
 use tribune_ordering::{CollectOrdered, Order};
+use tribune_positional::DeserializePositional;
 use tribune_sorted::SortedMap;
 use tribune_state::coordinate::Coordinate;
 use tribune_state::ids::is_same_datacenter;
@@ -15,13 +16,13 @@ use tribune_state::ids::is_same_datacenter;
 use crate::agents::{PORT_VERSION, PORT_VERSION_DATACENTERS, server_address, status};
 use crate::leader::node_reconciliation::PoolStatus;
 
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Serialize, DeserializePositional)]
 pub struct Datacenter {
     pub name: String,
     pub servers: Vec<WanServer>,
 }
 
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Serialize, DeserializePositional)]
 pub struct WanServer {
     /// Without the datacenter.
     pub node: String,

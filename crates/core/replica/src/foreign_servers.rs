@@ -5,14 +5,15 @@
 
 use std::cmp::Ordering;
 
-use serde::{Deserialize, Serialize};
+use serde::Serialize;
+use tribune_positional::DeserializePositional;
 use tribune_state::system::ServerRow;
 
 use crate::fatal::Fatal;
 use crate::message::Hello;
 
 /// Why a server does not accept another.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, DeserializePositional, thiserror::Error)]
 pub enum Refusal {
     /// They are in different datacenters.
     #[error("it belongs to datacenter {other:?}, and this server to {own:?}: correct retry_join")]

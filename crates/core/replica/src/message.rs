@@ -6,7 +6,8 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use bytes::Bytes;
-use serde::{Deserialize, Serialize};
+use serde::Serialize;
+use tribune_positional::DeserializePositional;
 use tribune_state::Outcome;
 use tribune_state::system::{Recovery, ServerRow};
 use uuid::Uuid;
@@ -17,7 +18,7 @@ use crate::foreign_servers::Refusal;
 use crate::request_types::{ClusterError, LeaderWork, SignalOutcome};
 
 /// A message from one server to another.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Serialize, DeserializePositional)]
 pub struct ServerMessage {
     /// The Raft id of the sender.
     pub from: u64,
@@ -30,7 +31,7 @@ pub struct ServerMessage {
 }
 
 /// The content of a message. Variants are appended, never reordered.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Serialize, DeserializePositional)]
 pub enum MessageBody {
     /// A message of consensus.
     Raft(RaftMessage),
@@ -56,7 +57,7 @@ pub enum MessageBody {
 }
 
 /// The offer of a snapshot.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, DeserializePositional)]
 pub struct SnapshotOffer {
     /// The offer for consensus.
     pub raft: RaftMessage,
@@ -65,7 +66,7 @@ pub struct SnapshotOffer {
 }
 
 /// A request to the leader. A repeated one has the same number.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Serialize, DeserializePositional)]
 pub struct LeaderRequest {
     /// Identifies the start of the server that got the request from a client.
     pub process: u64,
@@ -82,7 +83,7 @@ pub struct LeaderRequest {
 }
 
 /// The leader's answer to a request.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Serialize, DeserializePositional)]
 pub struct LeaderResponse {
     /// As in the request.
     pub process: u64,
@@ -93,7 +94,7 @@ pub struct LeaderResponse {
 }
 
 /// The outcome of a request to the leader.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Serialize, DeserializePositional)]
 pub enum LeaderAnswer {
     /// The outcome of a write without a new entry, and the index up to which it needs the state.
     /// Every server knows the outcome of an entry itself.
@@ -106,7 +107,7 @@ pub enum LeaderAnswer {
 }
 
 /// A query for a server whose state has the necessary entries.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, DeserializePositional)]
 pub struct QueryRequest {
     /// Identifies the start of the server that got the query from a client.
     pub process: u64,
@@ -122,7 +123,7 @@ pub struct QueryRequest {
 }
 
 /// The answer to a query.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, DeserializePositional)]
 pub struct QueryResponse {
     /// As in the request.
     pub process: u64,
@@ -198,7 +199,7 @@ impl ServerMessage {
 }
 
 /// The introduction of a server.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, DeserializePositional)]
 pub struct Hello {
     pub server: ServerRow,
     /// A random id of this start of the server, which the replica sets. Two running processes with

@@ -8,9 +8,10 @@
 use std::fmt;
 use std::net::SocketAddr;
 
-use serde::{Deserialize, Serialize};
+use serde::Serialize;
 use tribune_gossip::{MemberStatus, Members};
 use tribune_ordering::Order;
+use tribune_positional::DeserializePositional;
 use tribune_sorted::SortedMap;
 use tribune_state::ids::is_same_datacenter;
 use uuid::Uuid;
@@ -18,7 +19,7 @@ use uuid::Uuid;
 use crate::clusters::ClusterTag;
 
 /// Servers send this to client agents in a binary form, so its fields never change.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, DeserializePositional)]
 pub struct NameConflict {
     pub datacenter: String,
     /// The servers of each cluster, with their addresses in the pool.

@@ -5,6 +5,7 @@
 //! possible. A program refuses state of a level that it does not know.
 
 use serde::{Deserialize, Serialize};
+use tribune_positional::DeserializePositional;
 
 /// A version of the command set and of the rules that apply it.
 #[derive(
@@ -86,7 +87,9 @@ pub const LEVEL_TOUCH_ONCE_PER_ENTRY: Level = Level(19);
 pub const LEVEL_MAX: Level = LEVEL_TOUCH_ONCE_PER_ENTRY;
 
 /// State of a level that this program does not know: a later program wrote it.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize, thiserror::Error)]
+#[derive(
+    Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, DeserializePositional, thiserror::Error,
+)]
 #[error("level {level} is above {known}, the highest that this program knows")]
 pub struct UnknownLevel {
     /// The level that was found.

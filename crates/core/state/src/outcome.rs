@@ -1,6 +1,7 @@
 //! The result of applying an entry.
 
 use serde::{Deserialize, Serialize};
+use tribune_positional::DeserializePositional;
 
 use crate::ids::{Index, SessionId};
 use crate::level::UnknownLevel;
@@ -35,7 +36,7 @@ crate::codec::compile_once!(Outcome);
 /// reworded: servers of different versions compare the hashes of refusals.
 ///
 /// Source: transcripts kv/errors, session/basic, catalog/basic for the texts behind them.
-#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize, thiserror::Error)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, DeserializePositional, thiserror::Error)]
 pub enum Refusal {
     /// A lock operation names a session that does not exist.
     #[error("invalid session {0:?}")]

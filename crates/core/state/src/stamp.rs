@@ -1,9 +1,10 @@
 //! The author, time and reason of an entry. Only the leader's admission makes stamps.
 
-use serde::{Deserialize, Serialize};
+use serde::Serialize;
+use tribune_positional::DeserializePositional;
 
 /// What every entry has besides its command. Of the tables, only the history keeps it.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, DeserializePositional)]
 pub struct Stamp {
     /// The leader's wall time in milliseconds since 1970.
     pub wall_ms: u64,
@@ -18,7 +19,9 @@ pub struct Stamp {
 }
 
 /// Names one write: every copy of it has the same process and sequence.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[derive(
+    Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, DeserializePositional,
+)]
 pub struct Origin {
     /// A random id of one start of the server that got the write from a client.
     pub process: u64,
@@ -30,7 +33,7 @@ pub struct Origin {
 }
 
 /// The component that sent a write.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, DeserializePositional)]
 pub enum Source {
     /// The server itself: its periodic tasks and first entries.
     #[default]

@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
 use tribune_ordering::CollectOrdered;
+use tribune_positional::DeserializePositional;
 
 use crate::acl::{Resource, RowFilter};
 use crate::catalog::{Instance, InstanceKey, NodeInfo};
@@ -19,7 +20,7 @@ pub const INSTANCES_MAX: usize = 1_000;
 pub const KEYS_MAX: usize = 500;
 
 /// The number of rows in the tables, and the first rows.
-#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, Serialize, DeserializePositional)]
 pub struct Summary {
     /// The number of services.
     pub services: usize,

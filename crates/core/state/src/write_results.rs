@@ -7,8 +7,9 @@
 
 use std::sync::Arc;
 
-use serde::{Deserialize, Serialize};
+use serde::Serialize;
 use tribune_ordering::Order;
+use tribune_positional::DeserializePositional;
 
 use crate::codec::encoded_bytes;
 use crate::ids::LogIndex;
@@ -44,7 +45,7 @@ pub(crate) struct WriteResults {
 }
 
 /// One start of a server or client agent that sent writes.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, DeserializePositional)]
 pub(crate) struct Process {
     /// It answered its writes up to this sequence.
     answered: u64,
@@ -55,7 +56,7 @@ pub(crate) struct Process {
 }
 
 /// The result of one write.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Serialize, DeserializePositional)]
 pub(crate) struct WriteResult {
     at: LogIndex,
     outcome: Arc<Outcome>,

@@ -6,10 +6,11 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::stream::{self, BoxStream, StreamExt as _};
-use serde::{Deserialize, Serialize};
+use serde::Serialize;
 use tokio::sync::{OwnedSemaphorePermit, mpsc, oneshot};
 use tribune_base::background;
 use tribune_base::task::{boxed, spawn};
+use tribune_positional::DeserializePositional;
 use tribune_state::View;
 
 use crate::ClusterError;
@@ -26,7 +27,7 @@ pub struct Export {
 }
 
 /// What is known before the first row.
-#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, Serialize, DeserializePositional)]
 pub struct ExportHead {
     pub index: u64,
     pub term: u64,

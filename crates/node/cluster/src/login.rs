@@ -4,7 +4,8 @@
 
 use std::collections::BTreeMap;
 
-use serde::{Deserialize, Serialize};
+use serde::Serialize;
+use tribune_positional::DeserializePositional;
 use tribune_state::acl::{AclRow, Credential};
 
 use crate::{Cluster, ClusterError, Pending};
@@ -18,7 +19,7 @@ pub trait Authenticator: std::fmt::Debug + Send + Sync + 'static {
     ) -> Pending<'a, Result<LoginOutcome, ClusterError>>;
 }
 
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, DeserializePositional)]
 pub struct Login {
     pub method: String,
     /// For the description of the token.
@@ -27,7 +28,7 @@ pub struct Login {
 }
 
 /// Variants are appended, never reordered.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, DeserializePositional)]
 pub enum LoginStep {
     Bearer(Credential),
     /// Asks for the page at which a person logs in.
@@ -44,7 +45,7 @@ pub enum LoginStep {
 }
 
 /// Variants are appended, never reordered.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize, DeserializePositional)]
 pub enum LoginOutcome {
     Token {
         row: Box<AclRow>,

@@ -17,6 +17,7 @@ use tribune_mesh_ca_core::datacenters::RootReport;
 use tribune_mesh_rules::write::EntryWrite;
 use tribune_pki::built_in::CertificateRequest;
 use tribune_pki::signatures::{Note, ServerKeys};
+use tribune_positional::DeserializePositional;
 use tribune_replica::datacenters::Datacenter;
 use tribune_replica::name_conflicts::NameConflict;
 use tribune_replica::requests::Consistency;
@@ -28,7 +29,7 @@ use tribune_state::prepared_query::execute::{Dependencies, Execute, Execution};
 use tribune_state::{Index, Key, Secret};
 
 /// Variants are appended, never reordered.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, DeserializePositional)]
 pub enum ServerCall {
     Keyring(KeyringRequest),
     /// Lets a new root of the built-in CA sign.
@@ -83,7 +84,7 @@ pub enum ServerCall {
 }
 
 /// Variants are appended, never reordered.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize, DeserializePositional)]
 pub enum CallOutcome {
     Done,
     Failed(String),
@@ -113,7 +114,7 @@ pub enum CallOutcome {
 }
 
 /// Variants are appended, never reordered.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, DeserializePositional)]
 pub enum CopyCall {
     /// Asks which datacenter this one takes for the primary. It needs no token.
     Standing,
@@ -136,14 +137,14 @@ pub enum CopyCall {
     },
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, DeserializePositional)]
 pub struct PromoteOptions {
     pub is_forced: bool,
     pub is_dry_run: bool,
 }
 
 /// Variants are appended, never reordered.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize, DeserializePositional)]
 pub enum CopyOutcome {
     Done,
     /// None until all its servers record lineage.
@@ -155,7 +156,7 @@ pub enum CopyOutcome {
 }
 
 /// Variants are appended, never reordered.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, DeserializePositional)]
 pub enum MeshCall {
     /// It needs no token.
     Status,
@@ -176,7 +177,7 @@ pub enum MeshCall {
     ForgetDatacenter(String),
 }
 
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, DeserializePositional)]
 pub struct LeafRequest {
     pub service: String,
     /// Only an ingress gateway may have any.
@@ -186,7 +187,7 @@ pub struct LeafRequest {
 }
 
 /// Variants are appended, never reordered.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize, DeserializePositional)]
 pub enum MeshOutcome {
     Status {
         denies_by_default: bool,
@@ -210,7 +211,7 @@ pub enum MeshOutcome {
 }
 
 /// How a datacenter copies tokens and policies. Times are milliseconds since 1970, or 0.
-#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, Serialize, DeserializePositional)]
 pub struct ReplicationStatus {
     /// Empty in the primary datacenter itself.
     pub primary: String,
@@ -252,7 +253,7 @@ enum SentAction {
 }
 
 /// What the members of one pool have answered.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize, DeserializePositional)]
 pub struct PoolReport {
     pub is_wan: bool,
     /// The numbers of living members, of those that failed, and of those that did not answer.

@@ -12,6 +12,7 @@ use tribune_cluster::Status;
 use tribune_cluster::export::ExportHead;
 use tribune_cluster::login::{Login, LoginOutcome};
 use tribune_cluster::server_call::{CallOutcome, ServerCall};
+use tribune_positional::DeserializePositional;
 use tribune_replica::requests::{ClusterError, Consistency, Write};
 use tribune_replica::{MessageError, Signal, SignalOutcome};
 use tribune_state::feed::Seal;
@@ -21,7 +22,7 @@ use tribune_state::{Caller, Command, Origin, Outcome};
 pub const UNSOLICITED: u64 = 0;
 
 /// The introduction of an agent.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, DeserializePositional)]
 pub struct Greeting {
     /// Identifies this start of the agent.
     pub process: u64,
@@ -31,7 +32,7 @@ pub struct Greeting {
 }
 
 /// Follows a greeting that concerns two datacenters. That names the one that is to answer.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, DeserializePositional)]
 pub enum Hop {
     /// A client agent wants its server to pass the connection on to this one.
     To(SocketAddr),
@@ -40,14 +41,14 @@ pub enum Hop {
 }
 
 /// The server's answer to it.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, DeserializePositional)]
 pub struct Welcome {
     /// Why the server does not accept the agent.
     pub refusal: Option<String>,
 }
 
 /// A request of an agent.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, DeserializePositional)]
 pub struct AgentRequest {
     /// The number of the request at this agent. A repeated one has the same.
     pub number: u64,
@@ -60,7 +61,7 @@ pub struct AgentRequest {
 }
 
 /// The work of a request.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Serialize, DeserializePositional)]
 pub enum AgentWork {
     /// Nobody waits for the answer to the request with this number any more.
     Cancel,
@@ -100,7 +101,7 @@ pub enum AgentWork {
 }
 
 /// A step of a backup.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, DeserializePositional)]
 pub enum ExportStep {
     Begin(Consistency),
     /// Return the part at this offset.
@@ -108,7 +109,7 @@ pub enum ExportStep {
 }
 
 /// A read of an agent.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, DeserializePositional)]
 pub struct AgentRead {
     /// The query, as [`tribune_state::codec::encode_query`] writes it.
     pub query: Bytes,
@@ -121,7 +122,7 @@ pub struct AgentRead {
 }
 
 /// The start of an answer, or of a part of one. The content follows.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, DeserializePositional)]
 pub struct AnswerHead {
     /// As in the request.
     pub number: u64,
@@ -136,7 +137,7 @@ pub struct AnswerHead {
 }
 
 /// The content of an answer.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, DeserializePositional)]
 pub enum Content {
     /// A part of a long answer. More follows.
     Part,
@@ -147,7 +148,7 @@ pub enum Content {
 }
 
 /// Every other answer.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize, DeserializePositional)]
 pub enum Reply {
     /// The request failed.
     Failed(ClusterError),

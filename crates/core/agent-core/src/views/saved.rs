@@ -3,20 +3,21 @@
 
 use std::time::Duration;
 
-use serde::{Deserialize, Serialize};
+use serde::Serialize;
+use tribune_positional::DeserializePositional;
 use tribune_state::feed::{FeedTopic, Position};
 
 use super::view::{Stream, TopicView};
 use super::{Confirmation, Content, SealedRows, Token, TokenId, Views};
 
-#[derive(Debug, Default, Serialize, Deserialize)]
+#[derive(Debug, Default, Serialize, DeserializePositional)]
 pub struct SavedViews {
     wall_ms: u64,
     tokens: Vec<SavedToken>,
     views: Vec<SavedView>,
 }
 
-#[derive(Debug, Serialize, Deserialize)]
+#[derive(Debug, Serialize, DeserializePositional)]
 struct SavedToken {
     id: TokenId,
     position: Option<Position>,
@@ -25,7 +26,7 @@ struct SavedToken {
     topics: Vec<FeedTopic>,
 }
 
-#[derive(Debug, Serialize, Deserialize)]
+#[derive(Debug, Serialize, DeserializePositional)]
 struct SavedView {
     topic: FeedTopic,
     content: Content,

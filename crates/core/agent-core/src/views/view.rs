@@ -6,13 +6,14 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use serde::{Deserialize, Serialize};
+use serde::Serialize;
+use tribune_positional::DeserializePositional;
 use tribune_state::acl::RowFilter;
 use tribune_state::feed::{Batch, Position, Seal, TopicIndex, TopicRows};
 use tribune_state::{Answer, Index, LogIndex, Query, Rights};
 
 /// The rows of a topic.
-#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, Serialize, DeserializePositional)]
 pub struct Content {
     pub rows: TopicRows,
     pub index: TopicIndex,
@@ -32,7 +33,7 @@ impl Content {
 }
 
 /// The instances of a service as a keeper hands them out.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize, DeserializePositional)]
 pub struct SealedRows {
     pub seal: Seal,
     /// That of a server, for the seal.

@@ -8,7 +8,8 @@
 
 use std::time::Duration;
 
-use serde::{Deserialize, Serialize};
+use serde::Serialize;
+use tribune_positional::DeserializePositional;
 use tribune_state::deadlines::Deadlines;
 use tribune_state::{Event, Key, View};
 
@@ -17,7 +18,7 @@ use tribune_state::{Event, Key, View};
 const OFFER_BYTES_MAX: usize = 256 << 10;
 
 /// The rest of a lock delay, for another server.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, DeserializePositional)]
 pub struct LockDelay {
     /// The key that nobody may lock.
     pub key: Key,

@@ -1,12 +1,13 @@
 //! The members of the cluster: its voters and learners, by Raft id.
 
 use raft::eraftpb::{ConfChangeSingle, ConfChangeType, ConfChangeV2, ConfState};
-use serde::{Deserialize, Serialize};
+use serde::Serialize;
+use tribune_positional::DeserializePositional;
 use tribune_state::codec::DataFormat;
 
 /// The members of the cluster. While its voters change, a decision needs a majority of the old
 /// voters and one of the new.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, DeserializePositional)]
 pub struct Members {
     pub voters: Vec<u64>,
     /// Servers that get every entry, but have no vote.

@@ -7,7 +7,8 @@ use std::collections::BTreeSet;
 
 use bytes::Bytes;
 use raft::eraftpb::{ConfState, Message, MessageType};
-use serde::{Deserialize, Serialize};
+use serde::Serialize;
+use tribune_positional::DeserializePositional;
 use tribune_storage::LogEntry;
 
 use super::entry::{log_entry, raft_entry};
@@ -15,7 +16,7 @@ use super::members::Members;
 use crate::message::{MessageBody, ServerMessage, SnapshotOffer};
 
 /// A message of consensus.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, DeserializePositional)]
 pub struct RaftMessage {
     pub kind: MessageKind,
     /// The term of the sender.
@@ -41,7 +42,7 @@ pub struct RaftMessage {
 }
 
 /// Identifies a state: all servers have the same chain hash after the same entry.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, DeserializePositional)]
 pub struct StateHash {
     /// The index of the last entry applied.
     pub index: u64,
@@ -52,7 +53,7 @@ pub struct StateHash {
 }
 
 /// The kind of a message.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, DeserializePositional)]
 pub enum MessageKind {
     /// The leader sends entries.
     Append,

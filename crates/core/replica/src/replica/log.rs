@@ -21,7 +21,7 @@ use crate::config::ReplicaConfig;
 use crate::consensus::entry::{KIND_COMMAND, KIND_MEMBERS};
 use crate::consensus::members::Members;
 use crate::consensus::tail::SnapshotSource;
-use crate::consensus::{Consensus, ConsensusOutput, ConsensusStart, persist_commit, fork_entropy};
+use crate::consensus::{Consensus, ConsensusOutput, ConsensusStart, fork_entropy, persist_commit};
 use crate::disk_health::DiskWatch;
 use crate::fatal::Fatal;
 use crate::input::RestoredState;

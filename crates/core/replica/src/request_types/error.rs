@@ -1,9 +1,10 @@
 //! The errors of requests to a server.
 
-use serde::{Deserialize, Serialize};
+use serde::Serialize;
+use tribune_positional::DeserializePositional;
 
 /// Why a request failed. Clients match some of the messages, which are the same as Consul's.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, DeserializePositional, thiserror::Error)]
 pub enum ClusterError {
     /// The cluster has no leader. Nothing was written.
     #[error("No cluster leader")]

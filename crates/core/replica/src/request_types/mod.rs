@@ -10,6 +10,7 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
+use tribune_positional::DeserializePositional;
 use tribune_state::{Caller, Command, Index, Source, Stamp};
 
 pub use self::error::ClusterError;
@@ -23,7 +24,7 @@ pub use self::signal::{
 pub struct RequestId(pub u64);
 
 /// The work of a request to the leader.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Serialize, DeserializePositional)]
 #[expect(clippy::large_enum_variant, reason = "nearly all are of the large variant")]
 pub enum LeaderWork {
     Write(Command, Write),
@@ -48,7 +49,7 @@ pub struct Write {
 }
 
 /// Where a write of keys comes from, and why.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, DeserializePositional)]
 pub struct WriteNote {
     pub address: Option<IpAddr>,
     pub reason: String,
@@ -79,7 +80,7 @@ impl From<Source> for Write {
 }
 
 /// Without a token, a write has the bytes of its source, which earlier versions can read.
-#[derive(Serialize, Deserialize)]
+#[derive(Serialize, DeserializePositional)]
 enum SentWrite {
     Server,
     Http,
@@ -159,7 +160,7 @@ pub struct Wait {
 }
 
 /// The consistency mode of a read.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, DeserializePositional)]
 pub enum Consistency {
     /// Answered by the leader during its lease.
     #[default]

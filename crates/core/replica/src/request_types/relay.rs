@@ -2,13 +2,14 @@
 //! leader holds a request until that agent fetches it. The caller's token ends at the server that
 //! checks it: the other agent never sees it.
 
-use serde::{Deserialize, Serialize};
+use serde::Serialize;
+use tribune_positional::DeserializePositional;
 use tribune_state::acl::{Access, Need, Resource};
 use tribune_state::ids::ServiceId;
 use tribune_state::{NodeName, ServiceName};
 
 /// Variants of the enums in this file are appended, never reordered.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, DeserializePositional)]
 pub enum Relay {
     /// Keep this request, or return its answer. The caller repeats it until there is one.
     Ask(RelayedRequest),
@@ -18,7 +19,7 @@ pub enum Relay {
     Answer { node: NodeName, id: uuid::Uuid, answer: RelayedAnswer },
 }
 
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, DeserializePositional)]
 pub struct RelayedRequest {
     /// Random.
     pub id: uuid::Uuid,
@@ -28,7 +29,7 @@ pub struct RelayedRequest {
     pub work: NodeWork,
 }
 
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, DeserializePositional)]
 pub enum NodeWork {
     Maintain {
         enable: bool,
@@ -45,7 +46,7 @@ pub enum NodeWork {
 }
 
 /// An HTTP status with its body.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, DeserializePositional)]
 pub struct RelayedAnswer {
     pub status: u16,
     pub body: String,

@@ -1,6 +1,7 @@
 //! Requests about the data that only the leader holds in memory. They need no entry in the log.
 
-use serde::{Deserialize, Serialize};
+use serde::Serialize;
+use tribune_positional::DeserializePositional;
 use tribune_state::acl::{Need, Resource, UsageReport};
 use tribune_state::connect::{CallReport, Calls, PairList, PairSelection};
 use tribune_state::coordinate::CoordinateRow;
@@ -15,7 +16,7 @@ use tribune_state::{Key, NodeName, SessionId};
 use super::relay::{Relay, RelayedAnswer, RelayedRequest};
 
 /// A change of the data that only the leader holds, or a question about it.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Serialize, DeserializePositional)]
 pub enum Signal {
     SessionRenew(SessionId),
     /// Update the network coordinate of a node.
@@ -111,7 +112,7 @@ impl Signal {
 }
 
 /// The outcome of a signal.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, DeserializePositional)]
 pub enum SignalOutcome {
     /// The leader carried it out.
     Done,
@@ -136,7 +137,7 @@ pub enum SignalOutcome {
 }
 
 /// What the leader knows about the tokens of agents.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, DeserializePositional)]
 pub struct TokenReports {
     /// The fingerprints in the last report of each agent.
     pub tokens: Vec<u64>,
@@ -145,7 +146,7 @@ pub struct TokenReports {
 }
 
 /// How the leader came to lead.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, DeserializePositional)]
 pub struct Election {
     pub leader: NodeName,
     /// Empty if this server has known none since its start.
@@ -155,7 +156,7 @@ pub struct Election {
     pub cause: ElectionCause,
 }
 
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, DeserializePositional)]
 pub enum ElectionCause {
     /// This server has known no leader since its start.
     #[default]
@@ -167,7 +168,7 @@ pub enum ElectionCause {
 }
 
 /// Why another server is to lead.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, DeserializePositional)]
 pub enum HandOver {
     /// An operator asked for it.
     Requested,
@@ -182,7 +183,7 @@ pub enum HandOver {
 }
 
 /// A member of the cluster.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, DeserializePositional)]
 pub struct MemberStatus {
     pub server: ServerRow,
     /// False while it has no vote, because it has just joined.

@@ -4,13 +4,14 @@
 
 use std::sync::Arc;
 
-use serde::{Deserialize, Serialize};
+use serde::Serialize;
+use tribune_positional::DeserializePositional;
 use tribune_sorted::SortedMap;
 
 use super::rules::{Access, Need, Resource, Rule};
 
 /// The rules of a policy or an identity, and what people call it.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, DeserializePositional)]
 pub struct NamedRules {
     pub name: Arc<str>,
     pub rules: Arc<[Rule]>,

@@ -2,7 +2,8 @@
 //!
 //! Invariant: only the holder of a token, and whoever may make tokens, gets its secret.
 
-use serde::{Deserialize, Serialize};
+use serde::Serialize;
+use tribune_positional::DeserializePositional;
 
 use super::{AclKind, AclRow, AclTables, Details, Grant, Resource, Rights};
 use crate::secret::HIDDEN;
@@ -10,7 +11,7 @@ use crate::table::read_ahead;
 use crate::{Body, Index};
 
 /// One read. Variants are appended, never reordered.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, DeserializePositional)]
 pub enum AclQuery {
     Get(AclKind, String),
     Named(AclKind, String),

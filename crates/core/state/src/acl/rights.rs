@@ -5,7 +5,8 @@
 use std::fmt;
 use std::sync::Arc;
 
-use serde::{Deserialize, Serialize};
+use serde::Serialize;
+use tribune_positional::DeserializePositional;
 
 use super::{
     ANONYMOUS_ID, Access, Authorizer, Caller, NamedRules, Need, Resource, Rule, UsageCounts,
@@ -110,7 +111,7 @@ impl Rights {
 pub struct RightsId(Option<([u8; 32], bool)>);
 
 /// All rules of a token. An agent gets them from a server, to decide on its own data.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize, DeserializePositional)]
 pub struct TokenRules {
     pub accessor: String,
     pub expires_ms: Option<u64>,
@@ -157,7 +158,7 @@ compare_by_key!(TokenRights, |rights| rights.key());
 /// Why access control refuses a request. Variants are appended, never reordered.
 ///
 /// Source: recording acl/denied.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, DeserializePositional, thiserror::Error)]
 pub enum Denial {
     /// The token does not exist, or has expired.
     #[error("ACL not found")]
@@ -184,7 +185,7 @@ impl Denial {
     }
 }
 
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, DeserializePositional)]
 pub struct MissingRight {
     pub accessor: String,
     pub need: Rule,

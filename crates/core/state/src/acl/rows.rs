@@ -3,9 +3,10 @@
 
 use std::sync::Arc;
 
-use serde::{Deserialize, Serialize};
+use serde::Serialize;
 use sha2::{Digest as _, Sha256};
 use tribune_ordering::Order;
+use tribune_positional::DeserializePositional;
 
 use super::{Credential, Rule, templates};
 use crate::Index;
@@ -14,7 +15,9 @@ use crate::codec::append;
 /// The accessor of the token of requests without one.
 pub const ANONYMOUS_ID: &str = "00000000-0000-0000-0000-000000000002";
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[derive(
+    Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, DeserializePositional,
+)]
 pub enum AclKind {
     Policy,
     Role,
@@ -38,7 +41,7 @@ impl AclKind {
     }
 }
 
-#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, DeserializePositional)]
 pub struct AclRow {
     /// The accessor of a token, the name of an auth method.
     pub id: String,
@@ -125,7 +128,7 @@ impl AclRow {
     }
 }
 
-#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, DeserializePositional)]
 pub enum Details {
     Policy(PolicyDetails),
     Role(Vec<Grant>),
@@ -134,7 +137,7 @@ pub enum Details {
     Token(TokenDetails),
 }
 
-#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, DeserializePositional)]
 pub struct PolicyDetails {
     /// The rules as their author wrote them.
     pub text: String,
@@ -144,7 +147,7 @@ pub struct PolicyDetails {
 }
 
 /// Times are milliseconds since 1970.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, DeserializePositional)]
 pub struct TokenDetails {
     pub secret: Credential,
     pub grants: Vec<Grant>,
@@ -157,7 +160,7 @@ pub struct TokenDetails {
     pub ttl_ns: i64,
 }
 
-#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, DeserializePositional)]
 pub struct MethodDetails {
     pub kind: String,
     pub display_name: String,
@@ -168,7 +171,7 @@ pub struct MethodDetails {
     pub config: Credential,
 }
 
-#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, DeserializePositional)]
 pub struct BindingDetails {
     pub method: String,
     pub selector: String,
@@ -178,7 +181,7 @@ pub struct BindingDetails {
 }
 
 /// A source of rules. Without datacenters it holds in all.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, DeserializePositional)]
 pub enum Grant {
     /// A policy or role. A stored link has only the id; commands and answers have the name too.
     Link {

@@ -3,9 +3,10 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use serde::{Deserialize, Serialize};
+use serde::Serialize;
 use tribune_api::listing::SignOnMethod;
 use tribune_ordering::Order;
+use tribune_positional::DeserializePositional;
 
 use super::rules::Need;
 use super::templates::Template;
@@ -25,7 +26,7 @@ pub struct AclTables {
     pub(crate) indexes: AclIndexes,
 }
 
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, DeserializePositional)]
 pub struct AclIndexes {
     /// The last change of each kind.
     pub changed: BTreeMap<AclKind, Index>,

@@ -8,7 +8,8 @@ use std::hash::{DefaultHasher, Hash, Hasher};
 use std::net::IpAddr;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-use serde::{Deserialize, Serialize};
+use serde::Serialize;
+use tribune_positional::DeserializePositional;
 use tribune_sorted::SortedMap;
 
 use super::{Need, Rule};
@@ -34,7 +35,7 @@ struct Counts {
     restarts: u64,
 }
 
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, DeserializePositional)]
 pub struct UsedRight {
     pub accessor: String,
     /// Set where an agent notes who sends requests without a token. The rule is then approximate.
@@ -44,7 +45,7 @@ pub struct UsedRight {
 }
 
 /// The counts of one agent, for the leader.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, DeserializePositional)]
 pub struct UsageReport {
     pub node: NodeName,
     /// When they began, in milliseconds since 1970.

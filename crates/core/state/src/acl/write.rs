@@ -3,7 +3,8 @@
 
 use std::sync::Arc;
 
-use serde::{Deserialize, Serialize};
+use serde::Serialize;
+use tribune_positional::DeserializePositional;
 
 use super::error::AclWriteError;
 use super::templates::{self, MANAGEMENT_ID, READ_ONLY_ID};
@@ -19,7 +20,7 @@ use crate::{Event, Index, Outcome, Refusal, age};
 const EXPIRED_PER_ENTRY_MAX: usize = 4096;
 
 /// One write. Variants are appended, never reordered.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, DeserializePositional)]
 pub enum AclCommand {
     Create(Box<AclRow>),
     Update(Box<AclRow>),
@@ -84,7 +85,7 @@ fn is_missing(tables: &AclTables, row: &AclRow) -> bool {
 }
 
 /// One change of the copies. Variants are appended, never reordered.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, DeserializePositional)]
 pub enum CopyChange {
     Put(Box<AclRow>),
     Delete(AclKind, String),

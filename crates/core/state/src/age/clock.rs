@@ -3,7 +3,8 @@
 
 use std::sync::Arc;
 
-use serde::{Deserialize, Serialize};
+use serde::Serialize;
+use tribune_positional::DeserializePositional;
 
 use crate::ids::Index;
 
@@ -15,7 +16,7 @@ const PRECISION_PARTS: u64 = 100;
 const MERGE_EVERY_MARKS: usize = 32;
 
 /// The cluster's running time, now and at earlier entries.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, DeserializePositional)]
 pub struct AgeClock {
     /// The running time at the last entry. It starts at the cluster's date, so that times which
     /// were stored before it started can be compared with it.
@@ -27,7 +28,7 @@ pub struct AgeClock {
 }
 
 /// All entries up to an index had been written when the running time was `at_ms`.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, DeserializePositional)]
 struct AgeMark {
     through: Index,
     at_ms: u64,

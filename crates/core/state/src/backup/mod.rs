@@ -15,7 +15,8 @@ pub mod tokens;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use serde::{Deserialize, Serialize};
+use serde::Serialize;
+use tribune_positional::DeserializePositional;
 
 use self::error::RestoreError;
 pub use self::error::{RowError, is_interruption};
@@ -34,7 +35,7 @@ use crate::store::Writer;
 
 /// One write for a restore, which has a random `id`, or of the schedule. Variants are appended,
 /// never reordered.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, DeserializePositional)]
 pub enum BackupCommand {
     /// The bytes of rows from an offset on. The first part cancels any other restore.
     Part { id: u64, offset: u64, bytes: Bytes },
@@ -47,7 +48,7 @@ pub enum BackupCommand {
 }
 
 /// What a restore replaces.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, DeserializePositional)]
 pub enum RestoreScope {
     /// Everything, from a backup with this index.
     All(Index),

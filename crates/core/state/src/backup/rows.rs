@@ -5,7 +5,8 @@
 
 use std::sync::Arc;
 
-use serde::{Deserialize, Serialize};
+use serde::Serialize;
+use tribune_positional::DeserializePositional;
 
 use super::error::RowError;
 use crate::acl::{AclKind, AclRow};
@@ -32,7 +33,7 @@ pub const RESTORE_BYTES_MAX: u64 = 8 << 30;
 pub const INDEX_MAX: u64 = 1 << 52;
 
 /// One row. Variants are appended, never reordered: archives have their numbers.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Serialize, DeserializePositional)]
 pub enum Row {
     Node(Arc<NodeRow>),
     Service(Arc<ServiceRow>),
@@ -160,7 +161,7 @@ impl Row {
 }
 
 /// Decodes rows from bytes that arrive in parts of any length.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, DeserializePositional)]
 pub struct RowDecoder {
     /// The beginning of the next row.
     rest: Vec<u8>,

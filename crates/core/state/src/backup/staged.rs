@@ -4,7 +4,8 @@
 
 use std::sync::Arc;
 
-use serde::{Deserialize, Serialize};
+use serde::Serialize;
+use tribune_positional::DeserializePositional;
 
 use super::error::RestoreError;
 use super::rows::{RESTORE_BYTES_MAX, Row, RowDecoder};
@@ -17,7 +18,7 @@ use crate::table::Table;
 use crate::{config_entry, copies};
 
 /// How far a restore is.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, DeserializePositional)]
 pub struct RestoreProgress {
     pub id: u64,
     /// The bytes that have arrived.

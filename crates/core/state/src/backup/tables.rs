@@ -2,7 +2,8 @@
 
 use std::sync::Arc;
 
-use serde::{Deserialize, Serialize};
+use serde::Serialize;
+use tribune_positional::DeserializePositional;
 
 use super::rows::Row;
 use super::staged::{RestoreProgress, StagedRestore};
@@ -38,7 +39,7 @@ impl BackupTables {
 }
 
 /// What a cluster remembers of backups and restores.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, DeserializePositional)]
 pub(crate) struct BackupHistory {
     pub schedule: Option<Arc<Schedule>>,
     /// The id of the last restore that was finished.
@@ -48,7 +49,7 @@ pub(crate) struct BackupHistory {
 }
 
 /// How scheduled backups go. Times are milliseconds since 1970.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, DeserializePositional)]
 pub struct Schedule {
     pub interval_ms: u64,
     /// The start of the last backup that succeeded; without one, of the first attempt.

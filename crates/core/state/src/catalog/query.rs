@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 use smallvec::SmallVec;
+use tribune_positional::DeserializePositional;
 
 use super::eligibility::Consumer;
 use super::rows::{CheckRow, CheckStatus, NodeRow, ServiceRow};
@@ -18,7 +19,7 @@ use crate::watch::Topic;
 pub const STATE_ANY: &str = "any";
 
 /// One read of the catalog.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, DeserializePositional)]
 pub struct CatalogQuery {
     /// The requested rows.
     pub what: Catalog,
@@ -31,7 +32,7 @@ pub struct CatalogQuery {
 }
 
 /// The rows that a read of the catalog returns.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, DeserializePositional)]
 pub enum Catalog {
     /// Every node.
     Nodes,
@@ -70,7 +71,9 @@ pub enum Catalog {
 }
 
 /// The instances of some services, with their mesh endpoints.
-#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[derive(
+    Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, DeserializePositional,
+)]
 pub struct Neighbourhood {
     pub services: BTreeSet<ServiceName>,
     /// True to add the mesh endpoints of the services that have one of these as an upstream.
@@ -78,7 +81,9 @@ pub struct Neighbourhood {
 }
 
 /// Which instances of a service catalog/service and health/service return.
-#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[derive(
+    Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, DeserializePositional,
+)]
 pub struct ServiceRead {
     pub service: ServiceName,
     /// Tags that an instance must all have, in any case.
@@ -149,7 +154,7 @@ pub struct NodeInfo {
 }
 
 /// The answer to a read of the catalog.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Serialize, DeserializePositional)]
 pub enum CatalogBody {
     /// Nodes by name.
     Nodes(Vec<Arc<NodeRow>>),

@@ -6,14 +6,15 @@
 //! moves whenever the answer changes. Source: Consul 2.1 documentation, "Blocking queries";
 //! transcripts catalog/basic, health/*.
 
-use serde::{Deserialize, Serialize};
+use serde::Serialize;
+use tribune_positional::DeserializePositional;
 
 use crate::ids::{Index, NodeName, ServiceName};
 use crate::table::HotTable;
 use crate::watch::Topic;
 
 /// The indexes of the catalog's tables.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, DeserializePositional)]
 pub(crate) struct TableIndexes {
     /// The node table; a service's registration moves it too.
     pub nodes: Index,

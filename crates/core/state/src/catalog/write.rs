@@ -5,6 +5,7 @@
 //! Source: transcripts catalog/*; Consul 2.1 documentation, "Catalog HTTP API", "Anti-entropy".
 
 use serde::{Deserialize, Deserializer, Serialize};
+use tribune_positional::DeserializePositional;
 
 use super::node::{put_node, remove_node};
 use super::raise_indexes::{touch_checked, touch_instance, touch_instances_on};
@@ -18,7 +19,7 @@ use crate::session;
 use crate::store::Writer;
 
 /// One registration of a node with a service and checks. The indexes of the rows are ignored.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Serialize, DeserializePositional)]
 pub struct Register {
     pub node: NodeRow,
     /// True to leave an existing node's own fields as they are.
@@ -30,7 +31,7 @@ pub struct Register {
 }
 
 /// One deregistration: of an instance with its checks, else of a check, else of the whole node.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, DeserializePositional)]
 pub struct Deregister {
     pub node: NodeName,
     /// The instance, if any.
@@ -51,7 +52,7 @@ pub enum CatalogCommand {
 
 /// A command in a batch, as it is decoded. Its type does not contain itself, so that received bytes
 /// cannot exhaust the stack.
-#[derive(Deserialize)]
+#[derive(DeserializePositional)]
 enum BatchItem {
     Register(Box<Register>),
     Deregister(Deregister),

@@ -12,6 +12,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
+use tribune_positional::DeserializePositional;
 
 pub(crate) use self::value::compile_once;
 pub use self::value::{append, encoded_bytes};
@@ -149,7 +150,7 @@ pub(crate) fn decode_ops(bytes: &[u8]) -> Result<Vec<TxnOp>, CodecError> {
 }
 
 /// The first record of a snapshot.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, DeserializePositional)]
 pub(crate) struct Header {
     pub at: LogIndex,
     pub chain: u64,
@@ -157,7 +158,7 @@ pub(crate) struct Header {
 }
 
 /// The indexes of whole tables.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, DeserializePositional)]
 pub(crate) struct Indexes {
     pub kv: Index,
     pub kv_floor: Index,
@@ -168,7 +169,7 @@ pub(crate) struct Indexes {
 }
 
 /// One record of a snapshot. Rows are shared with the tables.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Serialize, DeserializePositional)]
 pub(crate) enum Record {
     Header(Header),
     System(System),

@@ -2,7 +2,8 @@
 //!
 //! Source: Consul 2.1 documentation, "Config HTTP API".
 
-use serde::{Deserialize, Serialize};
+use serde::Serialize;
+use tribune_positional::DeserializePositional;
 
 use crate::acl::{Access, Need, Resource};
 
@@ -50,7 +51,7 @@ pub fn need<'a>(kind: &str, name: &'a str, access: Access) -> Option<Need<'a>> {
     })
 }
 
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, DeserializePositional)]
 pub struct EntryKey {
     pub kind: String,
     /// In lower case.

@@ -8,7 +8,8 @@ mod rows;
 
 use std::sync::Arc;
 
-use serde::{Deserialize, Serialize};
+use serde::Serialize;
+use tribune_positional::DeserializePositional;
 
 pub use self::kind::{EntryKey, WILDCARD};
 pub use self::read::{EntryQuery, TOPICS_MAX};
@@ -19,7 +20,7 @@ use crate::store::{Tables, Writer};
 use crate::{Event, Index, Outcome, ServiceName};
 
 /// Changes that a server has checked. They apply only to the table that it has checked them with.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, DeserializePositional)]
 pub struct EntryCommand {
     pub checked_at: Index,
     pub put: Vec<EntryRow>,

@@ -3,8 +3,9 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use serde::{Deserialize, Serialize};
+use serde::Serialize;
 use tribune_ordering::Order;
+use tribune_positional::DeserializePositional;
 
 use super::{EntryKey, EntryRow, EntryTables, WILDCARD, kind};
 use crate::acl::{Access, Denial, Resource, RowFilter};
@@ -15,7 +16,7 @@ use crate::{Body, Index, Rights, Topic};
 pub const TOPICS_MAX: usize = 64;
 
 /// Variants are appended, never reordered.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, DeserializePositional)]
 pub enum EntryQuery {
     Get {
         kind: String,

@@ -2,7 +2,8 @@
 
 use std::sync::Arc;
 
-use serde::{Deserialize, Serialize};
+use serde::Serialize;
+use tribune_positional::DeserializePositional;
 
 use super::{EntryKey, WILDCARD, kind};
 use crate::acl::{Access, RowFilter};
@@ -14,7 +15,7 @@ const LINK_BYTES: usize = 48;
 /// The same for a service of a terminating gateway, which also gets a virtual address.
 const ADDRESSED_LINK_BYTES: usize = 256;
 
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, DeserializePositional)]
 pub struct EntryRow {
     pub kind: String,
     pub name: String,
@@ -68,7 +69,7 @@ impl EntryRow {
 }
 
 /// The newest change of any entry, and of the entry of a gateway.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, DeserializePositional)]
 pub struct EntryIndexes {
     pub all: Index,
     pub gateways: Index,

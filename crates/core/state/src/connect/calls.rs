@@ -2,6 +2,7 @@
 //! replicated. The types cross the wire, so variants are appended, and fields never change.
 
 use serde::{Deserialize, Serialize};
+use tribune_positional::DeserializePositional;
 
 use super::Latencies;
 
@@ -103,7 +104,7 @@ impl FailureCause {
 }
 
 /// Which pairs of services a reader wants.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, DeserializePositional)]
 pub enum PairSelection {
     All,
     /// Those with this service at either end, each with its last hour.
@@ -113,7 +114,7 @@ pub enum PairSelection {
 }
 
 /// Times are in seconds since 1970, by the clock of the leader.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, DeserializePositional)]
 pub struct PairList {
     /// By destination and source.
     pub pairs: Vec<PairCalls>,
@@ -127,7 +128,7 @@ pub struct PairList {
 }
 
 /// The calls from one service to another. A wildcard stands for those beyond the leader's limits.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, DeserializePositional)]
 pub struct PairCalls {
     pub destination: String,
     /// That of the destination; empty for the own one.
@@ -149,7 +150,7 @@ impl PairCalls {
     }
 }
 
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, DeserializePositional)]
 pub struct CallSummary {
     /// With the failed ones, and without the denied ones.
     pub requests: u64,
@@ -159,14 +160,14 @@ pub struct CallSummary {
     pub p99_us: Option<u32>,
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, DeserializePositional)]
 pub struct Failing {
     /// In milliseconds since 1970.
     pub since_ms: u64,
     pub cause: FailureCause,
 }
 
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, DeserializePositional)]
 pub struct CallHistory {
     pub total: CallSummary,
     /// By the start of each step that had calls.

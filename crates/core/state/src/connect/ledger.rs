@@ -7,7 +7,8 @@
 
 use std::collections::BTreeMap;
 
-use serde::{Deserialize, Serialize};
+use serde::Serialize;
+use tribune_positional::DeserializePositional;
 use tribune_sorted::SortedMap;
 
 /// With more holds than this, those that have run out are dropped unless their root is one of
@@ -19,7 +20,7 @@ const DATACENTERS_MAX: usize = 4096;
 /// Maps each other datacenter to the id of the last active root that it is known to have learned.
 pub type Confirmations = SortedMap<String, Option<String>>;
 
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, DeserializePositional)]
 pub struct CaLedger {
     /// How much longer this datacenter needs each root. The leader counts these times down.
     pub holds_ms: SortedMap<RootUse, u64>,
@@ -30,13 +31,13 @@ pub struct CaLedger {
 }
 
 /// A root, and the kind of leaf that depends on it.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, DeserializePositional)]
 pub struct RootUse {
     pub root_id: String,
     pub kind: LeafKind,
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, DeserializePositional)]
 pub enum LeafKind {
     /// These certificates lead to the primary's roots, and all datacenters verify them.
     Service,
@@ -45,7 +46,7 @@ pub enum LeafKind {
 }
 
 /// The settings of a CA without its secrets.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, DeserializePositional)]
 pub struct SharedSettings {
     /// The values by their documented names, such as `LeafCertTTL`.
     pub values: BTreeMap<String, SettingValue>,
@@ -55,7 +56,7 @@ pub struct SharedSettings {
     pub has_own_root: bool,
 }
 
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, DeserializePositional)]
 pub struct SettingValue {
     /// The value as the operator wrote it.
     pub json: String,
@@ -66,7 +67,7 @@ pub struct SettingValue {
 }
 
 /// One write of the ledger. Variants are appended.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, DeserializePositional)]
 pub enum LedgerChange {
     /// Raises a hold to at least this time.
     Extend {

@@ -10,7 +10,8 @@ mod trust;
 
 use std::sync::Arc;
 
-use serde::{Deserialize, Serialize};
+use serde::Serialize;
+use tribune_positional::DeserializePositional;
 
 pub use self::calls::{
     BAD_CALLS_MIN, CallHistory, CallReport, CallSummary, Calls, Failing, FailureCause, PairCalls,
@@ -29,7 +30,7 @@ use crate::secret::Secret;
 use crate::store::Writer;
 
 /// One write of the roots. Its outcome says whether they changed. Variants are appended.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, DeserializePositional)]
 pub enum ConnectCommand {
     /// Sets the first root, if there is none yet.
     InitialRoot(Box<CaRoot>),

@@ -2,7 +2,8 @@
 
 use std::sync::Arc;
 
-use serde::{Deserialize, Serialize};
+use serde::Serialize;
+use tribune_positional::DeserializePositional;
 
 use super::{CaLedger, ConnectTables, PublicCaRoot};
 use crate::config_entry::EntryTables;
@@ -18,7 +19,7 @@ pub(crate) struct MeshTables {
     pub ledger: CaLedger,
 }
 
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, DeserializePositional)]
 pub struct MeshCa {
     /// The `Config` that an operator has set, as JSON. Until then, the servers' files count.
     pub config: Option<Secret<String>>,
@@ -31,7 +32,7 @@ pub struct MeshCa {
 }
 
 /// What the proxies of a datacenter trust.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, DeserializePositional)]
 pub struct Trust {
     pub roots: Vec<Arc<PublicCaRoot>>,
     /// The certificates that follow a leaf, the nearest first.
@@ -56,7 +57,7 @@ impl Trust {
 }
 
 /// Replaces the settings, and adds a root that signs from now on.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, DeserializePositional)]
 pub struct CaChange {
     /// It applies only while the roots have this index.
     pub checked_at: Index,

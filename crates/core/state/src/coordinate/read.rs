@@ -3,14 +3,15 @@
 use std::cmp::Ordering;
 use std::sync::Arc;
 
-use serde::{Deserialize, Serialize};
+use serde::Serialize;
 use tribune_ordering::Order;
+use tribune_positional::DeserializePositional;
 
 use super::rows::{CoordinateRow, CoordinateTables};
 use crate::ids::{Index, NodeName};
 
 /// One read of coordinates.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, DeserializePositional)]
 pub enum CoordinateQuery {
     /// The coordinates of every node, of one segment if one is named.
     Nodes(Option<String>),

@@ -2,7 +2,8 @@
 
 use std::sync::Arc;
 
-use serde::{Deserialize, Serialize};
+use serde::Serialize;
+use tribune_positional::DeserializePositional;
 
 use crate::ids::{Index, NodeName};
 use crate::table::Table;
@@ -13,7 +14,7 @@ pub const DIMENSIONS: usize = 8;
 /// A network coordinate. Distances between coordinates are round trips in seconds.
 ///
 /// Source: Consul 2.1 documentation of network coordinates.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Serialize, DeserializePositional)]
 pub struct Coordinate {
     /// The position in space.
     pub vec: [f64; DIMENSIONS],
@@ -61,7 +62,7 @@ impl Coordinate {
 }
 
 /// The coordinate of a node.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Serialize, DeserializePositional)]
 pub struct CoordinateRow {
     /// The node, as it was registered.
     pub node: NodeName,

@@ -2,7 +2,8 @@
 //!
 //! Whom a datacenter follows is not in a backup: the others tell it.
 
-use serde::{Deserialize, Serialize};
+use serde::Serialize;
+use tribune_positional::DeserializePositional;
 
 use super::epochs::Epochs;
 use super::{CopyScope, CopyTables, Knowledge, RowFamily, RowId, RowVersion};
@@ -10,7 +11,7 @@ use crate::Index;
 use crate::table::section;
 
 /// Variants are appended, never reordered.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Serialize, DeserializePositional)]
 pub enum LineageRow {
     Epochs(RowFamily, Epochs),
     Learned(CopyScope, Knowledge),

@@ -6,13 +6,16 @@
 //! Source: Preguiça et al., "Dotted Version Vectors" (2010).
 
 use serde::{Deserialize, Serialize};
+use tribune_positional::DeserializePositional;
 use tribune_sorted::{SortedMap, SortedSet};
 
 use super::{CopyScope, RowFamily, RowId};
 use crate::Index;
 
 /// One write, or a position in a source's changes.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[derive(
+    Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, DeserializePositional,
+)]
 pub struct EpochIndex {
     pub epoch: u64,
     pub index: Index,
@@ -48,7 +51,7 @@ impl Era {
     }
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, DeserializePositional)]
 pub struct RowVersion {
     /// A token that was deleted and created again is another token.
     pub created: EpochIndex,

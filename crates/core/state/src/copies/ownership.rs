@@ -3,11 +3,12 @@
 use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
+use tribune_positional::DeserializePositional;
 
 use crate::acl::digest;
 
 /// A datacenter has none until its servers name another primary, or it hears of a promotion.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, DeserializePositional)]
 pub struct Ownership {
     /// The datacenter that this one follows, or its own name.
     pub primary: String,
@@ -26,7 +27,7 @@ pub struct Ownership {
 }
 
 /// A promotion, as datacenters tell each other of it.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, DeserializePositional)]
 pub struct Claim {
     /// Each promotion has a higher one.
     pub term: u64,

@@ -1,6 +1,7 @@
 //! What a copy asks its source, and the answer.
 
-use serde::{Deserialize, Serialize};
+use serde::Serialize;
+use tribune_positional::DeserializePositional;
 
 use super::{CopyScope, EpochIndex, Era, IntentionId, Lineage, RowId, VersionedRow};
 use crate::history::KeyOrPrefix;
@@ -9,7 +10,7 @@ use crate::{Key, Topic};
 /// Without lineage, the keys below this prefix hold the id of the cluster that each copy is from.
 pub const KEY_ORIGINS: &str = "tribune/kv-replication/";
 
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, DeserializePositional)]
 pub struct CopyQuery {
     pub scope: CopyScope,
     /// The position of the last answer that the copy has stored.
@@ -18,7 +19,9 @@ pub struct CopyQuery {
 }
 
 /// Variants are appended, never reordered.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[derive(
+    Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, DeserializePositional,
+)]
 pub enum CopyDetail {
     /// No rows: only whether there are news.
     Position,
@@ -29,7 +32,7 @@ pub enum CopyDetail {
     OwnToken,
 }
 
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, DeserializePositional)]
 pub struct SourceHead {
     pub position: EpochIndex,
     pub lineage: Lineage,
@@ -57,7 +60,7 @@ impl SourceHead {
     }
 }
 
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, DeserializePositional)]
 pub struct SourceChanges {
     pub head: SourceHead,
     /// False if the copy is current.

@@ -1,6 +1,7 @@
 //! The tables of copying in a snapshot.
 
-use serde::{Deserialize, Serialize};
+use serde::Serialize;
+use tribune_positional::DeserializePositional;
 use tribune_sorted::SortedMap;
 
 use super::backup::{self, LineageRow};
@@ -13,7 +14,7 @@ use crate::history::KeyOrPrefix;
 use crate::table::section;
 
 /// Variants are appended, never reordered.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Serialize, DeserializePositional)]
 pub(crate) enum CopyRecord {
     Lineage(LineageRow),
     Log { family: RowFamily, floor: Index, last: Index },

@@ -3,7 +3,8 @@
 use std::fmt;
 use std::sync::Arc;
 
-use serde::{Deserialize, Serialize};
+use serde::Serialize;
+use tribune_positional::DeserializePositional;
 
 use super::RowVersion;
 use crate::acl::{AclKind, AclRow};
@@ -12,7 +13,9 @@ use crate::kv::KvRow;
 use crate::{Index, Key};
 
 /// Rows that a restore replaces together, so that they share their epochs.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[derive(
+    Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, DeserializePositional,
+)]
 pub enum RowFamily {
     Access,
     Entries,
@@ -33,7 +36,7 @@ impl RowFamily {
 }
 
 /// A set of rows. Variants are appended, never reordered.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, DeserializePositional)]
 pub enum CopyScope {
     /// Policies, roles and global tokens.
     Access,
@@ -76,7 +79,7 @@ impl CopyScope {
 }
 
 /// Names one row. Variants are appended, never reordered.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, DeserializePositional)]
 pub enum RowId {
     /// With the id in lower case.
     Acl(AclKind, String),
@@ -109,7 +112,7 @@ impl fmt::Display for RowId {
 }
 
 /// Variants are appended, never reordered.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, DeserializePositional)]
 pub enum CopiedRow {
     Acl(Arc<AclRow>),
     Entry(Arc<EntryRow>),
@@ -154,21 +157,21 @@ impl CopiedRow {
     }
 }
 
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, DeserializePositional)]
 pub struct VersionedRow {
     pub row: CopiedRow,
     pub version: RowVersion,
 }
 
 /// Names one intention in an entry.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, DeserializePositional)]
 pub struct IntentionId {
     pub entry: EntryKey,
     pub caller: String,
     pub peer: String,
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, DeserializePositional)]
 pub(crate) struct Deletion {
     pub index: Index,
     /// False if it was copied.

@@ -1,7 +1,8 @@
 //! The streams that a datacenter copies, the versions of its rows, and where it differs from its
 //! sources.
 
-use serde::{Deserialize, Serialize};
+use serde::Serialize;
+use tribune_positional::DeserializePositional;
 use tribune_sorted::SortedMap;
 
 use super::change_log::{ChangeLog, RecentRows};
@@ -75,7 +76,7 @@ impl Lines {
     }
 }
 
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, DeserializePositional)]
 pub struct StreamSettings {
     pub source: String,
     /// True to keep only the tokens that were used here.
@@ -83,7 +84,7 @@ pub struct StreamSettings {
 }
 
 /// The copying of one scope.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, DeserializePositional)]
 pub struct Stream {
     pub settings: StreamSettings,
     /// The index of the last change of its rows. A plan holds only while this stays.
@@ -106,7 +107,7 @@ impl Stream {
 }
 
 /// A row in which a copy differs from its source until an operator decides.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, DeserializePositional)]
 pub struct Conflict {
     pub kind: ConflictKind,
     /// The version that is not in effect here: the source's, or the one that it has replaced.
@@ -114,7 +115,7 @@ pub struct Conflict {
 }
 
 /// Variants are appended, never reordered.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, DeserializePositional)]
 pub enum ConflictKind {
     /// The source never had the row.
     OnlyHere,
@@ -127,7 +128,7 @@ pub enum ConflictKind {
 }
 
 /// Variants are appended, never reordered.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, DeserializePositional)]
 pub enum RowChange {
     Put(CopiedRow, RowVersion),
     /// The row becomes a change of this version that this datacenter has made.

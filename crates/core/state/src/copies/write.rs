@@ -4,7 +4,8 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use serde::{Deserialize, Serialize};
+use serde::Serialize;
+use tribune_positional::DeserializePositional;
 use tribune_sorted::SortedSet;
 
 use super::{
@@ -20,7 +21,7 @@ use crate::store::Writer;
 use crate::{Event, Index, Outcome, Refusal, Rights, history, kv};
 
 /// The outcome says whether its condition held. Variants are appended, never reordered.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, DeserializePositional)]
 pub enum CopyCommand {
     Arrange(Arrangement),
     /// A server reports its `primary_datacenter`.
@@ -46,7 +47,7 @@ pub enum CopyCommand {
 }
 
 /// Sets the ownership and the streams in one step, so that no write falls between two owners.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, DeserializePositional)]
 pub struct Arrangement {
     pub checked_at: Index,
     pub ownership: Option<Ownership>,
@@ -54,7 +55,7 @@ pub struct Arrangement {
 }
 
 /// One entry of a plan. The first needs the stream's revision, and each other the part before it.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, DeserializePositional)]
 pub struct PlanPart {
     pub scope: CopyScope,
     pub revision: Index,
@@ -66,7 +67,7 @@ pub struct PlanPart {
 }
 
 /// Variants are appended, never reordered.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, DeserializePositional)]
 pub enum PartEnd {
     /// The changes wait for the next part's changes.
     Hold,
@@ -76,7 +77,7 @@ pub enum PartEnd {
 }
 
 /// What a stream knows once it has stored an answer of its source.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, DeserializePositional)]
 pub struct CopyProgress {
     pub cursor: Option<EpochIndex>,
     /// None for a source without a shared history.

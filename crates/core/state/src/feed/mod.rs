@@ -13,7 +13,8 @@ mod seal;
 
 use std::sync::Arc;
 
-use serde::{Deserialize, Serialize};
+use serde::Serialize;
+use tribune_positional::DeserializePositional;
 
 pub use self::journal::JOURNAL_BYTES_MAX;
 pub(crate) use self::journal::{FeedJournal, mesh_changes};
@@ -31,7 +32,9 @@ use crate::kv::{KvQuery, KvRow};
 use crate::query::Query;
 
 /// One read of the feed.
-#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[derive(
+    Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, DeserializePositional,
+)]
 pub struct FeedQuery {
     /// Without any, the reader learns only of its permissions.
     pub topics: Vec<FeedTopic>,
@@ -44,7 +47,7 @@ pub struct FeedQuery {
 
 /// Which rows a reader follows. Names of nodes and services are in lower case. Variants are
 /// appended.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, DeserializePositional)]
 pub enum FeedTopic {
     /// The instances of one service, with their nodes and checks.
     Service(ServiceName),
@@ -120,7 +123,7 @@ impl FeedTopic {
 }
 
 /// One row. Variants are appended.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize, DeserializePositional)]
 pub enum Row {
     Key(Arc<KvRow>),
     Instance(Arc<Instance>),
@@ -156,7 +159,7 @@ impl Row {
 }
 
 /// One change of a row. It has a row before it, after it, or both.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize, DeserializePositional)]
 pub struct Change {
     pub index: Index,
     /// Its number among all changes of that index.
@@ -166,7 +169,7 @@ pub struct Change {
 }
 
 /// The answer to a read of the feed. It has all changes of each of its indexes.
-#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, Serialize, DeserializePositional)]
 pub struct Batch {
     /// Where the reader goes on.
     pub end: Position,
@@ -237,7 +240,7 @@ pub enum Fit {
 }
 
 /// Why a reader gets a snapshot. Variants are appended.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, DeserializePositional)]
 pub enum ResetCause {
     Start,
     /// The journal does not reach back to its position, or the cluster has lost that state.
@@ -248,7 +251,7 @@ pub enum ResetCause {
 }
 
 /// The head of an answer to the queries of a topic.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, DeserializePositional)]
 pub struct TopicIndex {
     pub index: Index,
     /// True if access control left rows out.

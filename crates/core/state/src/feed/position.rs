@@ -4,6 +4,7 @@
 //! identify a state. A position therefore also names the epoch of its index (ADR 34).
 
 use serde::{Deserialize, Serialize};
+use tribune_positional::DeserializePositional;
 
 use super::Change;
 use crate::ids::Index;
@@ -54,14 +55,14 @@ pub struct Scope {
 
 /// A position as it is sent, saved and shown. Earlier versions have the same form, and take a
 /// position in another epoch for a position in another cluster.
-#[derive(Serialize, Deserialize)]
+#[derive(Serialize, DeserializePositional)]
 pub struct EncodedPosition {
     pub index: Index,
     pub place: Option<u32>,
     pub scope: Option<EncodedScope>,
 }
 
-#[derive(Default, Serialize, Deserialize)]
+#[derive(Default, Serialize, DeserializePositional)]
 pub struct EncodedScope {
     /// The high half is [`Scope::cluster`], and the low half is [`Position::epoch`].
     pub origin: u32,

@@ -1,7 +1,8 @@
 //! What a server says of the whole list of a service. With its signature, an agent can trust a list
 //! that comes from another agent.
 
-use serde::{Deserialize, Serialize};
+use serde::Serialize;
+use tribune_positional::DeserializePositional;
 
 use super::read::rows_of;
 use super::{FeedTopic, Row};
@@ -9,7 +10,7 @@ use crate::acl::{Rights, digest};
 use crate::ids::{Index, ServiceName};
 use crate::view::View;
 
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, DeserializePositional)]
 pub struct Seal {
     /// In lower case.
     pub service: ServiceName,

@@ -1,12 +1,12 @@
 //! The rows of the catalog in format 1. Fields that only clients use were fields of the row; today
 //! they are one JSON object. The row of a node has not changed.
 
-use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 use tribune_api::catalog::{Locality, NodeService};
 use tribune_api::health::HealthCheck;
 use tribune_api::service::ServicePort;
+use tribune_positional::DeserializePositional;
 
 use crate::catalog::{self as today, CheckStatus, TaggedAddresses, Weights};
 use crate::codec::CodecError;
@@ -14,7 +14,7 @@ use crate::ids::{CheckId, Index, NodeName, ServiceId, ServiceName};
 use crate::shared_strings::{Tags, Text, TextMap};
 
 /// A service instance.
-#[derive(Deserialize)]
+#[derive(DeserializePositional)]
 pub(super) struct Service {
     node: NodeName,
     uuid: uuid::Uuid,
@@ -77,7 +77,7 @@ impl Service {
 }
 
 /// A check.
-#[derive(Deserialize)]
+#[derive(DeserializePositional)]
 pub(super) struct Check {
     node: NodeName,
     id: CheckId,

@@ -1,6 +1,6 @@
 //! The commands of format 1.
 
-use serde::Deserialize;
+use tribune_positional::DeserializePositional;
 
 use super::catalog::{Check, Service};
 use crate::catalog::{self as today, CatalogCommand, Deregister, NodeRow};
@@ -15,7 +15,7 @@ use crate::system::SystemCommand;
 use crate::txn::{KvOp, MissingKv, TxnCommand, TxnOp, Verb};
 
 /// One write.
-#[derive(Deserialize)]
+#[derive(DeserializePositional)]
 pub(super) enum Command {
     Kv(KvCommand),
     Session(Session),
@@ -43,13 +43,13 @@ impl Command {
     }
 }
 
-#[derive(Deserialize)]
+#[derive(DeserializePositional)]
 pub(super) enum Session {
     Create(Create),
     Destroy(SessionId),
 }
 
-#[derive(Deserialize)]
+#[derive(DeserializePositional)]
 pub(super) struct Create {
     id: SessionId,
     name: String,
@@ -89,20 +89,20 @@ impl From<Create> for SessionCreate {
 }
 
 /// Agents wrote batches of the other two.
-#[derive(Deserialize)]
+#[derive(DeserializePositional)]
 pub(super) enum Catalog {
     Register(Box<Register>),
     Deregister(Deregister),
     Batch(Vec<Item>),
 }
 
-#[derive(Deserialize)]
+#[derive(DeserializePositional)]
 pub(super) enum Item {
     Register(Box<Register>),
     Deregister(Deregister),
 }
 
-#[derive(Deserialize)]
+#[derive(DeserializePositional)]
 pub(super) struct Register {
     node: NodeRow,
     skip_node_update: bool,
@@ -145,7 +145,7 @@ impl Item {
     }
 }
 
-#[derive(Deserialize)]
+#[derive(DeserializePositional)]
 pub(super) enum Op {
     Kv(KeyOp),
     Node(Verb, Box<NodeRow>),
@@ -154,7 +154,7 @@ pub(super) enum Op {
     Refused(String),
 }
 
-#[derive(Deserialize)]
+#[derive(DeserializePositional)]
 pub(super) enum KeyOp {
     Set(KvSet),
     Cas(KvSet, Index),
@@ -205,7 +205,7 @@ impl From<KeyOp> for KvOp {
     }
 }
 
-#[derive(Deserialize)]
+#[derive(DeserializePositional)]
 pub(super) enum System {
     ClusterId(uuid::Uuid),
     Level(u32),
@@ -228,7 +228,7 @@ impl From<System> for SystemCommand {
     }
 }
 
-#[derive(Deserialize)]
+#[derive(DeserializePositional)]
 pub(super) enum Coordinates {
     Batch(Vec<CoordinateRow>),
 }

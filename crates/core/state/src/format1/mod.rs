@@ -9,7 +9,7 @@ mod command;
 mod record;
 
 use bytes::Bytes;
-use serde::Deserialize;
+use tribune_positional::DeserializePositional;
 
 use self::command::Command;
 pub(crate) use self::record::{Item, take_record};
@@ -17,7 +17,7 @@ use crate::codec::{self, CodecError};
 use crate::stamp::{Source, Stamp};
 
 /// The author, time and reason of an entry.
-#[derive(Deserialize)]
+#[derive(DeserializePositional)]
 struct OldStamp {
     wall_ms: u64,
     author: Option<uuid::Uuid>,

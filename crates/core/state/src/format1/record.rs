@@ -1,7 +1,7 @@
 //! The records of snapshots in format 1.
 
 use bytes::Bytes;
-use serde::Deserialize;
+use tribune_positional::DeserializePositional;
 
 use super::catalog::{Check, Service};
 use super::command::Create;
@@ -15,7 +15,7 @@ use crate::level::Level;
 use crate::session::SessionRow;
 use crate::system::System;
 
-#[derive(Deserialize)]
+#[derive(DeserializePositional)]
 enum Record {
     /// The last entry and its chain hash, and the number of records.
     Header(LogIndex, u64, u64),
@@ -37,7 +37,7 @@ enum Record {
     CoordinateIndex(Index),
 }
 
-#[derive(Deserialize)]
+#[derive(DeserializePositional)]
 struct OldIndexes {
     kv: Index,
     kv_floor: Index,
@@ -50,7 +50,7 @@ struct OldIndexes {
     connect: Index,
 }
 
-#[derive(Deserialize)]
+#[derive(DeserializePositional)]
 struct Kv {
     key: Key,
     value: Bytes,
@@ -72,7 +72,7 @@ impl From<Kv> for KvRow {
 }
 
 /// Structs are encoded as their fields in a row, also within each other.
-#[derive(Deserialize)]
+#[derive(DeserializePositional)]
 struct Session {
     create: Create,
     create_index: Index,

@@ -1,6 +1,7 @@
 //! Dry runs: they apply a write to a copy of the tables, so they follow the same rules.
 
-use serde::{Deserialize, Serialize};
+use serde::Serialize;
+use tribune_positional::DeserializePositional;
 
 use super::error::DryRunError;
 use super::{KeyDiff, KeyOrPrefix};
@@ -10,7 +11,7 @@ use crate::store::{Tables, Writer};
 use crate::{Index, Key, Outcome, Refusal, push};
 
 /// Variants are appended, never reordered.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, DeserializePositional)]
 pub enum Trial {
     Undo {
         target: KeyOrPrefix,

@@ -2,7 +2,8 @@
 
 use std::sync::Arc;
 
-use serde::{Deserialize, Serialize};
+use serde::Serialize;
+use tribune_positional::DeserializePositional;
 
 use super::dry_run::Trial;
 use super::rows::{Before, KeyDiff, KeyOrPrefix, Rule};
@@ -13,7 +14,7 @@ use crate::outcome::Refusal;
 use crate::session::{EndCause, SessionDeletion};
 
 /// Variants are appended, never reordered.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, DeserializePositional)]
 pub enum HistoryQuery {
     /// At most `limit` versions with an index below `before`, the newest first.
     Versions { target: KeyOrPrefix, before: Index, limit: usize, has_values: bool },
@@ -34,7 +35,7 @@ pub enum HistoryQuery {
     SessionDeletions { after: Index, cause: EndCause },
 }
 
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize, DeserializePositional)]
 pub enum HistoryBody {
     Versions(Vec<Version>),
     /// The error says why the history cannot answer.
@@ -48,7 +49,7 @@ pub enum HistoryBody {
 }
 
 /// A key from one change to the next.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize, DeserializePositional)]
 pub struct Version {
     pub key: Key,
     pub index: Index,

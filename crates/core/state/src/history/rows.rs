@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 use tribune_api::history::{AGE_MS_DEFAULT, BYTES_DEFAULT, CHANGES_DEFAULT};
+use tribune_positional::DeserializePositional;
 
 use crate::acl::{Access, Need, Resource};
 use crate::authorship::Authorship;
@@ -11,7 +12,7 @@ use crate::ids::{Index, Key};
 use crate::kv::{KvRow, KvTables};
 
 /// One key, or all keys that begin with it.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, DeserializePositional)]
 pub struct KeyOrPrefix {
     pub key: Key,
     pub is_prefix: bool,
@@ -47,7 +48,7 @@ impl KeyOrPrefix {
 }
 
 /// One change of the value or the flags of a key.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, DeserializePositional)]
 pub struct Change {
     pub index: Index,
     /// The index of the key's change before it, which may have left the history; 0 if unknown.
@@ -82,7 +83,7 @@ impl Change {
 }
 
 /// What a change has replaced.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, DeserializePositional)]
 pub enum Before {
     Absent,
     Row(Arc<KvRow>),
@@ -96,7 +97,7 @@ impl From<Option<Arc<KvRow>>> for Before {
 }
 
 /// How much history is kept. The oldest changes go first.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, DeserializePositional)]
 pub struct Limits {
     /// For each key; 0 keeps none.
     pub changes: u32,
@@ -123,7 +124,7 @@ pub struct Rule {
 
 /// A part of the history in a snapshot or a backup. Rules come first, then the changes of each key
 /// from old to new. Variants are appended, never reordered.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, DeserializePositional)]
 pub enum HistoryRow {
     Rule(Rule),
     /// The prefix and the floor of a rule that was removed.
@@ -145,7 +146,7 @@ impl HistoryRow {
 }
 
 /// None stands for an absent key.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, DeserializePositional)]
 pub struct KeyDiff {
     pub key: Key,
     pub before: Option<Arc<KvRow>>,

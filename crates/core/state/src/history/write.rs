@@ -1,6 +1,7 @@
 //! Undo, and the writes that limit or purge the history.
 
-use serde::{Deserialize, Serialize};
+use serde::Serialize;
+use tribune_positional::DeserializePositional;
 
 use super::cas::require_unchanged;
 use super::point_in_time;
@@ -13,7 +14,7 @@ use crate::push::{errors, locks, rules};
 use crate::store::{Tables, Writer};
 
 /// Variants are appended, never reordered.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, DeserializePositional)]
 pub enum HistoryCommand {
     /// Writes keys as they were at `index`; without one, before their last change. With `cas`, none
     /// of them may have changed after that index. It changes no held key.

@@ -6,7 +6,8 @@
 
 use std::sync::Arc;
 
-use serde::{Deserialize, Serialize};
+use serde::Serialize;
+use tribune_positional::DeserializePositional;
 
 use super::rows::{KvRow, KvTables};
 use crate::acl::{Resource, RowFilter};
@@ -14,7 +15,7 @@ use crate::ids::{Index, Key};
 use crate::watch::Topic;
 
 /// One read of keys.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, DeserializePositional)]
 pub enum KvQuery {
     /// One key.
     Get(Key),
@@ -29,7 +30,7 @@ pub enum KvQuery {
 }
 
 /// The answer to a read of keys.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Serialize, DeserializePositional)]
 pub enum KvBody {
     /// Rows in byte order; none means not found.
     Rows(Vec<Arc<KvRow>>),

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use smallvec::SmallVec;
+use tribune_positional::DeserializePositional;
 use uuid::Uuid;
 
 use crate::authorship::CreationSlot;
@@ -29,7 +30,7 @@ pub struct KvRow {
 }
 
 /// The lock of a row.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, DeserializePositional)]
 pub struct Lock {
     /// The session that holds it.
     pub session: Option<SessionId>,
@@ -216,7 +217,7 @@ impl Borrow<[u8]> for KvItem {
 compare_by_key!(KvItem, |item| item.0.full_key());
 
 /// The rest of a deleted key, so that no index decreases.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, DeserializePositional)]
 pub(crate) struct Tombstone {
     /// The index of the deletion.
     pub index: Index,

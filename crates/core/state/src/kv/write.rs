@@ -7,7 +7,8 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use serde::{Deserialize, Serialize};
+use serde::Serialize;
+use tribune_positional::DeserializePositional;
 
 use super::rows::{KvRow, Lock, Tombstone};
 use crate::event::Event;
@@ -16,7 +17,7 @@ use crate::outcome::{Outcome, Refusal};
 use crate::store::Writer;
 
 /// The value and flags of a write.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, DeserializePositional)]
 pub struct KvSet {
     /// Which key.
     pub key: Key,
@@ -27,7 +28,7 @@ pub struct KvSet {
 }
 
 /// One write of keys.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, DeserializePositional)]
 pub enum KvCommand {
     /// Writes a key, also if a session holds its lock.
     Set(KvSet),

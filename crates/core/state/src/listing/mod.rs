@@ -9,11 +9,12 @@ mod read;
 mod search;
 mod sidecars;
 
-use serde::{Deserialize, Serialize};
+use serde::Serialize;
 pub use tribune_api::listing::KnownService;
 use tribune_api::listing::{
     Health, HealthCounts, ListedCheck, ListedInstance, ListedKey, ListedNode, ListedService, Page,
 };
+use tribune_positional::DeserializePositional;
 
 pub(crate) use self::catalog::health_counts;
 pub use self::catalog::{instance_health, known_service};
@@ -31,7 +32,7 @@ pub const ROWS_MAX: usize = 1_000;
 pub const PAGE_BYTES_MAX: usize = 512 << 10;
 
 /// One page of a list.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, DeserializePositional)]
 pub struct ListQuery {
     pub list: List,
     /// A string that rows must contain, in any case of ASCII letters.
@@ -50,7 +51,7 @@ pub struct ListQuery {
 }
 
 /// Variants are appended, never reordered.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, DeserializePositional)]
 pub enum List {
     Services,
     Instances,
@@ -64,7 +65,9 @@ pub enum List {
     FoldedServices,
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[derive(
+    Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, DeserializePositional,
+)]
 pub enum StatusSelection {
     Only(Health),
     /// Critical or a warning.
@@ -74,7 +77,7 @@ pub enum StatusSelection {
 }
 
 /// The rows of a [`ListQuery`]. Variants are appended, never reordered.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize, DeserializePositional)]
 pub enum Listed {
     Services(Page<ListedService>),
     Instances(Page<ListedInstance>),
@@ -87,7 +90,9 @@ pub enum Listed {
 
 /// The tables whose changes a list shows. A reader waits for their index, and then asks for the
 /// list: to make it for each change would delay all other waiting queries.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[derive(
+    Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, DeserializePositional,
+)]
 pub enum ListSource {
     Catalog,
     Keys,

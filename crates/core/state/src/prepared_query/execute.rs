@@ -4,9 +4,10 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::time::Duration;
 
-use serde::{Deserialize, Serialize};
+use serde::Serialize;
 use tribune_api::duration::GoDuration;
 pub use tribune_api::prepared_query::ServiceQuery;
+use tribune_positional::DeserializePositional;
 
 use crate::catalog::{CheckRow, Consumer, Instance, has_tag};
 use crate::coordinate::{CoordinateTables, sort_near};
@@ -14,7 +15,7 @@ use crate::ids::{Index, NodeName, is_same_datacenter};
 use crate::shared_strings::TextMap;
 
 /// A request to run a prepared query.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, DeserializePositional)]
 pub struct Execute {
     /// The id or the name of the query.
     pub name: String,
@@ -34,7 +35,7 @@ pub struct Execute {
 }
 
 /// The result of a prepared query.
-#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, Serialize, DeserializePositional)]
 pub struct Execution {
     pub service: String,
     pub instances: Vec<Instance>,
@@ -51,14 +52,14 @@ pub struct Execution {
 }
 
 /// A service in a datacenter.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, DeserializePositional)]
 pub struct QueryTarget {
     pub datacenter: String,
     pub service: String,
 }
 
 /// What the result of a prepared query depends on. It stays until one of these indexes moves.
-#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, Serialize, DeserializePositional)]
 pub struct Dependencies {
     /// The index of all definitions.
     pub definitions: Index,

@@ -2,7 +2,8 @@
 //!
 //! Invariant: only a management token sees a stored token, and the ids of queries without a name.
 
-use serde::{Deserialize, Serialize};
+use serde::Serialize;
+use tribune_positional::DeserializePositional;
 
 use super::rows::{PreparedRow, PreparedTables};
 use super::template;
@@ -11,7 +12,7 @@ use crate::acl::{Access, Resource, Rights, RowFilter, is_uuid};
 use crate::secret::HIDDEN;
 
 /// Variants are appended, never reordered.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, DeserializePositional)]
 pub enum PreparedRead {
     List,
     /// The query with this id.
@@ -21,7 +22,7 @@ pub enum PreparedRead {
 }
 
 /// Why a read returns no query. Variants are appended, never reordered.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, DeserializePositional, thiserror::Error)]
 pub enum PreparedError {
     #[error("Query not found")]
     NotFound,

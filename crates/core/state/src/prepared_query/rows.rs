@@ -2,8 +2,9 @@
 
 use std::sync::Arc;
 
-use serde::{Deserialize, Serialize};
+use serde::Serialize;
 use tribune_api::prepared_query::PreparedQuery;
+use tribune_positional::DeserializePositional;
 
 use crate::acl::{Access, Credential, Need, Resource};
 use crate::ids::Index;
@@ -12,7 +13,7 @@ use crate::table::{HotTable, Set};
 /// The longest name of a query, and of what a template answers: twice the longest DNS name.
 pub(super) const QUERY_NAME_BYTES_MAX: usize = 512;
 
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, DeserializePositional)]
 pub struct PreparedRow {
     /// In lower case.
     pub id: String,

@@ -2,7 +2,8 @@
 
 use std::sync::Arc;
 
-use serde::{Deserialize, Serialize};
+use serde::Serialize;
+use tribune_positional::DeserializePositional;
 
 use super::error::QueryWriteError;
 use super::rows::{PreparedRow, PreparedTables};
@@ -16,7 +17,7 @@ use crate::store::{Tables, Writer};
 pub(super) const PREPARED_QUERIES_MAX: usize = 65_536;
 
 /// Variants are appended, never reordered.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, DeserializePositional)]
 pub enum PreparedCommand {
     /// The row has a new, random id.
     Create(Box<PreparedRow>),

@@ -3,8 +3,9 @@
 
 use std::sync::Arc;
 
-use serde::{Deserialize, Serialize};
+use serde::Serialize;
 use tribune_api::push::{KeysVersion, Listener, NodeProgress, NodeState, SyncStatus, Written};
+use tribune_positional::DeserializePositional;
 use tribune_sorted::SortedMap;
 
 use super::rows::PushTables;
@@ -14,7 +15,7 @@ use crate::history::KeyOrPrefix;
 use crate::ids::{Index, Key, NodeName};
 
 /// All that one agent has applied, and the clients that follow keys there.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, DeserializePositional)]
 pub struct NodeReport {
     pub node: NodeName,
     pub syncs: Vec<SyncStatus>,
@@ -22,7 +23,7 @@ pub struct NodeReport {
 }
 
 /// A report at the leader.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, DeserializePositional)]
 pub struct HeldReport {
     pub report: Arc<NodeReport>,
     /// The time since its `syncs` last changed.
@@ -53,7 +54,7 @@ impl HeldReport {
 }
 
 /// A node that applies keys. One without a name stands for all that access control hides.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, DeserializePositional)]
 pub struct Follower {
     pub node: NodeName,
     pub is_down: bool,

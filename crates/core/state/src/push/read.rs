@@ -2,8 +2,9 @@
 
 use std::sync::Arc;
 
-use serde::{Deserialize, Serialize};
+use serde::Serialize;
 use tribune_api::push::{KeysOrigin, KeysVersion};
+use tribune_positional::DeserializePositional;
 use tribune_sorted::{SortedMap, SortedSet};
 
 use super::progress::Follower;
@@ -16,7 +17,7 @@ use crate::kv::KvRow;
 use crate::store::Tables;
 
 /// Each is about a prefix. Variants are appended, never reordered.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, DeserializePositional)]
 pub enum PushQuery {
     /// The rollouts that overlap it, the newest first.
     Rollouts(Key),
@@ -33,7 +34,7 @@ pub enum PushQuery {
     Held(Key),
 }
 
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize, DeserializePositional)]
 pub enum PushBody {
     Rollouts(Vec<Arc<Rollout>>),
     Steps(NodeSteps),
@@ -44,7 +45,7 @@ pub enum PushBody {
 }
 
 /// The origin of a prefix's keys. A node reads the keys apart, perhaps from an earlier cluster.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize, DeserializePositional)]
 pub struct OriginProof {
     origin: KeysOrigin,
     /// The first key, with the index of its creation.
@@ -76,7 +77,7 @@ fn creation(row: &Arc<KvRow>) -> (Key, Index) {
 }
 
 /// What rollouts mean for the keys of a prefix on one node.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, DeserializePositional)]
 pub struct NodeSteps {
     /// The rollouts that have selected the node and not written their keys, by id.
     pending: Vec<(Index, Vec<Edit>)>,

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 use tribune_api::service::panic_threshold::is_maintenance;
+use tribune_positional::DeserializePositional;
 use tribune_sorted::{SortedMap, SortedSet};
 
 use super::progress::Follower;
@@ -15,7 +16,7 @@ use crate::kv::{KvRow, KvTables};
 use crate::table::{Table, section};
 
 /// The new state of one key.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, DeserializePositional)]
 pub struct Edit {
     /// Only its key, value and flags count.
     pub row: Arc<KvRow>,
@@ -36,7 +37,7 @@ impl Edit {
 }
 
 /// How a push goes in steps.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, DeserializePositional)]
 pub struct RolloutPlan {
     /// The nodes that each step adds, in lower case. One more step writes the keys.
     pub steps: Vec<BTreeSet<NodeName>>,
@@ -73,7 +74,7 @@ pub struct Rollout {
     pub scope: Option<Key>,
 }
 
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, DeserializePositional)]
 pub struct End {
     pub index: Index,
     /// Empty if all steps have passed.
@@ -198,7 +199,7 @@ pub struct PushTables {
 }
 
 /// A part of the tables in a snapshot. Variants are appended, never reordered.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Serialize, DeserializePositional)]
 pub(crate) enum PushRecord {
     Floor(Index),
     Follows(NodeName, Arc<BTreeSet<Key>>),

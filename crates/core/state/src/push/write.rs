@@ -3,9 +3,10 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use serde::{Deserialize, Serialize};
+use serde::Serialize;
 use tribune_api::push::{PUSH_BYTES_MAX, PUSH_KEYS_MAX};
 use tribune_ordering::Order;
+use tribune_positional::DeserializePositional;
 
 use super::rows::{Edit, End, Rollout, RolloutPlan, conflict, critical_checks};
 use super::rules::UNDO_REASON;
@@ -29,7 +30,7 @@ const RUNNING_MAX: usize = 8;
 const ENDED_MAX: usize = 16;
 
 /// Variants are appended, never reordered.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, DeserializePositional)]
 pub enum PushCommand {
     /// The edits from `offset` on of the push with this random id. It may be repeated.
     Part { id: u64, prefix: Key, offset: u64, edits: Vec<Edit> },

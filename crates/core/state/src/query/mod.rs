@@ -5,6 +5,7 @@
 mod typed;
 
 use serde::{Deserialize, Serialize};
+use tribune_positional::DeserializePositional;
 
 pub use self::typed::*;
 use crate::config_entry::{EntryQuery, EntryRow};
@@ -18,7 +19,7 @@ use crate::{
 };
 
 /// One read. `Ord`, since identical waiting queries form one group.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, DeserializePositional)]
 pub enum Query {
     /// A key/value read.
     Kv(kv::KvQuery),
@@ -156,7 +157,7 @@ pub struct Answer {
 }
 
 /// The rows of an answer, by noun.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize, DeserializePositional)]
 pub enum Body {
     /// Key/value rows or names.
     Kv(kv::KvBody),

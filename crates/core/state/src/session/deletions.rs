@@ -4,8 +4,9 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use serde::{Deserialize, Serialize};
+use serde::Serialize;
 use tribune_ordering::CollectOrdered;
+use tribune_positional::DeserializePositional;
 
 use crate::acl::{Resource, RowFilter};
 use crate::event::Event;
@@ -18,7 +19,7 @@ const BYTES_MAX: usize = 1 << 20;
 const ITEM_BYTES: usize = 64;
 
 /// The end of a session, with the keys that it has deleted.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, DeserializePositional)]
 pub struct SessionDeletion {
     pub at: LogIndex,
     pub wall_ms: u64,
@@ -27,7 +28,7 @@ pub struct SessionDeletion {
 }
 
 /// Selects the ends of sessions. Variants are appended, never reordered.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, DeserializePositional)]
 pub enum EndCause {
     Any,
     /// The end of this session.

@@ -2,14 +2,15 @@
 
 use std::sync::Arc;
 
-use serde::{Deserialize, Serialize};
+use serde::Serialize;
+use tribune_positional::DeserializePositional;
 
 use super::rows::{SessionRow, SessionTables};
 use crate::ids::{Index, NodeName, SessionId};
 use crate::watch::Topic;
 
 /// One read of sessions.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, DeserializePositional)]
 pub enum SessionQuery {
     /// One session.
     Info(SessionId),

@@ -2,14 +2,15 @@
 
 use std::sync::Arc;
 
-use serde::{Deserialize, Serialize};
+use serde::Serialize;
+use tribune_positional::DeserializePositional;
 
 use super::saved_delays::SavedDelays;
 use crate::ids::{CheckId, Index, NodeName, SessionId};
 use crate::table::{Set, Table};
 
 /// What happens to the keys of a session that ends.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, DeserializePositional)]
 pub enum Behavior {
     /// Their locks are released.
     #[default]
@@ -19,7 +20,7 @@ pub enum Behavior {
 }
 
 /// One session.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, DeserializePositional)]
 pub struct SessionRow {
     pub id: SessionId,
     /// Its display name.

@@ -1,7 +1,8 @@
 //! The lock delays by the time that the cluster has run, for a server that starts from a snapshot.
 //! A running server measures them on its own clock.
 
-use serde::{Deserialize, Serialize};
+use serde::Serialize;
+use tribune_positional::DeserializePositional;
 
 use crate::event::Event;
 use crate::ids::Key;
@@ -10,7 +11,7 @@ use crate::table::Set;
 #[derive(Clone, Debug, Default)]
 pub struct SavedDelays(pub(crate) Set<SavedDelay>);
 
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, DeserializePositional)]
 pub(crate) struct SavedDelay {
     end_ms: u64,
     length_ms: u64,

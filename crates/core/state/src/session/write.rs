@@ -6,7 +6,8 @@
 
 use std::sync::Arc;
 
-use serde::{Deserialize, Serialize};
+use serde::Serialize;
+use tribune_positional::DeserializePositional;
 
 use super::rows::{Behavior, SessionRow};
 use crate::catalog::CheckStatus;
@@ -24,7 +25,7 @@ pub const LOCK_DELAY_NS_MAX: u64 = 60_000_000_000;
 pub type SessionCreate = SessionRow;
 
 /// One write of sessions.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, DeserializePositional)]
 pub enum SessionCommand {
     /// Begins a session.
     Create(SessionCreate),

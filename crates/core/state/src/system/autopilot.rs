@@ -5,13 +5,14 @@
 
 use std::time::Duration;
 
-use serde::{Deserialize, Serialize};
+use serde::Serialize;
 use tribune_api::operator::AutopilotConfiguration;
+use tribune_positional::DeserializePositional;
 
 use crate::ids::Index;
 
 /// The settings. The default has the values of Consul.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, DeserializePositional)]
 pub struct AutopilotSettings {
     /// True if the leader removes servers that are gone.
     pub cleanup_dead_servers: bool,
@@ -53,7 +54,7 @@ impl From<AutopilotConfiguration> for AutopilotSettings {
 }
 
 /// The settings in the state.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, DeserializePositional)]
 pub struct AutopilotRow {
     pub settings: AutopilotSettings,
     /// The index of the entry that first wrote them.
@@ -63,7 +64,7 @@ pub struct AutopilotRow {
 }
 
 /// Replaces the settings.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, DeserializePositional)]
 pub struct AutopilotSet {
     /// The new settings.
     pub settings: AutopilotSettings,

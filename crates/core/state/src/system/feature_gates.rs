@@ -4,12 +4,13 @@
 
 use std::collections::BTreeMap;
 
-use serde::{Deserialize, Serialize};
+use serde::Serialize;
+use tribune_positional::DeserializePositional;
 
 use crate::ids::Index;
 
 /// The gates that were set. The leader creates them, without any, once all servers know them.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, DeserializePositional)]
 pub struct FeatureGates {
     /// By name.
     pub gates: BTreeMap<String, GateSetting>,
@@ -18,7 +19,7 @@ pub struct FeatureGates {
 }
 
 /// The state that somebody has given a gate.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, DeserializePositional)]
 pub struct GateSetting {
     /// True for on.
     pub is_enabled: bool,
@@ -27,7 +28,7 @@ pub struct GateSetting {
 }
 
 /// Who has set a gate. Variants are appended, never reordered.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, DeserializePositional)]
 pub enum GateSource {
     /// The configuration of the first leader.
     Bootstrap,
@@ -36,7 +37,7 @@ pub enum GateSource {
 }
 
 /// Sets gates.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, DeserializePositional)]
 pub struct FeatureGatesSet {
     /// Their new states, by name.
     pub gates: BTreeMap<String, bool>,

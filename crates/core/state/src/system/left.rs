@@ -3,7 +3,8 @@
 
 use std::sync::Arc;
 
-use serde::{Deserialize, Serialize};
+use serde::Serialize;
+use tribune_positional::DeserializePositional;
 
 use super::{ServerRow, Servers};
 use crate::table::Table;
@@ -12,7 +13,7 @@ use crate::table::Table;
 pub const LEFT_SERVERS_MAX: usize = 64;
 
 /// Why a server left. Variants are appended, never reordered.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, DeserializePositional)]
 pub enum LeaveReason {
     /// It asked for that, because it was about to stop. Its next start brings it back.
     Stopped {
@@ -28,7 +29,7 @@ pub enum LeaveReason {
 }
 
 /// A server that has left, or is about to.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, DeserializePositional)]
 pub struct LeftServer {
     pub server: ServerRow,
     pub reason: LeaveReason,

@@ -8,7 +8,8 @@ mod rows;
 
 use std::sync::Arc;
 
-use serde::{Deserialize, Serialize};
+use serde::Serialize;
+use tribune_positional::DeserializePositional;
 
 pub use self::autopilot::{AutopilotRow, AutopilotSet, AutopilotSettings};
 pub use self::feature_gates::{FeatureGates, FeatureGatesSet, GateSetting, GateSource};
@@ -26,7 +27,7 @@ use crate::outcome::Outcome;
 use crate::store::{Members, Tables, Writer};
 
 /// One write of the cluster's settings. Variants are appended, never reordered.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, DeserializePositional)]
 pub enum SystemCommand {
     /// Sets the cluster's id, if it has none yet.
     ClusterId(uuid::Uuid),
@@ -58,7 +59,7 @@ pub enum SystemCommand {
 }
 
 /// The cluster itself, for clients of the HTTP API and other agents.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, DeserializePositional)]
 pub struct SystemInfo {
     /// The cluster's id, nil before its first leader.
     pub cluster_id: uuid::Uuid,

@@ -3,12 +3,13 @@
 //!
 //! Invariant: the mode is in no backup, and a restore keeps it.
 
-use serde::{Deserialize, Serialize};
+use serde::Serialize;
+use tribune_positional::DeserializePositional;
 
 use crate::ids::Index;
 
 /// Variants are appended, never reordered.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, DeserializePositional)]
 pub enum Mode {
     Serving,
     /// The cluster accepts no write but a restore, and no session expires.
@@ -29,7 +30,7 @@ impl Mode {
 }
 
 /// The mode in the state. A cluster without this row serves, and has never done otherwise.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, DeserializePositional)]
 pub struct ModeRow {
     pub mode: Mode,
     /// The index of its last change.

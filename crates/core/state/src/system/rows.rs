@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
+use tribune_positional::DeserializePositional;
 
 use crate::age::AgeClock;
 use crate::ids::{Index, NodeName};
@@ -10,7 +11,7 @@ use crate::level::{LEVEL_FIRST, Level};
 use crate::table::Table;
 
 /// One server of the cluster. Whether it votes is in Raft's configuration.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, DeserializePositional)]
 pub struct ServerRow {
     /// The id of the server's log. A server whose data was deleted comes back with a new id.
     pub raft_id: u64,
@@ -99,7 +100,7 @@ impl System {
 
 /// The recovery of a cluster from the data of one server. Servers with other recoveries do not
 /// belong to the same cluster, although it has the same id.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, DeserializePositional)]
 pub struct Recovery {
     /// A random id.
     pub id: uuid::Uuid,

@@ -8,7 +8,8 @@ mod error;
 mod outcome;
 mod results;
 
-use serde::{Deserialize, Serialize};
+use serde::Serialize;
+use tribune_positional::DeserializePositional;
 
 pub(crate) use self::apply::{apply, read};
 pub use self::outcome::{MissingKv, TxnOutcome, TxnResult};
@@ -19,21 +20,21 @@ use crate::ids::{Index, Key, NodeName};
 use crate::kv::KvCommand;
 
 /// A transaction that writes.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Serialize, DeserializePositional)]
 pub struct TxnCommand {
     /// Its operations, in order.
     pub ops: Vec<TxnOp>,
 }
 
 /// A transaction that only reads.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, DeserializePositional)]
 pub struct TxnQuery {
     /// Its operations, in order, as the codec writes them: such reads never wait.
     pub ops: Vec<u8>,
 }
 
 /// One operation.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Serialize, DeserializePositional)]
 pub enum TxnOp {
     /// On keys.
     Kv(KvOp),
@@ -48,7 +49,7 @@ pub enum TxnOp {
 }
 
 /// An operation on keys.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, DeserializePositional)]
 pub enum KvOp {
     /// Writes or removes.
     Write(KvCommand),
@@ -67,7 +68,7 @@ pub enum KvOp {
 }
 
 /// What to do with a node, service or check.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, DeserializePositional)]
 pub enum Verb {
     /// Reads.
     Get,

@@ -2,14 +2,15 @@
 
 use std::sync::Arc;
 
-use serde::{Deserialize, Serialize};
+use serde::Serialize;
+use tribune_positional::DeserializePositional;
 
 use crate::catalog::{CheckRow, NodeRow, ServiceRow};
 use crate::ids::{Index, Key};
 use crate::kv::KvRow;
 
 /// The outcome of a transaction: results if there are no errors.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, DeserializePositional)]
 pub struct TxnOutcome {
     /// One or more per reading operation, one per write.
     pub results: Vec<TxnResult>,
@@ -28,7 +29,7 @@ impl std::hash::Hash for TxnOutcome {
 }
 
 /// One result of a transaction. Variants are appended, never reordered.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Serialize, DeserializePositional)]
 pub enum TxnResult {
     /// A key; its value is empty where the operation does not read.
     Kv(Arc<KvRow>),
@@ -41,7 +42,7 @@ pub enum TxnResult {
 }
 
 /// The result for an absent key: the fields of the operation on it.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, DeserializePositional)]
 pub struct MissingKv {
     pub key: Key,
     pub flags: u64,

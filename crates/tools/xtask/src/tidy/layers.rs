@@ -224,10 +224,7 @@ const CORE_LIBRARIES: &[(&str, &[&str])] = &[
             "regex-syntax",
         ],
     ),
-    (
-        "mesh/model",
-        &["serde", "serde_json", "percent-encoding", "sha2", "thiserror"],
-    ),
+    ("mesh/model", &["serde", "serde_json", "percent-encoding", "sha2", "thiserror"]),
     ("net/balancer-core", &["ipnet", "serde", "serde_json", "thiserror"]),
     ("mesh/rules", &["serde", "sha2", "thiserror"]),
     ("net/routes", &["imbl", "ipnet", "regex", "serde", "serde_json", "smallvec", "thiserror"]),
@@ -259,8 +256,5 @@ const CORE_LIBRARIES: &[(&str, &[&str])] = &[
         "core/agent-core",
         &["serde", "serde_json", "thiserror", "uuid", "rand_chacha", "postcard", "bytes"],
     ),
-    (
-        "core/gossip",
-        &["crc32fast", "ipnet", "rand_chacha", "ring", "thiserror", "weezl"],
-    ),
+    ("core/gossip", &["crc32fast", "ipnet", "rand_chacha", "ring", "thiserror", "weezl"]),
 ];
