@@ -4,7 +4,7 @@ use rustls::pki_types::UnixTime;
 use rustls::{ClientConnection, Connection, Error, ServerConnection};
 
 use super::{PortTls, TlsFault};
-use crate::server_port::verify;
+use crate::server_port::verify_chain;
 
 /// TLS 1.2 needs four flights.
 const FLIGHTS_MAX: usize = 6;
@@ -15,7 +15,7 @@ pub fn trial(tls: &PortTls, is_server: bool) -> Option<String> {
     let name = &tls.settings.server_name;
     if !is_server {
         return Some(
-            verify(&own.cert, &tls.settings.roots, UnixTime::now())
+            verify_chain(&own.cert, &tls.settings.roots, UnixTime::now())
                 .err()?
                 .explain("this agent", name),
         );
