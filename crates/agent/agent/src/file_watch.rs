@@ -88,41 +88,31 @@ struct FileStamps(SortedMap<PathBuf, Option<FileStamp>>);
 
 impl ConfigFiles {
     fn new(args: &AgentArgs, config: &RuntimeConfig) -> ConfigFiles {
-        let mut certificates = Vec::new();
-        for tls in [&config.https, &config.grpc.tls, &config.rpc_tls.files] {
-            for file in [&tls.ca_file, &tls.ca_path, &tls.cert_file, &tls.key_file] {
-                certificates.extend(file.clone());
-            }
-        }
-        let mut of_balancers = Vec::new();
-        for balancer in &config.load_balancers {
-            of_balancers.extend([
-                &balancer.cert_file,
-                &balancer.key_file,
-                &balancer.instance_ca_file,
-            ]);
-        }
+        let of_agent = [&config.https, &config.grpc.tls, &config.rpc_tls.files].into_iter();
+        let of_agent =
+            of_agent.flat_map(|tls| [&tls.ca_file, &tls.ca_path, &tls.cert_file, &tls.key_file]);
+        let balancers = config.load_balancers.iter();
+        let of_balancers = balancers.flat_map(|balancer| {
+            [&balancer.cert_file, &balancer.key_file, &balancer.instance_ca_file]
+        });
         // A front door follows its own certificates without a reload.
-        for door in &config.front_doors {
-            let tls = &door.settings.tls;
-            of_balancers.push(&door.balancer.instance_ca_file);
-            of_balancers.extend(&tls.client_ca_file);
-            if let Some(tracing) = &door.settings.tracing {
-                of_balancers.extend(&tracing.ca_file);
-            }
+        let of_front_doors = config.front_doors.iter().flat_map(|door| {
+            let (tls, mut files) = (&door.settings.tls, vec![&door.balancer.instance_ca_file]);
+            files.extend(&tls.client_ca_file);
+            files.extend(door.settings.tracing.iter().flat_map(|tracing| &tracing.ca_file));
             if let Some(acme) = &tls.acme {
-                of_balancers.extend(&acme.ca_file);
-                if let Some(account) = &acme.external_account {
-                    of_balancers.push(&account.key_file);
-                }
+                files.extend(&acme.ca_file);
+                files.extend(acme.external_account.iter().map(|account| &account.key_file));
             }
+            files
+        });
+        let of_balancers = of_balancers.chain(of_front_doors);
+        let of_balancers = of_balancers.filter(|file| !file.is_empty()).map(PathBuf::from);
+        let certificates = of_agent.flatten().cloned();
+        ConfigFiles {
+            args: Arc::new(args.clone()),
+            certificates: certificates.chain(of_balancers).collect(),
         }
-        for file in of_balancers {
-            if !file.is_empty() {
-                certificates.push(PathBuf::from(file));
-            }
-        }
-        ConfigFiles { args: Arc::new(args.clone()), certificates }
     }
 
     /// The files as they are now. It reads no contents.

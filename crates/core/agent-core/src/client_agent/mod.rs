@@ -171,8 +171,7 @@ impl<W> ServerRequests<W> {
             RequestKind::Read | RequestKind::Once | RequestKind::Stale | RequestKind::Stream => {}
         }
         self.bytes += body.len();
-        let mut callers = BTreeMap::new();
-        callers.insert(caller_number, caller);
+        let callers = BTreeMap::from([(caller_number, caller)]);
         let (begun_at, sent_to, sends, losses, deadline) = (now, BTreeSet::new(), 0, 0, None);
         let request = Request { kind, body, callers, begun_at, sent_to, sends, losses, deadline };
         self.requests.insert(number, request);

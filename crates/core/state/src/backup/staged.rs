@@ -179,17 +179,28 @@ impl StagedRestore {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::backup::rows;
+    use crate::catalog::NodeRow;
 
     #[test]
     fn a_view_shares_the_rows_of_a_restore_but_no_secondary_index() {
+        let web = ServiceName::from("web");
+        let node = NodeRow { node: "n".into(), ..NodeRow::default() };
+        let instance = ServiceRow {
+            node: "n".into(),
+            id: "1".into(),
+            service: web.clone(),
+            ..ServiceRow::default()
+        };
+        let backup = [Row::Node(node.into()), Row::Service(instance.into())];
         let mut staged = StagedRestore::new(1);
-        let service = ServiceName::from("web");
-        let row = ServiceRow { id: "1".into(), service: service.clone(), ..ServiceRow::default() };
-        staged.tables.catalog.load_service(row);
-        assert_eq!(staged.tables.catalog.instances(&service).count(), 1);
+        for row in backup.clone() {
+            staged.load(row).unwrap();
+        }
+        assert_eq!(staged.tables.catalog.instances(&web).count(), 1);
 
-        let shared = staged.for_view().tables.catalog;
-        assert_eq!(shared.services.iter().count(), 1);
-        assert_eq!(shared.instances(&service).count(), 0);
+        let shared = staged.for_view().tables;
+        assert!(rows(&shared).eq(backup));
+        assert_eq!(shared.catalog.instances(&web).count(), 0);
     }
 }

@@ -134,6 +134,8 @@ fn a_backup_without_secrets_is_shorter_by_them() {
     let mut store = Store::default();
     restore(&mut store, &secrets, ALL);
     assert_eq!(rows_of(&store), secrets);
+    let secret_bytes: usize = secrets.iter().map(Row::bytes).sum();
+    assert_eq!(store.view().backup_bytes(true), secret_bytes as u64);
     assert_eq!(store.view().backup_bytes(false), 0);
 }
 

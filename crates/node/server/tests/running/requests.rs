@@ -11,7 +11,7 @@ use tribune_disk::FileDisk;
 use tribune_fixtures::kv::{get, put, value};
 use tribune_fixtures::log::TestLog;
 use tribune_fixtures::pool::{self, access_with_old};
-use tribune_gossip::{MemberStatus, PoolConfig, Timing};
+use tribune_gossip::{MemberStatus, PoolConfig};
 use tribune_gossip_driver::{Gossip, GossipSockets};
 use tribune_replica::consul_members::Rivals;
 use tribune_rpc::agent_message::{
@@ -136,13 +136,7 @@ async fn the_catalog_has_the_agents_of_the_gossip_pool_and_their_health() {
         let sockets = GossipSockets::bind(([127, 0, 0, 1], free_port()).into()).expect("a port");
         let address = sockets.address().expect("an address");
         let tags = pool::tags(&[("role", role), ("dc", "dc1")]);
-        // With the defaults, noticing the failure takes more than two seconds.
-        let timing = Timing {
-            probe_interval: Duration::from_millis(200),
-            probe_timeout: Duration::from_millis(100),
-            ..Timing::default()
-        };
-        let config = PoolConfig { tags, timing, ..pool::config(name, address) };
+        let config = PoolConfig { tags, ..pool::config(name, address) };
         (Gossip::start(sockets, config, None).expect("starts"), address.to_string())
     };
     let ((own_member, address), (client, _)) = (agent("node1", "consul"), agent("c1", "node"));
