@@ -25,7 +25,7 @@ pub struct Settings {
 impl fmt::Debug for Settings {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let names: SortedSet<_> = self.values.keys().collect();
-        write!(f, "{names:?}")
+        fmt::Debug::fmt(&names, f)
     }
 }
 

@@ -25,12 +25,7 @@ pub(crate) async fn join_some<T>(
         }));
     }
     futures_util::future::join_all(boxed).await;
-    let mut results = Vec::new();
-    for slot in slots.take() {
-        let Some(result) = slot else { continue };
-        results.push(result);
-    }
-    results
+    slots.take().into_iter().flatten().collect()
 }
 
 #[cfg(test)]

@@ -220,7 +220,7 @@ fn obey_settings(site: Site<'_>) -> Option<Command> {
         return None;
     }
     if let Some(configured) = new_setting(site) {
-        return Some(site.arrange(with_setting(site, configured)));
+        return Some(site.arrange(ownership_after_config_change(site, configured)));
     }
     let wanted = site.arrangement(site.view.copies().ownership().cloned());
     let streams = site.view.copies().streams().iter().map(|(scope, it)| (scope, &it.settings));
@@ -229,7 +229,7 @@ fn obey_settings(site: Site<'_>) -> Option<Command> {
 
 /// The ownership after a change of `primary_datacenter`. A file that was brought up to date after
 /// one promotion, and is read only after the next, must not undo that.
-pub fn with_setting(site: Site<'_>, configured: &str) -> Ownership {
+pub fn ownership_after_config_change(site: Site<'_>, configured: &str) -> Ownership {
     let mut ownership = site.ownership();
     let is_late = site.claim().is_some_and(|claim| {
         claim.term > ownership.configured_in.saturating_add(1) && claim.former.contains(configured)

@@ -23,7 +23,7 @@ mod standing;
 pub mod token_lookup;
 mod verdict;
 
-pub use self::arranger::{ArrangeStep, Arranger, with_setting};
+pub use self::arranger::{ArrangeStep, Arranger, ownership_after_config_change};
 pub use self::follower::{CopyError, CopyStatus, FollowInput, FollowStep, Follower};
 pub use self::site::{Settings, Site};
 pub use self::standing::{Peer, Silence, Standing, newer_claim};

@@ -1,4 +1,12 @@
 //! The derive macro of `tribune-positional`. That crate explains its purpose, and tests it.
+//!
+//! For `enum Change { Clear, Move { to: u8 } }`, it writes three functions:
+//!
+//! - `deserialize` asks the format for an enum, and passes it an `EnumVisitor`.
+//! - `from_variant` returns `Clear` for variant 0. For variant 1, it asks the format for fields.
+//! - `from_fields` reads them: `Move { to: next_field(&mut fields)? }`.
+//!
+//! A struct needs only the first and the last.
 
 #![forbid(unsafe_code)]
 #![deny(clippy::indexing_slicing, clippy::string_slice)]
@@ -57,9 +65,9 @@ fn expand_struct(name: &Ident, fields: &Fields) -> TokenStream {
 }
 
 fn expand_enum(name: &Ident, data: &DataEnum) -> TokenStream {
-    let mut content_arms = Vec::new();
-    let mut field_arms = Vec::new();
-    for (position, variant) in (0_u32..).zip(&data.variants) {
+    let mut from_variant_arms = Vec::new();
+    let mut from_fields_arms = Vec::new();
+    for (variant_index, variant) in (0_u32..).zip(&data.variants) {
         let (label, fields) = (&variant.ident, &variant.fields);
         let read = match fields {
             Fields::Unit => quote!(content.unit_variant().and(Ok(Self::#label))),
@@ -68,28 +76,28 @@ fn expand_enum(name: &Ident, data: &DataEnum) -> TokenStream {
             }
             _ => {
                 let values = read_fields(fields);
-                field_arms.push(quote!(#position => Ok(Self::#label #values),));
-                visit_fields_of_variant(position, fields)
+                from_fields_arms.push(quote!(#variant_index => Ok(Self::#label #values),));
+                visit_fields_of_variant(variant_index, fields)
             }
         };
-        content_arms.push(quote!(#position => #read,));
+        from_variant_arms.push(quote!(#variant_index => #read,));
     }
 
     let type_name = text_of(name);
     let variant_names = data.variants.iter().map(|variant| text_of(&variant.ident));
-    let visitor = quote!(::tribune_positional::EnumVisitor::NEW);
+    let visitor = quote!(::tribune_positional::EnumVisitor::default());
     let call = quote!(deserialize_enum(#type_name, &[#(#variant_names),*], #visitor));
     let mut code = impl_deserialize(name, &call);
-    code.extend(impl_from_variant(name, &match_position(&content_arms)));
-    if !field_arms.is_empty() {
-        code.extend(impl_from_fields(name, &match_position(&field_arms)));
+    code.extend(impl_from_variant(name, &match_variant_index(&from_variant_arms)));
+    if !from_fields_arms.is_empty() {
+        code.extend(impl_from_fields(name, &match_variant_index(&from_fields_arms)));
     }
     code
 }
 
-/// Asks the format for the fields of a variant. It then calls `from_fields` with that position.
-fn visit_fields_of_variant(position: u32, fields: &Fields) -> TokenStream {
-    let visitor = quote!(::tribune_positional::FieldsVisitor::of_variant(#position));
+/// Asks the format for the fields of a variant. The visitor then calls `from_fields`.
+fn visit_fields_of_variant(variant_index: u32, fields: &Fields) -> TokenStream {
+    let visitor = quote!(::tribune_positional::FieldsVisitor::of_variant(#variant_index));
     if let Fields::Named(_) = fields {
         let field_names = names_of(fields);
         quote!(content.struct_variant(#field_names, #visitor))
@@ -105,11 +113,11 @@ fn read_fields(fields: &Fields) -> TokenStream {
     quote!({ #(#members: ::tribune_positional::next_field(&mut fields)?),* })
 }
 
-fn match_position(arms: &[TokenStream]) -> TokenStream {
+fn match_variant_index(arms: &[TokenStream]) -> TokenStream {
     quote! {
-        match position {
+        match variant_index {
             #(#arms)*
-            _ => Err(::tribune_positional::unknown_variant(position)),
+            _ => Err(::tribune_positional::unknown_variant(variant_index)),
         }
     }
 }
@@ -132,7 +140,7 @@ fn impl_from_fields(name: &Ident, body: &TokenStream) -> TokenStream {
         #[automatically_derived]
         impl ::tribune_positional::FromFields for #name {
             fn from_fields<'de, A: ::serde::de::SeqAccess<'de>>(
-                position: u32,
+                variant_index: u32,
                 mut fields: A,
             ) -> ::std::result::Result<Self, A::Error> {
                 #body
@@ -146,7 +154,7 @@ fn impl_from_variant(name: &Ident, body: &TokenStream) -> TokenStream {
         #[automatically_derived]
         impl ::tribune_positional::FromVariant for #name {
             fn from_variant<'de, A: ::serde::de::VariantAccess<'de>>(
-                position: u32,
+                variant_index: u32,
                 content: A,
             ) -> ::std::result::Result<Self, A::Error> {
                 #body

@@ -26,22 +26,24 @@ pub use tribune_positional_derive::DeserializePositional;
 
 /// A struct, or an enum of which some variants have a list of fields.
 pub trait FromFields: Sized {
-    /// Reads the fields of the variant at `position`. A struct ignores the position.
-    fn from_fields<'de, A: SeqAccess<'de>>(position: u32, fields: A) -> Result<Self, A::Error>;
+    /// Reads the fields of the variant at `variant_index`. A struct counts as an enum with one
+    /// variant.
+    fn from_fields<'de, A: SeqAccess<'de>>(variant_index: u32, fields: A)
+    -> Result<Self, A::Error>;
 }
 
 /// An enum.
 pub trait FromVariant: Sized {
-    /// Reads the content of the variant at `position`.
+    /// Reads the content of the variant at `variant_index`.
     fn from_variant<'de, A: VariantAccess<'de>>(
-        position: u32,
+        variant_index: u32,
         content: A,
     ) -> Result<Self, A::Error>;
 }
 
 /// Hands a list of fields to [`FromFields`].
 pub struct FieldsVisitor<T> {
-    position: u32,
+    variant_index: u32,
     result: PhantomData<T>,
 }
 
@@ -49,9 +51,9 @@ impl<T> FieldsVisitor<T> {
     /// For the fields of a struct.
     pub const OF_STRUCT: Self = Self::of_variant(0);
 
-    /// For the fields of the variant at `position`.
-    pub const fn of_variant(position: u32) -> Self {
-        FieldsVisitor { position, result: PhantomData }
+    /// For the fields of the variant at `variant_index`.
+    pub const fn of_variant(variant_index: u32) -> Self {
+        FieldsVisitor { variant_index, result: PhantomData }
     }
 }
 
@@ -63,16 +65,17 @@ impl<'de, T: FromFields> Visitor<'de> for FieldsVisitor<T> {
     }
 
     fn visit_seq<A: SeqAccess<'de>>(self, fields: A) -> Result<T, A::Error> {
-        T::from_fields(self.position, fields)
+        T::from_fields(self.variant_index, fields)
     }
 }
 
 /// Hands a variant to [`FromVariant`].
 pub struct EnumVisitor<T>(PhantomData<T>);
 
-impl<T> EnumVisitor<T> {
-    /// The only value of this type.
-    pub const NEW: Self = EnumVisitor(PhantomData);
+impl<T> Default for EnumVisitor<T> {
+    fn default() -> Self {
+        EnumVisitor(PhantomData)
+    }
 }
 
 impl<'de, T: FromVariant> Visitor<'de> for EnumVisitor<T> {
@@ -83,8 +86,8 @@ impl<'de, T: FromVariant> Visitor<'de> for EnumVisitor<T> {
     }
 
     fn visit_enum<A: EnumAccess<'de>>(self, variant: A) -> Result<T, A::Error> {
-        let (position, content) = variant.variant()?;
-        T::from_variant(position, content)
+        let (variant_index, content) = variant.variant()?;
+        T::from_variant(variant_index, content)
     }
 }
 
@@ -92,6 +95,7 @@ impl<'de, T: FromVariant> Visitor<'de> for EnumVisitor<T> {
 pub fn next_field<'de, T: Deserialize<'de>, A: SeqAccess<'de>>(
     fields: &mut A,
 ) -> Result<T, A::Error> {
+    // This is compiled for each type of field, and `?` would add two more functions each time.
     match fields.next_element_seed(PhantomData) {
         Ok(Some(value)) => Ok(value),
         Ok(None) => Err(de::Error::custom("a field is missing")),
@@ -99,7 +103,7 @@ pub fn next_field<'de, T: Deserialize<'de>, A: SeqAccess<'de>>(
     }
 }
 
-/// The error for a position at which the enum has no such variant.
-pub fn unknown_variant<E: de::Error>(position: u32) -> E {
-    E::custom(format_args!("there is no variant {position}"))
+/// The error for an index at which the enum has no such variant.
+pub fn unknown_variant<E: de::Error>(variant_index: u32) -> E {
+    E::custom(format_args!("there is no variant {variant_index}"))
 }

@@ -54,6 +54,7 @@ impl Handshake<'_> {
 
         let retirement = async move {
             sleep_until(began + USE_TIME_MIN).await;
+            // Retire after half of the time left, or earlier if our certificate is renewed.
             let _ = timeout_at(began + time_left / 2, renewal(own)).await;
         };
         let peer_chain = self.peer_chain.to_vec();

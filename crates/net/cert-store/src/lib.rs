@@ -215,7 +215,7 @@ pub fn is_near_end(validity_s: &Range<i64>, now_s: i64) -> bool {
 /// life left, so that one is near its end with a quarter.
 const NEAR_END_S_MAX: i64 = 30 * 24 * 3600;
 const NEAR_END_LIFE_PARTS: i64 = 4;
-/// A new file is read at the second check that sees it. The unit tests need not wait that long.
+/// The shortest pause between checks. It is shorter in tests, since a new file takes two checks.
 const CHECK_INTERVAL_MIN: Duration = Duration::from_millis(if cfg!(test) { 20 } else { 1000 });
 const CHECK_INTERVAL_MAX: Duration = Duration::from_secs(30);
 /// With thousands of files, the checks take at most about 1 % of a core.

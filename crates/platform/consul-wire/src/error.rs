@@ -57,14 +57,15 @@ impl RpcError {
         RpcError::Failed(text.into())
     }
 
-    /// The error in the response of a route of the HTTP API. An agent repeats a write after it only
-    /// if standby has refused that write.
+    /// Converts the error response of a route of the HTTP API. Agents may then repeat a write only
+    /// if it was refused by a server that stands by.
     pub fn of_route(reply: &tribune_http_server::Reply, is_write: bool) -> RpcError {
         let text = String::from_utf8_lossy(&reply.body).into_owned();
         let error = HttpError { cause: reply.cause, ..HttpError::new(reply.status, text) };
         match RpcError::from(error) {
             RpcError::NoLeader { .. } if is_write => RpcError::Unconfirmed,
-            // An agent finds these words anywhere, also where an error quotes another.
+            // Consul's agents repeat each call whose error contains these words. This write may
+            // have been applied, so its error gets other words.
             RpcError::Failed(text) if is_write => {
                 RpcError::Failed(text.replace(messages::NO_LEADER, "the cluster has no leader"))
             }

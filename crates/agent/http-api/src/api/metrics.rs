@@ -136,7 +136,7 @@ pub const ENDPOINTS: [(&str, [&str; 3]); 8] = [
     endpoint!("/v1/catalog/node-services/", "catalog_node_service_list"),
 ];
 
-/// The routes that count requests by service, and those that find no instance.
+/// The routes with two counters for each service: queries, and queries that found no instance.
 pub const SERVICES: [(&str, [&str; 2]); 4] = [
     ("/v1/catalog/service/", ["catalog.service.query", "catalog.service.not-found"]),
     ("/v1/catalog/connect/", ["catalog.connect.query", "catalog.connect.not-found"]),

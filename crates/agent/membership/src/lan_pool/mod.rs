@@ -130,8 +130,7 @@ impl LanPool {
             let (name, address) = (name.as_str().into(), SocketAddr::new(advertise, 0));
             let description = NodeDescription { name, address, tags, versions: VERSIONS }.into();
             let own_member = Member { description, status: MemberStatus::Alive };
-            let mut members = Members::new();
-            members.insert(own_member.name.clone(), own_member);
+            let members = Members::from([(own_member.name.clone(), own_member)]);
             (None, watch::channel(members).1)
         };
         Ok(LanPool {

@@ -129,8 +129,7 @@ fn in_files(setting: &Setting, files: &Settings) -> String {
 fn describe(form: Form, values: &[Json]) -> String {
     let first = values.first().unwrap_or(&Json::Null);
     let text = first.as_str().unwrap_or_default();
-    let items =
-        first.as_array().map(Vec::as_slice).unwrap_or_default().iter().filter_map(Json::as_str);
+    let items = first.as_array().into_iter().flatten().filter_map(Json::as_str);
     match form {
         Form::Switch => values.iter().any(is_set).to_string(),
         Form::Presence if values.iter().any(is_set) => SET.to_owned(),

@@ -1,6 +1,6 @@
 //! Who believes a promotion, when a setting counts, and what stops a takeover.
 
-use tribune_federation::{ArrangeStep, Arranger, newer_claim, with_setting};
+use tribune_federation::{ArrangeStep, Arranger, newer_claim, ownership_after_config_change};
 use tribune_state::acl::templates::MANAGEMENT_ID;
 use tribune_state::copies::ConflictKind::Replaced;
 use tribune_state::copies::CopyCommand;
@@ -122,10 +122,10 @@ fn a_setting_that_is_read_after_the_next_promotion_does_not_undo_it() {
     follow_claim_of(&mut east, &west);
     let mut at_once = east.clone();
     promote(&mut east);
-    assert_eq!(with_setting(east.site(), "west").primary, "east");
-    let ownership = with_setting(at_once.site(), "west");
+    assert_eq!(ownership_after_config_change(east.site(), "west").primary, "east");
+    let ownership = ownership_after_config_change(at_once.site(), "west");
     at_once.write_all(vec![at_once.site().arrange(ownership)]);
-    assert!(with_setting(at_once.site(), "east").is_taking_over);
+    assert!(ownership_after_config_change(at_once.site(), "east").is_taking_over);
 }
 
 #[test]
@@ -137,7 +137,7 @@ fn a_setting_that_comes_too_late_is_named() {
     promote(&mut east);
     follow_claim_of(&mut west, &east);
     assert_eq!(west.site().ignored_setting(), None);
-    west.write_all(vec![west.site().arrange(with_setting(west.site(), "west"))]);
+    west.write_all(vec![west.site().arrange(ownership_after_config_change(west.site(), "west"))]);
     assert!(west.site().ignored_setting().unwrap().contains("operator promote west"));
 }
 

@@ -23,7 +23,7 @@ pub(super) struct MatchKey {
     condition: Condition,
 }
 
-/// The services that declare routes for exactly the same requests, and what has become of these.
+/// The services that declare routes for exactly the same requests, and their merged route.
 #[derive(Clone, Default)]
 pub(super) struct Group {
     pub services: Arc<BTreeSet<String>>,

@@ -415,7 +415,7 @@ impl PortAccess {
 
     /// Logs a refusal, but not each time. Returns its error.
     fn report(&self, address: IpAddr, what: &str, why: &str) -> io::Error {
-        if self.reported.lock().unwrap_or_else(PoisonError::into_inner).is_due(address, why) {
+        if self.reported.lock().unwrap_or_else(PoisonError::into_inner).claim_report(address, why) {
             let pool = self.pool.lock().unwrap_or_else(PoisonError::into_inner);
             let node = consul_node_at(&pool.members.borrow(), address);
             tracing::warn!(node, %address, "{what}: {why}");

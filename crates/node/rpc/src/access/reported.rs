@@ -15,7 +15,7 @@ pub struct ReportedAddresses(HashMap<(IpAddr, String), Instant>);
 
 impl ReportedAddresses {
     /// True if the log must name an address now, and not again for a while for this reason.
-    pub fn is_due(&mut self, address: IpAddr, why: &str) -> bool {
+    pub fn claim_report(&mut self, address: IpAddr, why: &str) -> bool {
         self.0.retain(|_, at| at.elapsed() < REPORT_AGAIN_AFTER);
         let key = (address, why.to_owned());
         self.0.len() < REPORTED_MAX

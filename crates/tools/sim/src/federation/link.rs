@@ -41,7 +41,7 @@ pub struct Path {
 pub struct Link {
     pub from: usize,
     pub to: usize,
-    /// A caller is the number of its call.
+    /// A caller is the number of its call. The other worlds use this type too, and share its code.
     pub requests: ServerRequests<RequestId>,
     pub open: SortedSet<ConnectionId>,
     pub wakes_at: Option<Duration>,

@@ -23,7 +23,7 @@ pub enum Message {
 
 pub struct Server {
     store: Store,
-    /// A waker is the number of a stream.
+    /// A waker is the number of a stream. The other worlds use this type too, and share its code.
     access: LocalServer<RequestId>,
     streams: SortedMap<u64, Stream>,
     /// The streams that are ahead of this server. They read again when it has applied more.

@@ -5,7 +5,7 @@ use tribune_gossip_driver::keys::PoolReport;
 use tribune_operations::keyring::PoolOutcome;
 use tribune_state::Secret;
 
-/// Three nodes, of which so many are silent, have the key `[0]`, and use it.
+/// Three nodes use the key `[0]`, and `silent` of them do not answer.
 fn outcome(silent: usize, counts: Option<(usize, usize)>) -> PoolOutcome {
     let keys = Secret::new(counts.map(|counts| ("AA==".into(), counts)).into_iter().collect());
     let messages = Default::default();

@@ -14,13 +14,14 @@ pub(crate) fn service(row: &ServiceRow) -> NodeService {
         service.tagged_addresses.get_or_insert_default();
     }
     let proxy = &mut service.proxy;
-    proxy.config.iter_mut().for_each(numbers_as_floats);
-    for upstream in proxy.upstreams.as_deref_mut().unwrap_or_default() {
-        upstream.config.iter_mut().for_each(numbers_as_floats);
+    let mut settings = vec![&mut proxy.config];
+    if let Some(upstreams) = &mut proxy.upstreams {
+        settings.extend(upstreams.iter_mut().map(|upstream| &mut upstream.config));
     }
-    for extension in proxy.envoy_extensions.as_deref_mut().unwrap_or_default() {
-        extension.arguments.iter_mut().for_each(numbers_as_floats);
+    if let Some(extensions) = &mut proxy.envoy_extensions {
+        settings.extend(extensions.iter_mut().map(|extension| &mut extension.arguments));
     }
+    settings.into_iter().flatten().for_each(numbers_as_floats);
     service
 }
 

@@ -104,7 +104,7 @@ fn encode_dump(links: Vec<GatewayService>, catalog: &[Instance]) -> Result<Bytes
             checks: instance.map(checks_of).unwrap_or_default(),
         };
         let found = instances_by_service.get(&link.service.name.to_ascii_lowercase());
-        let mut instances = found.map(Vec::as_slice).unwrap_or_default().iter().copied();
+        let mut instances = found.into_iter().flatten().copied();
         dump.push(row(instances.next()));
         dump.extend(instances.map(Some).map(row));
     }
