@@ -21,8 +21,8 @@ pub struct Warnings(HashMap<Warning, ReportedAddresses>);
 
 impl Warnings {
     /// True if the log must name an address now, and not again for a while with this warning.
-    pub fn is_due(&mut self, warning: Warning, address: IpAddr) -> bool {
-        self.0.entry(warning).or_default().is_due(address, "")
+    pub fn claim_report(&mut self, warning: Warning, address: IpAddr) -> bool {
+        self.0.entry(warning).or_default().claim_report(address, "")
     }
 }
 
@@ -33,8 +33,8 @@ mod tests {
     #[test]
     fn many_warnings_of_one_kind_hide_no_other() {
         let (mut warnings, address) = (Warnings::default(), |last| [10, 0, 0, last].into());
-        assert!((0..=255).all(|last| warnings.is_due(Warning::UnknownMethod, address(last))));
-        assert!(!warnings.is_due(Warning::UnknownMethod, address(0)));
-        assert!(warnings.is_due(Warning::Streaming, address(0)));
+        assert!((0..=255).all(|last| warnings.claim_report(Warning::UnknownMethod, address(last))));
+        assert!(!warnings.claim_report(Warning::UnknownMethod, address(0)));
+        assert!(warnings.claim_report(Warning::Streaming, address(0)));
     }
 }

@@ -142,7 +142,7 @@ impl Visit {
         let reports = || self.reports.lock().unwrap_or_else(PoisonError::into_inner);
         match refusal {
             AgentRefusal::NotRegistered => {}
-            _ if !reports().is_due(address, &why) => {}
+            _ if !reports().claim_report(address, &why) => {}
             AgentRefusal::NotReady(_) => {
                 tracing::info!(node, %address, "a client agent waits: {why}")
             }

@@ -145,7 +145,12 @@ impl Port {
 
     /// Logs a line about an agent, but not each time.
     fn warn(&self, warning: Warning, address: IpAddr, text: &str) {
-        if self.warnings.lock().unwrap_or_else(PoisonError::into_inner).is_due(warning, address) {
+        if self
+            .warnings
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .claim_report(warning, address)
+        {
             let node = consul_node_at(&self.handle.api().membership.lan.watch().borrow(), address);
             tracing::warn!(node, %address, "{text}");
         }
