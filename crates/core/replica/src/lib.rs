@@ -23,6 +23,7 @@ pub mod consul_members;
 pub mod datacenters;
 pub mod disk_health;
 mod effect;
+mod entropy;
 mod fatal;
 mod foreign_servers;
 mod forwarding;

@@ -20,7 +20,6 @@ use protobuf::Message as _;
 use raft::eraftpb::{ConfChangeV2, Entry, HardState as RaftHardState};
 use raft::{ProgressState, RawNode, SnapshotStatus, StateRole};
 use rand_chacha::ChaCha12Rng;
-use rand_chacha::rand_core::{RngCore, SeedableRng};
 use tribune_storage::{Batch, HardState, LogEntry};
 
 use self::election::ElectionTimeout;
@@ -28,6 +27,7 @@ use self::entry::{UnsyncedBytes, log_entry};
 use self::members::{MemberChange, Members};
 use self::message::{RaftMessage, SentEntries};
 use self::tail::{SnapshotSource, Tail};
+use crate::entropy::fork_entropy;
 use crate::fatal::Fatal;
 use crate::message::{MessageBody, ServerMessage};
 
@@ -494,11 +494,4 @@ fn failed(error: raft::Error) -> Fatal {
 /// counts on the members before the last change, and some of these may be gone.
 pub(crate) fn persist_commit(consensus: &mut Consensus) {
     consensus.pending.hard_state = Some(consensus.node.store().durable_hard_state());
-}
-
-/// A new generator whose seed comes from `entropy`.
-pub(crate) fn fork_entropy(entropy: &mut ChaCha12Rng) -> ChaCha12Rng {
-    let mut seed = [0; 32];
-    entropy.fill_bytes(&mut seed);
-    ChaCha12Rng::from_seed(seed)
 }

@@ -1,5 +1,7 @@
 //! What a leader sends to its followers.
 
+use rand_chacha::rand_core::SeedableRng;
+
 use super::*;
 
 /// Three voters, of which the first leads.

@@ -263,8 +263,9 @@ pub fn expression(text: &str) -> Regex {
 static STRUCT: LazyLock<Regex> =
     LazyLock::new(|| expression(r"^(?:pub(?:\([a-z]+\))? )?(?:struct|enum) (\w+)"));
 static FIELD: LazyLock<Regex> = LazyLock::new(|| expression(r"^    (?:pub(?:\([a-z]+\))? )?\w+: "));
-static WIRE: LazyLock<Regex> =
-    LazyLock::new(|| expression(r"\b(?:Serialize|Deserialize|Parser|Args)\b"));
+static WIRE: LazyLock<Regex> = LazyLock::new(|| {
+    expression(r"\b(?:Serialize|Deserialize|DeserializePositional|Parser|Args)\b")
+});
 
 const DEAD_CODE: &str = "delete code in comments; git remembers";
 /// A reader can remember a file of this length.
