@@ -87,9 +87,9 @@ enum Task {
         /// Test this program instead of building one
         #[arg(long)]
         program: Option<PathBuf>,
-        /// Skip `npm ci` and the lints
+        /// Run only this script of ui/package.json, without `npm ci` and the lints
         #[arg(long)]
-        tests_only: bool,
+        script: Option<String>,
     },
     /// Build the packages and container images, into dist/
     Dist(dist::Options),
@@ -123,8 +123,8 @@ fn main() -> ExitCode {
         Task::Conformance(options) => conformance::run(&options),
         Task::Quickstart(options) => quickstart::run(&options),
         Task::Programs(options) => programs::run(&options),
-        Task::Ui { program, tests_only: true } => steps::ui_tests(program.as_deref()),
-        Task::Ui { program, tests_only: false } => steps::ui(program.as_deref()),
+        Task::Ui { program, script: Some(script) } => steps::ui_tests(program.as_deref(), &script),
+        Task::Ui { program, script: None } => steps::ui(program.as_deref()),
         Task::Dist(options) => dist::run(&options),
         Task::Sim(options) => sim::run(&options),
         Task::Bench { args } => steps::bench(&args),

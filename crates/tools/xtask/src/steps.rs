@@ -80,16 +80,16 @@ pub fn ui(program: Option<&Path>) -> Result<()> {
         npm.args(args).current_dir(workspace::root().join("ui"));
         workspace::step(&format!("npm {}", args.join(" ")), &mut npm)?;
     }
-    ui_tests(program)
+    ui_tests(program, "test")
 }
 
-/// Tests the web UI in a browser. Its npm packages must be installed.
-pub fn ui_tests(program: Option<&Path>) -> Result<()> {
+/// Runs an npm script that tests the web UI in a browser. The npm packages must be installed.
+pub fn ui_tests(program: Option<&Path>, script: &str) -> Result<()> {
     let program = workspace::program_or(program)?;
     // Its agents use the default ports, as other tests on this machine may.
     let mut npm = isolate::command("npm", Duration::from_secs(30 * 60));
-    npm.arg("test").current_dir(workspace::root().join("ui")).env("TRIBUNE", &program);
-    workspace::step("npm test", &mut npm)
+    npm.args(["run", script]).current_dir(workspace::root().join("ui")).env("TRIBUNE", &program);
+    workspace::step(&format!("npm run {script}"), &mut npm)
 }
 
 /// Builds the program and runs the benchmarks: a smoke run with the profile of the tests, which is

@@ -173,7 +173,7 @@ const OTHER_TASKS: [&str; 4] = ["check", "fix", "tidy", "verify"];
 /// How the scripts call this tool.
 const XTASK: &str = "target/debug/tribune-xtask";
 /// The checks that are not a task of their own, by the words of their commands.
-const OTHER_CHECKS: [&str; 14] = [
+const OTHER_CHECKS: [&str; 16] = [
     ".ci/lint-scripts",
     ".ci/other-systems macos-lints",
     ".ci/other-systems macos-link",
@@ -188,6 +188,8 @@ const OTHER_CHECKS: [&str; 14] = [
     "sim --guards",
     "compat --capability all",
     "conformance --v2",
+    "ui --script test:parallel",
+    "ui --script test:timed",
 ];
 /// With one of these, a task does only some of its work.
 const NARROWING: [&str; 4] = ["--prepare", "--only", "--file", "--list"];
