@@ -1,18 +1,47 @@
 //! An agent for unit tests, whose answers never change.
 
+use std::cell::RefCell;
 use std::io::{BufRead, BufReader, Read, Write};
-use std::net::{SocketAddr, TcpListener};
+use std::net::{SocketAddr, TcpListener, TcpStream};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use serde_json::Value;
 use tribune_client::{Client, Config};
 
-/// Answers until the test process ends. `answers` has the JSON for each path, with its
-/// parameters if they matter; others get 404. A number is the status of an error.
+thread_local! {
+    /// The agents of the test on this thread. They stop with it, because a process on a Mac may
+    /// open only 256 files by default, and the tests start more than a hundred agents.
+    static AGENTS: RefCell<Vec<RunningAgent>> = RefCell::default();
+}
+
+/// Stops an agent when it is dropped.
+struct RunningAgent {
+    address: SocketAddr,
+    must_stop: Arc<AtomicBool>,
+}
+
+impl Drop for RunningAgent {
+    fn drop(&mut self) {
+        self.must_stop.store(true, Ordering::SeqCst);
+        // The agent looks at the flag only when a connection arrives.
+        let _ = TcpStream::connect(self.address);
+    }
+}
+
+/// Starts an agent that answers until the calling test ends. `answers` has the JSON for each path,
+/// with its parameters if they matter; others get 404. A number is the status of an error.
 pub(crate) fn agent(answers: Value) -> SocketAddr {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let address = listener.local_addr().unwrap();
+    let must_stop = Arc::new(AtomicBool::new(false));
+    let running = RunningAgent { address, must_stop: must_stop.clone() };
+    AGENTS.with_borrow_mut(|agents| agents.push(running));
     std::thread::spawn(move || {
         for stream in listener.incoming() {
+            if must_stop.load(Ordering::SeqCst) {
+                return;
+            }
             let mut reader = BufReader::new(stream.unwrap());
             let lines = reader.by_ref().lines().map_while(Result::ok);
             let head = String::from_iter(lines.take_while(|line| !line.is_empty()));
