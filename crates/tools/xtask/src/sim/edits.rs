@@ -24,6 +24,14 @@ pub struct Bug {
     text: &'static str,
 }
 
+impl Bug {
+    /// The kind of world that shows the bug. A guard has none.
+    pub fn world(&self) -> Option<&'static str> {
+        let option_index = self.scenario.iter().position(|word| *word == "--world")?;
+        self.scenario.get(option_index + 1).copied()
+    }
+}
+
 pub fn entries(list: &'static str) -> impl Iterator<Item = Bug> {
     list.split("\n=== ").skip(1).map(|text| {
         let mut words = text.lines().next().unwrap_or_default().split_whitespace();
@@ -76,6 +84,15 @@ pub fn edited_files(crates: &Path, list: &'static str) -> Result<BTreeMap<&'stat
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn each_planted_bug_names_its_world() {
+        for bug in entries(BUGS) {
+            assert!(bug.world().is_some(), "{} has no --world", bug.name);
+        }
+        let bug = entries("\n=== lost-root --hours 1 --world roots --ops 5").next().unwrap();
+        assert_eq!(bug.world(), Some("roots"));
+    }
 
     #[test]
     fn each_edit_has_one_place_in_the_sources() {

@@ -5,6 +5,7 @@ mod edits;
 mod guards;
 mod search;
 
+use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
@@ -74,7 +75,7 @@ pub fn run(options: &Options) -> Result<()> {
 fn plant(options: &Options) -> Result<()> {
     let is_chosen = |bug: &Bug| {
         options.bug.as_deref().is_none_or(|name| name == bug.name)
-            && options.world.as_deref().is_none_or(|world| bug.scenario.contains(&world))
+            && options.world.as_deref().is_none_or(|world| bug.world() == Some(world))
     };
     let bugs: Vec<Bug> = entries(BUGS).filter(is_chosen).collect();
     ensure!(
@@ -94,12 +95,12 @@ fn plant(options: &Options) -> Result<()> {
     search::run(&simulator, &bugs, seed, options.plant_rate.unwrap_or(1))
 }
 
-/// Checks that the edits change no event while their bugs are off, in one world of each kind.
+/// Checks that the edits change no event while their bugs are off, in one world of each kind that
+/// has a planted bug.
 fn compare_with_unedited(planted: &Path) -> Result<()> {
     let unedited = workspace::program("tribune-sim")?;
-    for world in
-        ["server", "datacenter", "restore", "pool", "agent", "feed", "push", "federation", "mesh"]
-    {
+    let worlds: BTreeSet<&str> = entries(BUGS).filter_map(|bug| bug.world()).collect();
+    for world in worlds {
         let trace = |simulator: &Path| {
             let size = ["--seed=1", "--seeds=1", "--hours=0.02", "--ops=300", "--servers=3"];
             workspace::output(Command::new(simulator).args(["--one", "--world", world]).args(size))
