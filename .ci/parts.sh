@@ -5,6 +5,8 @@
 : "${budget_s:?}" "${limit_s:?}"
 run_began=$(date +%s)
 results=$(mktemp -d)
+# Waiting parts outlive an interrupt. They give up when this file is gone.
+touch "$results/running"
 trap 'rm -r "$results"' EXIT
 # `timeout` gives each part a process group of its own, which an interrupt does not reach.
 trap 'kill $(jobs -p) $(cat "$results"/*.pid) 2>/dev/null; tail -v "$results"/*.log; exit 130' \
@@ -79,7 +81,8 @@ left() { # start, now, limit
 await_turn() { # name
     local other
     for other in ${needs[$1]} ${afters[$1]}; do
-        while [[ -v "chosen[$other]" && ! -e $results/$other.ended && -d $results ]]; do
+        while [[ -v "chosen[$other]" && ! -e $results/$other.ended ]]; do
+            [ -e "$results/running" ] || { echo "the run was interrupted"; return; }
             [ "$(left "$run_began" "$(date +%s)" "$limit_s")" != 0 ] || break
             sleep 0.5
         done
@@ -116,6 +119,7 @@ run_part() { # name
         read -r user system < <(tail -n 1 "$file.cpu")
         [ $code -eq 124 ] && echo "##### $name: stopped after $seconds seconds" >>"$file.log"
     fi
+    [ -e "$results/running" ] || return
     took=$(($(date +%s) - started))
     { echo "##### $name ended with $code after $took s"; cat "$file.log"; } | flock "$results" cat
     echo "$name $((started - run_began)) $took $budget $((user + system)) $code" >"$file.done"

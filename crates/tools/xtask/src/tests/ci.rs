@@ -123,6 +123,16 @@ fn a_part_without_a_result_fails_the_run() {
 
 #[test]
 #[cfg_attr(tribune_portable, ignore = "needs bash 4 and GNU tools")]
+fn a_waiting_part_does_not_start_after_an_interrupt() {
+    let interrupt = "kill $$; while [ -e $results/running ]; do sleep 0.1; done";
+    let parts = format!("part a 1 sh -c \"{interrupt}\"; part b 1 --after a true");
+    let (said, code) = bash(&format!("{parts}; run_parts"));
+    assert_eq!(code, Some(130), "{said}");
+    assert!(said.contains("##### a starts") && !said.contains("##### b starts"), "{said}");
+}
+
+#[test]
+#[cfg_attr(tribune_portable, ignore = "needs bash 4 and GNU tools")]
 fn a_part_must_not_change_the_sources() {
     let before = "echo ' M edited' >$results/changed";
     let (said, code) = bash(&format!("{before}; part a 1 true; run_parts"));
