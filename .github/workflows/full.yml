@@ -11,7 +11,7 @@ permissions:
 jobs:
   full:
     runs-on: ubuntu-24.04
-    timeout-minutes: 160
+    timeout-minutes: 250
     container:
       image: rust:1.95-bookworm
       # The tests create namespaces and mounts, and need a process that reaps orphans.
