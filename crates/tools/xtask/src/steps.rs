@@ -86,7 +86,7 @@ pub fn ui(program: Option<&Path>) -> Result<()> {
 /// Runs an npm script that tests the web UI in a browser. The npm packages must be installed.
 pub fn ui_tests(program: Option<&Path>, script: &str) -> Result<()> {
     let program = workspace::program_or(program)?;
-    // Its agents use the default ports, as other tests on this machine may.
+    // The script's agents use the default ports, as other tests on this machine may.
     let mut npm = isolate::command("npm", Duration::from_secs(30 * 60));
     npm.args(["run", script]).current_dir(workspace::root().join("ui")).env("TRIBUNE", &program);
     workspace::step(&format!("npm run {script}"), &mut npm)

@@ -9,8 +9,9 @@ use super::*;
 
 /// The number of changed rows and of revoked tokens that a datacenter remembers.
 const ROWS_MAX: u128 = 10_000;
-/// The same for deleted intentions, and for purges of the history.
+/// The number of deleted intentions that a datacenter remembers.
 const INTENTIONS_MAX: usize = 1024;
+/// The number of purges of the history that a datacenter remembers.
 const PURGES_MAX: usize = 1024;
 
 #[test]

@@ -47,13 +47,13 @@ fn run(line: &str) -> (u8, String, String) {
     run_as("consul", line)
 }
 
-/// The same for a program with this name.
+/// Runs a command line that reaches no agent, in a program with this name.
 fn run_as(program: &str, line: &str) -> (u8, String, String) {
     let (code, out, err) = run_at(program, "127.0.0.1:1".to_owned(), line);
     (code, out.text(), err.text())
 }
 
-/// The same for an agent at this address.
+/// Runs a command line against the agent at this address.
 fn run_at(program: &str, agent: String, line: &str) -> (u8, Stream, Stream) {
     let words: Vec<String> = line.split_whitespace().map(str::to_string).collect();
     let (out, err) = (Stream::default(), Stream::default());
@@ -62,7 +62,7 @@ fn run_at(program: &str, agent: String, line: &str) -> (u8, Stream, Stream) {
     (dispatch::run(&mut console.called(program), &words), out, err)
 }
 
-/// The same for an agent that gives this answer to every request.
+/// Runs a command line against an agent that gives this answer to every request.
 fn run_with_answer(program: &str, line: &str, answer: &str) -> (u8, Stream, Stream) {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let address = listener.local_addr().unwrap();
