@@ -14,6 +14,7 @@ pub mod input;
 pub mod log;
 pub mod message;
 pub mod output;
+pub mod ports;
 pub mod signals;
 pub mod words;
 

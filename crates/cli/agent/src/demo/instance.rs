@@ -8,6 +8,7 @@ use hyper::Uri;
 use serde_json::{Value, json};
 use tokio::task::JoinSet;
 use tribune_base::task::boxed;
+use tribune_cli_base::ports::PortBlock;
 use tribune_http_server::{Reply, pages};
 
 use super::sample::{CANARY, Health, SAMPLES, Sample};
@@ -16,15 +17,18 @@ use super::sample::{CANARY, Health, SAMPLES, Sample};
 pub(super) struct Fleet {
     pub(super) instances: Vec<Instance>,
     pub(super) balancer_port: u16,
+    /// Keeps a second demo from choosing the same ports.
+    _ports: PortBlock,
 }
 
 impl Fleet {
     /// Opens the ports of the samples, and chooses free ones for the agent to open.
     pub(super) fn open() -> io::Result<Fleet> {
-        let mut reserved = ReservedPorts::default();
-        let instances = SAMPLES.iter().map(|sample| Instance::open(sample, &mut reserved));
+        let mut ports = PortBlock::claim()?;
+        let instances = SAMPLES.iter().map(|sample| Instance::open(sample, &mut ports));
         let instances = instances.collect::<io::Result<_>>()?;
-        Ok(Fleet { instances, balancer_port: reserved.add()? })
+        let balancer_port = ports.take()?;
+        Ok(Fleet { instances, balancer_port, _ports: ports })
     }
 
     /// Serves each instance in a task of the set.
@@ -64,13 +68,14 @@ pub(super) struct Upstream {
 }
 
 impl Instance {
-    fn open(sample: &'static Sample, reserved: &mut ReservedPorts) -> io::Result<Instance> {
+    fn open(sample: &'static Sample, ports: &mut PortBlock) -> io::Result<Instance> {
         let listener = tribune_os::net::sockets::listen_at((Ipv4Addr::LOCALHOST, 0))?;
         let mut upstreams = Vec::new();
         for (_, destination) in CALLS.into_iter().filter(|(source, _)| *source == sample.service) {
-            upstreams.push(Upstream { destination, port: reserved.add()? });
+            upstreams.push(Upstream { destination, port: ports.take()? });
         }
-        let (address, sidecar_port) = (listener.local_addr()?, reserved.add()?);
+        let address = listener.local_addr()?;
+        let sidecar_port = ports.take()?;
         Ok(Instance { sample, listener, address, sidecar_port, upstreams })
     }
 
@@ -105,19 +110,6 @@ impl Instance {
                 "Notes": notes,
             },
         })
-    }
-}
-
-/// Keeps free ports open until all are chosen, so that the system does not offer one twice.
-#[derive(Default)]
-struct ReservedPorts(Vec<TcpListener>);
-
-impl ReservedPorts {
-    fn add(&mut self) -> io::Result<u16> {
-        let listener = tribune_os::net::sockets::listen_at((Ipv4Addr::LOCALHOST, 0))?;
-        let port = listener.local_addr()?.port();
-        self.0.push(listener);
-        Ok(port)
     }
 }
 

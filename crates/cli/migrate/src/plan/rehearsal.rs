@@ -6,7 +6,6 @@
 
 use std::fs::File;
 use std::io::{self, Cursor};
-use std::net::{Ipv4Addr, TcpListener};
 use std::os::unix::process::CommandExt;
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
@@ -18,6 +17,7 @@ use tokio::time::sleep;
 use tribune_api::operator::backup::RestoreReport;
 use tribune_cli_base::Failure;
 use tribune_cli_base::gossip_key::new_key;
+use tribune_cli_base::ports::PortBlock;
 use tribune_cli_base::signals::Signals;
 use tribune_client::{Client, Config, Token, raw};
 use tribune_disk::private_file;
@@ -102,7 +102,8 @@ async fn start_and_restore(
     datacenter: &str,
 ) -> Result<(RestoreReport, Duration), RehearsalError> {
     let folder = tempfile::Builder::new().prefix("rehearsal").tempdir_in(directory.path(""))?;
-    let (mut server, client) = start(folder.path(), datacenter)?;
+    let mut ports = PortBlock::claim()?;
+    let (mut server, client) = start(folder.path(), datacenter, &mut ports)?;
     await_start(&mut server.process, &client, &folder.path().join(LOG)).await?;
     restore_into(&client, archive).await
 }
@@ -163,12 +164,15 @@ impl Drop for TemporaryServer {
     }
 }
 
-fn start(folder: &Path, datacenter: &str) -> io::Result<(TemporaryServer, Client)> {
-    let listen = || TcpListener::bind((Ipv4Addr::LOCALHOST, 0));
-    let listeners = [listen()?, listen()?, listen()?];
-    let [http, server, gossip] =
-        listeners.map(|listener| listener.local_addr().map(|address| address.port()));
-    let (http, token) = (http?, uuid::Uuid::new_v4().to_string());
+fn start(
+    folder: &Path,
+    datacenter: &str,
+    ports: &mut PortBlock,
+) -> io::Result<(TemporaryServer, Client)> {
+    let http = ports.take()?;
+    let server = ports.take()?;
+    let gossip = ports.take()?;
+    let token = uuid::Uuid::new_v4().to_string();
     let config = json!({
         "server": true,
         "bootstrap_expect": 1,
@@ -182,7 +186,7 @@ fn start(folder: &Path, datacenter: &str) -> io::Result<(TemporaryServer, Client
             "enabled": true, "default_policy": "deny", "tokens": { "initial_management": token },
         },
         "ports": {
-            "http": http, "server": server?, "serf_lan": gossip?,
+            "http": http, "server": server, "serf_lan": gossip,
             "serf_wan": -1, "dns": -1, "grpc_tls": -1,
         },
     });

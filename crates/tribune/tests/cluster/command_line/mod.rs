@@ -6,6 +6,7 @@
 mod arguments;
 mod flags;
 mod operator;
+mod ports;
 mod printing;
 mod suggestions;
 mod words;

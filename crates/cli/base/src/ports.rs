@@ -1,0 +1,60 @@
+//! Chooses local ports for a command that starts an agent of its own.
+//!
+//! The agent opens these ports some time after they are chosen. A port that the system has picked
+//! would not do, because the system can give it to any other program in the meantime.
+
+use std::io;
+use std::net::{Ipv4Addr, TcpListener, UdpSocket};
+use std::ops::Range;
+
+use tribune_os::net::sockets::listen_at;
+
+/// By default, Linux and macOS pick ports only from 32768 upwards.
+const PORTS: Range<u16> = 12_700..14_700;
+/// The demo, which needs the most ports, takes about half of a block.
+const BLOCK_SIZE: u16 = 40;
+
+/// Consecutive ports on 127.0.0.1 that no other command chooses while this value exists.
+pub struct PortBlock {
+    /// Listens on the block's first port, which tells other commands that the block is in use.
+    _claim: TcpListener,
+    remaining: Range<u16>,
+}
+
+impl PortBlock {
+    /// Claims the first block that is not in use.
+    ///
+    /// # Errors
+    /// If all blocks are in use, or this process cannot listen.
+    pub fn claim() -> io::Result<PortBlock> {
+        for first in PORTS.step_by(BLOCK_SIZE.into()) {
+            match listen_at((Ipv4Addr::LOCALHOST, first)) {
+                Ok(claim) => {
+                    let remaining = first + 1..first + BLOCK_SIZE;
+                    return Ok(PortBlock { _claim: claim, remaining });
+                }
+                Err(error) if error.kind() == io::ErrorKind::AddrInUse => {}
+                Err(error) => return Err(error),
+            }
+        }
+        Err(too_few_ports())
+    }
+
+    /// Returns the next port of the block that is free for both TCP and UDP.
+    ///
+    /// # Errors
+    /// If the block has no free port left.
+    pub fn take(&mut self) -> io::Result<u16> {
+        self.remaining.find(|port| is_free(*port)).ok_or_else(too_few_ports)
+    }
+}
+
+fn is_free(port: u16) -> bool {
+    let address = (Ipv4Addr::LOCALHOST, port);
+    listen_at(address).is_ok() && UdpSocket::bind(address).is_ok()
+}
+
+fn too_few_ports() -> io::Error {
+    let message = format!("too few ports between {} and {} are free", PORTS.start, PORTS.end);
+    io::Error::new(io::ErrorKind::AddrInUse, message)
+}
