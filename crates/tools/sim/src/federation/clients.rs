@@ -316,7 +316,7 @@ pub fn apply(
                 return Err(Violation { rule: "an entry is valid", what: format!("{planned:?}") });
             };
             let is_primary = world.datacenters[place].lead().is_primary();
-            let absent = absent_deletion(write, &command).filter(|_| is_primary);
+            let absent = if is_primary { absent_deletion(write, &command) } else { None };
             absent.unwrap_or(Command::Entries(command.into()))
         }
     };
