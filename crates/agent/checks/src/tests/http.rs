@@ -114,7 +114,7 @@ async fn a_circle_of_redirections_ends() {
 
 #[tokio::test]
 async fn an_answer_is_read_to_its_end_so_that_its_program_can_send_it() {
-    for line in ["200 OK", "302 Found\r\nLocation: /again"] {
+    for line in ["200 OK", "302 Found\r\nLocation: http://127.0.0.1:1/closed"] {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let url = format!("http://{}/", listener.local_addr().unwrap());
         let answer = format!("HTTP/1.1 {line}\r\nContent-Length: {LONG_BYTES}\r\n\r\n");

@@ -91,8 +91,8 @@ fn suggest_says_that_callers_were_not_counted() {
 #[test]
 fn why_connection_finds_a_dead_application_without_a_check_and_causes_no_warning() {
     let agent = AgentCommand::dev(program_path()).start().unwrap();
-    let application = TcpListener::bind("127.0.0.1:0").unwrap();
-    let port = application.local_addr().unwrap().port();
+    let port = free_port();
+    let application = TcpListener::bind(("127.0.0.1", port)).unwrap();
     register(agent.http, "db", json!({ "LocalServicePort": port }));
     register_web(agent.http, "db");
     let mut proxies =
