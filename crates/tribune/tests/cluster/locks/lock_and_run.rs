@@ -194,7 +194,8 @@ fn lock_with_worker(agent: &Agent, worker: &str) -> String {
 #[ignore = "needs script and perl"]
 fn ctrl_z_stops_a_worker_in_another_process_group_until_fg() {
     let agent = start(&AgentCommand::dev(program_path()));
-    let worker = r#"trap "echo continues; exit" CONT; echo worker=$$; \
+    // SIGCONT would prove nothing, because `lock` also sends it when it first lends the terminal.
+    let worker = r#"trap "echo continues; exit" USR1; echo worker=$$; \
         for _ in $(seq 600); do sleep 0.1; done"#;
     let line =
         format!("{}; echo suspended; read a; fg >/dev/null", lock_with_worker(&agent, worker));
@@ -206,6 +207,8 @@ fn ctrl_z_stops_a_worker_in_another_process_group_until_fg() {
     assert!(screen.any(|line| line.trim_end().ends_with("suspended")));
     let state = || command("ps").args(["-o", "state=", "-p", &id]).output().unwrap().stdout;
     wait_until_equal("the worker's state", &Some(b'T'), || Ok(state().first().copied())).unwrap();
+    // The worker can handle this signal only after `fg` has continued it.
+    assert!(command("kill").args(["-USR1", &id]).status().unwrap().success());
     keyboard.write_all(b"\n").unwrap();
     assert!(screen.any(|line| line.trim_end() == "continues"));
     script.wait().unwrap();
