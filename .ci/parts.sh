@@ -9,8 +9,8 @@ results=$(mktemp -d)
 touch "$results/running"
 trap 'rm -r "$results"' EXIT
 # `timeout` gives each part a process group of its own, which an interrupt does not reach.
-trap 'kill $(jobs -p) $(cat "$results"/*.pid) 2>/dev/null; tail -v "$results"/*.log; exit 130' \
-    HUP INT TERM
+trap 'rm "$results/running"; kill $(jobs -p) $(cat "$results"/*.pid) 2>/dev/null
+    tail -v "$results"/*.log; exit 130' HUP INT TERM
 
 declared=()
 declare -A budgets commands needs afters notes chosen
@@ -82,7 +82,7 @@ await_turn() { # name
     local other
     for other in ${needs[$1]} ${afters[$1]}; do
         while [[ -v "chosen[$other]" && ! -e $results/$other.ended ]]; do
-            [ -e "$results/running" ] || { echo "the run was interrupted"; return; }
+            [ -e "$results/running" ] || return
             [ "$(left "$run_began" "$(date +%s)" "$limit_s")" != 0 ] || break
             sleep 0.5
         done
@@ -98,6 +98,7 @@ await_turn() { # name
 run_part() { # name
     local name=$1 budget=${budgets[$1]} file=$results/$1 obstacle started seconds code=124 took user=0 system=0
     obstacle=$(await_turn "$name")
+    [ -e "$results/running" ] || return
     started=$(date +%s)
     seconds=$(left "$run_began" "$started" "$limit_s")
     seconds=$((seconds < budget * 3 + 600 ? seconds : budget * 3 + 600))
