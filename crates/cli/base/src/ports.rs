@@ -1,7 +1,7 @@
 //! Chooses local ports for a command that starts an agent of its own.
 //!
-//! The agent opens these ports some time after they are chosen. A port that the system has picked
-//! would not do, because the system can give it to any other program in the meantime.
+//! The agent opens these ports some time after they are chosen. Binding port 0 and releasing it is
+//! not enough, because the system can give that port to another program in the meantime.
 
 use std::io;
 use std::net::{Ipv4Addr, TcpListener, UdpSocket};
@@ -18,6 +18,7 @@ const BLOCK_SIZE: u16 = 40;
 pub struct PortBlock {
     /// Listens on the block's first port, which tells other commands that the block is in use.
     _claim: TcpListener,
+    first: u16,
     remaining: Range<u16>,
 }
 
@@ -31,13 +32,13 @@ impl PortBlock {
             match listen_at((Ipv4Addr::LOCALHOST, first)) {
                 Ok(claim) => {
                     let remaining = first + 1..first + BLOCK_SIZE;
-                    return Ok(PortBlock { _claim: claim, remaining });
+                    return Ok(PortBlock { _claim: claim, first, remaining });
                 }
                 Err(error) if error.kind() == io::ErrorKind::AddrInUse => {}
                 Err(error) => return Err(error),
             }
         }
-        Err(too_few_ports())
+        Err(too_few_ports(PORTS))
     }
 
     /// Returns the next port of the block that is free for both TCP and UDP.
@@ -45,7 +46,8 @@ impl PortBlock {
     /// # Errors
     /// If the block has no free port left.
     pub fn take(&mut self) -> io::Result<u16> {
-        self.remaining.find(|port| is_free(*port)).ok_or_else(too_few_ports)
+        let port = self.remaining.find(|port| is_free(*port));
+        port.ok_or_else(|| too_few_ports(self.first..self.remaining.end))
     }
 }
 
@@ -54,7 +56,7 @@ fn is_free(port: u16) -> bool {
     listen_at(address).is_ok() && UdpSocket::bind(address).is_ok()
 }
 
-fn too_few_ports() -> io::Error {
-    let message = format!("too few ports between {} and {} are free", PORTS.start, PORTS.end);
+fn too_few_ports(ports: Range<u16>) -> io::Error {
+    let message = format!("too few ports from {} to {} are free", ports.start, ports.end - 1);
     io::Error::new(io::ErrorKind::AddrInUse, message)
 }

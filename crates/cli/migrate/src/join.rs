@@ -9,7 +9,7 @@ pub(crate) async fn join_all<F: Future>(futures: impl Iterator<Item = F>) -> Vec
     join_some(futures.map(|future| async move { Some(future.await) })).await
 }
 
-/// As [`join_all`], but leaves out the futures that return `None`.
+/// Runs the futures concurrently, and returns the results that are not `None`, in the same order.
 pub(crate) async fn join_some<T>(
     futures: impl Iterator<Item = impl Future<Output = Option<T>>>,
 ) -> Vec<T> {

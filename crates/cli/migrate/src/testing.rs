@@ -10,8 +10,8 @@ use serde_json::Value;
 use tribune_client::{Client, Config};
 
 thread_local! {
-    /// The agents of the test on this thread. They stop with it, because a process on a Mac may
-    /// open only 256 files by default, and the tests start more than a hundred agents.
+    /// The agents that this thread's test has started. Each test has its own thread, so they stop
+    /// when the test ends. Otherwise the tests would exceed a Mac's default limit of 256 files.
     static AGENTS: RefCell<Vec<RunningAgent>> = RefCell::default();
 }
 

@@ -5,7 +5,7 @@ use tribune_mesh_model::Protocol;
 use tribune_mesh_model::plan::{Listener, Plan, Role, Route, Rule, Site, Split, Target, TlsFiles};
 use tribune_mesh_model::stream::Update;
 
-/// Such a proxy refuses a field that it does not know, and would then miss new intentions too.
+/// An older proxy refuses unknown fields, and would then miss new intentions too.
 #[test]
 fn a_proxy_of_an_earlier_version_gets_no_newer_field() {
     let upstream = Listener { role: Role::Upstream, ..Listener::default() };

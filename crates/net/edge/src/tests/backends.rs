@@ -155,7 +155,7 @@ async fn routes_stay_while_the_agent_of_their_last_instance_is_away() {
 async fn connections_and_ejections_survive_changes_of_tags_and_settings() {
     let front = Front::start(json!({ "routes_from_tags": true }));
     let (good, mut dead) = (Echo::start("good").await, Echo::start("dead").await);
-    // Nothing listens on port 1. The port of a stopped server could go to another test.
+    // Register it at port 1, where nothing listens. Stopping it would free its port for others.
     dead.address.set_port(1);
     let register = |tag| front.register("web", &[dead.row("web", &[tag]), good.row("web", &[tag])]);
     let errors = || {

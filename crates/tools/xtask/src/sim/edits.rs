@@ -25,7 +25,7 @@ pub struct Bug {
 }
 
 impl Bug {
-    /// The kind of world that shows the bug. A guard has none.
+    /// The kind of world that shows the bug. Entries of `guards.txt` have none.
     pub fn world(&self) -> Option<&'static str> {
         let option_index = self.scenario.iter().position(|word| *word == "--world")?;
         self.scenario.get(option_index + 1).copied()

@@ -23,8 +23,12 @@ fn neither_the_system_nor_another_command_chooses_the_same_ports() {
     assert!(!first_ports.is_empty() && !second_ports.is_empty());
     assert!(first_ports.is_disjoint(&second_ports), "{first_ports:?} {second_ports:?}");
     assert!(first_ports.union(&second_ports).all(|port| *port < FIRST_EPHEMERAL_PORT));
-    let error = first.take().unwrap_err();
-    assert_eq!(error.to_string(), "too few ports between 12700 and 14700 are free");
+
+    // Blocks have 40 ports, and the first block starts at 12700.
+    let port = first_ports.first().unwrap();
+    let start = port - (port - 12_700) % 40;
+    let expected = format!("too few ports from {start} to {} are free", start + 39);
+    assert_eq!(first.take().unwrap_err().to_string(), expected);
 }
 
 #[test]

@@ -194,7 +194,7 @@ fn lock_with_worker(agent: &Agent, worker: &str) -> String {
 #[ignore = "needs script and perl"]
 fn ctrl_z_stops_a_worker_in_another_process_group_until_fg() {
     let agent = start(&AgentCommand::dev(program_path()));
-    // SIGCONT would prove nothing, because `lock` also sends it when it first lends the terminal.
+    // The worker traps USR1, because `lock` also sends CONT when it first lends the terminal.
     let worker = r#"trap "echo continues; exit" USR1; echo worker=$$; \
         for _ in $(seq 600); do sleep 0.1; done"#;
     let line =
