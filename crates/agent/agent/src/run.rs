@@ -440,7 +440,7 @@ fn view_of(server: &Server) -> impl Fn() -> View + use<> {
 fn announce_expiry(pool: Arc<LanPool>) -> impl Fn(Option<String>) -> Task {
     move |day| {
         let pool = pool.clone();
-        // It fails only after this agent has left the pool.
+        // Setting a tag fails only after this agent has left the pool.
         boxed(async move { _ = pool.set_tags([(CERTIFICATE_END, day.as_deref())]).await })
     }
 }

@@ -15,7 +15,7 @@ const SLOW_LOOKUP_TIME: Duration = Duration::from_secs(2);
 const KEPT_TIME: Duration = Duration::from_secs(30);
 const SLOW_NAMES_MAX: usize = 256;
 
-/// By host and port: when the addresses expire, and the addresses.
+/// Maps a host and port to the time at which its addresses expire, and to the addresses.
 type Remembered = HashMap<String, (Instant, Vec<SocketAddr>)>;
 
 static SLOW: LazyLock<Mutex<Remembered>> = LazyLock::new(Mutex::default);

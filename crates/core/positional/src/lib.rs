@@ -48,10 +48,10 @@ pub struct FieldsVisitor<T> {
 }
 
 impl<T> FieldsVisitor<T> {
-    /// For the fields of a struct.
+    /// The visitor that reads the fields of a struct.
     pub const OF_STRUCT: Self = Self::of_variant(0);
 
-    /// For the fields of the variant at `variant_index`.
+    /// The visitor that reads the fields of the variant at `variant_index`.
     pub const fn of_variant(variant_index: u32) -> Self {
         FieldsVisitor { variant_index, result: PhantomData }
     }

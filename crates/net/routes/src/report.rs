@@ -60,7 +60,7 @@ pub struct CertificateRow {
 pub struct Health {
     /// Requests fail, because it cannot read the catalog or has no certificate for the mesh.
     pub is_failing: bool,
-    /// It cannot update what it has read.
+    /// The front door cannot update what it has read.
     pub is_outdated: bool,
     pub closed_routes: usize,
     /// The warnings about tags that close a route or leave it out.

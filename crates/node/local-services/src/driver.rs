@@ -39,7 +39,7 @@ pub(super) struct Driver {
     /// The probes, writes and saves under way. Each one ends with an input.
     pub running: TaskSet<Input>,
     pub watches: NodeWatches,
-    /// By the number of the request.
+    /// Where to send the answer to each open request, by the number of the request.
     pub answers: HashMap<u64, oneshot::Sender<Result<(), RequestError>>>,
     pub requests: u64,
     /// True if the last write was denied only as in a first installation: the cluster has no

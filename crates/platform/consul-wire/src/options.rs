@@ -15,7 +15,7 @@ use crate::msgpack::{self, CodecError};
 #[derive(Clone, Default, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct CallOptions {
-    /// It is moved into the caller before a method runs, so methods see it empty.
+    /// The token is moved into the caller before a method runs, so methods see it empty.
     pub token: String,
     pub datacenter: String,
     pub allow_stale: bool,

@@ -35,7 +35,7 @@ impl Reply {
         Ok(Reply { start: Vec::new(), rest: msgpack::encode(value)?, is_of_write: false })
     }
 
-    /// One struct with the fields of both.
+    /// Builds a reply that is one struct, with the fields of `meta` and of `fields`.
     ///
     /// # Errors
     /// If `fields` is not a struct, or cannot be encoded.
@@ -43,7 +43,7 @@ impl Reply {
         Reply::with_encoded(meta, &msgpack::encode(fields)?)
     }
 
-    /// The same for fields that are already encoded.
+    /// Like [`Self::with_meta`], for fields that are already encoded.
     ///
     /// # Errors
     /// If `fields` is not a struct.

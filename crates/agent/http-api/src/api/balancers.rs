@@ -19,7 +19,7 @@ pub struct Observers(Arc<ArcSwap<Vec<Box<dyn Observer>>>>);
 /// Reads what one running load balancer does. Only a front door has a table of routes, so a plain
 /// balancer returns `None` from the methods about them.
 pub trait Observer: Send + Sync {
-    /// Its services with their instances.
+    /// The load balancer's services, with their instances.
     fn status(&self) -> Vec<BalancedService>;
 
     /// One row for each listener, without instances.

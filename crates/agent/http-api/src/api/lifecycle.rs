@@ -79,7 +79,7 @@ impl LongWork {
         self.run_boxed(boxed(work))
     }
 
-    /// The same for work that has a box already. It is compiled once for each type of result.
+    /// Like [`Self::run`], for work that is already boxed. Compiled once for each type of result.
     pub(crate) async fn run_boxed<T: Send + 'static>(&self, work: Task<T>) -> Result<T, HttpError> {
         let (done, mut result) = oneshot::channel();
         let task = self.0.spawn(boxed(async move { drop(done.send(work.await)) }));

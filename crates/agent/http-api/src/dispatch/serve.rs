@@ -59,7 +59,7 @@ fn respond(
     let path = head.uri.path().to_owned();
     let query = head.uri.query().unwrap_or_default();
     let target_bytes = path.len() + query.len();
-    // It shares nothing with the buffer of the head, because a query may wait for minutes.
+    // The call must not keep the head's buffer alive, because a query may wait for minutes.
     let call = Call {
         notes: Default::default(),
         method: head.method,

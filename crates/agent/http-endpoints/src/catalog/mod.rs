@@ -317,7 +317,7 @@ async fn ask(
     let is_of_service = matches!(topic, Some(FeedTopic::Service(_)));
     let has_copies = !api.config.role.server && !api.membership.is_remote;
     if error.lacks_leader && accepts_copy && is_of_service && has_copies {
-        // It is explained here.
+        // The lines below explain the missing leader, so the caller must not do that again.
         error.lacks_leader = false;
         let causes = match api.why_no_leader().await {
             Some(cause) => format!("{cause}. Also, {NO_COPY}"),

@@ -21,7 +21,7 @@ use uuid::Uuid;
 #[serde(default, rename_all = "PascalCase")]
 pub struct CaConfiguration {
     pub provider: String,
-    /// Its keys depend on the provider.
+    /// The provider's settings. Each provider has its own keys.
     pub config: Option<RawConfig>,
     pub state: Opaque,
     force_without_cross_signing: bool,
@@ -31,7 +31,7 @@ pub struct CaConfiguration {
 
 /// The roots that proxies trust. They need no token.
 pub struct StoredRoots {
-    /// Of this datacenter.
+    /// The roots of this datacenter.
     pub own: Rows<Vec<Arc<PublicCaRoot>>>,
     pub trust: Trust,
     pub cluster_id: Uuid,

@@ -18,7 +18,7 @@ const REGISTRATION_TIME_MAX: Duration = Duration::from_secs(5);
 /// this tries again at each change of the node.
 ///
 /// # Errors
-/// As the write, or a read of the node.
+/// If the write fails, or the node cannot be read.
 pub async fn propose(
     api: &Api,
     command: SessionCommand,
