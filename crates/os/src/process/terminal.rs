@@ -9,7 +9,8 @@ use std::io::{self, IsTerminal as _, stdin};
 use std::time::Duration;
 
 use rustix::process::{
-    Pid, Signal, WaitId, WaitIdOptions, getpgrp, kill_current_process_group, waitid,
+    Pid, Signal, WaitId, WaitIdOptions, getpgrp, kill_current_process_group, kill_process_group,
+    waitid,
 };
 use rustix::termios::{tcgetpgrp, tcsetpgrp};
 use tokio::signal::unix::{self, SignalKind};
@@ -64,7 +65,10 @@ impl TerminalLoan {
         let _ignored = [Signal::TTIN, Signal::TTOU].map(TemporaryAction::ignore);
         // In a pipeline, a pager may need the terminal. The program then gets it on first use.
         let job = Job { group, groups: groups.clone(), wants_terminal: io::stdout().is_terminal() };
-        job.resume();
+        job.lend_terminal();
+        // A member that has already tried to read the terminal is stopped. SIGCONT also cancels a
+        // Ctrl-Z, so it must follow at once: `resume` would first read the process table.
+        let _ = kill_process_group(group, Signal::CONT);
         TerminalLoan { group, follower: spawn_boxed(job.follow(signals)), _ignored }
     }
 
@@ -158,11 +162,15 @@ impl Job {
     }
 
     fn resume(&self) {
+        self.lend_terminal();
+        self.groups.send(Signal::CONT);
+    }
+
+    fn lend_terminal(&self) {
         if self.wants_terminal && is_in_foreground(getpgrp()) {
             // This fails if the program has ended.
             let _ = tcsetpgrp(stdin(), self.group);
         }
-        self.groups.send(Signal::CONT);
     }
 }
 
