@@ -9,7 +9,8 @@ use std::ops::Range;
 
 use tribune_os::net::sockets::listen_at;
 
-/// By default, Linux and macOS pick ports only from 32768 upwards.
+/// The ports that are divided into blocks. The system gives none of them to a program that asks for
+/// any free port: by default, Linux and macOS pick those from 32768 upwards.
 const PORTS: Range<u16> = 12_700..14_700;
 /// The demo, which needs the most ports, takes about half of a block.
 const BLOCK_SIZE: u16 = 40;
