@@ -7,3 +7,4 @@ pub mod log_file;
 pub mod machine_code;
 pub mod recorded_counts;
 pub mod report;
+pub mod samples;

@@ -11,14 +11,15 @@ use std::time::Duration;
 use anyhow::{Context, Result, ensure};
 use tribune_bench::machine_code;
 use tribune_bench::recorded_counts::{Counts, MACHINE_CODE, RECORDED, code_growth, growth};
+use tribune_bench::samples::Samples;
 
 use self::meter::Meter;
 use self::paths::{PATHS, Workload};
 use crate::Options;
 
-const BATCHES: usize = 3;
-const BATCH_OPERATIONS: u32 = 150;
-/// What the timers cost in this time is taken off each batch, in proportion.
+const BATCHES: usize = 10;
+const BATCH_OPERATIONS: u32 = 100;
+const IDLE_PERIODS: usize = 5;
 const IDLE_TIME: Duration = Duration::from_secs(1);
 
 pub async fn run(options: &Options) -> Result<()> {
@@ -75,21 +76,12 @@ async fn measure(path: &str, size: usize, program: &Path, mut meter: Meter) -> R
         batches.push(meter.take()?);
     }
     meter.profile = None;
-    // Measured last, when the work of the start is over.
-    tokio::time::sleep(IDLE_TIME).await;
-    let idle = meter.take()?;
-    let median = |count: fn(&Counts) -> f64| {
-        let mut all = Vec::from_iter(
-            batches.iter().map(|it| count(it) - count(&idle) * it.seconds / idle.seconds),
-        );
-        all.sort_by(f64::total_cmp);
-        all[BATCHES / 2] / f64::from(BATCH_OPERATIONS)
-    };
-    Ok(Counts {
-        instructions: median(|it| it.instructions),
-        allocations: median(|it| it.allocations),
-        system_calls: median(|it| it.system_calls),
-        wake_ups: median(|it| it.wake_ups),
-        seconds: 0.0,
-    })
+    // Idle periods come last, when the work of the start is over.
+    let mut idle_periods = Vec::new();
+    for _ in 0..IDLE_PERIODS {
+        tokio::time::sleep(IDLE_TIME).await;
+        idle_periods.push(meter.take()?);
+    }
+    let samples = Samples { batch_operations: BATCH_OPERATIONS, batches, idle_periods };
+    Ok(samples.per_operation())
 }
