@@ -1,5 +1,6 @@
 //! Writes the configuration entries of a server's files.
 
+use std::fmt::Display;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -91,17 +92,24 @@ pub fn warnings(config: &RuntimeConfig) -> Vec<String> {
     for (number, sent) in config.bootstrap_entries.expose().iter().enumerate() {
         let found = match Entry::decode(sent) {
             Err(why) if denial_for(sent).is_some() => {
-                vec![format!("it would not be written: {why}"), DENIAL_WARNING.to_owned()]
+                vec![not_written(&why), DENIAL_WARNING.to_owned()]
             }
-            Err(why) => vec![format!("it would not be written: {why}")],
+            Err(why) => vec![not_written(&why)],
             Ok(entry) => match validate(&entry, &entry.to_row()) {
-                Err(why) => vec![format!("it would not be written: {why}")],
+                Err(why) => vec![not_written(&why)],
                 Ok(()) => warnings::for_writer(&entry),
             },
         };
         all.extend(found.iter().map(|why| format!("config_entries.bootstrap[{number}]: {why}")));
     }
     all
+}
+
+/// The warning about an invalid entry. A warning has one line, so a list of errors is joined.
+fn not_written(why: &dyn Display) -> String {
+    let why = why.to_string();
+    let lines: Vec<&str> = why.lines().map(str::trim).filter(|line| !line.is_empty()).collect();
+    format!("it would not be written: {}", lines.join(" "))
 }
 
 /// What stands in for invalid intentions, which may have been meant to deny.

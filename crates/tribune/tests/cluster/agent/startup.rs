@@ -215,6 +215,7 @@ fn validate_refuses_what_would_stop_the_start() {
     let intentions = r#"{ kind = "service-intentions" name = "web" sourcse = [] }"#;
     let (_, said) = validate(&format!("config_entries {{ bootstrap = [{intentions}] }}"));
     assert!(said.contains("all its callers are denied"), "{said}");
+    assert!(said.contains(r#"1 error occurred: * invalid config key "sourcse""#), "{said}");
     // The data directory shows that the agent runs on this machine.
     let (is_valid, said) = validate(r#"client_addr = "192.0.2.1""#);
     assert!(is_valid && said.contains("it has no address 192.0.2.1"), "{said}");

@@ -50,3 +50,20 @@ fn only_an_error_that_is_itself_a_list_has_a_line_for_each_item() {
         assert_eq!(error_lines(error).lines().count(), line_count, "{error}");
     }
 }
+
+#[test]
+fn a_list_of_undecodable_fields_has_a_line_for_each_field() {
+    let heading = "decoding failed due to the following error(s):\n\n";
+    let of_the_ca =
+        "Unexpected response code: 500 (error configuring provider: error decoding config: ";
+    for unchanged in [
+        format!("{heading}'Name' expected type 'string'\n'Sources[0]' expected a map"),
+        format!("{of_the_ca}{heading}'LeafCertTTL' time: invalid duration)"),
+    ] {
+        assert_eq!(error_lines(&unchanged), unchanged);
+    }
+    let line_break_in_a_name = error_lines(&format!("{heading}'Meta[a\nb]' expected a map"));
+    assert_eq!(line_break_in_a_name, format!("{heading}'Meta[a\\nb]' expected a map"));
+    let only_quoted = error_lines(&format!("no service named {heading}'forged'"));
+    assert_eq!(only_quoted.lines().count(), 1);
+}
