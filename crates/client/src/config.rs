@@ -258,6 +258,11 @@ impl Endpoint {
             other => return Err(Error::Invalid(format!("Unknown protocol scheme: {other}"))),
         };
         let (authority, path) = rest.split_once('/').unwrap_or((rest, ""));
+        if authority.contains('@') {
+            // The error leaves out the address, to keep the password out of logs.
+            let why = "the address contains a user name: put USER:PASSWORD into CONSUL_HTTP_AUTH";
+            return Err(Error::Invalid(why.to_owned()));
+        }
         if let Some(meant) = with_brackets(authority) {
             let advice = format!("write an IPv6 address with a port as {meant}");
             return Err(Error::Invalid(format!("{}: {advice}", bad_address(address))));
@@ -363,6 +368,15 @@ mod tests {
         let error = Endpoint::parse("https://fd00::1:8501", false).unwrap_err().to_string();
         assert!(error.ends_with("with a port as [fd00::1]:8501"), "{error}");
         assert!(Endpoint::parse("[fd00::1]:8501", false).is_ok());
+    }
+
+    #[test]
+    fn a_password_in_the_address_is_refused_and_not_repeated() {
+        for address in ["http://me:secret@localhost:8500", "me:secret@localhost"] {
+            let error = Endpoint::parse(address, false).unwrap_err().to_string();
+            assert!(error.contains("CONSUL_HTTP_AUTH") && !error.contains("secret"), "{error}");
+        }
+        assert!(Endpoint::parse("http://localhost:8500/team@east", false).is_ok());
     }
 
     fn tcp(host: &str, port: impl Into<Option<u16>>, prefix: &str) -> Endpoint {

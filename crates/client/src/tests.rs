@@ -153,6 +153,18 @@ async fn a_unix_socket_serves_as_well() {
     assert_eq!(leader, "127.0.0.1:8300");
 }
 
+#[tokio::test]
+async fn a_redirect_is_an_error_and_the_token_goes_nowhere_else() {
+    let elsewhere = Fake::script(vec![respond(200, 0, "[]")]).await;
+    let mut redirect = respond(307, 0, "");
+    let location = format!("http://{}/v1/catalog/datacenters", elsewhere.address);
+    redirect.headers.push(("Location", location));
+    let proxy = Fake::script(vec![redirect]).await;
+    let error = soon(proxy.client().catalog().datacenters().into_future()).await.unwrap_err();
+    assert!(error.to_string().contains("307"), "{error}");
+    assert!(elsewhere.lines().is_empty());
+}
+
 /// The agent would clean the path, and another key would be written.
 #[tokio::test]
 async fn keys_that_do_not_fit_into_a_path_use_a_transaction() {
