@@ -47,6 +47,6 @@ pub fn server(
         None => builder.with_cert_resolver(automatic.clone()),
         Some(own) => builder.with_cert_resolver(Arc::new(SingleCertAndKey::from(certified(&own)?))),
     };
-    config.alpn_protocols = vec![b"http/1.1".to_vec()];
+    config.alpn_protocols = vec![b"http/1.1".to_vec(), b"http/1.0".to_vec()];
     Ok(Arc::new(config))
 }

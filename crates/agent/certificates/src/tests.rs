@@ -72,6 +72,14 @@ fn a_certificate_with_its_key_is_served_until_it_ends() {
     assert_eq!(expiry::of_files(&config)[0].info.not_after_s, 2_214_086_400);
 }
 
+/// A client that offers only protocols that the server lacks fails its handshake.
+#[test]
+fn clients_may_offer_either_version_of_http_1() {
+    let files = Files::new("protocols");
+    let config = server(&files.listener()).unwrap();
+    assert_eq!(config.alpn_protocols, [b"http/1.1", b"http/1.0"]);
+}
+
 #[test]
 fn clients_are_checked_against_a_file_or_a_folder_of_roots() {
     let files = Files::new("clients");

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use rustls::ServerConfig;
 use socket2::SockRef;
-use tokio::io::Interest;
+use tokio::io::{AsyncWriteExt as _, Interest};
 use tokio::net::{TcpListener, TcpStream, UnixListener, UnixStream};
 use tokio::sync::watch;
 use tokio::time::timeout;
@@ -19,6 +19,7 @@ use tokio_rustls::server::TlsStream;
 use tokio_util::either::Either;
 use tracing::debug;
 
+use super::body::LINGER_TIME_MAX;
 use super::server::Stream;
 
 #[derive(Debug)]
@@ -65,6 +66,11 @@ impl Tls {
         }
         let Either::Left(stream) = socket else { return None };
         let client = stream.peer_addr().ok().map(tribune_os::net::sockets::canonical);
+        if is_plain_http(&stream).await {
+            debug!(?client, "a client sent plain HTTP to a port with TLS");
+            let _ = timeout(LINGER_TIME_MAX, refuse_plain_http(stream)).await;
+            return None;
+        }
         let acceptor = TlsAcceptor::from(self.config.borrow().clone());
         match timeout(self.handshake_time_max, acceptor.accept(stream)).await {
             Ok(Ok(stream)) => Some(Either::Right(Either::Left(Box::new(stream)))),
@@ -78,6 +84,21 @@ impl Tls {
             }
         }
     }
+}
+
+/// The method of a request begins with a capital letter, and no TLS record does.
+async fn is_plain_http(stream: &TcpStream) -> bool {
+    let mut first_byte = [0];
+    stream.peek(&mut first_byte).await.is_ok() && first_byte[0].is_ascii_uppercase()
+}
+
+/// Explains the mistake, because the client could not read a TLS alert.
+async fn refuse_plain_http(mut stream: TcpStream) -> io::Result<()> {
+    stream.write_all(b"HTTP/1.0 400 Bad Request\r\n\r\nThis port needs HTTPS, not HTTP.").await?;
+    stream.shutdown().await?;
+    // Closing a socket with unread bytes resets the connection, which can discard the answer.
+    tokio::io::copy(&mut stream, &mut tokio::io::sink()).await?;
+    Ok(())
 }
 
 /// A TCP connection, the same with TLS, or a unix socket.

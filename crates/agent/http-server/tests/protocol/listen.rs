@@ -65,8 +65,8 @@ async fn bytes_came_resolves_when_bytes_arrive() {
     check_bytes_came(client, Either::Right(Either::Right(accepted))).await;
 }
 
-#[tokio::test]
-async fn a_request_in_the_last_packet_of_the_handshake_is_served() {
+/// A listener's settings with a new certificate, and that certificate.
+fn self_signed_tls() -> (Tls, CertificateDer<'static>) {
     let CertifiedKey { cert, signing_key } =
         generate_simple_self_signed(vec!["localhost".to_owned()]).unwrap();
     let provider = Arc::new(rustls::crypto::ring::default_provider());
@@ -74,11 +74,33 @@ async fn a_request_in_the_last_packet_of_the_handshake_is_served() {
     let config = config.with_safe_default_protocol_versions().unwrap().with_no_client_auth();
     let key = PrivatePkcs8KeyDer::from(signing_key.serialize_der());
     let config = config.with_single_cert(vec![cert.der().clone()], key.into()).unwrap();
-    let (_keep, config) = watch::channel(Arc::new(config));
-    let tls = Tls { config, handshake_time_max: Duration::from_secs(60) };
+    let (_, config) = watch::channel(Arc::new(config));
+    (Tls { config, handshake_time_max: Duration::from_secs(60) }, cert.der().clone())
+}
+
+#[tokio::test]
+async fn plain_http_to_a_port_with_tls_gets_an_explanation() {
+    let (tls, _) = self_signed_tls();
+    let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let mut client = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
+    let (stream, _) = listener.accept().await.unwrap();
+    let ask = async move {
+        client.write_all(b"GET /v1/kv/key HTTP/1.1\r\nHost: localhost\r\n\r\n").await.unwrap();
+        let mut answer = String::new();
+        client.read_to_string(&mut answer).await.unwrap();
+        answer
+    };
+    let serve = tls.open(Either::Left(stream), Duration::from_secs(60));
+    let (answer, opened) = tokio::join!(ask, serve);
+    assert!(answer.starts_with("HTTP/1.0 400 ") && answer.contains("needs HTTPS"), "{answer}");
+    assert!(opened.is_none());
+}
+
+#[tokio::test]
+async fn a_request_in_the_last_packet_of_the_handshake_is_served() {
+    let (tls, root) = self_signed_tls();
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     let to = listener.local_addr().unwrap();
-    let root = cert.der().clone();
     let client = tokio::task::spawn_blocking(move || early_client(to, root));
     let (stream, _) = listener.accept().await.unwrap();
     let opened = tls.open(Either::Left(stream), Duration::from_secs(60)).await;

@@ -37,8 +37,10 @@ async fn each_name_gets_its_certificate_and_a_session_outlasts_a_reload() {
     }
     let unknown = shake(&client, address, "c.test").await.unwrap_err().to_string();
     assert!(unknown.contains(r#"only valid for DnsName("a.test")"#), "{unknown}");
-    let stream = shake(&with_protocol(&client, "h2"), address, "a.test").await.unwrap();
-    assert_eq!(stream.get_ref().1.alpn_protocol(), Some(&b"h2"[..]));
+    for protocol in ["h2", "http/1.0"] {
+        let stream = shake(&with_protocol(&client, protocol), address, "a.test").await.unwrap();
+        assert_eq!(stream.get_ref().1.alpn_protocol(), Some(protocol.as_bytes()));
+    }
 }
 
 #[tokio::test]
