@@ -92,7 +92,7 @@ impl Sites {
                 public.add_to(tls);
             }
             if let Some(tls) = tls.as_mut().filter(|_| site.offers_http2(role)) {
-                tls.alpn_protocols = vec![b"h2".to_vec(), b"http/1.1".to_vec()];
+                tls.alpn_protocols = tribune_balancer::proxy::http_protocols();
             }
             Arc::new(Site {
                 service: site.service.clone(),

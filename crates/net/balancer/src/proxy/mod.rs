@@ -54,7 +54,7 @@ pub use self::rules::Rules;
 pub use self::services::{Instances, random};
 use self::socket::Socket;
 use self::task::spawn_boxed;
-pub use self::tls::TlsConfigs;
+pub use self::tls::{TlsConfigs, http_protocols};
 use crate::settings::Protocol;
 
 /// A running load balancer. It ends when this is dropped, after its requests or `drain_timeout`.

@@ -32,11 +32,17 @@ pub(super) type ClientStream = Either<Socket, Box<server::TlsStream<Socket>>>;
 /// The connection to an instance.
 pub(super) type InstanceStream = Either<Socket, Box<client::TlsStream<Socket>>>;
 
+/// The ALPN names of all versions of HTTP that a proxy serves, the preferred one first. A client
+/// that offers none of them fails its handshake.
+pub fn http_protocols() -> Vec<Vec<u8>> {
+    vec![HTTP2.to_vec(), HTTP1.to_vec(), b"http/1.0".to_vec()]
+}
+
 /// Accepts TLS connections of clients.
 pub(super) fn acceptor(config: &ServerConfig, protocol: Protocol) -> TlsAcceptor {
     let mut config = config.clone();
     config.alpn_protocols = match protocol {
-        Protocol::Http => vec![HTTP2.to_vec(), HTTP1.to_vec()],
+        Protocol::Http => http_protocols(),
         Protocol::Tcp => Vec::new(),
     };
     Arc::new(config).into()

@@ -124,7 +124,7 @@ impl Template {
         config.cert_resolver = store.clone();
         resumption.enable(&mut config);
         let tcp = Arc::new(config.clone());
-        config.alpn_protocols = vec![b"h2".to_vec(), b"http/1.1".to_vec(), b"http/1.0".to_vec()];
+        config.alpn_protocols = tribune_balancer::proxy::http_protocols();
         Configs { http: config.into(), tcp, resumption }
     }
 }
