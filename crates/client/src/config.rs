@@ -259,9 +259,7 @@ impl Endpoint {
         };
         let (authority, path) = rest.split_once('/').unwrap_or((rest, ""));
         if authority.contains('@') {
-            // The error leaves out the address, to keep the password out of logs.
-            let why = "the address contains a user name: put USER:PASSWORD into CONSUL_HTTP_AUTH";
-            return Err(Error::Invalid(why.to_owned()));
+            return Err(bad_address(address));
         }
         if let Some(meant) = with_brackets(authority) {
             let advice = format!("write an IPv6 address with a port as {meant}");
@@ -334,6 +332,12 @@ fn with_brackets(authority: &str) -> Option<String> {
 }
 
 fn bad_address(address: &str) -> Error {
+    if address.contains('@') {
+        // The error leaves out this address, to keep the password out of logs.
+        let why = "the address must not contain a user name or password: \
+                   set CONSUL_HTTP_AUTH=USER:PASSWORD instead";
+        return Error::Invalid(why.to_owned());
+    }
     Error::Invalid(format!("{address:?} is not the address of an agent"))
 }
 
@@ -372,7 +376,7 @@ mod tests {
 
     #[test]
     fn a_password_in_the_address_is_refused_and_not_repeated() {
-        for address in ["http://me:secret@localhost:8500", "me:secret@localhost"] {
+        for address in ["http://me:secret@localhost:8500", "me:secret/1@localhost"] {
             let error = Endpoint::parse(address, false).unwrap_err().to_string();
             assert!(error.contains("CONSUL_HTTP_AUTH") && !error.contains("secret"), "{error}");
         }
