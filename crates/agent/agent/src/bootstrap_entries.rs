@@ -109,7 +109,12 @@ pub fn warnings(config: &RuntimeConfig) -> Vec<String> {
 fn not_written(why: &dyn Display) -> String {
     let why = why.to_string();
     let lines: Vec<&str> = why.lines().map(str::trim).filter(|line| !line.is_empty()).collect();
-    format!("it would not be written: {}", lines.join(" "))
+    match lines.split_first() {
+        Some((heading, items)) if !items.is_empty() => {
+            format!("it would not be written: {heading} {}", items.join("; "))
+        }
+        _ => format!("it would not be written: {why}"),
+    }
 }
 
 /// What stands in for invalid intentions, which may have been meant to deny.

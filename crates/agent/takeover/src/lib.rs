@@ -23,6 +23,7 @@ use std::path::{Path, PathBuf};
 
 use tribune_agent_core::RestoreError;
 use tribune_config::RuntimeConfig;
+use tribune_config::error::error_list;
 use tribune_server::{CONSUL_CLIENT_FILES, CONSUL_SERVER_FILES, DataDir, IDENTITY_FILE};
 use tribune_storage::DiskError;
 
@@ -49,7 +50,7 @@ pub enum TakeoverError {
     )]
     Running { dir: PathBuf, address: SocketAddr },
     /// Each item names a file, its fault and the remedy.
-    #[error("cannot take over the files of Consul's agent:\n  {}", .0.join("\n  "))]
+    #[error("cannot take over the files of Consul's agent: {}", error_list(.0))]
     Unusable(Vec<String>),
     #[error("{0:?} is damaged: restore it from a copy, or delete it to {1}")]
     OwnFile(PathBuf, &'static str),

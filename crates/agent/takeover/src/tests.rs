@@ -268,6 +268,7 @@ fn each_damaged_file_is_named_and_nothing_is_imported() {
     }
     let error = node.import().unwrap_err();
     assert!(damaged.iter().all(|name| error.contains(name)), "{error}");
+    assert!(error.contains("agent: 5 errors occurred:\n\t* "), "{error}");
     assert!(!error.contains("sample-"), "{error}");
     assert!(!node.path("tribune/registrations").exists());
     for (name, text) in &originals {

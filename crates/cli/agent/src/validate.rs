@@ -39,7 +39,7 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     let loaded = validate(&args, &Machine)
         .map_err(|errors| Failure::multiline(format!("Config validation failed: {errors}")))?;
     let of_start = tribune_agent::preflight(&loaded.config)
-        .map_err(|why| Failure::text(format!("Config validation failed: {why}")))?;
+        .map_err(|why| Failure::of_error("Config validation failed", &why))?;
     for warning in loaded.warnings.iter().chain(&of_start) {
         console.error(warning);
     }

@@ -4,16 +4,19 @@ use tribune_api::visible;
 
 const LIST_START: &str = " occurred:\n\t* ";
 const ITEM_START: &str = "\n\t* ";
-const MISTAKES_START: &str = "decoding failed due to the following error(s):\n\n";
-/// Each mistake begins with the name of its field, in quotes.
-const MISTAKE_START: &str = "\n'";
+const FIELD_LIST_HEADING: &str = "decoding failed due to the following error(s):\n\n";
+/// Each item in a list of fields begins with the name of its field, in quotes.
+const FIELD_START: &str = "\n'";
 const STATUS_START: &str = "Unexpected response code: ";
 /// The words that an agent puts before a list of errors.
-const LIST_INTRODUCTIONS: [&str; 3] = [
+const LIST_INTRODUCTIONS: [&str; 4] = [
     "Request decoding failed: ",
     "Validation failed: ",
     "error configuring provider: error decoding config: ",
+    "cannot take over the files of Consul's agent: ",
 ];
+/// The first words of the line that an agent may put after a list of errors about gossip keys.
+const LIST_CONCLUSIONS: [&str; 2] = ["Nothing was changed.", "The change was made in "];
 
 /// Puts an error or a warning on one line, so that text quoted in it cannot forge another.
 /// Unlike [`visible::line`], which is for values, it drops the line breaks at the end.
@@ -21,20 +24,20 @@ pub fn escape_message(text: &str) -> String {
     visible::line(text.trim_end_matches('\n')).into_owned()
 }
 
-/// Escapes the text of an error. If the error is itself a list in one of Consul's two forms, each
-/// item keeps its line, because scripts see that form. A list that the error only quotes does not.
+/// Escapes the text of an error. If the error is itself a counted list of errors or a list of
+/// undecodable fields, each item keeps its line, because scripts expect that. A list that the error
+/// only quotes is put on one line.
 ///
 /// Source: transcripts/cli/event.txt and transcripts/connect/ca.txt.
 pub fn error_lines(error: &str) -> String {
     let error = error.trim_end_matches('\n');
-    as_error_list(error).or_else(|| as_mistake_list(error)).unwrap_or_else(|| escape_message(error))
+    as_counted_list(error).or_else(|| as_field_list(error)).unwrap_or_else(|| escape_message(error))
 }
 
 /// Escapes a list that begins with a count, such as `2 errors occurred:`.
-fn as_error_list(error: &str) -> Option<String> {
+fn as_counted_list(error: &str) -> Option<String> {
     let (head, list) = error.split_once(LIST_START)?;
-    // The body of a response stands in brackets, and may end with a line break.
-    let (list, end) = list.strip_suffix("\n)").map_or((list, ""), |list| (list, "\n)"));
+    let (list, end) = split_off_last_line(list);
     let items: Vec<_> = list.split(ITEM_START).map(visible::line).collect();
     if items.len() > announced_count(head)? {
         return None;
@@ -42,14 +45,27 @@ fn as_error_list(error: &str) -> Option<String> {
     Some(format!("{head}{LIST_START}{}{end}", items.join(ITEM_START)))
 }
 
+/// Separates the items of a counted list from the line after them, if there is one. That line is
+/// returned escaped, and with its line break.
+fn split_off_last_line(list: &str) -> (&str, String) {
+    if let Some((items, line)) = list.rsplit_once('\n') {
+        // The body of a response stands in brackets, and may end with a line break.
+        let is_bracket = line == ")";
+        if is_bracket || LIST_CONCLUSIONS.iter().any(|start| line.starts_with(start)) {
+            return (items, format!("\n{}", visible::line(line)));
+        }
+    }
+    (list, String::new())
+}
+
 /// Escapes a list of the fields that could not be decoded.
-fn as_mistake_list(error: &str) -> Option<String> {
-    let (head, list) = error.split_once(MISTAKES_START)?;
+fn as_field_list(error: &str) -> Option<String> {
+    let (head, list) = error.split_once(FIELD_LIST_HEADING)?;
     if !without_introduction(head)?.is_empty() {
         return None;
     }
-    let items: Vec<_> = list.split(MISTAKE_START).map(visible::line).collect();
-    Some(format!("{head}{MISTAKES_START}{}", items.join(MISTAKE_START)))
+    let items: Vec<_> = list.split(FIELD_START).map(visible::line).collect();
+    Some(format!("{head}{FIELD_LIST_HEADING}{}", items.join(FIELD_START)))
 }
 
 /// The number in a head such as `2 errors`. Returns `None` if the head contains any other text.

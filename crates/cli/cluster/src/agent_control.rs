@@ -91,7 +91,7 @@ fn join(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
         let join = if flags.bool("wan") { join.option("wan", 1) } else { join };
         match console.wait(join, &format!("Error joining address '{address}'")) {
             Ok(()) => joined += 1,
-            Err(failure) => console.error(&failure.text.unwrap_or_default()),
+            Err(failure) => console.error_lines(&failure.text.unwrap_or_default()),
         }
     }
     if joined == 0 {

@@ -1,11 +1,12 @@
 //! `config`: writes, reads, lists and deletes configuration entries. Source: recording cli/config.
 
 use serde::Deserialize;
+use tribune_api::visible;
 use tribune_cli_base::output::indented;
 use tribune_cli_base::{Command, Console, Failure, Flag, Parsed, Run, WordRule};
 use tribune_config::{hcl, json};
 use tribune_mesh_model::codec::{self, Opaque};
-use tribune_mesh_model::entry::Entry;
+use tribune_mesh_model::entry::{DecodeError, Entry};
 use tribune_mesh_rules::warnings;
 
 use super::{Agent, failed, read_text};
@@ -105,7 +106,18 @@ fn load(console: &mut Console, path: &str) -> Result<Entry, Failure> {
         format!("{UNDECODABLE}: At {}:{}: {}", why.position.line, why.position.column, why.message)
     });
     Entry::decode(&parsed.map_err(failed(UNDECODABLE))?.to_json_with_blocks())
+        .map_err(with_escaped_fields)
         .map_err(failed(UNDECODABLE))
+}
+
+/// Each undecodable field is printed on a line of its own, so its name must not add another.
+fn with_escaped_fields(mut error: DecodeError) -> DecodeError {
+    if let DecodeError::Mistakes(mistakes) = &mut error {
+        for mistake in mistakes {
+            mistake.path = visible::line(&mistake.path).into_owned();
+        }
+    }
+    error
 }
 
 fn cas(flags: &Parsed) -> Result<Option<String>, Failure> {

@@ -130,7 +130,7 @@ fn report_reload(console: &mut Console, what: &str, outcome: Result<(), Failure>
         Ok(()) => tracing::info!("the load balancer has reloaded its {what}"),
         Err(error) => {
             tracing::error!(error, "the load balancer cannot reload, and keeps its old {what}");
-            console.error(&format!("Keeping the old {what}: {error}"));
+            console.error_lines(&format!("Keeping the old {what}: {error}"));
         }
     }
 }

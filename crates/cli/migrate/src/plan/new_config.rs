@@ -9,6 +9,7 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 
 use serde_json::{Value as Json, json};
+use tribune_api::visible;
 use tribune_cli_base::Failure;
 use tribune_cli_base::output::indented;
 use tribune_config::table::{Guard, Row};
@@ -19,8 +20,8 @@ use super::findings::Finding;
 use super::old_config::OldConfig;
 use super::survey::{NewToken, Survey};
 use crate::directory::Directory;
+use crate::listed;
 use crate::security::SecuritySettings;
-use crate::{failed, listed};
 
 /// Keys, and beginnings of keys, that the new servers get other values for.
 const REPLACED: &[&str] = &[
@@ -221,9 +222,12 @@ pub(super) fn write(
     files.iter().try_for_each(|(name, content)| directory.write(name, content.as_bytes()))?;
     for name in files.keys().filter(|name| name.ends_with(".json")) {
         let args = AgentArgs { config_paths: vec![path(name)], ..AgentArgs::default() };
-        let invalid =
-            format!("Tribune does not accept all of Consul's settings. Edit {}", path(name));
-        tribune_config::validate(&args, &Machine).map_err(failed(invalid))?;
+        if let Err(errors) = tribune_config::validate(&args, &Machine) {
+            return Err(Failure::multiline(format!(
+                "Tribune does not accept all of Consul's settings. Edit {}: {errors}",
+                visible::line(&path(name))
+            )));
+        }
     }
     Ok(files.keys().map(|name| path(name)).collect())
 }
@@ -285,5 +289,17 @@ mod tests {
         let files = written("another");
         assert!(!files["t1.json"].contains(SECRET) && files["t1.json"].contains("t1.token"));
         assert!(files["t1.token"].contains(SECRET));
+    }
+
+    #[test]
+    fn settings_that_are_not_accepted_are_listed_on_lines_of_their_own() {
+        let temporary = tempfile::tempdir().unwrap();
+        let words = [format!("-dir={}", temporary.path().display())];
+        let flags = tribune_cli_base::flags::parse(&crate::plan::COMMAND.all_flags(), &words);
+        let directory = Directory::open(&flags.unwrap()).unwrap();
+        let settings = json!({ "data_dir": "data", "unknown": 1 }).to_string();
+        let files = BTreeMap::from([("server.json".to_owned(), settings)]);
+        let error = write(&directory, &files, false).unwrap_err().text.unwrap();
+        assert!(error.contains("\n\t* invalid config key unknown"), "{error}");
     }
 }

@@ -5,6 +5,8 @@ use tribune_cli_base::decode::answer;
 use tribune_cli_base::message::{error_lines, escape_message};
 use tribune_cli_base::output::{columns, indented, table};
 
+use super::{check_refused, run};
+
 #[test]
 fn an_answer_is_decoded_and_an_error_has_no_position() {
     assert_eq!(answer::<Vec<String>>(&json!(["dc1"])).unwrap(), ["dc1"]);
@@ -43,6 +45,8 @@ fn only_an_error_that_is_itself_a_list_has_a_line_for_each_item() {
     for (error, line_count) in [
         ("2 errors occurred:\n\t* a\nb\n\t* c\n", 3),
         ("Unexpected response code: 400 (Validation failed: 1 error occurred:\n\t* a\n)", 3),
+        ("Unexpected response code: 500 (1 errors occurred:\n\t* a\nNothing was changed.)", 3),
+        ("cannot take over the files of Consul's agent: 2 errors occurred:\n\t* a\n\t* b", 3),
         ("no service named 1 error occurred:\n\t* forged", 1),
         ("Unexpected response code: 404 (no check 1 error occurred:\n\t* forged)", 1),
         ("1 error occurred:\n\t* no service named a\n\t* forged", 1),
@@ -54,11 +58,11 @@ fn only_an_error_that_is_itself_a_list_has_a_line_for_each_item() {
 #[test]
 fn a_list_of_undecodable_fields_has_a_line_for_each_field() {
     let heading = "decoding failed due to the following error(s):\n\n";
-    let of_the_ca =
+    let ca_error_prefix =
         "Unexpected response code: 500 (error configuring provider: error decoding config: ";
     for unchanged in [
         format!("{heading}'Name' expected type 'string'\n'Sources[0]' expected a map"),
-        format!("{of_the_ca}{heading}'LeafCertTTL' time: invalid duration)"),
+        format!("{ca_error_prefix}{heading}'LeafCertTTL' time: invalid duration)"),
     ] {
         assert_eq!(error_lines(&unchanged), unchanged);
     }
@@ -66,4 +70,23 @@ fn a_list_of_undecodable_fields_has_a_line_for_each_field() {
     assert_eq!(line_break_in_a_name, format!("{heading}'Meta[a\\nb]' expected a map"));
     let only_quoted = error_lines(&format!("no service named {heading}'forged'"));
     assert_eq!(only_quoted.lines().count(), 1);
+}
+
+#[test]
+fn config_write_prints_one_line_for_each_undecodable_field() {
+    let folder = crate::temp_dir();
+    let file = folder.path().join("entry.json");
+    let meta = json!({ "a\n'forged": { "b": 1 } });
+    let entry = json!({ "Kind": "service-defaults", "Name": "web", "Protocol": {}, "Meta": meta });
+    std::fs::write(&file, entry.to_string()).unwrap();
+    let (code, _, errors) = run(&format!("config write {}", file.display()));
+    let fields: Vec<&str> = errors.lines().skip(2).collect();
+    assert_eq!((code, fields.len()), (1, 2), "{errors}");
+    assert!(fields.iter().any(|field| field.starts_with(r"'Meta[a\n'forged]'")), "{errors}");
+}
+
+#[test]
+fn a_mistake_in_a_regular_expression_is_named_on_one_line() {
+    let expected = "Failed to compile status regexp: unclosed group";
+    check_refused("members -status=(alive", 1, expected);
 }

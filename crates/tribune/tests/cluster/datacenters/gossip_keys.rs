@@ -13,7 +13,7 @@ fn assert_refused(sites: &PlainSites, east: &Agent, words: &str, cause: &str) {
     };
     let before = keys();
     let error = sites.command(east, "keyring", words).expect_err("a refusal");
-    [cause, "Nothing was changed", "remove-datacenter"]
+    [cause, "\nNothing was changed", "remove-datacenter"]
         .iter()
         .for_each(|it| assert_has(&error, it));
     assert_eq!(keys(), before);
