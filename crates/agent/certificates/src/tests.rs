@@ -72,7 +72,7 @@ fn a_certificate_with_its_key_is_served_until_it_ends() {
     assert_eq!(expiry::of_files(&config)[0].info.not_after_s, 2_214_086_400);
 }
 
-/// A client that offers only protocols that the server lacks fails its handshake.
+/// Without `http/1.0` in the list, a client that offers only that would fail its handshake.
 #[test]
 fn clients_may_offer_either_version_of_http_1() {
     let files = Files::new("protocols");

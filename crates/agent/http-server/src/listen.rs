@@ -92,7 +92,7 @@ async fn is_plain_http(stream: &TcpStream) -> bool {
     stream.peek(&mut first_byte).await.is_ok() && first_byte[0].is_ascii_uppercase()
 }
 
-/// Explains the mistake, because the client could not read a TLS alert.
+/// Answers in plain HTTP, because this client would not understand a TLS alert.
 async fn refuse_plain_http(mut stream: TcpStream) -> io::Result<()> {
     stream.write_all(b"HTTP/1.0 400 Bad Request\r\n\r\nThis port needs HTTPS, not HTTP.").await?;
     stream.shutdown().await?;

@@ -9,8 +9,8 @@ use std::ops::Range;
 
 use tribune_os::net::sockets::listen_at;
 
-/// The ports that are divided into blocks. The system gives none of them to a program that asks for
-/// any free port: by default, Linux and macOS pick those from 32768 upwards.
+/// The ports to divide into blocks. They lie below 32768, where Linux and macOS by default never
+/// assign a port automatically.
 const PORTS: Range<u16> = 12_700..14_700;
 /// The demo, which needs the most ports, takes about half of a block.
 const BLOCK_SIZE: u16 = 40;

@@ -66,8 +66,9 @@ impl TerminalLoan {
         // In a pipeline, a pager may need the terminal. The program then gets it on first use.
         let job = Job { group, groups: groups.clone(), wants_terminal: io::stdout().is_terminal() };
         job.lend_terminal();
-        // A member that has already tried to read the terminal is stopped. SIGCONT also cancels a
-        // Ctrl-Z, so it must follow at once: `resume` would first read the process table.
+        // Continue any member that stopped because it read the terminal too early. SIGCONT would
+        // also undo a Ctrl-Z typed since the loan, so it must follow at once. `resume` is too slow
+        // for that, because it reads the process table first.
         let _ = kill_process_group(group, Signal::CONT);
         TerminalLoan { group, follower: spawn_boxed(job.follow(signals)), _ignored }
     }

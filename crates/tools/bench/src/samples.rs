@@ -3,6 +3,7 @@
 //! Frequent timers cost the same in every second, so their share is subtracted from each batch of
 //! operations. Jobs that run every few seconds fall into only some samples, and can only add to
 //! them. The cheapest batch and the quietest idle period are therefore the ones to use.
+//! The result also leaves out work that operations cause only now and then, such as a snapshot.
 
 use crate::recorded_counts::Counts;
 
