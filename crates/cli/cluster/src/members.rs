@@ -50,11 +50,7 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     if let Some(why) = refused(pattern) {
         return Err(refuse(why));
     }
-    let pattern = Regex::new(pattern).map_err(|error| {
-        // The lines before the reason repeat the pattern, and mark the place.
-        let text = error.to_string();
-        refuse(text.rsplit_once("\nerror: ").map_or(&*text, |(_, reason)| reason).to_owned())
-    })?;
+    let pattern = Regex::new(pattern).map_err(|error| refuse(error.to_string()))?;
     let client = console.client(flags)?;
     let read = client.agent().members();
     let read = if flags.bool("wan") { read.option("wan", 1) } else { read };

@@ -5,7 +5,7 @@ use tribune_cli_base::decode::answer;
 use tribune_cli_base::message::{error_lines, escape_message};
 use tribune_cli_base::output::{columns, indented, table};
 
-use super::{check_refused, run};
+use super::run;
 
 #[test]
 fn an_answer_is_decoded_and_an_error_has_no_position() {
@@ -83,10 +83,4 @@ fn config_write_prints_one_line_for_each_undecodable_field() {
     let fields: Vec<&str> = errors.lines().skip(2).collect();
     assert_eq!((code, fields.len()), (1, 2), "{errors}");
     assert!(fields.iter().any(|field| field.starts_with(r"'Meta[a\n'forged]'")), "{errors}");
-}
-
-#[test]
-fn a_mistake_in_a_regular_expression_is_named_on_one_line() {
-    let expected = "Failed to compile status regexp: unclosed group";
-    check_refused("members -status=(alive", 1, expected);
 }
