@@ -70,8 +70,7 @@ const LATE_FIRST_RUNS: &str = r#"-hcl=check_first_run_delay = "1m""#;
 /// The recordings ended before the agent had written its own coordinate.
 const LATE_COORDINATE: &str = r#"-hcl=sync_coordinate_interval_min = "1h""#;
 
-/// A new server adds a tag, and then repairs its own node in the catalog. That changes nothing that
-/// one could wait for, unless random requests have overwritten the node by then.
+/// The time in which a server changes its tags and compares its node. It gives no sign of that.
 const OWN_NODE_SETTLES_AFTER: Duration = Duration::from_secs(1);
 
 /// A new agent. Its folder has its log, the program under the name `consul`, and `work`: the
@@ -109,7 +108,7 @@ impl Player {
         // writes at all.
         let _ = agent.put("/v1/kv/none?cas=1", "");
         if transcript.name.starts_with("random/catalog") {
-            thread::sleep(OWN_NODE_SETTLES_AFTER);
+            settle_own_node(&agent)?;
         }
         if transcript.exchanges.iter().any(reads_shape_of_metrics) {
             wait_for_timed_request(&agent)?;
@@ -118,6 +117,15 @@ impl Player {
         let client = Client { http, dns, program: consul, folder };
         Ok(Self { agent, ports: command.ports, client })
     }
+}
+
+/// A server repairs its own node in the catalog whenever its tags change, which would undo the
+/// random requests that overwrite this node. The last such change follows the first data of a user,
+/// so a key is written to cause it before the recording begins.
+fn settle_own_node(agent: &Agent) -> Result<()> {
+    agent.put("/v1/kv/first-data", "")?;
+    thread::sleep(OWN_NODE_SETTLES_AFTER);
+    Ok(())
 }
 
 fn stops_agent(exchange: &Exchange) -> bool {
