@@ -61,12 +61,11 @@ impl Tls {
     /// The connection with TLS; None if the handshake fails. `idle_time_max` limits the time before
     /// the first byte.
     pub async fn open(&self, socket: Socket, idle_time_max: Duration) -> Option<Socket> {
-        if timeout(idle_time_max, socket.bytes_came()).await != Ok(true) {
-            return None;
-        }
         let Either::Left(stream) = socket else { return None };
+        let first_byte = timeout(idle_time_max, peek_byte(&stream)).await.ok()??;
         let client = stream.peer_addr().ok().map(tribune_os::net::sockets::canonical);
-        if is_plain_http(&stream).await {
+        // The method of a request begins with a capital letter, and no TLS record does.
+        if first_byte.is_ascii_uppercase() {
             debug!(?client, "a client sent plain HTTP to a port with TLS");
             let _ = timeout(LINGER_TIME_MAX, refuse_plain_http(stream)).await;
             return None;
@@ -86,12 +85,6 @@ impl Tls {
     }
 }
 
-/// The method of a request begins with a capital letter, and no TLS record does.
-async fn is_plain_http(stream: &TcpStream) -> bool {
-    let mut first_byte = [0];
-    stream.peek(&mut first_byte).await.is_ok() && first_byte[0].is_ascii_uppercase()
-}
-
 /// Answers in plain HTTP, because this client would not understand a TLS alert.
 async fn refuse_plain_http(mut stream: TcpStream) -> io::Result<()> {
     stream.write_all(b"HTTP/1.0 400 Bad Request\r\n\r\nThis port needs HTTPS, not HTTP.").await?;
@@ -107,7 +100,7 @@ pub type Socket = Either<TcpStream, Either<Box<TlsStream<TcpStream>>, UnixStream
 impl Stream for Socket {
     async fn bytes_came(&self) -> bool {
         match self {
-            Either::Left(stream) => tcp_bytes_came(stream).await,
+            Either::Left(stream) => peek_byte(stream).await.is_some(),
             Either::Right(Either::Left(stream)) => {
                 let (socket, tls) = stream.get_ref();
                 // Bytes that arrived with the end of the handshake are already decrypted. The
@@ -115,7 +108,7 @@ impl Stream for Socket {
                 if !tls.wants_read() {
                     return true;
                 }
-                tcp_bytes_came(socket).await
+                peek_byte(socket).await.is_some()
             }
             Either::Right(Either::Right(stream)) => {
                 let peek = || SockRef::from(stream).peek(&mut [MaybeUninit::uninit()]);
@@ -126,7 +119,10 @@ impl Stream for Socket {
     }
 }
 
-/// Peeks, because tokio reports a new socket as readable until the first attempt to read.
-async fn tcp_bytes_came(stream: &TcpStream) -> bool {
-    stream.peek(&mut [0]).await.is_ok_and(|bytes| bytes > 0)
+/// Waits for the next byte, and leaves it in the socket. Returns `None` if the stream has ended.
+/// Waiting for readiness would not do: tokio reports a new socket as readable until the first read.
+async fn peek_byte(stream: &TcpStream) -> Option<u8> {
+    let mut byte = [0];
+    let length = stream.peek(&mut byte).await.ok()?;
+    (length > 0).then_some(byte[0])
 }
