@@ -13,16 +13,21 @@ trap 'rm "$results/running"; kill $(jobs -p) $(cat "$results"/*.pid) 2>/dev/null
     tail -v "$results"/*.log; exit 130' HUP INT TERM
 
 declared=()
-declare -A budgets commands needs afters notes chosen
+declare -A budgets limits commands needs afters notes chosen
 
 # Declares a part. It starts when those that it `--needs` have passed, and when those that it comes
 # `--after` have ended, if they run at all. Both must be declared before it.
-part() { # name, budget in minutes, [--needs 'names'], [--after 'names'], command...
-    local name=$1 other
+#
+# A part is stopped ten minutes after three times its budget. An `--idle` part runs only while a
+# processor is free. Its time then depends on the other parts, so only the total limit stops it.
+part() { # name, budget in minutes, [--idle], [--needs 'names'], [--after 'names'], command...
+    local name=$1 other priority=()
     [ ! -v "commands[$name]" ] || { echo "two parts are named $name"; exit 2; }
     [[ $2 =~ ^[1-9][0-9]*$ ]] || { echo "the budget of $name must be a number of minutes"; exit 2; }
     budgets[$name]=$(($2 * 60)) needs[$name]='' afters[$name]=''
+    limits[$name]=$((budgets[$name] * 3 + 600))
     shift 2
+    [ "$1" != --idle ] || { limits[$name]=$limit_s; priority=(chrt --idle 0); shift; }
     [ "$1" != --needs ] || { needs[$name]=$2; shift 2; }
     [ "$1" != --after ] || { afters[$name]=$2; shift 2; }
     for other in ${needs[$name]} ${afters[$name]}; do
@@ -30,6 +35,7 @@ part() { # name, budget in minutes, [--needs 'names'], [--after 'names'], comman
         # The order also holds if the parts in between are not chosen.
         afters[$name]+=" ${needs[$other]} ${afters[$other]}"
     done
+    set -- "${priority[@]}" "$@"
     commands[$name]=${*@Q}
     declared+=("$name")
 }
@@ -93,15 +99,14 @@ await_turn() { # name
     [ "$(left "$run_began" "$(date +%s)" "$limit_s")" != 0 ] || echo "the total limit is reached"
 }
 
-# Runs a part, and prints its output in one piece when it ends. It is stopped ten minutes after three
-# times its budget.
+# Runs a part, and prints its output in one piece when it ends.
 run_part() { # name
     local name=$1 budget=${budgets[$1]} file=$results/$1 obstacle started seconds code=124 took user=0 system=0
     obstacle=$(await_turn "$name")
     [ -e "$results/running" ] || return
     started=$(date +%s)
     seconds=$(left "$run_began" "$started" "$limit_s")
-    seconds=$((seconds < budget * 3 + 600 ? seconds : budget * 3 + 600))
+    seconds=$((seconds < limits[$name] ? seconds : limits[$name]))
     if [ -n "$obstacle" ]; then
         echo "##### $name: not started, $obstacle" >"$file.log"
     else

@@ -106,6 +106,17 @@ fn a_part_is_limited_to_the_remaining_time() {
 
 #[test]
 #[cfg_attr(tribune_portable, ignore = "needs bash 4 and GNU tools")]
+fn an_idle_part_is_limited_only_by_the_total_time() {
+    let nothing_has_elapsed = "left() { echo $3; }";
+    let part = "part patient 1 --idle sh -c 'chrt --pid $$'";
+    let (said, code) = bash(&format!("{nothing_has_elapsed}; {part}; run_parts"));
+    assert_eq!(code, Some(0), "{said}");
+    assert!(said.contains("(at most 5100 s)"), "{said}");
+    assert!(said.contains("SCHED_IDLE"), "{said}");
+}
+
+#[test]
+#[cfg_attr(tribune_portable, ignore = "needs bash 4 and GNU tools")]
 fn a_run_above_the_budget_prints_a_warning() {
     let (said, code) = bash("run_began=$(($(date +%s) - 2101)); part one 1 true; run_parts");
     assert_eq!(code, Some(0), "{said}");
