@@ -18,8 +18,8 @@ declare -A budgets limits commands needs afters notes chosen
 # Declares a part. It starts when those that it `--needs` have passed, and when those that it comes
 # `--after` have ended, if they run at all. Both must be declared before it.
 #
-# A part is stopped ten minutes after three times its budget. An `--idle` part runs only while a
-# processor is free. Its time then depends on the other parts, so only the total limit stops it.
+# A part is stopped after three times its budget plus ten minutes. An `--idle` part runs only while
+# a processor is free. Its time then depends on the other parts, so only the total limit stops it.
 part() { # name, budget in minutes, [--idle], [--needs 'names'], [--after 'names'], command...
     local name=$1 other priority=()
     [ ! -v "commands[$name]" ] || { echo "two parts are named $name"; exit 2; }
