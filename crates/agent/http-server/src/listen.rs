@@ -62,7 +62,9 @@ impl Tls {
     /// the first byte.
     pub async fn open(&self, socket: Socket, idle_time_max: Duration) -> Option<Socket> {
         let Either::Left(stream) = socket else { return None };
-        let first_byte = timeout(idle_time_max, peek_byte(&stream)).await.ok()??;
+        let Ok(Some(first_byte)) = timeout(idle_time_max, peek_byte(&stream)).await else {
+            return None;
+        };
         let client = stream.peer_addr().ok().map(tribune_os::net::sockets::canonical);
         // The method of a request begins with a capital letter, and no TLS record does.
         if first_byte.is_ascii_uppercase() {
