@@ -85,6 +85,11 @@ impl Failure {
     }
 }
 
+/// Returns a function for `map_err` that turns an error into the failure `context: error`.
+pub fn failed<E: Display>(context: impl Display) -> impl Fn(E) -> Failure {
+    move |error| Failure::of_error(&context.to_string(), &error.to_string().trim_end())
+}
+
 impl Command {
     /// A command that only has others below it.
     pub const PARENT: Command = Command {
@@ -149,4 +154,16 @@ fn agent_flags() -> Vec<Flag> {
         false => Flag::text(flag.name, flag.doc),
     };
     tribune_config::flags::flags().into_iter().map(of_row).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_list_of_errors_from_an_agent_keeps_its_lines() {
+        let list = "Unexpected response code: 500 (2 errors occurred:\n\t* first\n\t* second)";
+        let failure = failed("Error reading the keyring")(list);
+        assert_eq!(failure, Failure::multiline(format!("Error reading the keyring: {list}")));
+    }
 }

@@ -18,7 +18,7 @@ pub mod ports;
 pub mod signals;
 pub mod words;
 
-pub use self::command::{Command, Failure, Run};
+pub use self::command::{Command, Failure, Run, failed};
 pub use self::console::Console;
 pub use self::flags::{Flag, Parsed};
 pub use self::words::WordRule;

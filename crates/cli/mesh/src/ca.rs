@@ -2,10 +2,10 @@
 
 use tribune_api::schema::is_same_field;
 use tribune_cli_base::output::indented;
-use tribune_cli_base::{Command, Console, Failure, Flag, Parsed, Run, WordRule};
+use tribune_cli_base::{Command, Console, Failure, Flag, Parsed, Run, WordRule, failed};
 use tribune_mesh_ca::CaSettings;
 
-use super::{Agent, failed, read_text};
+use super::{Agent, read_text};
 
 const ROUTE: &str = "/v1/connect/ca/configuration";
 

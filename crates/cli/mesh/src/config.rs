@@ -3,13 +3,13 @@
 use serde::Deserialize;
 use tribune_api::visible;
 use tribune_cli_base::output::indented;
-use tribune_cli_base::{Command, Console, Failure, Flag, Parsed, Run, WordRule};
+use tribune_cli_base::{Command, Console, Failure, Flag, Parsed, Run, WordRule, failed};
 use tribune_config::{hcl, json};
 use tribune_mesh_model::codec::{self, Opaque};
 use tribune_mesh_model::entry::{DecodeError, Entry};
 use tribune_mesh_rules::warnings;
 
-use super::{Agent, failed, read_text};
+use super::{Agent, read_text};
 
 const ROUTE: &str = "/v1/config/";
 const KIND: Flag = Flag::text("kind", "The kind of entry, such as service-defaults.");

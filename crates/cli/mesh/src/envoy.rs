@@ -7,7 +7,7 @@ use std::os::unix::process::CommandExt as _;
 
 use serde::Deserialize;
 use tribune_api::service::NodeService;
-use tribune_cli_base::{Command, Console, Failure, Flag, Parsed, Run, WordRule, decode};
+use tribune_cli_base::{Command, Console, Failure, Flag, Parsed, Run, WordRule, decode, failed};
 use tribune_mesh_model::Registration;
 use tribune_mesh_model::settings::Findings;
 use tribune_os::process::pass_on;
@@ -15,7 +15,7 @@ use tribune_xds::bootstrap::{self, ProxyOptions};
 
 use super::agent::RequestError;
 use super::registration::{self, Wanted, find_proxy, gateway_kind};
-use super::{Agent, failed, link};
+use super::{Agent, link};
 
 const IGNORED: &str = "Accepted for compatibility; it has no effect.";
 

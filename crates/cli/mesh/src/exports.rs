@@ -4,7 +4,7 @@
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use tribune_cli_base::output::{FORMAT_FLAG, indented, table, wants_json};
-use tribune_cli_base::{Command, Console, Failure, Flag, Parsed, Run, WordRule};
+use tribune_cli_base::{Command, Console, Failure, Flag, Parsed, Run, WordRule, failed};
 use tribune_mesh_model::codec::{Keyword, Lenient, Opaque};
 use tribune_mesh_model::entry::{
     Action, ApiExport, Consumer, EntryKind, ExportedService, ExportedServices, IngressGateway,
@@ -12,8 +12,8 @@ use tribune_mesh_model::entry::{
 };
 use tribune_mesh_model::intention::ApiIntention;
 
+use super::Agent;
 use super::intention::EXACT;
-use super::{Agent, failed};
 
 pub const EXPOSE: Command = Command {
     name: "connect expose",

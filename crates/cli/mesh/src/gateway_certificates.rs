@@ -7,11 +7,9 @@ use tribune_acme::{CertificateFile, Cluster, FileReporter};
 use tribune_base::task::boxed;
 use tribune_cert_store::{CertificateStore, FilePair, Files};
 use tribune_certificates::expiry::{INGRESS_GATEWAY, warn_of_store};
-use tribune_cli_base::{Failure, Parsed};
+use tribune_cli_base::{Failure, Parsed, failed};
 use tribune_client::Client;
 use tribune_sidecar::PublicTls;
-
-use super::failed;
 
 pub(crate) struct GatewayCertificates {
     store: Arc<CertificateStore>,

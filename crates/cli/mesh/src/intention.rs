@@ -4,13 +4,13 @@ use std::collections::BTreeMap;
 
 use serde::Deserialize;
 use tribune_cli_base::output::table;
-use tribune_cli_base::{Command, Console, Failure, Flag, Parsed, Run, WordRule};
+use tribune_cli_base::{Command, Console, Failure, Flag, Parsed, Run, WordRule, failed};
 use tribune_mesh_model::codec::{self, Lenient};
 use tribune_mesh_model::entry::Action;
 use tribune_mesh_model::intention::ApiIntention;
 use tribune_ordering::CollectOrdered as _;
 
-use super::{Agent, failed, read_text};
+use super::{Agent, read_text};
 
 const ALL: &str = "/v1/connect/intentions";
 const BY_ID: &str = "/v1/connect/intentions/";

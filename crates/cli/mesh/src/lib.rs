@@ -16,7 +16,7 @@ pub mod suggest;
 pub mod why;
 pub mod xds;
 
-use tribune_cli_base::{Command, Console, Failure};
+use tribune_cli_base::{Command, Console};
 
 use self::agent::Agent;
 
@@ -25,11 +25,6 @@ pub const CONNECT: Command = Command {
     synopsis: "Runs proxies and manages the CA of the service mesh",
     ..Command::PARENT
 };
-
-/// Puts these words before an error.
-fn failed<E: std::fmt::Display>(what: &str) -> impl Fn(E) -> Failure {
-    move |error| Failure::of_error(what, &error.to_string().trim_end())
-}
 
 /// The text of a file, or of the standard input for `-`.
 fn read_text(console: &mut Console, path: &str) -> Result<String, String> {

@@ -4,11 +4,11 @@ use std::path::{Path, PathBuf};
 
 use serde::Deserialize;
 use tribune_api::address::host_and_port;
-use tribune_cli_base::{Console, Failure, Flag, Parsed};
+use tribune_cli_base::{Console, Failure, Flag, Parsed, failed};
 use tribune_client::tls::{self, Credentials};
 use tribune_xds::bootstrap::{AgentLink, LinkTls};
 
-use super::{Agent, failed};
+use super::Agent;
 
 pub(super) const ADDRESS: Flag = Flag::text(
     "grpc-addr",

@@ -6,7 +6,7 @@ use tribune_base::rlimit;
 use tribune_cli_base::console::runtime;
 use tribune_cli_base::log::install_log;
 use tribune_cli_base::signals::Ends;
-use tribune_cli_base::{Command, Console, Failure, Flag, Parsed, Run};
+use tribune_cli_base::{Command, Console, Failure, Flag, Parsed, Run, failed};
 use tribune_client::tls::Credentials;
 use tribune_client::{Config, Token};
 use tribune_request_log::{Sampling, TraceSettings};
@@ -16,7 +16,7 @@ use tribune_xds::bootstrap::{BootstrappedProxy, ForeignBootstrap};
 
 use super::gateway_certificates::GatewayCertificates;
 use super::registration::{self, Wanted, find_proxy};
-use super::{Agent, failed, read_text};
+use super::{Agent, read_text};
 
 pub const COMMAND: Command = Command {
     name: "connect proxy",

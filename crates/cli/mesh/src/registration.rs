@@ -7,12 +7,12 @@ use tribune_api::agent::{AgentService, CheckDefinition, ServiceDefinition};
 use tribune_api::duration::GoDuration;
 use tribune_api::proxy::{ConnectProxy, Upstream};
 use tribune_api::service::ServiceAddress;
-use tribune_cli_base::{Failure, Parsed};
+use tribune_cli_base::{Failure, Parsed, failed};
 use tribune_mesh_model::ProxyKind;
 use tribune_mesh_model::settings::{Binding, ProxyConfig};
 use tribune_ordering::CollectOrdered as _;
 
-use crate::{Agent, failed, link};
+use crate::{Agent, link};
 
 /// Makes the agent ask a server for the token's permissions, which may just have been repaired.
 pub(crate) const CURRENT_PERMISSIONS: (&str, &str) = ("consistent", "true");

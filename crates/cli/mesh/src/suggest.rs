@@ -5,14 +5,14 @@
 use std::collections::BTreeSet;
 
 use tribune_cli_base::output::shell_word;
-use tribune_cli_base::{Command, Console, Failure, Flag, Parsed, Run};
+use tribune_cli_base::{Command, Console, Failure, Flag, Parsed, Run, failed};
 use tribune_mesh_model::entry::Action;
 use tribune_mesh_model::intention::{ApiIntention, Verdict};
 use tribune_mesh_model::traffic::{Traffic, TrafficPair};
 use tribune_sorted::SortedMap;
 
+use super::Agent;
 use super::intention::EXACT;
-use super::{Agent, failed};
 
 pub const COMMAND: Command = Command {
     name: "intention suggest",

@@ -5,11 +5,11 @@ use std::path::Path;
 
 use serde_json::json;
 use tribune_cli_base::output::{FORMAT_FLAG, show, table, wants_json};
-use tribune_cli_base::{Command, Console, Failure, Flag, Parsed, Run};
+use tribune_cli_base::{Command, Console, Failure, Flag, Parsed, Run, failed};
 use tribune_mesh_model::stream::XdsClient;
 use tribune_xds::bootstrap::{self, DirectNode};
 
-use super::{Agent, failed, link};
+use super::{Agent, link};
 
 pub const COMMAND: Command = Command {
     name: "xds",

@@ -13,11 +13,9 @@ use serde::de::{DeserializeOwned, IgnoredAny};
 use serde_json::Value;
 use tokio::time::timeout;
 use tribune_api::operator::keys::KeyringChange;
-use tribune_cli_base::Failure;
+use tribune_cli_base::{Failure, failed};
 use tribune_client::{Client, Config, Error, raw};
 use tribune_ordering::Order as _;
-
-use crate::failed;
 
 /// For questions that an agent answers from its memory.
 pub(crate) const ANSWER_TIME_MAX: Duration = Duration::from_secs(10);

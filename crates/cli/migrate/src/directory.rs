@@ -8,10 +8,8 @@ use std::path::{Path, PathBuf};
 
 use serde::Serialize;
 use serde::de::DeserializeOwned;
-use tribune_cli_base::{Failure, Flag, Parsed};
+use tribune_cli_base::{Failure, Flag, Parsed, failed};
 use tribune_disk::{DirLock, LockError, private_file};
-
-use crate::failed;
 
 pub(crate) const FLAG: Flag = Flag::text(
     "dir",

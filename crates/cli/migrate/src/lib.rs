@@ -64,11 +64,6 @@ async fn interruptible<T>(work: impl Future<Output = Result<T, Failure>>) -> Res
     }
 }
 
-/// Puts what failed before an error.
-fn failed<E: Display>(what: impl Display) -> impl FnOnce(E) -> Failure {
-    move |error| Failure::of_error(&what.to_string(), &error)
-}
-
 /// Names for a message: `a, b and 3 more`.
 fn listed<T: Display>(names: impl IntoIterator<Item = T>) -> String {
     let mut all = Vec::new();
@@ -93,16 +88,4 @@ fn seconds(time: Duration) -> String {
 /// The time since a moment that a journal has recorded.
 fn since(wall_ms: u64) -> Duration {
     Duration::from_millis(tribune_base::clock::wall_ms().saturating_sub(wall_ms))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_list_of_errors_from_an_agent_keeps_its_lines() {
-        let list = "Unexpected response code: 500 (2 errors occurred:\n\t* first\n\t* second)";
-        let failure = failed("Error reading the keyring")(list);
-        assert_eq!(failure, Failure::multiline(format!("Error reading the keyring: {list}")));
-    }
 }

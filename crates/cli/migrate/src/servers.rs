@@ -13,7 +13,7 @@ use tokio::net::TcpStream;
 use tokio::process::{Child, Command};
 use tokio::time::{sleep, timeout};
 use tribune_api::operator::mode::ModeReport;
-use tribune_cli_base::{Console, Failure, Flag, Parsed};
+use tribune_cli_base::{Console, Failure, Flag, Parsed, failed};
 use tribune_client::{Client, raw};
 use tribune_ordering::CollectOrdered as _;
 use tribune_os::posix::Signal;
@@ -22,7 +22,7 @@ use tribune_sorted::SortedMap;
 
 use crate::consul::{self, AgentInfo};
 use crate::join::{join_all, join_some};
-use crate::{failed, listed};
+use crate::listed;
 
 pub(crate) const STOP_FLAG: Flag = Flag::text(
     "stop-command",

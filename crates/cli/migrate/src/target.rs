@@ -8,12 +8,12 @@ use tokio::time::sleep;
 use tribune_api::operator::RaftConfiguration;
 use tribune_api::operator::backup::RestoreReport;
 use tribune_api::operator::mode::{Mode, ModeChange, ModeReport, ModeServer, PATH};
-use tribune_cli_base::{Console, Failure, Flag, Parsed};
+use tribune_cli_base::{Console, Failure, Flag, Parsed, failed};
 use tribune_client::{Client, Error, raw};
 use tribune_ordering::CollectOrdered as _;
 
 use crate::servers::Servers;
-use crate::{consul, failed, listed};
+use crate::{consul, listed};
 
 pub(crate) const FLAG: Flag = Flag::text(
     "tribune-addr",

@@ -5,6 +5,7 @@ use std::fmt::Display;
 use serde::de::DeserializeOwned;
 use tribune_api::health::{CheckServiceNode, HealthCheck};
 use tribune_api::service::panic_threshold::is_maintenance;
+use tribune_cli_base::failed;
 use tribune_mesh_model::codec::Opaque;
 use tribune_mesh_model::entry::Entry;
 use tribune_mesh_model::stream::{NOTE_START, XdsClient};
@@ -12,8 +13,8 @@ use tribune_mesh_model::{EntryTables, kind};
 use tribune_mesh_rules::plan::PlanInputs;
 
 use super::{PROBES_MAX, Stop};
+use crate::Agent;
 use crate::agent::Params;
-use crate::{Agent, failed};
 
 /// What a plan depends on, apart from intentions.
 const KINDS: [&str; 8] = [

@@ -12,7 +12,7 @@ use tribune_api::operator::RaftConfiguration;
 use tribune_api::operator::mode::{Mode, ModeReport};
 use tribune_archive::{ConsulVersion, Converted};
 use tribune_base::clock::wall_ms;
-use tribune_cli_base::{Console, Failure, Parsed};
+use tribune_cli_base::{Console, Failure, Parsed, failed};
 use tribune_client::{Client, Error};
 use tribune_state::catalog::SERVER_SERVICE;
 
@@ -24,7 +24,7 @@ use crate::directory::Directory;
 use crate::join::join_some;
 use crate::servers::{self, POLL_INTERVAL, Servers};
 use crate::target::{self, Tribune};
-use crate::{failed, interruptible, seconds, since};
+use crate::{interruptible, seconds, since};
 
 /// A joined agent knows the servers at once, and gossip tells the others.
 const JOINS_MAX: usize = 32;

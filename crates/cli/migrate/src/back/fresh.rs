@@ -11,7 +11,7 @@ use tokio::time::sleep;
 use tribune_api::operator::RaftConfiguration;
 use tribune_api::operator::mode::ModeReport;
 use tribune_archive::ConsulVersion;
-use tribune_cli_base::Failure;
+use tribune_cli_base::{Failure, failed};
 use tribune_client::{Client, Token, raw};
 use tribune_ordering::CollectOrdered as _;
 
@@ -19,9 +19,9 @@ use super::decision::{self, Contact, Progress};
 use super::{JOURNAL, Journal, marker};
 use crate::consul::{self, AgentInfo, Member};
 use crate::directory::Directory;
+use crate::listed;
 use crate::plan::survey::NewToken;
 use crate::servers::{self, Liveness, POLL_INTERVAL, Servers};
-use crate::{failed, listed};
 
 /// Whoever creates this key may restore. The restore removes it.
 const CLAIM_PATH: &str = "/v1/kv/tribune-migrate-back";

@@ -5,12 +5,11 @@
 //! of the way back. A key would wake watches, and a tool that synchronizes keys might delete it.
 
 use serde::{Deserialize, Serialize};
-use tribune_cli_base::Failure;
+use tribune_cli_base::{Failure, failed};
 use tribune_client::{Client, raw};
 use tribune_state::catalog::SERVER_SERVICE;
 
 use crate::consul::{self, ANSWER_TIME_MAX};
-use crate::failed;
 
 const PATH: &str = "/v1/query";
 const PERMISSION: &str = "query:write for the prefix tribune-migrate-back-";

@@ -24,7 +24,7 @@ use tribune_base::clock::wall_ms;
 use tribune_cli_base::console::runtime;
 use tribune_cli_base::gossip_key::new_key;
 use tribune_cli_base::output::indented;
-use tribune_cli_base::{Command, Console, Failure, Flag, Parsed, Run};
+use tribune_cli_base::{Command, Console, Failure, Flag, Parsed, Run, failed};
 use tribune_client::Client;
 use tribune_ordering::CollectOrdered as _;
 use tribune_sorted::SortedSet;
@@ -34,7 +34,7 @@ use crate::consul::{self, AgentInfo};
 use crate::directory::{self, Directory};
 use crate::servers::{self, Liveness, POLL_INTERVAL, Requests, Servers};
 use crate::target::{self, Tribune};
-use crate::{TIMEOUT_FLAG, failed, listed};
+use crate::{TIMEOUT_FLAG, listed};
 
 pub const COMMAND: Command = Command {
     name: "migrate back",

@@ -8,14 +8,14 @@ use std::time::{Duration, Instant};
 
 use tokio::time::sleep;
 use tribune_api::operator::RaftConfiguration;
-use tribune_cli_base::{Console, Failure};
+use tribune_cli_base::{Console, Failure, failed};
 use tribune_client::Client;
 use tribune_ordering::CollectOrdered as _;
 
 use crate::consul::{self, Member};
 use crate::join::join_some;
 use crate::servers::{self, Liveness, POLL_INTERVAL, Servers};
-use crate::{failed, listed, roll_call};
+use crate::{listed, roll_call};
 
 /// How long the pool may take to know all of Consul's servers after the join.
 const SETTLE_TIME_MAX: Duration = Duration::from_secs(15);

@@ -5,14 +5,12 @@ use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
 use serde_json::Value as Json;
-use tribune_cli_base::Failure;
+use tribune_cli_base::{Failure, failed};
 use tribune_config::table::{self, KeyType, Row};
 use tribune_config::value::{Data, Position, Value};
 use tribune_config::{Environment as _, Machine, hcl, json};
 use tribune_ordering::Order as _;
 use tribune_sorted::SortedMap;
-
-use crate::failed;
 
 #[derive(Default)]
 pub(crate) struct OldConfig {

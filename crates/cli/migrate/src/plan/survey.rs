@@ -4,13 +4,12 @@ use std::net::SocketAddr;
 
 use serde::{Deserialize, Serialize};
 use tribune_api::operator::RaftConfiguration;
-use tribune_cli_base::Failure;
+use tribune_cli_base::{Failure, failed};
 use tribune_client::Client;
 use tribune_ordering::CollectOrdered as _;
 use tribune_state::acl::templates::MANAGEMENT_ID;
 
 use crate::consul::{self, AgentInfo, Member};
-use crate::failed;
 use crate::servers::{Routes, Servers, Unreachable};
 
 #[derive(Debug)]

@@ -4,14 +4,13 @@ use std::time::Duration;
 
 use tribune_api::catalog::NodeService;
 use tribune_archive::Row;
-use tribune_cli_base::Failure;
+use tribune_cli_base::{Failure, failed};
 use tribune_sorted::{SortedMap, SortedSet};
 use tribune_state::catalog::SERVER_SERVICE;
 use tribune_state::kv::key_complaint;
 use tribune_state::prepared_query::{self, PreparedRow};
 
 use super::unsupported::{MeshUsage, Unsupported};
-use crate::failed;
 
 #[derive(Debug, Default)]
 pub(crate) struct Usage {

@@ -10,7 +10,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
 use tokio::time::sleep;
-use tribune_cli_base::Failure;
+use tribune_cli_base::{Failure, failed};
 use tribune_client::{Client, Error};
 use tribune_sorted::SortedMap;
 
@@ -19,9 +19,9 @@ use super::own_machine;
 use super::temporary_tokens::{self, TemporaryPolicy};
 use crate::consul::{self, AgentInfo, Member};
 use crate::join::{join_all, join_some};
+use crate::listed;
 use crate::plan::findings::Finding;
 use crate::servers::Servers;
-use crate::{failed, listed};
 
 /// Consul gives up on a connection after 10 seconds.
 const JOIN_TIME_MAX: Duration = Duration::from_secs(15);
