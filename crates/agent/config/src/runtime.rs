@@ -9,6 +9,7 @@ use tribune_agent_core::Declarations;
 use tribune_balancer_core::LoadBalancer;
 use tribune_client::tls::TlsFiles;
 use tribune_file_sync::SyncSettings;
+use tribune_send_sync::SendSync;
 use tribune_state::Secret;
 
 pub use super::network::{Host, ListenAddress, NetworkConfig, PortClaim, UnixSockets};
@@ -23,7 +24,7 @@ pub use super::table::{
 };
 use super::tls::{GrpcConfig, RpcTls, TlsListener};
 
-#[derive(Clone, Debug, PartialEq)]
+#[derive(Clone, Debug, PartialEq, SendSync)]
 pub struct RuntimeConfig {
     /// Development mode: a server that keeps everything in memory and elects itself, whatever
     /// `bootstrap` is.

@@ -10,11 +10,12 @@ use tribune_api::decode::{Unknown, decode};
 use tribune_http_server::body::{RequestBody, too_large};
 use tribune_http_server::memory::Transfer;
 use tribune_http_server::params::Params;
+use tribune_send_sync::SendSync;
 
 use crate::error::{HttpError, undecodable};
 
 /// One request to a route.
-#[derive(Debug)]
+#[derive(Debug, SendSync)]
 pub struct Call {
     pub method: Method,
     /// The decoded path beyond the route's pattern: a key, an id, a name.

@@ -12,6 +12,7 @@ use tribune_cluster::shared_answer::{Rows, SharedAnswer};
 use tribune_cluster::{Cluster, ClusterError, Consistency, Read, Wait};
 use tribune_local_services::Local;
 use tribune_mesh_control_core::AgentFacts;
+use tribune_send_sync::SendSync;
 use tribune_state::query::TypedQuery;
 use tribune_state::{Caller, Query, Rights};
 
@@ -37,7 +38,7 @@ const RIGHTS_WAIT_MAX: Duration = Duration::from_millis(500);
 pub(crate) type NextAnswer = Option<Arc<SharedAnswer>>;
 
 /// A clone is cheap.
-#[derive(Clone)]
+#[derive(Clone, SendSync)]
 pub struct MeshControl {
     pub cluster: Arc<dyn Cluster>,
     /// The way to other datacenters.

@@ -24,6 +24,7 @@ use tribune_replica::requests::{
     Wakeup, check_datacenter,
 };
 use tribune_replica::{Input, Role};
+use tribune_send_sync::SendSync;
 use tribune_sorted::SortedMap;
 use tribune_state::stamp::Origin;
 use tribune_state::system::{LeaveReason, SystemCommand};
@@ -54,7 +55,7 @@ const LEADER_SILENT: &str =
 const LEADER_PROBE_MAX: Duration = Duration::from_millis(500);
 
 /// A running server.
-#[derive(Clone)]
+#[derive(Clone, SendSync)]
 pub struct Server {
     pub(crate) shared: Arc<Shared>,
     pub(crate) jobs: JobSender,

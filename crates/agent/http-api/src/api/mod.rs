@@ -31,6 +31,7 @@ use tribune_http_server::params::Params;
 use tribune_local_services::Local;
 use tribune_mesh_control::{MeshControl, MeshMemory, MeshSettings};
 use tribune_mesh_control_core::AgentFacts;
+use tribune_send_sync::SendSync;
 use tribune_state::catalog::CatalogBody;
 use tribune_state::filter::FilterError;
 use tribune_state::query::TypedQuery;
@@ -49,7 +50,7 @@ use crate::options::Options;
 use crate::route::{Route, UI_PATTERN};
 
 /// The data that all handlers use. A clone with another configuration shares the rest.
-#[derive(Clone)]
+#[derive(Clone, SendSync)]
 pub struct Api {
     pub config: Arc<RuntimeConfig>,
     pub response_headers: Vec<(HeaderName, HeaderValue)>,

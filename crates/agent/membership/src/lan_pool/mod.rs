@@ -28,6 +28,7 @@ use tribune_replica::agents::server_address;
 use tribune_replica::clusters::ClusterTag;
 use tribune_replica::disk_health::{DISK, DiskHealth};
 use tribune_replica::{agents, clusters};
+use tribune_send_sync::SendSync;
 use tribune_server::Identity;
 use tribune_sorted::SortedSet;
 
@@ -46,7 +47,7 @@ const EVENT_TIME_FIRST: u64 = 2;
 const REFRESH_PAUSE: Duration = Duration::from_secs(1);
 
 /// The gossip pool of the datacenter.
-#[derive(Debug)]
+#[derive(Debug, SendSync)]
 pub struct LanPool {
     /// None if gossip is disabled.
     pub(crate) gossip: Option<Gossip>,

@@ -234,6 +234,7 @@ const CORE_LIBRARIES: &[(&str, &[&str])] = &[
     ("core/federation", &["serde", "thiserror"]),
     ("core/positional", &["serde"]),
     ("core/positional-derive", &["proc-macro2", "quote", "syn"]),
+    ("core/send-sync", &["proc-macro2", "quote", "syn"]),
     ("core/sorted", &["serde"]),
     ("mesh/xds", &["bytes", "prost", "regex-syntax", "serde", "serde_json", "sha2", "thiserror"]),
     ("core/storage", &["rand_chacha", "crc32c", "thiserror", "bytes", "serde", "postcard"]),
