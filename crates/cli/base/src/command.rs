@@ -85,7 +85,8 @@ impl Failure {
     }
 }
 
-/// Returns a function for `map_err` that turns an error into the failure `context: error`.
+/// For `map_err`: `failed("Cannot read the file")` turns an error into a failure with the text
+/// `Cannot read the file: <error>`. White space at the end of the error is dropped.
 pub fn failed<E: Display>(context: impl Display) -> impl Fn(E) -> Failure {
     move |error| Failure::of_error(&context.to_string(), &error.to_string().trim_end())
 }
@@ -154,16 +155,4 @@ fn agent_flags() -> Vec<Flag> {
         false => Flag::text(flag.name, flag.doc),
     };
     tribune_config::flags::flags().into_iter().map(of_row).collect()
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_list_of_errors_from_an_agent_keeps_its_lines() {
-        let list = "Unexpected response code: 500 (2 errors occurred:\n\t* first\n\t* second)";
-        let failure = failed("Error reading the keyring")(list);
-        assert_eq!(failure, Failure::multiline(format!("Error reading the keyring: {list}")));
-    }
 }

@@ -4,6 +4,7 @@ use serde_json::json;
 use tribune_cli_base::decode::answer;
 use tribune_cli_base::message::{error_lines, escape_message};
 use tribune_cli_base::output::{columns, indented, table};
+use tribune_cli_base::{Failure, failed};
 
 use super::run;
 
@@ -38,6 +39,19 @@ fn a_message_has_one_line() {
         assert_eq!(escape_message(text), expected);
         assert_eq!(escape_message(expected), expected, "a second pass changes nothing");
     }
+}
+
+#[test]
+fn a_list_of_errors_from_an_agent_keeps_its_lines() {
+    let list = "Unexpected response code: 500 (2 errors occurred:\n\t* first\n\t* second)";
+    let failure = failed("Error reading the keyring")(list);
+    assert_eq!(failure, Failure::multiline(format!("Error reading the keyring: {list}")));
+}
+
+#[test]
+fn white_space_at_the_end_of_an_error_is_dropped() {
+    let failure = failed("Error reading the keyring")("no leader \r\n");
+    assert_eq!(failure, Failure::text("Error reading the keyring: no leader"));
 }
 
 #[test]
