@@ -1,8 +1,9 @@
-//! A derive macro that makes the compiler check only once that a large struct is `Send` and `Sync`.
+//! A derive macro that shortens the build of code that uses a large struct in many futures.
 //!
-//! The compiler normally works this out by visiting every type inside the struct. It repeats that
-//! visit several times for each future that holds the struct and is boxed or spawned, which adds
-//! seconds to the build of a crate with many handlers. ADR 42 says where the macro is worth using.
+//! Whenever a future must be `Send`, the compiler visits every type inside every struct that the
+//! future holds. That adds seconds to the build of a crate with many handlers. With this macro, the
+//! fields of a struct are checked only where it is defined.
+//! docs/adr/0042-compile-generic-code-once.md says where it is worth using.
 
 #![forbid(unsafe_code)]
 #![deny(clippy::indexing_slicing, clippy::string_slice)]
@@ -13,9 +14,13 @@ use syn::{Data, DeriveInput, Error, parse_macro_input};
 
 /// Checks that every field of a struct is `Send` and `Sync`, and implements both traits for it.
 ///
+/// It generates `unsafe impl`, which the `unsafe_code` lint does not report. Enums and generic
+/// structs are not supported.
+///
 /// ```
 /// #[derive(tribune_send_sync::SendSync)]
 /// struct Node {
+///     port: u16,
 ///     name: std::sync::Arc<str>,
 /// }
 /// ```
@@ -25,6 +30,7 @@ use syn::{Data, DeriveInput, Error, parse_macro_input};
 /// ```compile_fail
 /// #[derive(tribune_send_sync::SendSync)]
 /// struct Node {
+///     port: u16,
 ///     name: std::sync::MutexGuard<'static, String>,
 /// }
 /// ```
@@ -34,6 +40,7 @@ use syn::{Data, DeriveInput, Error, parse_macro_input};
 /// ```compile_fail
 /// #[derive(tribune_send_sync::SendSync)]
 /// struct Node {
+///     port: u16,
 ///     name: std::cell::RefCell<String>,
 /// }
 /// ```
@@ -52,18 +59,20 @@ fn expand(input: &DeriveInput) -> syn::Result<TokenStream> {
         return Err(Error::new_spanned(name, "`SendSync` does not support generic parameters"));
     }
 
+    // These form a pattern such as `Node { port: field_0, name: field_1 }`.
     let members = data.fields.members();
-    let values: Vec<_> =
+    let bindings: Vec<_> =
         (0..data.fields.len()).map(|index| format_ident!("field_{index}")).collect();
 
-    // Safety: the function `check_fields` compiles only if each field is `Send` and `Sync`, which is
-    // the compiler's own rule for a struct. Its pattern has no `..`, so it cannot miss a field.
+    // SAFETY: `check_fields` is never called, but it compiles only if every field is `Send` and
+    // `Sync`. The compiler would then implement both traits anyway. The pattern has no `..`, so it
+    // cannot miss a field.
     Ok(quote! {
         const _: () = {
             fn require_send_sync<T: ::core::marker::Send + ::core::marker::Sync>(_: &T) {}
 
-            fn check_fields(#name { #(#members: #values),* }: &#name) {
-                #(require_send_sync(#values);)*
+            fn check_fields(#name { #(#members: #bindings),* }: &#name) {
+                #(require_send_sync(#bindings);)*
             }
 
             unsafe impl ::core::marker::Send for #name {}
