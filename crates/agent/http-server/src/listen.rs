@@ -58,15 +58,17 @@ impl Listener {
 }
 
 impl Tls {
-    /// The connection with TLS; None if the handshake fails. `idle_time_max` limits the time before
-    /// the first byte.
+    /// Performs the TLS handshake. Returns `None` if the client sends nothing within
+    /// `idle_time_max`, closes the connection, sends plain HTTP, or fails to finish the handshake.
     pub async fn open(&self, socket: Socket, idle_time_max: Duration) -> Option<Socket> {
+        // Only TCP listeners have TLS, so the socket is always a plain TCP connection.
         let Either::Left(stream) = socket else { return None };
+        // Waiting for the first byte means that a silent client costs no memory for TLS.
         let Ok(Some(first_byte)) = timeout(idle_time_max, peek_byte(&stream)).await else {
             return None;
         };
         let client = stream.peer_addr().ok().map(tribune_os::net::sockets::canonical);
-        // The method of a request begins with a capital letter, and no TLS record does.
+        // An HTTP request begins with a capital letter, as in `GET`. A TLS record never does.
         if first_byte.is_ascii_uppercase() {
             debug!(?client, "a client sent plain HTTP to a port with TLS");
             let _ = timeout(LINGER_TIME_MAX, refuse_plain_http(stream)).await;

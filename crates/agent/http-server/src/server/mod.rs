@@ -148,7 +148,7 @@ impl<S: Service> Server<S> {
         }
     }
 
-    /// The connection with TLS; None if the handshake fails.
+    /// Performs the TLS handshake. Returns `None` if it fails, or if the server shuts down.
     async fn open(&self, socket: Socket, tls: Tls) -> Option<Socket> {
         tokio::select! {
             opened = tls.open(socket, S::IDLE_TIME) => opened,
