@@ -85,8 +85,8 @@ impl Failure {
     }
 }
 
-/// For `map_err`: `failed("Cannot read the file")` turns an error into a failure with the text
-/// `Cannot read the file: <error>`. White space at the end of the error is dropped.
+/// Returns a function for `map_err`. For example, `failed("Cannot read")` turns an error into the
+/// failure `Cannot read: <error>`. White space at the end of the error is dropped.
 pub fn failed<E: Display>(context: impl Display) -> impl Fn(E) -> Failure {
     move |error| Failure::of_error(&context.to_string(), &error.to_string().trim_end())
 }

@@ -14,8 +14,8 @@ use syn::{Data, DeriveInput, Error, parse_macro_input};
 
 /// Checks that every field of a struct is `Send` and `Sync`, and implements both traits for it.
 ///
-/// It generates `unsafe impl`, which the `unsafe_code` lint does not report. Enums and generic
-/// structs are not supported.
+/// The macro generates `unsafe impl`, which the `unsafe_code` lint does not report. Enums and
+/// generic structs are not supported.
 ///
 /// ```
 /// #[derive(tribune_send_sync::SendSync)]
