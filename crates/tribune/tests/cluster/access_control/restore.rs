@@ -60,7 +60,9 @@ fn a_restore_asks_the_agents_for_their_tokens_and_names_a_silent_one() {
         .start()
         .unwrap();
     let (root, at_client) = (User::of(&server, ROOT), User::of(&client, ROOT));
-    at_client.await_text("/v1/catalog/nodes", "web", true);
+    // After a restart, only this check tells the server that the node has an agent. The leader adds
+    // it a moment after the agent has registered its node.
+    at_client.await_text("/v1/health/node/web", "serfHealth", true);
     snapshot(&root, dir.path(), "save");
     let [used, unused] = [(); 2].map(|()| root.grant(r#"key "a" { policy = "read" }"#));
     let stays = format!("the agents need them:\n  {}\n", used.accessor());
