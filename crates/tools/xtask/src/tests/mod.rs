@@ -1,6 +1,7 @@
 //! Tests of files that belong to no crate.
 
 mod ci;
+mod clippy;
 mod libraries;
 mod limits;
 mod paths;
