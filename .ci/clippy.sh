@@ -1,8 +1,8 @@
 # shellcheck shell=bash
-# Functions for the two wrappers that run clippy during a build. Each takes a rustc command.
+# Functions that rustc-with-clippy and rustc-after-clippy share.
 
-# True if the command builds a library or a program that has `test = false`. Clippy normally reads
-# a crate together with its unit tests, but such a crate is never built with them.
+# True if the command builds a library or a program that has `test = false`. Clippy normally lints
+# a crate together with its unit tests, but such a crate has none.
 has_no_unit_tests() { # rustc command...
     local section
     case " $* " in
@@ -14,20 +14,19 @@ has_no_unit_tests() { # rustc command...
     sed -n "/^$section/,/^\$/p" "$CARGO_MANIFEST_DIR/Cargo.toml" | grep -qx 'test = false'
 }
 
-# Lets clippy read the crate without generating code. Its output goes into the folder, so that
-# cargo does not mistake it for the result of the build.
+# Lints the crate without generating code, and leaves its metadata in the folder. Clippy also writes
+# the list of the crate's inputs, from which cargo learns that a change in clippy.toml concerns it.
 lint_into() { # folder, rustc command...
-    local folder=$1 arguments=() previous='' argument
+    local metadata=$1/$CARGO_CRATE_NAME-$$.rmeta arguments=() argument
     shift
     for argument; do
-        case "$previous $argument" in
-        "--out-dir "*) argument=$folder ;;
-        *" --emit="*) argument=--emit=metadata ;;
-        *" --json="*) argument=${argument/,artifacts/} ;;
-        "-C incremental="*) argument+=-clippy ;;
+        case $argument in
+        --emit=*) argument=--emit=dep-info,metadata=$metadata ;;
+        # Cargo would mistake an announced file for the result of the build.
+        --json=*) argument=${argument/,artifacts/} ;;
+        incremental=*) argument+=-clippy ;;
         esac
         arguments+=("$argument")
-        previous=$argument
     done
     clippy-driver "${arguments[@]}" -D warnings
 }

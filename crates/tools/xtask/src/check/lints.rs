@@ -30,7 +30,7 @@ impl<'a> Lints<'a> {
         build.env("RUSTC_WRAPPER", wrapper).env("LINTED", &self.folder);
     }
 
-    /// The packages with a changed build script, or with a target that was not built as a test.
+    /// The packages with a changed build script, or with a target that the build did not lint.
     pub fn missed(&self, files: &[&str]) -> Vec<&'a str> {
         let is_missed = |package: &&Package| {
             let accepted = fs::read_dir(self.folder.join(&package.name)).map_or(0, Iterator::count);
