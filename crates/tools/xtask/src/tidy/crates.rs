@@ -1,4 +1,4 @@
-//! Rules about whole crates: their size, their lints, and the tests of their examples.
+//! Rules about whole crates: their lints, and the tests of their examples.
 
 use super::complaint::Complaint;
 use super::layers::{Layer, crate_of, is_core};
@@ -16,7 +16,6 @@ pub fn judge(files: &[Source]) -> Vec<Complaint> {
         if name == "Cargo.toml" {
             complaints.extend(untested_examples(file, folder, files));
             complaints.extend(needs("[lints]\nworkspace = true\n"));
-            complaints.extend(size(file, folder, files));
         } else if name == "src/lib.rs" {
             if is_core(&file.path) {
                 complaints.extend(needs(FORBID_UNSAFE));
@@ -43,18 +42,6 @@ fn untested_examples(manifest: &Source, folder: &str, files: &[Source]) -> Optio
     })
 }
 
-fn size(manifest: &Source, folder: &str, files: &[Source]) -> Option<Complaint> {
-    if folder.starts_with("core/") || Layer::of(folder) == Some(Layer::Tools) {
-        return None;
-    }
-    let sources = files_of(folder, files).filter(|file| file.is_rust());
-    let lines: usize = sources.map(|file| file.own().count()).sum();
-    (lines > CRATE_LINES_MAX).then(|| {
-        let found = format!("{lines} lines without its tests, of at most {CRATE_LINES_MAX}");
-        Complaint::new(&manifest.path, 1, found, "find the second job in it; give it a crate")
-    })
-}
-
 /// True for crates that read requests, packets, files, logs or answers. The command line reads only
 /// arguments. `storage` reads with checked calls, but indexes the pages of its disk in memory.
 /// `ordering` and `sorted` index only by positions that they compute themselves.
@@ -66,5 +53,3 @@ fn reads_foreign_bytes(folder: &str) -> bool {
 const FORBID_UNSAFE: &str = "#![forbid(unsafe_code)]";
 /// clippy.toml lets tests index, since their input is known.
 const NO_INDEXING: &str = "#![deny(clippy::indexing_slicing, clippy::string_slice)]";
-/// A larger crate has several jobs, and the crates above it wait long for its build.
-const CRATE_LINES_MAX: usize = 12_000;

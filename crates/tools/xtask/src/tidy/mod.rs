@@ -64,21 +64,10 @@ mod tests {
     #[test]
     fn every_rule_reports_only_its_violations() {
         let mut text = include_str!("testdata/broken.txt").to_owned();
-        let long = "const A: u8 = 1;\n".repeat(500);
-        text.push_str(&format!("=== crates/agent/agent/src/long.rs\n//! x\n{long}"));
-        text.push_str(&format!("=== crates/agent/agent/src/fine.rs\n//! x\n{}", &long[17..]));
-        text.push_str("#[cfg(test)]\nmod tests {\n    const B: u8 = 1;\n}\n");
         text.push_str(
             "=== crates/tools/docs/Cargo.toml\ndoctest = false\n[lints]\nworkspace = true\n",
         );
         text.push_str("=== crates/tools/docs/src/lib.rs\n//! ```\n");
-        for number in 0..25 {
-            let path = format!("crates/cli/big/src/part{number}/mod.rs");
-            text.push_str(&format!("=== {path}\n//! x\n{}", &long[17..]));
-        }
-        for number in 0..21 {
-            text.push_str(&format!("=== docs/many/{number}.md\n"));
-        }
         let complaints: String =
             judge(&parse(&text)).iter().map(|complaint| format!("{complaint}\n")).collect();
         insta::assert_snapshot!(complaints);

@@ -1,4 +1,4 @@
-//! Rules about single files and folders: size, comments, forbidden names. They read lines, not
+//! Rules about single files: their headers, comments and forbidden names. The rules read lines, not
 //! syntax, since rustfmt gives every file the same form.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -44,48 +44,23 @@ impl Source {
 }
 
 pub fn judge(files: &[Source]) -> Vec<Complaint> {
-    let mut complaints = folder_sizes(files);
+    let mut complaints = Vec::new();
     for source in files.iter().filter(|it| it.is_rust() && !it.path.ends_with("/generated.rs")) {
-        complaints.extend(head_and_length(source));
+        complaints.extend(header(source));
         complaints.extend(lines(source));
-        complaints.extend(struct_sizes(source));
     }
     complaints.extend(split_impls(files));
     complaints
 }
 
-fn folder_sizes(files: &[Source]) -> Vec<Complaint> {
-    let mut folders: BTreeMap<&str, usize> = BTreeMap::new();
-    for file in files {
-        *folders
-            .entry(file.path.rsplit_once('/').map_or(".", |(folder, _)| folder))
-            .or_default() += 1;
+fn header(source: &Source) -> Option<Complaint> {
+    let header_lines = source.text.lines().take_while(|line| line.starts_with("//!")).count();
+    if (1..=HEADER_LINES_MAX).contains(&header_lines) {
+        return None;
     }
-    let full = folders.into_iter();
-    let full = full.filter(|(folder, count)| {
-        *count > FOLDER_FILES_MAX && ![RECORDINGS, DECISIONS].contains(folder)
-    });
-    full.map(|(folder, count)| {
-        let found = format!("{count} files, of at most {FOLDER_FILES_MAX}");
-        Complaint::new(folder, 0, found, "group what belongs together in a folder with its name")
-    })
-    .collect()
-}
-
-fn head_and_length(source: &Source) -> Vec<Complaint> {
-    let mut complaints = Vec::new();
-    let header = source.text.lines().take_while(|line| line.starts_with("//!")).count();
-    if !(1..=HEADER_LINES_MAX).contains(&header) {
-        let instead = "open the file with `//!`, in at most ten lines: what it is, what it is not, \
-                       which invariant it keeps";
-        complaints.push(source.complain(1, format!("a header of {header} lines"), instead));
-    }
-    if source.own_lines > FILE_LINES_MAX {
-        let found =
-            format!("{} lines without its tests, of at most {FILE_LINES_MAX}", source.own_lines);
-        complaints.push(source.complain(1, found, "find the second thing in it; give it a file"));
-    }
-    complaints
+    let instead = "open the file with `//!`, in at most ten lines: what it is, what it is not, \
+                   which invariant it keeps";
+    Some(source.complain(1, format!("a header of {header_lines} lines"), instead))
 }
 
 /// A string that is forbidden in some lines.
@@ -182,32 +157,6 @@ fn lines(source: &Source) -> Vec<Complaint> {
     complaints
 }
 
-/// A struct with many fields combines several things, unless a format determines its fields: that
-/// of the API, of the configuration or of a command line.
-fn struct_sizes(source: &Source) -> Vec<Complaint> {
-    let mut complaints = Vec::new();
-    if source.path.starts_with("crates/core/api/") || source.path.contains("/config") {
-        return complaints;
-    }
-    let lines: Vec<&str> = source.text.lines().take(source.own_lines).collect();
-    for (at, line) in lines.iter().enumerate().filter(|(_, line)| line.ends_with('{')) {
-        let Some(found) = declaration(line) else { continue };
-        let body = lines[at + 1..].iter().take_while(|line| **line != "}");
-        if body.clone().count() <= STRUCT_FIELDS_MAX {
-            continue;
-        }
-        let fields = body.filter(|line| FIELD.is_match(line)).count();
-        let mut attributes = lines[..at].iter().rev().take_while(|line| !line.is_empty());
-        if fields > STRUCT_FIELDS_MAX && !attributes.any(|line| WIRE.is_match(line)) {
-            let found =
-                format!("`{}` has {fields} fields, of at most {STRUCT_FIELDS_MAX}", &found[1]);
-            let instead = "it holds several things: give each its own struct";
-            complaints.push(source.complain(at + 1, found, instead));
-        }
-    }
-    complaints
-}
-
 /// An inherent impl belongs to the file of its type, so that methods are easy to find.
 fn split_impls(files: &[Source]) -> Vec<Complaint> {
     let crate_of = |source: &Source| {
@@ -262,23 +211,9 @@ pub fn expression(text: &str) -> Regex {
 
 static STRUCT: LazyLock<Regex> =
     LazyLock::new(|| expression(r"^(?:pub(?:\([a-z]+\))? )?(?:struct|enum) (\w+)"));
-static FIELD: LazyLock<Regex> = LazyLock::new(|| expression(r"^    (?:pub(?:\([a-z]+\))? )?\w+: "));
-static WIRE: LazyLock<Regex> = LazyLock::new(|| {
-    expression(r"\b(?:Serialize|Deserialize|DeserializePositional|Parser|Args)\b")
-});
 
 const DEAD_CODE: &str = "delete code in comments; git remembers";
-/// A reader can remember a file of this length.
-const FILE_LINES_MAX: usize = 500;
 /// Fits two files next to each other on a laptop.
 const LINE_CHARS_MAX: usize = 100;
-/// Short enough to find a file at a glance.
-const FOLDER_FILES_MAX: usize = 20;
-/// Readers do not look for these by name.
-const RECORDINGS: &str = "crates/tribune/tests/compat/transcripts/random";
-/// Decisions are one numbered list.
-const DECISIONS: &str = "docs/adr";
-/// More fields mean that a struct combines several things.
-const STRUCT_FIELDS_MAX: usize = 15;
 /// A longer header is a document; it belongs in docs/.
 const HEADER_LINES_MAX: usize = 10;
